@@ -11,11 +11,9 @@ use serde::Serialize;
 use crate::bench::bar;
 use crate::bench::convergence::times::Times;
 use crate::bench::host::Host;
-use crate::bench::pool::orders::{
-    FLOOD_TIMEOUT, Flood, Kept, Share, Stream, WorkerCommand, WorkerMessage, flood_share,
-};
-use crate::bench::pool::plan::Schedule;
-use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
+use crate::bench::pool::WorkerPool;
+use crate::bench::pool::orders::{AwaitKeys, FLOOD_TIMEOUT, Flood, Share, Stream};
+use crate::bench::pool::plan::{PoolPlan, Schedule};
 use crate::figure;
 use crate::figure::{Figure, Measured, number, time};
 use crate::stats::{Percentiles, integer_median};
@@ -217,25 +215,15 @@ pub(super) async fn run(cx: &Context, args: CatchupArgs) -> Result<(), CliError>
     )
 }
 
+fn flood(args: &CatchupArgs) -> Flood {
+    Flood { keys: args.entries, before: 0, batch: 100, payload: 0 }
+}
+
 async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<WorkerPool, CliError> {
     progress.set_message("filling three nodes");
-    let plan = PoolPlan {
-        nodes: NODES,
-        regions: 1,
-        hosting: Hosting::Processes(NODES),
-        voters: NODES,
-        checkpoint_ms: PUSHES * PUSH_INTERVAL.as_millis() as u64,
-        top_checkpoint_ms: None,
-        marks: false,
-        background_ms: None,
-        degree: None,
-        history: false,
-        closed: false,
-    };
-    let mut pool = WorkerPool::start(plan).await?;
-    let flood = Flood { writer: 0, keys: args.entries, before: 0, batch: 100, payload: 0 };
-    pool.send_all(&WorkerCommand::Flood { flood }).await?;
-    pool.answers(FLOOD_TIMEOUT, flood_share).await?;
+    let checkpoint_ms = PUSHES * PUSH_INTERVAL.as_millis() as u64;
+    let mut pool = WorkerPool::start(PoolPlan { checkpoint_ms, ..PoolPlan::processes(NODES) }).await?;
+    pool.ask_all(flood(args), FLOOD_TIMEOUT).await?;
     Ok(pool)
 }
 
@@ -247,25 +235,19 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
     let push_before = push(&mut pool, PUSHES).await?;
     let index = pool.add().await?;
     let schedule = pushes(PUSHES);
+    let mut writing = Vec::new();
     for i in 0..NODES {
-        pool.order(i, &WorkerCommand::Write { schedule }).await?;
+        writing.push(pool.send(i, schedule).await?);
     }
     let begun = machine_micros();
-    pool.join(index).await?;
-    let flood = Flood { writer: usize::MAX, keys: args.entries, before: 0, batch: 0, payload: 0 };
-    pool.order(index, &WorkerCommand::Flood { flood }).await?;
-    let mut shares = Vec::new();
-    let mut filled = None;
-    while shares.len() < NODES || filled.is_none() {
-        match pool.next(FLOOD_TIMEOUT).await?.1 {
-            WorkerMessage::Wrote(share) => shares.push(share),
-            WorkerMessage::Flooded { share } => filled = Some(share),
-            _ => {}
-        }
-    }
-    let stored = await_keys(&mut pool, index, 0, 0).await?;
+    let joining = pool.join(index).await?;
+    let filling = pool.send(index, flood(args)).await?;
+    pool.answer(joining, FLOOD_TIMEOUT).await?;
+    let filled = pool.answer(filling, FLOOD_TIMEOUT).await?;
+    let shares = pool.answers(writing, FLOOD_TIMEOUT).await?;
+    let stored = pool.ask(index, AwaitKeys::default(), Duration::ZERO).await?;
     pool.stop().await;
-    let arrival_time = filled.into_iter().flat_map(|share| share.held_us).map(|(_, at)| at).max().unwrap_or(begun);
+    let arrival_time = filled.held_us.iter().map(|(_, at)| *at).max().unwrap_or(begun);
     Ok(Newcomer {
         held_us: arrival_time.saturating_sub(begun),
         members_first: stored.members_before_keys > NODES as u64,
@@ -291,39 +273,29 @@ fn pushes(count: u64) -> Schedule {
 /// Writes updates on the three old gateways. Returns the times until all three held them.
 async fn push(pool: &mut WorkerPool, count: u64) -> Result<Percentiles, CliError> {
     let schedule = pushes(count.max(20));
-    pool.send_all(&WorkerCommand::Write { schedule }).await?;
-    let wrote = |message| if let WorkerMessage::Wrote(share) = message { Some(share) } else { None };
-    let shares = pool.answers(Duration::from_micros(schedule.duration_us()), wrote).await?;
+    let shares = pool.ask_all(schedule, Duration::from_micros(schedule.duration_us())).await?;
     percentiles(schedule, &shares)
 }
 
 fn percentiles(schedule: Schedule, shares: &[Share]) -> Result<Percentiles, CliError> {
     let notes: Vec<_> = shares.iter().flat_map(|share| share.notes.iter().cloned()).collect();
-    let times = Times::of(schedule, &notes, |_| 0)
-        .map_err(|(update, index)| CliError::unreachable(format!("node {index} did not receive update {update}")))?;
-    Ok(Percentiles::of(&times.accepted_to_all))
+    Ok(Percentiles::of(&Times::of(schedule, &notes, |_| 0)?.accepted_to_all))
 }
 
 async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, CliError> {
     let mut pool = filled(args, progress).await?;
     let paused = NODES - 1;
     let keys = args.stale.min(args.entries);
-    let before = await_keys(&mut pool, paused, 0, 0).await?;
-    let rss_before_kib = await_keys(&mut pool, 0, 0, 0).await?.rss_kib;
+    let before = pool.ask(paused, AwaitKeys::default(), Duration::ZERO).await?;
+    let rss_before_kib = pool.ask(0, AwaitKeys::default(), Duration::ZERO).await?.rss_kib;
     progress.set_message(format!("a node is stopped for {} s", args.pause_s));
     pool.signal(paused, Signal::STOP)?;
-    let stream = Stream { writer: 0, keys, rate: args.rate, seconds: args.pause_s, value: 2 };
-    pool.order(0, &WorkerCommand::Stream { stream }).await?;
-    let duration = Duration::from_secs(args.pause_s);
-    let streamed = loop {
-        if let WorkerMessage::Streamed { streamed } = pool.next(FLOOD_TIMEOUT + duration).await?.1 {
-            break streamed;
-        }
-    };
+    let stream = Stream { keys, rate: args.rate, seconds: args.pause_s, value: 2 };
+    let streamed = pool.ask(0, stream, FLOOD_TIMEOUT + Duration::from_secs(args.pause_s)).await?;
     progress.set_message("the node catches up");
     let begun = machine_micros();
     pool.signal(paused, Signal::CONT)?;
-    let after = await_keys(&mut pool, paused, keys, streamed.newest).await?;
+    let after = pool.ask(paused, AwaitKeys { keys, value: streamed.newest }, FLOOD_TIMEOUT).await?;
     pool.stop().await;
     Ok(Paused {
         seconds: streamed.took_us as f64 / 1e6,
@@ -336,18 +308,6 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
         rss_before_kib,
         rss_max_kib: streamed.rss_max_kib,
     })
-}
-
-/// Waits until worker `i`'s gateway has this value or a newer one for `keys` keys. Returns what it has received.
-async fn await_keys(pool: &mut WorkerPool, i: usize, keys: u64, value: u64) -> Result<Kept, CliError> {
-    pool.order(i, &WorkerCommand::Kept { keys, value }).await?;
-    loop {
-        if let (from, WorkerMessage::Kept { kept }) = pool.next(FLOOD_TIMEOUT).await?
-            && from == i
-        {
-            return Ok(kept);
-        }
-    }
 }
 
 /// The report as a table.

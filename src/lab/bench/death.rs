@@ -12,9 +12,8 @@ use crate::bench::bar;
 use crate::bench::convergence::List;
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
-use crate::bench::pool::orders::WorkerMessage;
-use crate::bench::pool::plan::name;
-use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
+use crate::bench::pool::WorkerPool;
+use crate::bench::pool::plan::{PoolPlan, name};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
 use crate::stats::Percentiles;
@@ -99,6 +98,8 @@ const VOTERS_MAX: usize = 5;
 const NODES: std::ops::RangeInclusive<usize> = 2..=300;
 /// How long the others may take to notice a death.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between polls of the marks. Each has its own time, so no result depends on it.
+const POLL: Duration = Duration::from_millis(50);
 /// Maximum random delay from a healthy cluster to the kill, so that deaths fall anywhere between two keepalives.
 const QUIET_MS: usize = 1000;
 
@@ -151,19 +152,7 @@ struct Cluster {
 
 impl Cluster {
     async fn start(nodes: usize, seed: u64) -> Result<Self, CliError> {
-        let plan = PoolPlan {
-            nodes,
-            regions: 1,
-            hosting: Hosting::Processes(nodes),
-            voters: nodes.min(VOTERS_MAX),
-            checkpoint_ms: 5000,
-            top_checkpoint_ms: None,
-            marks: true,
-            background_ms: None,
-            degree: None,
-            history: false,
-            closed: false,
-        };
+        let plan = PoolPlan { voters: nodes.min(VOTERS_MAX), marks: true, ..PoolPlan::processes(nodes) };
         Ok(Self { pool: WorkerPool::start(plan).await?, rng: Rng::new(seed) })
     }
 
@@ -185,11 +174,7 @@ impl Cluster {
 
     /// Kills or stops one gateway, then brings it back.
     async fn death(&mut self, how: How) -> Result<Death, CliError> {
-        let quiet = Duration::from_millis(self.rng.below(QUIET_MS) as u64);
-        let until = tokio::time::Instant::now() + quiet;
-        while let Ok(received) = tokio::time::timeout_at(until, self.pool.next(TIMEOUT)).await {
-            received?;
-        }
+        self.pool.marks(Duration::from_millis(self.rng.below(QUIET_MS) as u64)).await?;
         let victim = self.rng.below(self.pool.plan().nodes);
         let begun = machine_micros();
         match how {
@@ -197,53 +182,35 @@ impl Cluster {
             How::Stopped => self.pool.signal(victim, Signal::STOP)?,
         }
         let gone_us = machine_micros().saturating_sub(begun);
-        let died = Mark::Died { node: name(victim) };
-        let seen = self.reported_by_all(victim, &died, BTreeMap::new()).await?;
-        let mut back = BTreeMap::new();
-        let alive = Mark::Alive { node: name(victim) };
+        let seen = self.reported_by_all(victim, &Mark::Died { node: name(victim) }, "dead").await?;
         match how {
-            How::Killed => {
-                self.pool.restart(&[victim], &mut |message| back.extend(report_of(&message, &alive))).await?
-            }
+            How::Killed => self.pool.restart(&[victim]).await?,
             How::Stopped => self.pool.signal(victim, Signal::CONT)?,
         }
-        self.reported_by_all(victim, &alive, back).await?;
-        Ok(Death { times: seen.into_values().map(|at| at.saturating_sub(begun)).collect(), gone_us })
+        self.reported_by_all(victim, &Mark::Alive { node: name(victim) }, "back").await?;
+        Ok(Death { times: seen.into_iter().map(|at| at.saturating_sub(begun)).collect(), gone_us })
     }
 
-    /// Waits until all other gateways have reported `what` about the victim. Returns the time of each report, by the
-    /// number of the gateway, in µs of the machine's clock. `have` holds reports that arrived before.
-    async fn reported_by_all(
-        &mut self,
-        victim: usize,
-        what: &Mark,
-        have: ReportTimes,
-    ) -> Result<ReportTimes, CliError> {
+    /// Waits until all other gateways have reported `mark`, which says that the victim is in this `state`. Returns the
+    /// time of each first report, in µs of the machine's clock.
+    async fn reported_by_all(&mut self, victim: usize, mark: &Mark, state: &str) -> Result<Vec<u64>, CliError> {
         let others = self.pool.plan().nodes - 1;
-        let mut all = have;
-        let listening = async {
-            while all.keys().filter(|index| **index != victim).count() < others {
-                let (_, message) = self.pool.next(TIMEOUT).await?;
-                if let Some((index, at_us)) = report_of(&message, what) {
-                    all.entry(index).or_insert(at_us);
+        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        let mut reports = BTreeMap::new();
+        while reports.len() < others {
+            if tokio::time::Instant::now() > deadline {
+                let count = reports.len();
+                let victim = name(victim);
+                let why = format!("{count} of {others} nodes reported within a minute that {victim} is {state}");
+                return Err(CliError::unreachable(why));
+            }
+            for marked in self.pool.marks(POLL).await? {
+                if marked.mark == *mark && marked.node_index != victim {
+                    reports.entry(marked.node_index).or_insert(marked.at_us);
                 }
             }
-            Ok(())
-        };
-        // Unrelated reports keep arriving, so an idle timeout would not fire.
-        let received = tokio::time::timeout(TIMEOUT, listening).await;
-        all.remove(&victim);
-        match received {
-            Ok(received) => received.map(|()| all),
-            Err(_) => {
-                let word = if matches!(what, Mark::Died { .. }) { "dead" } else { "back" };
-                let message = all.len();
-                let victim = name(victim);
-                Err(CliError::unreachable(format!(
-                    "{message} of {others} nodes reported within a minute that {victim} is {word}"
-                )))
-            }
         }
+        Ok(reports.into_values().collect())
     }
 }
 
@@ -253,17 +220,6 @@ struct Death {
     times: Vec<u64>,
     /// Until the process had ended. Only for a killed gateway.
     gone_us: u64,
-}
-
-/// Time of a report, by the number of the gateway that made it.
-type ReportTimes = BTreeMap<usize, u64>;
-
-/// Number of the gateway and time, if `message` reports `what`.
-fn report_of(message: &WorkerMessage, what: &Mark) -> Option<(usize, u64)> {
-    match message {
-        WorkerMessage::Marked { node_index, at_us, mark } if mark == what => Some((*node_index, *at_us)),
-        _ => None,
-    }
 }
 
 /// Figures of all deaths, of gateways that were killed, and of gateways that were stopped.

@@ -1,8 +1,11 @@
 //! Marks: what a benchmark observes in a running cluster, real or simulated. They tell which gateway leads which group,
 //! what is committed, which stages a global checkpoint has reached, and which gateways are declared dead.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
 
+use crate::bench::pool::plan;
 use sensorctl_core::id::GroupId;
 use sensorctl_core::message::relay::Carried;
 use sensorctl_core::message::{AgreementMessage, Message, RelayMessage};
@@ -17,7 +20,6 @@ pub(super) const TOP: &str = "top";
 
 /// Something that happened at a gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "mark", rename_all = "snake_case")]
 pub(super) enum Mark {
     /// Gateway `node` says that it leads a group.
     Leads { group: String, node: String, term: u64 },
@@ -30,12 +32,10 @@ pub(super) enum Mark {
     /// The gateway proposes a global document.
     Proposed { index: u64 },
     /// The gateway has received the proposal and begins to write the document.
-    #[serde(rename = "heard")]
     Received { index: u64 },
     /// The gateway has written the document, and acknowledges it to its region's relay.
     Wrote { index: u64 },
     /// The gateway is a relay, and passes on that voters of its region have written the document.
-    #[serde(rename = "passed_on")]
     Relayed { index: u64, region: String },
     /// The gateway that proposed has received the answers of this region.
     Returned { index: u64, region: String },
@@ -43,9 +43,24 @@ pub(super) enum Mark {
     Counted { index: u64 },
 }
 
+/// A mark, with its time and the number of the gateway at which it happened.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Marked {
+    pub at_us: u64,
+    pub node_index: usize,
+    pub mark: Mark,
+}
+
+impl Marked {
+    /// The marks in an event at a gateway.
+    pub(super) fn all_of(seen: Activity<'_>, node_index: usize, at_us: u64) -> impl Iterator<Item = Self> + use<> {
+        Mark::of(seen, &plan::name(node_index)).into_iter().map(move |mark| Self { at_us, node_index, mark })
+    }
+}
+
 impl Mark {
     /// The marks in an event at gateway `node`.
-    pub(super) fn of(seen: Activity<'_>, node: &str) -> Vec<Self> {
+    fn of(seen: Activity<'_>, node: &str) -> Vec<Self> {
         match seen {
             Activity::Changed(key, entry) => Self::of_entry(key, entry),
             Activity::Notice(notice) => Self::of_notice(notice).into_iter().collect(),
@@ -122,6 +137,64 @@ impl Mark {
         }
         let index = acknowledged(&answer.answers)?;
         Some(Self::Returned { index, region: answer.region.to_string() })
+    }
+}
+
+/// The newest known leader and the newest committed index of each group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Agreement {
+    groups: BTreeMap<String, GroupState>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GroupState {
+    leader: String,
+    pub term: u64,
+    pub index: u64,
+}
+
+impl Agreement {
+    /// Takes a mark into account, unless it is older than what is known. Gateways that restart receive old messages
+    /// again.
+    pub(crate) fn observe(&mut self, mark: &Mark) {
+        match mark {
+            Mark::Leads { group, node, term } => {
+                let group_state = self.groups.entry(group.clone()).or_default();
+                if *term > group_state.term {
+                    group_state.term = *term;
+                    group_state.leader = node.clone();
+                }
+            }
+            Mark::Committed { group, node, index } => {
+                let group_state = self.groups.entry(group.clone()).or_default();
+                if *index > group_state.index {
+                    group_state.index = *index;
+                    group_state.leader = node.clone();
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// What is known of a group.
+    pub(crate) fn group(&self, group: &str) -> Option<&GroupState> {
+        self.groups.get(group)
+    }
+
+    /// The leader of a group.
+    pub(crate) fn leader(&self, group: &str) -> Option<&str> {
+        self.groups.get(group).map(|group_state| group_state.leader.as_str())
+    }
+
+    /// The newest committed index of a group.
+    pub(crate) fn index(&self, group: &str) -> u64 {
+        self.groups.get(group).map_or(0, |group_state| group_state.index)
+    }
+
+    /// The groups that these gateways lead, each with its newest committed index.
+    pub(crate) fn led_by(&self, nodes: &BTreeSet<String>) -> Vec<(String, u64)> {
+        let led = self.groups.iter().filter(|(_, group_state)| nodes.contains(&group_state.leader));
+        led.map(|(group, group_state)| (group.clone(), group_state.index)).collect()
     }
 }
 

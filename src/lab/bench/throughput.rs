@@ -9,11 +9,9 @@ use serde::Serialize;
 
 use crate::bench::bar;
 use crate::bench::host::Host;
-use crate::bench::pool::orders::{
-    FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, WorkerCommand, WorkerMessage, flood_share,
-};
-use crate::bench::pool::plan::Traffic;
-use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
+use crate::bench::pool::WorkerPool;
+use crate::bench::pool::orders::{AwaitHotKey, FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, WriteHotKey};
+use crate::bench::pool::plan::{PoolPlan, Traffic};
 use crate::figure;
 use crate::figure::{Figure, Measured, number, time};
 use crate::stats::median;
@@ -177,20 +175,7 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
 
 pub(super) async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
-    let nodes = args.nodes as usize;
-    let plan = PoolPlan {
-        nodes,
-        regions: 1,
-        hosting: Hosting::Processes(nodes),
-        voters: nodes.min(3),
-        checkpoint_ms: 5000,
-        top_checkpoint_ms: None,
-        marks: false,
-        background_ms: None,
-        degree: None,
-        history: args.history,
-        closed: false,
-    };
+    let plan = PoolPlan { history: args.history, ..PoolPlan::processes(args.nodes as usize) };
     let host = Host::here();
     let steps = args.repetitions * if args.hot_ms > 0 { 2 } else { 1 };
     let progress = bar(u64::from(steps) + 1, "starting");
@@ -270,29 +255,18 @@ impl Bench {
     async fn flood(&mut self, args: &ThroughputArgs) -> Result<FloodResult, CliError> {
         let batch = args.batch as usize;
         let payload = args.payload as usize;
-        let flood = Flood { writer: 0, keys: args.keys, before: self.before, batch, payload };
+        let flood = Flood { keys: args.keys, before: self.before, batch, payload };
         self.before += 1;
-        self.pool.send_all(&WorkerCommand::Flood { flood }).await?;
-        let shares = self.pool.answers(FLOOD_TIMEOUT, flood_share).await?;
+        let shares = self.pool.ask_all(flood, FLOOD_TIMEOUT).await?;
         Ok(FloodResult::of(flood, &shares))
     }
 
     async fn write_hot_key(&mut self, args: &ThroughputArgs) -> Result<Hot, CliError> {
         let first = self.hot_written + 1;
-        self.pool.send_all(&WorkerCommand::WriteHotKey { writer: 0, millis: args.hot_ms, first }).await?;
-        let hot_written = self.pool.answers(FLOOD_TIMEOUT, |message| match message {
-            WorkerMessage::HotKeyWritten { hot_writes } => Some(hot_writes),
-            _ => None,
-        });
-        let hot_writes = hot_written.await?.into_iter().flatten().next();
-        let hot_writes = hot_writes.ok_or_else(|| CliError::failed("no worker runs the writer node"))?;
+        let hot_writes = self.pool.ask(0, WriteHotKey { millis: args.hot_ms, first }, FLOOD_TIMEOUT).await?;
         self.hot_written += hot_writes.written;
-        self.pool.send_all(&WorkerCommand::AwaitHotKey { value: self.hot_written }).await?;
-        let arrived = self.pool.answers(FLOOD_TIMEOUT, |message| match message {
-            WorkerMessage::HotKeyArrived { states } => Some(states),
-            _ => None,
-        });
-        let states: BTreeMap<usize, HotKeyState> = arrived.await?.into_iter().flatten().collect();
+        let arrived = self.pool.ask_all(AwaitHotKey { value: self.hot_written }, FLOOD_TIMEOUT).await?;
+        let states: BTreeMap<usize, HotKeyState> = arrived.into_iter().flatten().collect();
         let elsewhere = states.iter().filter(|(index, _)| **index != 0);
         let seen = |(index, state): (&usize, &HotKeyState)| state.changes - self.seen.get(index).copied().unwrap_or(0);
         let seen: u64 = elsewhere.map(seen).sum();
@@ -313,13 +287,12 @@ impl FloodResult {
             let arrival_time = shares.iter().flat_map(|share| &share.held_us).filter(|(index, _)| of(*index));
             arrival_time.map(|(_, at)| *at).max().unwrap_or(begun).saturating_sub(begun)
         };
-        let mut received = Traffic::default();
-        shares.iter().for_each(|share| received.add(&share.received));
+        let received = Traffic::sum(shares.iter().map(|share| &share.received));
         let keys = flood.keys as f64;
         let rss: Option<u64> = shares.iter().map(|share| share.rss_kib).sum();
         Self {
             updates_per_s: per_second(flood.keys, arrival_time(&|_| true)),
-            accepted_per_s: per_second(flood.keys, arrival_time(&|index| index == flood.writer)),
+            accepted_per_s: per_second(flood.keys, arrival_time(&|index| index == 0)),
             cpu_us_per_update: shares.iter().map(|share| share.cpu_us).sum::<u64>() as f64 / keys,
             data_messages_per_update: received.of("SENSOR_UPDATE").0 as f64 / keys,
             bytes_per_update: received.bytes() as f64 / keys,

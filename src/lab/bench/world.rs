@@ -1,11 +1,27 @@
 //! Where the gateways of a benchmark run: in real processes, or simulated in virtual time.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
 use clap::Args;
 use serde::Serialize;
 
 use crate::bench::convergence::List;
-use crate::bench::pool::{Hosting, PoolPlan};
-use sensorctl_sim::crowd::{Links, Plan};
+use crate::bench::mark::{Agreement, Marked, TOP};
+use crate::bench::pool::WorkerPool;
+use crate::bench::pool::plan::{PoolPlan, name};
+use sensorctl_cli::error::CliError;
+use sensorctl_runtime::clock::machine_micros;
+use sensorctl_sim::crowd::{Links, Plan, ScaleSim};
+
+/// Virtual time between the starts of two gateways.
+pub(super) const START_INTERVAL_US: u64 = 1000;
+/// Time between polls of the marks. Each has its own time, so a measurement is not rounded to this.
+const POLL_US: u64 = 50_000;
+/// How long a cluster may take to do what is awaited.
+const TIMEOUT_US: u64 = 120_000_000;
 
 /// Arguments that say where the gateways run, and how long messages and writes take there.
 #[derive(Args, Clone, Debug)]
@@ -45,11 +61,11 @@ impl Transport {
 }
 
 impl WorldArgs {
-    /// Number of settings to measure.
-    pub(super) fn settings(&self) -> usize {
+    /// The settings to measure, as latencies between regions in ms. Real processes have one setting, `None`.
+    pub(super) fn settings(&self) -> Vec<Option<f64>> {
         match self.transport {
-            Transport::Tcp => 1,
-            Transport::Sim => self.far_ms.0.len(),
+            Transport::Tcp => vec![None],
+            Transport::Sim => self.far_ms.0.iter().copied().map(Some).collect(),
         }
     }
 
@@ -68,22 +84,127 @@ impl WorldArgs {
     }
 }
 
-/// The same cluster in real processes, which report elections and commits. `top_checkpoint_ms` is the time between
-/// global checkpoints, or `None` for the default.
-pub(super) fn pool(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> PoolPlan {
-    let all = (nodes * regions) as usize;
-    PoolPlan {
-        nodes: all,
-        regions: regions as usize,
-        hosting: Hosting::Processes(all),
-        voters: nodes as usize,
-        checkpoint_ms: 5000,
-        top_checkpoint_ms,
-        marks: true,
-        background_ms: Some(100),
-        degree: None,
-        history: false,
-        closed: false,
+/// A running cluster, real or simulated, that is watched through its marks.
+pub(super) struct Cluster {
+    gateways: Gateways,
+    /// Name of each gateway's region.
+    pub regions: Vec<String>,
+    /// Who leads and what is committed, by all marks so far.
+    pub agreement: Agreement,
+}
+
+enum Gateways {
+    Real(WorkerPool),
+    Simulated { sim: Box<ScaleSim>, marks: Rc<RefCell<Vec<Marked>>> },
+}
+
+impl Cluster {
+    /// Starts `regions` regions with `nodes` voters each, every one in its own process with a store.
+    /// `top_checkpoint_ms` is the time between global checkpoints, or `None` for the default.
+    pub(super) async fn real(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> Result<Self, CliError> {
+        let plan = PoolPlan {
+            regions: regions as usize,
+            voters: nodes as usize,
+            top_checkpoint_ms,
+            marks: true,
+            background_ms: Some(100),
+            ..PoolPlan::processes((nodes * regions) as usize)
+        };
+        let regions = (0..plan.nodes).map(|index| plan.region_name(index)).collect();
+        Self::start(Gateways::Real(WorkerPool::start(plan).await?), regions).await
+    }
+
+    /// Starts a cluster in virtual time.
+    pub(super) async fn simulated(plan: &Plan) -> Result<Self, CliError> {
+        let mut sim = Box::new(ScaleSim::new(plan.clone(), START_INTERVAL_US));
+        let marks: Rc<RefCell<Vec<Marked>>> = Rc::default();
+        let log = marks.clone();
+        sim.look_on(Box::new(move |at_us, index, seen| log.borrow_mut().extend(Marked::all_of(seen, index, at_us))));
+        let regions = (0..plan.nodes).map(|index| format!("r{}", plan.region_of(index))).collect();
+        Self::start(Gateways::Simulated { sim, marks }, regions).await
+    }
+
+    /// Waits until every region, and the top of several, has committed a checkpoint.
+    async fn start(gateways: Gateways, regions: Vec<String>) -> Result<Self, CliError> {
+        let mut cluster = Self { gateways, regions, agreement: Agreement::default() };
+        let mut groups: Vec<String> = cluster.members().into_keys().collect();
+        if groups.len() > 1 {
+            groups.push(TOP.to_owned());
+        }
+        let is_ready =
+            |agreement: &Agreement, _: &[Marked]| groups.iter().all(|it| agreement.index(it) > 0).then_some(());
+        cluster.until("not every group has committed something", is_ready).await?;
+        Ok(cluster)
+    }
+
+    /// Names of the gateways, by region.
+    pub(super) fn members(&self) -> BTreeMap<String, BTreeSet<String>> {
+        let mut members: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for (index, region) in self.regions.iter().enumerate() {
+            members.entry(region.clone()).or_default().insert(name(index));
+        }
+        members
+    }
+
+    /// The time on the clock of the marks.
+    pub(super) fn now_us(&self) -> u64 {
+        match &self.gateways {
+            Gateways::Real(_) => machine_micros(),
+            Gateways::Simulated { sim, .. } => sim.now(),
+        }
+    }
+
+    /// Lets time pass, and returns the marks since the last call.
+    pub(super) async fn run_for(&mut self, duration_us: u64) -> Result<Vec<Marked>, CliError> {
+        let marks = match &mut self.gateways {
+            Gateways::Real(pool) => pool.marks(Duration::from_micros(duration_us)).await?,
+            Gateways::Simulated { sim, marks } => {
+                sim.run_until(sim.now() + duration_us);
+                // Lets Ctrl-C be noticed.
+                tokio::task::yield_now().await;
+                marks.take()
+            }
+        };
+        marks.iter().for_each(|marked| self.agreement.observe(&marked.mark));
+        Ok(marks)
+    }
+
+    /// Lets time pass until `done` returns something for the newest marks. After two minutes, `failure` is the error.
+    pub(super) async fn until<T>(
+        &mut self,
+        failure: &str,
+        mut done: impl FnMut(&Agreement, &[Marked]) -> Option<T>,
+    ) -> Result<T, CliError> {
+        let deadline = self.now_us() + TIMEOUT_US;
+        while self.now_us() < deadline {
+            let marks = self.run_for(POLL_US).await?;
+            if let Some(result) = done(&self.agreement, &marks) {
+                return Ok(result);
+            }
+        }
+        Err(CliError::unreachable(format!("{failure} within two minutes")))
+    }
+
+    pub(super) async fn kill(&mut self, index: usize) -> Result<(), CliError> {
+        match &mut self.gateways {
+            Gateways::Real(pool) => pool.kill(index).await?,
+            Gateways::Simulated { sim, .. } => sim.kill(index),
+        }
+        Ok(())
+    }
+
+    /// The processes; `None` in virtual time.
+    pub(super) fn pool(&mut self) -> Option<&mut WorkerPool> {
+        match &mut self.gateways {
+            Gateways::Real(pool) => Some(pool),
+            Gateways::Simulated { .. } => None,
+        }
+    }
+
+    pub(super) async fn stop(self) {
+        if let Gateways::Real(pool) = self.gateways {
+            pool.stop().await;
+        }
     }
 }
 

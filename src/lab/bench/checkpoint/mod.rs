@@ -2,19 +2,15 @@
 
 mod stages;
 
-use std::time::Duration;
-
 use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::bench::failover::{round_trip, us, virtual_time};
+use crate::bench::bar;
+use crate::bench::failover::{round_trip, us};
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
-use crate::bench::pool::WorkerPool;
-use crate::bench::pool::orders::WorkerMessage;
-use crate::bench::world::{Transport, WorldArgs};
-use crate::bench::{bar, world};
+use crate::bench::world::{Cluster, Transport, WorldArgs};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
 use crate::stats::PercentilesMs;
@@ -23,8 +19,6 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};
-use sensorctl_runtime::task;
-use sensorctl_sim::crowd::{Plan, ScaleSim};
 
 use stages::{Observed, Stages, watch};
 
@@ -150,23 +144,16 @@ fn p50_text(times: PercentilesMs) -> String {
 
 pub(super) async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
-    let progress = bar(u64::from(args.checkpoints) * args.world.settings() as u64, "watching checkpoints");
-    let figures = match args.world.transport {
-        Transport::Tcp => vec![Timed::of(&args, None, &real(&args, &progress).await?)],
-        Transport::Sim => {
-            let mut figures = Vec::new();
-            for far_ms in args.world.far_ms.0.clone() {
-                let plan = args.world.plan(args.nodes, args.regions, far_ms, args.seed);
-                let wanted = args.checkpoints as usize;
-                let bar = progress.clone();
-                let computing = task::spawn_blocking(move || simulated(&plan, wanted, &bar));
-                let watched =
-                    computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation failed", &error)))?;
-                figures.push(Timed::of(&args, Some(far_ms), &watched));
-            }
-            figures
-        }
-    };
+    let settings = args.world.settings();
+    let progress = bar(u64::from(args.checkpoints) * settings.len() as u64, "watching checkpoints");
+    let mut figures = Vec::new();
+    for far_ms in settings {
+        let cluster = match far_ms {
+            None => Cluster::real(args.nodes, args.regions, Some(REAL_INTERVAL_MS)).await?,
+            Some(far_ms) => Cluster::simulated(&args.world.plan(args.nodes, args.regions, far_ms, args.seed)).await?,
+        };
+        figures.push(Timed::of(&args, far_ms, &observe(cluster, args.checkpoints as usize, &progress).await?));
+    }
     progress.finish_and_clear();
     let report = Report {
         schema: "sensorctl/bench-checkpoint/v1",
@@ -188,64 +175,51 @@ pub(super) async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliErr
     figure::check_thresholds(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())
 }
 
-/// Idle timeout for worker messages.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two global checkpoints of real processes.
-const INTERVAL_MS: u64 = 500;
+const REAL_INTERVAL_MS: u64 = 500;
+/// Time between polls of the marks. Two polls take less than the time between global checkpoints.
+const REAL_POLL_US: u64 = 200_000;
+const VIRTUAL_POLL_US: u64 = 1_000_000;
+/// How long a global checkpoint may take on average.
+const TIMEOUT_US: u64 = 60_000_000;
 
-async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Observed, CliError> {
-    let mut pool = WorkerPool::start(world::pool(args.nodes, args.regions, Some(INTERVAL_MS))).await?;
-    let mut notes = Vec::new();
-    let mut counted = 0;
-    // The first checkpoints only establish the groups.
-    while counted < args.checkpoints {
-        if let (_, WorkerMessage::Marked { node_index, at_us, mark }) = pool.next(TIMEOUT).await? {
-            let proposed = matches!(mark, Mark::Proposed { .. });
-            notes.push((at_us, node_index, mark));
-            counted += u32::from(proposed);
-            progress.set_position(u64::from(counted));
-        }
-    }
-    // Processes report in batches, but share one clock.
-    notes.sort_by_key(|(at, _, _)| *at);
-    let watched = watch(&notes, |node_index| pool.plan().region_name(node_index));
-    pool.stop().await;
-    Ok(watched)
-}
-
-/// Virtual time between polls of the marks.
-const POLL_US: u64 = 1_000_000;
-
-fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Observed, CliError> {
-    let mut scale_sim = ScaleSim::new(plan.clone(), 1000);
-    let into = virtual_time::note(&mut scale_sim);
-    virtual_time::ready(&mut scale_sim, plan, &into)?;
-    let begun = scale_sim.now();
-    let position = progress.position();
-    let mut notes = Vec::new();
-    let mut counted = 0;
-    while counted < wanted {
-        if scale_sim.now() > begun + 60_000_000 * (wanted as u64 + 1) {
+/// Watches `wanted` global checkpoints, and stops the cluster.
+async fn observe(mut cluster: Cluster, wanted: usize, progress: &ProgressBar) -> Result<Observed, CliError> {
+    let poll_us = if cluster.pool().is_some() { REAL_POLL_US } else { VIRTUAL_POLL_US };
+    let mut deadline = cluster.now_us() + 2 * TIMEOUT_US;
+    let mut marks = Vec::new();
+    let mut proposals = 0;
+    while proposals < wanted {
+        if cluster.now_us() > deadline {
             return Err(CliError::unreachable("global checkpoints have stopped"));
         }
-        scale_sim.run_until(scale_sim.now() + POLL_US);
-        notes.append(&mut into.take());
-        counted = notes.iter().filter(|(_, _, mark)| matches!(mark, Mark::Proposed { .. })).count();
-        progress.set_position(position + counted.min(wanted) as u64);
+        for marked in cluster.run_for(poll_us).await? {
+            if matches!(marked.mark, Mark::Proposed { .. }) {
+                proposals += 1;
+                deadline += TIMEOUT_US;
+                progress.inc(1);
+            }
+            marks.push(marked);
+        }
     }
-    scale_sim.run_until(scale_sim.now() + POLL_US);
-    notes.append(&mut into.take());
-    Ok(watch(&notes, |index| format!("r{}", plan.region_of(index))))
+    // The last proposal is still to be committed.
+    marks.extend(cluster.run_for(poll_us).await?);
+    // Processes report in batches, but share one clock.
+    marks.sort_by_key(|marked| marked.at_us);
+    let observed = watch(&marks, |index| cluster.regions[index].clone());
+    cluster.stop().await;
+    Ok(observed)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bench::world::three_regions;
 
-    #[test]
-    fn a_checkpoint_costs_a_round_trip_across_and_one_within_with_its_write() {
-        let plan = world::three_regions(50_000, 0.0, 3_000, 2);
-        let watched = simulated(&plan, 3, &ProgressBar::hidden()).unwrap();
+    #[tokio::test]
+    async fn a_checkpoint_costs_a_round_trip_across_and_one_within_with_its_write() {
+        let cluster = Cluster::simulated(&three_regions(50_000, 0.0, 3_000, 2)).await.unwrap();
+        let watched = observe(cluster, 3, &ProgressBar::hidden()).await.unwrap();
         assert!(watched.remote.len() >= 2, "{watched:?}");
         for stages in &watched.remote {
             assert_eq!(stages.write_us, 3_000, "one write: {stages:?}");

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::bench::mark::Mark;
+use crate::bench::mark::{Mark, Marked};
 
 /// The stages of a global checkpoint in µs. Their sum is its whole time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -49,23 +49,22 @@ pub(super) struct Observed {
 /// time to handle one frame.
 const HANDLING_US: u64 = 1000;
 
-/// Computes the stages from marks in the order of time. Each has its time and the number of its gateway, for which
-/// `region_of` gives the region.
-pub(super) fn watch(notes: &[(u64, usize, Mark)], region_of: impl Fn(usize) -> String) -> Observed {
+/// Computes the stages from marks in the order of time. `region_of` gives the region of a gateway.
+pub(super) fn watch(notes: &[Marked], region_of: impl Fn(usize) -> String) -> Observed {
     let mut watched = Observed::default();
-    let proposals = notes.iter().enumerate().filter_map(|(i, (at, node_index, mark))| match mark {
-        Mark::Proposed { index } => Some((i, *at, *node_index, *index)),
+    let proposals = notes.iter().enumerate().filter_map(|(i, Marked { at_us, node_index, mark })| match mark {
+        Mark::Proposed { index } => Some((i, *at_us, *node_index, *index)),
         _ => None,
     });
     for (first, begun, leader, wanted) in proposals {
-        let counted = notes[first..].iter().position(|(_, node_index, mark)| {
+        let counted = notes[first..].iter().position(|Marked { node_index, mark, .. }| {
             *node_index == leader && matches!(mark, Mark::Counted { index } if *index == wanted)
         });
         let Some(counted) = counted.map(|offset| first + offset) else { continue };
-        let over = notes[counted].0;
+        let over = notes[counted].at_us;
         let within = &notes[first..=counted];
-        let decided = within.iter().rev().find_map(|(at, node_index, mark)| match mark {
-            Mark::Returned { index, region } if *index == wanted && *node_index == leader => Some((*at, region)),
+        let decided = within.iter().rev().find_map(|Marked { at_us, node_index, mark }| match mark {
+            Mark::Returned { index, region } if *index == wanted && *node_index == leader => Some((*at_us, region)),
             _ => None,
         });
         match decided.filter(|(at, _)| over - at <= HANDLING_US) {
@@ -78,25 +77,25 @@ pub(super) fn watch(notes: &[(u64, usize, Mark)], region_of: impl Fn(usize) -> S
 
 /// The stages of a checkpoint along the way through one region.
 fn stages_via(
-    notes: &[(u64, usize, Mark)],
+    notes: &[Marked],
     wanted: u64,
     region: &str,
     begun: u64,
     over: u64,
     region_of: &impl Fn(usize) -> String,
 ) -> Option<Stages> {
-    let passed = notes.iter().rposition(|(_, _, mark)| match mark {
+    let passed = notes.iter().rposition(|Marked { mark, .. }| match mark {
         Mark::Relayed { index, region: of } => *index == wanted && of == region,
         _ => false,
     })?;
-    let (passed_at, relay, _) = notes[passed];
+    let Marked { at_us: passed_at, node_index: relay, .. } = notes[passed];
     let before = &notes[..passed];
     let received = |by: usize| {
         let this = |mark: &Mark| matches!(mark, Mark::Received { index } if *index == wanted);
-        before.iter().find(|(_, node_index, mark)| *node_index == by && this(mark)).map(|(at, _, _)| *at)
+        before.iter().find(|Marked { node_index, mark, .. }| *node_index == by && this(mark)).map(|marked| marked.at_us)
     };
-    let (wrote_at, voter) = before.iter().rev().find_map(|(at, node_index, mark)| match mark {
-        Mark::Wrote { index } if *index == wanted && region_of(*node_index) == region => Some((*at, *node_index)),
+    let (wrote_at, voter) = before.iter().rev().find_map(|Marked { at_us, node_index, mark }| match mark {
+        Mark::Wrote { index } if *index == wanted && region_of(*node_index) == region => Some((*at_us, *node_index)),
         _ => None,
     })?;
     let relay_heard = received(relay)?;
@@ -121,7 +120,7 @@ mod tests {
     #[test]
     fn stages_follow_the_answers_that_decided_and_add_up() {
         let (index, region) = (7, || "r1".to_owned());
-        let notes = vec![
+        let notes = [
             (1000, 0, Mark::Proposed { index }),
             (31_000, 1, Mark::Received { index }),
             (32_000, 4, Mark::Received { index }),
@@ -135,6 +134,7 @@ mod tests {
             (99_000, 0, Mark::Counted { index: 8 }),
             (100_000, 0, Mark::Proposed { index: 9 }),
         ];
+        let notes = notes.map(|(at_us, node_index, mark)| Marked { at_us, node_index, mark });
         let watched = watch(&notes, region_of);
         assert_eq!(watched.local_us, [9_000], "no other region was needed");
         let stages = watched.remote[0];

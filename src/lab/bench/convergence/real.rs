@@ -7,9 +7,9 @@ use indicatif::ProgressBar;
 use crate::bench::convergence::result::{Repetition, Run, is_on_schedule};
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
-use crate::bench::pool::orders::{Share, WorkerCommand, WorkerMessage};
-use crate::bench::pool::plan::{Schedule, Traffic};
-use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
+use crate::bench::pool::WorkerPool;
+use crate::bench::pool::orders::{RawShare, Share, WriteRaw};
+use crate::bench::pool::plan::{Hosting, PoolPlan, Schedule, Traffic};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
 use sensorctl_cli::print::output::print_note;
@@ -97,23 +97,21 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
     };
     let voters = if setting.nodes / setting.regions < 3 { 1 } else { 3 };
     let plan = PoolPlan {
-        nodes: setting.nodes,
         regions: setting.regions,
         hosting,
         voters,
         checkpoint_ms: u64::from(crowd_factor(setting.nodes)) * 5000,
-        top_checkpoint_ms: None,
-        marks: false,
-        background_ms: None,
         degree: Some(setting.degree),
         history: options.history,
         closed: options.closed,
+        ..PoolPlan::processes(setting.nodes)
     };
     let instead = "raise it with `ulimit -Hn` as an administrator, or take --transport memory";
     open_files::allow(files(&setting, options)).map_err(|error| error.hint(instead))?;
     progress.set_message(format!("{setting}: starting"));
-    let mut joined = |joined| progress.set_message(format!("{setting}: starting, {joined} have joined"));
-    let pool = WorkerPool::start_watched(plan, &mut joined).await?;
+    let bar = progress.clone();
+    let joined = move |joined| bar.set_message(format!("{setting}: starting, {joined} have joined"));
+    let pool = WorkerPool::start_watched(plan, Box::new(joined)).await?;
     let mut bench = Bench { pool, setting, seed: options.seed, first: 0, frame_bytes: 0, raw: options.raw };
     let measured = bench.repetitions(options, progress).await;
     bench.pool.stop().await;
@@ -213,14 +211,14 @@ impl Bench {
         repetition.used_shared_tree |= shares.iter().any(|share| share.used_shared_tree);
         let behind: usize = shares.iter().map(|share| share.behind.len()).sum();
         let notes: Vec<_> = shares.into_iter().flat_map(|share| share.notes).collect();
-        repetition.times.add(&Times::of(schedule, &notes, regions).map_err(|(update, index)| {
-            let why = format!("node {index} did not receive update {update}; {behind} nodes were behind");
-            CliError::unreachable(why)
-        })?);
+        let times = Times::of(schedule, &notes, regions);
+        let times = times.map_err(|error| CliError::unreachable(format!("{error}; {behind} nodes were behind")))?;
+        repetition.times.add(&times);
         if self.raw {
-            let (latencies, missed) = self.plain(self.plain_count(count / RAW_SHARE)).await?;
-            repetition.raw.extend(latencies);
-            repetition.raw_missed += missed;
+            for share in self.plain(self.plain_count(count / RAW_SHARE)).await? {
+                repetition.raw.extend(share.latencies_us);
+                repetition.raw_missed += share.missed;
+            }
         }
         Ok(())
     }
@@ -250,29 +248,16 @@ impl Bench {
     }
 
     async fn push_on(&mut self, schedule: Schedule) -> Result<Vec<Share>, CliError> {
-        self.pool.send_all(&WorkerCommand::Write { schedule }).await?;
-        let duration = Duration::from_micros(schedule.duration_us());
-        self.pool
-            .answers(duration, |message| if let WorkerMessage::Wrote(share) = message { Some(share) } else { None })
-            .await
+        self.pool.ask_all(schedule, Duration::from_micros(schedule.duration_us())).await
     }
 
-    async fn plain(&mut self, count: u64) -> Result<(Vec<u64>, u64), CliError> {
-        let receivers = self.pool.receivers();
+    async fn plain(&mut self, count: u64) -> Result<Vec<RawShare>, CliError> {
         let schedule = self.schedule(count);
-        self.pool.send_all(&WorkerCommand::WriteRaw { schedule, receivers, bytes: self.frame_bytes }).await?;
-        let wrote = |message| match message {
-            WorkerMessage::WroteRaw { latencies_us, missed } => Some((latencies_us, missed)),
-            _ => None,
-        };
-        let answers = self.pool.answers(Duration::from_micros(schedule.duration_us()), wrote).await?;
-        let missed = answers.iter().map(|(_, missed)| missed).sum();
-        Ok((answers.into_iter().flat_map(|(latencies, _)| latencies).collect(), missed))
+        let write = WriteRaw { schedule, receivers: self.pool.receivers(), bytes: self.frame_bytes };
+        self.pool.ask_all(write, Duration::from_micros(schedule.duration_us())).await
     }
 }
 
 fn received(shares: &[Share]) -> Traffic {
-    let mut sum = Traffic::default();
-    shares.iter().for_each(|share| sum.add(&share.received));
-    sum
+    Traffic::sum(shares.iter().map(|share| &share.received))
 }

@@ -356,8 +356,7 @@ fn raw_percentiles(repetitions: &[Repetition]) -> Option<Percentiles> {
 }
 
 fn traffic(repetitions: &[Repetition], per: f64) -> BTreeMap<String, PerNodeUpdate> {
-    let mut sum = Traffic::default();
-    repetitions.iter().for_each(|r| sum.add(&r.received));
+    let sum = Traffic::sum(repetitions.iter().map(|r| &r.received));
     let per = per * repetitions.len().max(1) as f64;
     let each = |(kind, (messages, bytes)): (String, (u64, u64))| {
         (kind, PerNodeUpdate { messages: messages as f64 / per, bytes: bytes as f64 / per })

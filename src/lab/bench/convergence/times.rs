@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::Schedule;
 use crate::stats::{histogram, record};
+use sensorctl_cli::error::CliError;
 
 /// Times in µs of one repetition.
 #[derive(Clone)]
@@ -60,14 +61,11 @@ impl Times {
     }
 
     /// Computes the times from a schedule and from what each gateway recorded.
-    ///
-    /// # Errors
-    /// The first update that did not reach a gateway, and the number of that gateway.
     pub(crate) fn of(
         schedule: Schedule,
         notes: &[ArrivalLog],
         region_of: impl Fn(usize) -> usize,
-    ) -> Result<Self, (u64, usize)> {
+    ) -> Result<Self, NotReceived> {
         let received: Vec<(usize, ByWriter)> = notes.iter().map(|notes| (notes.node_index, by_writer(notes))).collect();
         let mut times = Self { heat: HeatMap::new(schedule.nodes), ..Self::default() };
         let mut arrivals = Vec::with_capacity(received.len());
@@ -78,7 +76,8 @@ impl Times {
             let mut others = due;
             for (index, received) in &received {
                 let seen = received.get(&writer).map(Vec::as_slice).unwrap_or_default();
-                let at = seen.get(seen.partition_point(|(other, _)| *other < update)).ok_or((update, *index))?.1;
+                let arrival = seen.get(seen.partition_point(|(other, _)| *other < update));
+                let at = arrival.ok_or(NotReceived { update, node_index: *index })?.1;
                 times.heat.note(writer, *index, at.saturating_sub(due));
                 let last = if region_of(*index) == region_of(writer) { &mut own } else { &mut others };
                 *last = at.max(*last);
@@ -98,6 +97,20 @@ impl Times {
             record(&mut times.other_regions, others.saturating_sub(due));
         }
         Ok(times)
+    }
+}
+
+/// The first update that did not reach a gateway.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("node {node_index} did not receive update {update}")]
+pub(crate) struct NotReceived {
+    update: u64,
+    node_index: usize,
+}
+
+impl From<NotReceived> for CliError {
+    fn from(error: NotReceived) -> Self {
+        Self::unreachable(error.to_string())
     }
 }
 
@@ -195,6 +208,7 @@ mod tests {
         let notes = [ArrivalLog { node_index: 0, arrivals: vec![(1, 0, newest + 40)] }];
         let times = Times::of(one, &notes, |_| 0).unwrap();
         assert_eq!((times.to_all.min(), times.to_all.max()), (40, 1_040));
-        assert!(matches!(Times::of(one, &[ArrivalLog::default()], |_| 0), Err((0, 0))), "what is missing is named");
+        let missing = Times::of(one, &[ArrivalLog::default()], |_| 0).err();
+        assert_eq!(missing, Some(NotReceived { update: 0, node_index: 0 }), "what is missing is named");
     }
 }

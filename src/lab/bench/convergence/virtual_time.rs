@@ -10,6 +10,7 @@ use crate::bench::convergence::times::Times;
 use crate::bench::pool::nodes::{resident_kib, update_of};
 use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::{Schedule, Traffic};
+use crate::bench::world::START_INTERVAL_US;
 use crate::stats::record;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
@@ -17,8 +18,6 @@ use sensorctl_sim::crowd::{DISK_US, Links, Plan, ScaleSim};
 use sensorctl_sim::flood;
 use sensorctl_sim::flood::Flood;
 
-/// Virtual time between the starts of two gateways.
-const START_INTERVAL_US: u64 = 1000;
 /// Virtual time within which all gateways must have joined and converged.
 const CONVERGE_TIMEOUT_US: u64 = 300_000_000;
 /// Virtual time until the gateways have chosen their neighbours.
@@ -91,9 +90,7 @@ pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBa
         let arrivals = scale_sim.take_held().into_iter().enumerate();
         let notes: Vec<ArrivalLog> =
             arrivals.map(|(index, arrivals)| ArrivalLog { node_index: index, arrivals }).collect();
-        let times = Times::of(schedule, &notes, |index| plan.region_of(index)).map_err(|(update, index)| {
-            CliError::unreachable(format!("node {index} did not receive update {update}"))
-        })?;
+        let times = Times::of(schedule, &notes, |index| plan.region_of(index))?;
         let received = Traffic(sent.into_iter().map(|(kind, sums)| (kind.to_owned(), sums)).collect());
         repetitions.push(Repetition { times, received, rss_kib: resident_kib(), ..Repetition::default() });
     }

@@ -1,18 +1,17 @@
 //! `bench failover`: how long a region, or the top, cannot commit after its leader was killed.
 
 mod trial;
-mod real;
+mod kill;
 mod report;
-pub(super) mod virtual_time;
 
 use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
 
+use crate::bench::bar;
 use crate::bench::host::Host;
-use crate::bench::world::{Transport, WorldArgs};
-use crate::bench::{bar, world};
+use crate::bench::world::{Cluster, Transport, WorldArgs};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
 use crate::stats::PercentilesMs;
@@ -21,8 +20,6 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, number, text, wide};
-use sensorctl_runtime::task;
-use sensorctl_sim::crowd::Plan;
 
 use trial::{Failover, Victim};
 
@@ -146,36 +143,22 @@ pub(super) fn round_trip(ms: Option<f64>) -> String {
 pub(super) async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let victims = victims(&args)?;
-    let progress = bar(u64::from(args.kills) * (victims.len() * args.world.settings()) as u64, "killing leaders");
-    let measured = match args.world.transport {
-        Transport::Tcp => {
-            let failovers = real::failovers(
-                world::pool(args.nodes, args.regions, None),
-                &victims,
-                args.kills,
-                args.seed,
-                &progress,
-            )
-            .await?;
-            vec![(None, failovers)]
+    let settings = args.world.settings();
+    let progress = bar(u64::from(args.kills) * (victims.len() * settings.len()) as u64, "killing leaders");
+    let mut measured = Vec::new();
+    for far_ms in settings {
+        let mut failovers = Vec::new();
+        if let Some(far_ms) = far_ms {
+            let plan = args.world.plan(args.nodes, args.regions, far_ms, args.seed);
+            for victim in &victims {
+                failovers.extend(kill::simulated(&plan, *victim, args.kills, &progress).await?);
+            }
+        } else {
+            let cluster = Cluster::real(args.nodes, args.regions, None).await?;
+            failovers = kill::real(cluster, &victims, args.kills, args.seed, &progress).await?;
         }
-        Transport::Sim => {
-            let plan = |far: f64| args.world.plan(args.nodes, args.regions, far, args.seed);
-            let plans: Vec<(f64, Plan)> = args.world.far_ms.0.iter().map(|far| (*far, plan(*far))).collect();
-            let kills = args.kills;
-            let bar = progress.clone();
-            let victims = victims.clone();
-            let computing = task::spawn_blocking(move || {
-                let mut measured = Vec::new();
-                for (far, plan) in plans {
-                    let all = victims.iter().map(|v| virtual_time::failovers(&plan, *v, kills, &bar));
-                    measured.push((Some(far), all.collect::<Result<Vec<_>, _>>()?.concat()));
-                }
-                Ok(measured)
-            });
-            computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation failed", &error)))?
-        }
-    };
+        measured.push((far_ms, failovers));
+    }
     progress.finish_and_clear();
     let report = report(&args, measured);
     if let Some(path) = &args.report {

@@ -1,10 +1,10 @@
-//! Knows which gateway leads which group, and measures how long it takes until another one leads and commits.
+//! Chooses the victims of a failover, and measures how long it takes until another one leads and commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::bench::mark::{Mark, TOP};
+use crate::bench::mark::{Agreement, GroupState, Mark, TOP};
 
 /// What is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
@@ -48,70 +48,6 @@ pub(crate) struct Failover {
     pub ms: f64,
 }
 
-/// The newest known leader and the newest committed index of each group.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Agreement {
-    groups: BTreeMap<String, GroupState>,
-}
-
-#[derive(Clone, Debug, Default)]
-struct GroupState {
-    leader: String,
-    term: u64,
-    index: u64,
-}
-
-impl Agreement {
-    /// Takes a mark into account, unless it is older than what is known. Gateways that restart receive old messages
-    /// again.
-    pub(crate) fn observe(&mut self, mark: &Mark) {
-        match mark {
-            Mark::Leads { group, node, term } => {
-                let group_state = self.groups.entry(group.clone()).or_default();
-                if *term > group_state.term {
-                    group_state.term = *term;
-                    group_state.leader = node.clone();
-                }
-            }
-            Mark::Committed { group, node, index } => {
-                let group_state = self.groups.entry(group.clone()).or_default();
-                if *index > group_state.index {
-                    group_state.index = *index;
-                    group_state.leader = node.clone();
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// The leader of a group.
-    pub(crate) fn leader(&self, group: &str) -> Option<&str> {
-        self.groups.get(group).map(|group_state| group_state.leader.as_str())
-    }
-
-    /// The newest committed index of a group.
-    pub(crate) fn index(&self, group: &str) -> u64 {
-        self.groups.get(group).map_or(0, |group_state| group_state.index)
-    }
-
-    /// The groups that these gateways lead, each with its newest committed index.
-    pub(crate) fn led_by(&self, nodes: &BTreeSet<String>) -> Vec<(String, u64)> {
-        let led = self.groups.iter().filter(|(_, group_state)| nodes.contains(&group_state.leader));
-        led.map(|(group, group_state)| (group.clone(), group_state.index)).collect()
-    }
-
-    /// True if each of these groups has committed a checkpoint.
-    pub(crate) fn has_committed<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> bool {
-        groups.into_iter().all(|group| self.groups.get(group).is_some_and(|group_state| group_state.index > 0))
-    }
-}
-
-/// Names of all groups in a cluster with these regions.
-pub(super) fn groups(regions: &BTreeSet<String>) -> Vec<String> {
-    let top = (regions.len() > 1).then(|| TOP.to_owned());
-    regions.iter().cloned().chain(top).collect()
-}
-
 /// A failover that is being measured.
 pub(super) struct Trial {
     victim: Victim,
@@ -151,7 +87,7 @@ impl Trial {
                 (region.clone(), members[&region].clone(), TOP.to_owned())
             }
         };
-        let before = agreement.groups.get(&group)?.clone();
+        let before = agreement.group(&group)?.clone();
         Some(Self { victim, killed, dead, group, before, killed_at: 0, elected: None })
     }
 

@@ -4,12 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bench::pool::nodes;
-use crate::bench::pool::nodes::{Flooded, HOT, Nodes, flooded};
-use crate::bench::pool::orders::{FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, HotKeyWrites, Kept, Stream, Streamed};
-use crate::bench::pool::plan::name;
+use crate::bench::pool::nodes::{Flooded, HOT, Nodes, flooded, stopped, write_paced};
+use crate::bench::pool::orders::{
+    AwaitHotKey, AwaitKeys, FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, HotKeyWrites, Kept, Stream, Streamed,
+    WriteHotKey,
+};
+use crate::bench::pool::plan::node_id;
 use crate::pace;
 use sensorctl_cli::error::CliError;
-use sensorctl_core::id::{Channel, NodeId};
+use sensorctl_core::id::Channel;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
@@ -25,10 +28,8 @@ const STREAM_POLLS: u64 = 50;
 impl Nodes {
     /// Writes the updates of a stream, at its fixed rate.
     pub(crate) async fn stream(&self, stream: Stream) -> Result<Streamed, CliError> {
-        let node =
-            self.node_at(stream.writer).ok_or_else(|| CliError::failed("the writer belongs to another worker"))?;
-        let tasks = tokio::runtime::Handle::current();
-        let streamed = pace::on_own_thread(move || {
+        let (_, node) = self.first()?;
+        let streamed = write_paced(move |tasks| {
             let turns = (stream.rate * stream.seconds).div_ceil(stream.keys).max(1);
             let written = turns * stream.keys;
             let begun = machine_micros();
@@ -49,19 +50,16 @@ impl Nodes {
                 pace::wait_until(begun + tick * STREAM_INTERVAL_US);
             }
             let took_us = machine_micros() - begun;
-            Ok::<_, AskError>(Streamed { written, newest: stream.value + turns - 1, took_us, rss_max_kib })
+            Ok(Streamed { written, newest: stream.value + turns - 1, took_us, rss_max_kib })
         });
-        streamed.await.map_err(|error| stopped(&error))
+        streamed.await
     }
 
     /// Waits until this worker's gateway has this value or a newer one for `keys` keys of the first gateway. Returns
     /// what it has received.
-    pub(crate) async fn await_keys(&self, keys: u64, value: u64) -> Result<Kept, CliError> {
-        let (Some((_, node)), Some(arrivals)) = (self.nodes.first(), self.received.first()) else {
-            return Err(CliError::failed("a worker has no node"));
-        };
-        let origin = NodeId::new(&name(0)).expect("a good name");
-        let wanted: Arc<Vec<Key>> = Arc::new((0..keys).map(|key| Key::new(origin.clone(), flooded(key))).collect());
+    pub(crate) async fn await_keys(&self, AwaitKeys { keys, value }: AwaitKeys) -> Result<Kept, CliError> {
+        let (_, node) = self.first()?;
+        let wanted: Arc<Vec<Key>> = Arc::new((0..keys).map(|key| Key::new(node_id(0), flooded(key))).collect());
         let all = async {
             loop {
                 let wanted = wanted.clone();
@@ -77,9 +75,9 @@ impl Nodes {
         };
         let at_us = tokio::time::timeout(FLOOD_TIMEOUT, all).await;
         let at_us = at_us.map_err(|_| CliError::unreachable("a node did not receive the written updates"))?;
-        let arrivals = arrivals.lock().expect("the lock is not poisoned");
+        let arrivals = self.received[0].lock().expect("the lock is not poisoned");
         Ok(Kept {
-            at_us: at_us.map_err(|error| stopped(&error))?,
+            at_us: at_us.map_err(stopped)?,
             changes: arrivals.flooded.keys,
             members_before_keys: arrivals.flooded.members.len() as u64,
             received: self.traffic(),
@@ -87,19 +85,16 @@ impl Nodes {
         })
     }
 
-    /// Writes a flood if the gateway to write to belongs to this worker. Waits until all gateways of this worker hold
-    /// the flood.
+    /// Writes a flood if gateway 0 belongs to this worker. Waits until all gateways of this worker hold the flood.
     pub(crate) async fn flood(&self, flood: Flood) -> Result<FloodShare, CliError> {
         let before = self.traffic();
         let cpu_before = nodes::cpu_us();
-        let writing = match self.node_at(flood.writer) {
-            Some(node) => Some(write(node, flood).await?),
-            None => None,
-        };
+        let (index, node) = self.first()?;
+        let begun_us = if index == 0 { Some(write(node, flood).await?) } else { None };
         let until = flood.keys * (flood.before + 1);
         let held_us = self.all_arrived(|arrivals| (arrivals.keys >= until).then_some(arrivals.keys_us)).await?;
         Ok(FloodShare {
-            begun_us: writing,
+            begun_us,
             held_us,
             received: self.traffic().since(&before),
             cpu_us: nodes::cpu_us() - cpu_before,
@@ -107,16 +102,13 @@ impl Nodes {
         })
     }
 
-    /// Writes one key as fast as possible, if the gateway to write to belongs to this worker.
+    /// Writes one key as fast as possible.
     pub(crate) async fn write_hot_key(
         &self,
-        writer: usize,
-        millis: u64,
-        first: u64,
-    ) -> Result<Option<HotKeyWrites>, CliError> {
-        let Some(node) = self.node_at(writer) else { return Ok(None) };
-        let tasks = tokio::runtime::Handle::current();
-        let hot_written = pace::on_own_thread(move || {
+        WriteHotKey { millis, first }: WriteHotKey,
+    ) -> Result<HotKeyWrites, CliError> {
+        let (_, node) = self.first()?;
+        let hot_written = write_paced(move |tasks| {
             let channel = Channel::new(HOT).expect("a good name");
             let begun = machine_micros();
             let mut written = 0;
@@ -126,14 +118,14 @@ impl Nodes {
                 written += 1;
             }
             let stopped_us = machine_micros();
-            Ok::<_, AskError>(HotKeyWrites { written, took_us: stopped_us - begun, stopped_us })
+            Ok(HotKeyWrites { written, took_us: stopped_us - begun, stopped_us })
         });
-        hot_written.await.map(Some).map_err(|error| stopped(&error))
+        hot_written.await
     }
 
     /// Waits until all gateways of this worker hold this value of the hot key, or a newer one.
-    pub(crate) async fn await_hot_key(&self, value: u64) -> Result<Vec<(usize, HotKeyState)>, CliError> {
-        self.all_arrived(|arrivals| (arrivals.hot.newest >= value).then_some(arrivals.hot)).await
+    pub(crate) async fn await_hot_key(&self, wanted: AwaitHotKey) -> Result<Vec<(usize, HotKeyState)>, CliError> {
+        self.all_arrived(|arrivals| (arrivals.hot.newest >= wanted.value).then_some(arrivals.hot)).await
     }
 
     async fn all_arrived<T>(&self, done: impl Fn(&Flooded) -> Option<T>) -> Result<Vec<(usize, T)>, CliError> {
@@ -158,8 +150,7 @@ impl Nodes {
 
 /// Submits all readings as fast as the gateway accepts them. Returns when that began.
 async fn write(node: NodeHandle, flood: Flood) -> Result<u64, CliError> {
-    let tasks = tokio::runtime::Handle::current();
-    let written = pace::on_own_thread(move || {
+    let written = write_paced(move |tasks| {
         let now = node.clock().now().wall;
         let value = flood.before + 1;
         let reading = |key| (flooded(key), nodes::update_of(value, flood.payload, now));
@@ -170,11 +161,7 @@ async fn write(node: NodeHandle, flood: Flood) -> Result<u64, CliError> {
         for batch in batches {
             tasks.block_on(node.sense(batch))?;
         }
-        Ok::<_, AskError>(begun)
+        Ok(begun)
     });
-    written.await.map_err(|error| stopped(&error))
-}
-
-fn stopped(error: &AskError) -> CliError {
-    CliError::because("a node has stopped", error)
+    written.await
 }

@@ -3,8 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
+use tokio::runtime::Handle;
+
 use crate::bench::pool::orders::HotKeyState;
 use crate::bench::pool::plan::{CHANNEL, Traffic, index_of};
+use crate::pace;
+use sensorctl_cli::error::CliError;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::message::Message;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Reading};
@@ -13,7 +17,7 @@ use sensorctl_core::system;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::Activity;
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_runtime::runner::NodeHandle;
+use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Prefix of the channels that a flood writes.
 const FLOODED: &str = "flood/";
@@ -46,10 +50,22 @@ impl Nodes {
         futures_util::future::join_all(answers).await.into_iter().any(|answer| answer.unwrap_or(false))
     }
 
-    /// The gateway with this number; `None` if it belongs to another worker.
-    pub(crate) fn node_at(&self, index: usize) -> Option<NodeHandle> {
-        self.nodes.iter().find(|(at, _)| *at == index).map(|(_, node)| node.clone())
+    /// The number and the handle of the worker's first gateway.
+    pub(crate) fn first(&self) -> Result<(usize, NodeHandle), CliError> {
+        self.nodes.first().cloned().ok_or_else(|| CliError::failed("a worker has no node"))
     }
+}
+
+/// Runs `write` on its own thread, where it can wait for exact moments. It calls gateways through the runtime's handle.
+pub(super) async fn write_paced<T: Send + 'static>(
+    write: impl FnOnce(Handle) -> Result<T, AskError> + Send + 'static,
+) -> Result<T, CliError> {
+    let tasks = Handle::current();
+    pace::on_own_thread(move || write(tasks)).await.map_err(stopped)
+}
+
+pub(super) fn stopped(error: AskError) -> CliError {
+    CliError::because("a node has stopped", &error)
 }
 
 /// What a gateway has received. Recorded on the task of the gateway.

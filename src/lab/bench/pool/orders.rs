@@ -1,92 +1,135 @@
-//! The messages between a benchmark and its workers. For workers in other processes, each message is a line of JSON.
+//! The messages between a benchmark and its workers. Each message is a line of JSON.
 
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
-use crate::bench::mark::Mark;
-use crate::bench::pool::plan::{ClusterPlan, NodePlan, Schedule, Traffic};
+use crate::bench::mark::Marked;
+use crate::bench::pool::plan::{NodePlan, PoolPlan, Schedule, Traffic};
 use sensorctl_core::id::Hash;
 use sensorctl_core::roster::Change;
 
 /// How long a flood may take to reach all gateways.
 pub(crate) const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A command to a worker.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(tag = "order", rename_all = "snake_case")]
-pub(crate) enum WorkerCommand {
-    /// Open the ports. Answered by [`WorkerMessage::Bound`].
-    Bind { nodes: Vec<NodePlan>, cluster: ClusterPlan },
-    /// Start the gateways, each with the addresses that it contacts first. Answered by [`WorkerMessage::Ready`] when every
-    /// gateway sees `members` gateways alive and a checkpoint. With `marks`, the worker reports elections, commits and
-    /// deaths from then on, by [`WorkerMessage::Marked`]. The roster names all gateways of a closed cluster.
-    Join { bootstrap: Vec<Vec<String>>, members: usize, background_ms: Option<u64>, marks: bool, roster: Vec<Change> },
-    /// Write the updates of the schedule that are for the worker's gateways, and wait until these gateways hold all
-    /// updates. Answered by [`WorkerMessage::Wrote`].
-    Write { schedule: Schedule },
-    /// Send frames to all receivers over plain TCP, and wait for the answer to each. Answered by [`WorkerMessage::WroteRaw`].
-    WriteRaw { schedule: Schedule, receivers: Vec<String>, bytes: usize },
-    /// Write many keys as fast as possible, if the gateway to write to belongs to the worker. Wait until all gateways
-    /// of the worker hold them. Answered by [`WorkerMessage::Flooded`].
-    Flood { flood: Flood },
-    /// Write one key as fast as possible for `millis`, with values from `first` on, if the gateway to write to belongs
-    /// to the worker. Answered by [`WorkerMessage::HotKeyWritten`].
-    #[serde(rename = "heat")]
-    WriteHotKey { writer: usize, millis: u64, first: u64 },
-    /// Wait until all gateways of the worker hold this value of the hot key, or a newer one. Answered by
-    /// [`WorkerMessage::HotKeyArrived`].
-    #[serde(rename = "cool")]
-    AwaitHotKey { value: u64 },
-    /// Write a stream on a gateway of the worker. Answered by [`WorkerMessage::Streamed`].
-    Stream { stream: Stream },
-    /// Wait until the worker's gateway holds this value, or a newer one, of `keys` keys that the first gateway has
-    /// written. Answered by [`WorkerMessage::Kept`].
-    Kept { keys: u64, value: u64 },
+/// A command to a worker. A worker executes its commands in order, and answers each one.
+pub(crate) trait Command: Clone {
+    type Answer: Serialize + DeserializeOwned;
+
+    fn into_any(self) -> AnyCommand;
+}
+
+/// Declares the commands, each with the type of its answer.
+macro_rules! commands {
+    ($($command:ident => $answer:ty,)*) => {
+        /// A [`Command`] as it is sent.
+        #[derive(Serialize, Deserialize)]
+        pub(crate) enum AnyCommand {
+            $($command($command),)*
+        }
+
+        $(impl Command for $command {
+            type Answer = $answer;
+
+            fn into_any(self) -> AnyCommand {
+                AnyCommand::$command(self)
+            }
+        })*
+    };
+}
+
+commands! {
+    Bind => Bound,
+    Join => (),
+    Schedule => Share,
+    WriteRaw => RawShare,
+    Flood => FloodShare,
+    WriteHotKey => HotKeyWrites,
+    AwaitHotKey => Vec<(usize, HotKeyState)>,
+    Stream => Streamed,
+    AwaitKeys => Kept,
 }
 
 /// A message from a worker.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(tag = "told", rename_all = "snake_case")]
+#[derive(Serialize, Deserialize)]
 pub(crate) enum WorkerMessage {
-    /// The ports are open: addresses of the gateways in the order of the plan, their keys if the cluster is closed, and the address
-    /// for plain TCP frames.
-    Bound { peers: Vec<String>, keys: Vec<Hash>, raw: String },
+    /// The answer to the oldest command that has none yet.
+    Answer(Box<RawValue>),
     /// The gateways of the worker are starting, and know this many gateways on average.
     Joining { known: usize },
-    /// All gateways of the worker are in the cluster.
-    Ready,
-    /// All updates of a schedule were written and have arrived.
-    Wrote(Share),
-    /// Latencies of the plain TCP frames of this worker, in µs.
-    WroteRaw { latencies_us: Vec<u64>, missed: u64 },
-    /// A flood has reached the worker's gateways.
-    Flooded { share: FloodShare },
-    /// The hot key was written; `None` if another worker writes it.
-    #[serde(rename = "heated")]
-    HotKeyWritten {
-        #[serde(rename = "heat")]
-        hot_writes: Option<HotKeyWrites>,
-    },
-    /// For each gateway of the worker, its number and what it has received of the hot key.
-    #[serde(rename = "cooled")]
-    HotKeyArrived {
-        #[serde(rename = "heard")]
-        states: Vec<(usize, HotKeyState)>,
-    },
-    /// A stream was written.
-    Streamed { streamed: Streamed },
-    /// What the worker's gateway has received.
-    Kept { kept: Kept },
     /// An election, a commit or a death was observed at a gateway.
-    Marked {
-        #[serde(rename = "place")]
-        node_index: usize,
-        at_us: u64,
-        mark: Mark,
-    },
+    Marked(Marked),
     /// The worker failed to execute a command.
     Failed { why: String },
+}
+
+/// Opens the ports of these gateways.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Bind {
+    pub nodes: Vec<NodePlan>,
+    pub plan: PoolPlan,
+}
+
+/// The ports that a worker has opened.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Bound {
+    /// Addresses of the gateways, in the order of the command.
+    pub peers: Vec<String>,
+    /// Their keys, if the cluster is closed.
+    pub keys: Vec<Hash>,
+    /// Address for plain TCP frames.
+    pub raw: String,
+}
+
+/// Starts the gateways, and waits until each sees `members` gateways alive and a checkpoint.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Join {
+    /// For each gateway, the addresses that it contacts first.
+    pub bootstrap: Vec<Vec<String>>,
+    pub members: usize,
+    /// All gateways of a closed cluster.
+    pub roster: Vec<Change>,
+}
+
+/// Sends frames of `bytes` to all receivers over plain TCP, and waits for the answer to each.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct WriteRaw {
+    pub schedule: Schedule,
+    pub receivers: Vec<String>,
+    pub bytes: usize,
+}
+
+/// What one worker measured with plain TCP.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct RawShare {
+    /// Times from the send until the last receiver had the whole frame.
+    pub latencies_us: Vec<u64>,
+    /// Number of frames that were sent too late.
+    pub missed: u64,
+}
+
+/// Writes one key on the worker's first gateway as fast as possible for `millis`, with values from `first` on.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct WriteHotKey {
+    pub millis: u64,
+    pub first: u64,
+}
+
+/// Waits until all gateways of the worker hold this value of the hot key, or a newer one. The answer has the number
+/// and the state of each.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct AwaitHotKey {
+    pub value: u64,
+}
+
+/// Waits until the worker's first gateway holds this value, or a newer one, of `keys` keys that gateway 0 has written.
+/// Without keys it answers at once.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct AwaitKeys {
+    pub keys: u64,
+    pub value: u64,
 }
 
 /// What one worker measured for a schedule. Times are in µs of the machine's monotonic clock.
@@ -112,10 +155,8 @@ pub(crate) struct Share {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ArrivalLog {
     /// Number of the gateway.
-    #[serde(rename = "place")]
     pub node_index: usize,
     /// For each update: its number, the number of the gateway that wrote it, and the time of arrival.
-    #[serde(rename = "held")]
     pub arrivals: Vec<(u64, usize, u64)>,
 }
 
@@ -130,11 +171,9 @@ pub(crate) struct HotKeyState {
     pub at_us: u64,
 }
 
-/// Settings of a flood: a burst that writes many keys once each. They are the same for every worker.
+/// Writes many keys once each on gateway 0, as fast as possible. Every worker waits until its gateways hold them.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Flood {
-    /// Number of the gateway to write to.
-    pub writer: usize,
     /// Number of keys, which are written once each.
     pub keys: u64,
     /// Number of earlier floods with the same number of keys.
@@ -171,11 +210,9 @@ pub(crate) struct HotKeyWrites {
     pub stopped_us: u64,
 }
 
-/// Settings of a stream: updates at a fixed rate, which change the first keys of a flood round-robin.
+/// Writes updates on the worker's first gateway at a fixed rate. They change the first keys of a flood round-robin.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Stream {
-    /// Number of the gateway to write to.
-    pub writer: usize,
     /// Number of keys.
     pub keys: u64,
     /// Updates per second.
@@ -213,9 +250,4 @@ pub(crate) struct Kept {
     pub received: Traffic,
     /// Memory of the process in KiB; `None` if the system does not say.
     pub rss_kib: Option<u64>,
-}
-
-/// The result of a flood, if `message` is one.
-pub(crate) fn flood_share(message: WorkerMessage) -> Option<FloodShare> {
-    if let WorkerMessage::Flooded { share } = message { Some(share) } else { None }
 }

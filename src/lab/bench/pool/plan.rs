@@ -1,57 +1,145 @@
 //! The gateways of a cluster that is measured, and the schedule of its updates.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::params::CROWD;
 use sensorctl_core::rng::Rng;
 
 /// The channel whose updates are measured.
 pub(crate) const CHANNEL: &str = "bench";
 
+/// Where the gateways run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Hosting {
+    /// In this many processes, over TCP.
+    Processes(usize),
+    /// All in this process, over TCP.
+    Here,
+    /// All in this process, without sockets.
+    Memory,
+}
+
 /// Settings that all gateways of a cluster share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ClusterPlan {
-    /// Initial voters of every region.
-    pub voters: BTreeMap<String, Vec<String>>,
+pub(crate) struct PoolPlan {
+    /// Number of gateways.
+    pub nodes: usize,
+    /// Number of regions, among which the gateways are distributed evenly.
+    pub regions: usize,
+    pub hosting: Hosting,
+    /// Number of voters of each region.
+    pub voters: usize,
     /// Time between checkpoints.
     pub checkpoint_ms: u64,
     /// Time between global checkpoints; `None` for the default.
     pub top_checkpoint_ms: Option<u64>,
+    /// True if workers report elections, commits and deaths.
+    pub marks: bool,
+    /// Time between two readings of a sensor on each gateway; `None` for no sensor.
+    pub background_ms: Option<u64>,
     /// Number of neighbours that a gateway keeps in its region; `None` for the default.
     pub degree: Option<usize>,
-    /// Number of gateways.
-    pub nodes: usize,
-    /// True if gateways with a data directory keep a history.
+    /// True if gateways with a data directory keep a history. The others would need up to 64 MiB of memory each.
     pub history: bool,
-    /// True if the cluster is closed.
+    /// True if gateways authenticate with keys over TLS, as in a closed cluster.
     pub closed: bool,
+}
+
+impl PoolPlan {
+    /// One region in which each gateway has its own process. Up to three of them vote.
+    pub(crate) fn processes(nodes: usize) -> Self {
+        Self {
+            nodes,
+            regions: 1,
+            hosting: Hosting::Processes(nodes),
+            voters: nodes.min(3),
+            checkpoint_ms: 5000,
+            top_checkpoint_ms: None,
+            marks: false,
+            background_ms: None,
+            degree: None,
+            history: false,
+            closed: false,
+        }
+    }
+
+    /// Number of the region of a gateway.
+    pub(crate) fn region_of(&self, index: usize) -> usize {
+        index % self.regions
+    }
+
+    /// Name of the region of a gateway.
+    pub(crate) fn region_name(&self, index: usize) -> String {
+        match self.regions {
+            1 => "main".to_owned(),
+            _ => format!("r{}", self.region_of(index)),
+        }
+    }
+
+    pub(super) fn region_id(&self, index: usize) -> RegionId {
+        RegionId::new(&self.region_name(index)).expect("a good name")
+    }
+
+    pub(super) fn is_voter(&self, index: usize) -> bool {
+        index / self.regions < self.voters
+    }
+
+    /// The initial voters of every region.
+    pub(super) fn initial_voters(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
+        let mut voters: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
+        for index in (0..self.nodes).filter(|index| self.is_voter(*index)) {
+            voters.entry(self.region_id(index)).or_default().push(node_id(index));
+        }
+        voters
+    }
+
+    /// The gateways that a gateway contacts first. A voter contacts all other voters. Any other gateway contacts one
+    /// of its region, drawn from the earlier half: three voters could not serve all of them at once, and a link to a
+    /// contact stays as one of the gateway's neighbours.
+    pub(super) fn contacts(&self, index: usize) -> BTreeSet<usize> {
+        if self.is_voter(index) || self.nodes <= CROWD {
+            return (0..self.nodes).filter(|at| self.is_voter(*at)).collect();
+        }
+        let earlier = Rng::new(index as u64).below((index / self.regions / 2).max(self.voters));
+        BTreeSet::from([earlier * self.regions + self.region_of(index)])
+    }
+
+    pub(super) fn node(&self, index: usize, dir: &Path) -> NodePlan {
+        // Runs with many nodes per process measure the network, not the disk.
+        let dir = (self.hosting == Hosting::Processes(self.nodes)).then(|| dir.join(name(index)));
+        NodePlan { node_index: index, listen: "127.0.0.1:0".to_owned(), dir }
+    }
+
+    pub(super) fn workers(&self) -> usize {
+        match self.hosting {
+            Hosting::Processes(processes) => processes,
+            Hosting::Here | Hosting::Memory => 1,
+        }
+    }
 }
 
 /// Settings of one gateway.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NodePlan {
     /// Number of the gateway.
-    #[serde(rename = "place")]
     pub node_index: usize,
-    pub region: String,
     /// Address at which it accepts other gateways.
     pub listen: String,
     /// Data directory; `None` to keep everything in memory.
     pub dir: Option<PathBuf>,
 }
 
-impl NodePlan {
-    /// Name of the gateway.
-    pub(crate) fn id(&self) -> String {
-        name(self.node_index)
-    }
-}
-
 /// Name of the gateway with this number.
 pub(crate) fn name(index: usize) -> String {
     format!("n{index}")
+}
+
+pub(super) fn node_id(index: usize) -> NodeId {
+    NodeId::new(&name(index)).expect("a good name")
 }
 
 /// Number of the gateway with this name.
@@ -70,6 +158,13 @@ impl Traffic {
             let sum = self.0.entry(kind.clone()).or_default();
             *sum = (sum.0 + frames, sum.1 + bytes);
         }
+    }
+
+    /// The sum of the traffic of several gateways or times.
+    pub(crate) fn sum<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut sum = Self::default();
+        parts.into_iter().for_each(|part| sum.add(part));
+        sum
     }
 
     /// The traffic since `before`.
@@ -91,6 +186,8 @@ impl Traffic {
 }
 
 /// The schedule of updates, the same for every worker. It says when each update is due and on which gateway.
+///
+/// As a command, it makes a worker write the updates that are for its gateways, and wait until these hold all updates.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Schedule {
     /// When the first update is due, by the machine's monotonic clock in µs.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use crate::bench::pool::plan::Schedule;
+use crate::bench::pool::orders::{RawShare, WriteRaw};
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_runtime::clock::machine_micros;
@@ -41,31 +41,24 @@ async fn answer(mut stream: tokio::net::TcpStream) -> std::io::Result<()> {
     }
 }
 
-/// Sends the frames of the schedule that are for the gateways in `indices`. Blocks. Returns the latencies in µs from the
-/// send until the last receiver had the whole frame, and how many frames were sent too late.
-///
-/// # Errors
-/// If a receiver cannot be reached, or its connection breaks.
+/// Sends the frames of the schedule that are for the gateways in `indices`. Blocks.
 pub(super) fn write(
-    schedule: Schedule,
-    receivers: &[String],
-    bytes: usize,
+    WriteRaw { schedule, receivers, bytes }: &WriteRaw,
     indices: &[usize],
-) -> Result<(Vec<u64>, u64), CliError> {
+) -> Result<RawShare, CliError> {
     let mut streams = Vec::new();
     for receiver in receivers {
         let stream = TcpStream::connect(receiver)?;
         stream.set_nodelay(true)?;
         streams.push(stream);
     }
-    let mut frame = (bytes as u32).to_be_bytes().to_vec();
+    let mut frame = (*bytes as u32).to_be_bytes().to_vec();
     frame.resize(4 + bytes, b'x');
-    let mut latencies = Vec::new();
-    let mut missed = 0;
+    let mut share = RawShare::default();
     for (_, _, due) in schedule.updates().filter(|(_, writer, _)| indices.contains(writer)) {
         pace::wait_until(due);
         let begun = machine_micros();
-        missed += u64::from(begun > due + schedule.lateness_allowed_us());
+        share.missed += u64::from(begun > due + schedule.lateness_allowed_us());
         for stream in &mut streams {
             stream.write_all(&frame)?;
         }
@@ -75,7 +68,7 @@ pub(super) fn write(
             stream.read_exact(&mut at)?;
             last = last.max(u64::from_be_bytes(at));
         }
-        latencies.push(last - begun);
+        share.latencies_us.push(last - begun);
     }
-    Ok((latencies, missed))
+    Ok(share)
 }

@@ -1,30 +1,34 @@
 //! A worker of a benchmark: runs gateways, writes updates when they are due, and records when each one arrives.
 //!
-//! In its own process it reads commands from stdin. In the process of the benchmark it gets them through a channel.
+//! In its own process it reads commands from stdin. In the process of the benchmark it reads them from a pipe in memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, DuplexStream};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
-use crate::bench::mark::Mark;
-use crate::bench::pool::nodes::{Nodes, SharedReceived, cpu_us, note, resident_kib, update_of};
-use crate::bench::pool::orders::{ArrivalLog, Share, WorkerCommand, WorkerMessage};
-use crate::bench::pool::plan::{CHANNEL, ClusterPlan, NodePlan, Schedule};
+use crate::bench::mark::Marked;
+use crate::bench::pool::nodes::{Nodes, SharedReceived, cpu_us, note, resident_kib, stopped, update_of, write_paced};
+use crate::bench::pool::orders::{
+    AnyCommand, ArrivalLog, AwaitHotKey, AwaitKeys, Bind, Bound, Command, Flood, Join, Share, Stream, WorkerMessage,
+    WriteHotKey, WriteRaw,
+};
+use crate::bench::pool::plan::{CHANNEL, Hosting, NodePlan, PoolPlan, Schedule, node_id};
 use crate::bench::pool::raw;
 use crate::bench::pool::starting::Starting;
 use crate::pace;
 use sensorctl_cli::error::CliError;
-use sensorctl_core::id::{Channel, NodeId, RegionId, Voter};
+use sensorctl_core::id::{Channel, Voter};
 use sensorctl_core::node::Node;
 use sensorctl_core::params::{LivenessParams, Params};
 use sensorctl_core::reading::Reading;
 use sensorctl_core::roster::Roster;
-use sensorctl_core::view::{Activity, Liveness};
+use sensorctl_core::view::Liveness;
 use sensorctl_runtime::access::{Identity, Keyring};
 use sensorctl_runtime::clock::{Clock, machine_micros};
 use sensorctl_runtime::history::History;
@@ -41,233 +45,184 @@ const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 /// Number of gateways that are asked at the same time whether they have joined.
 const POLLS_AT_ONCE: usize = 50;
 
-/// Executes commands from stdin until it closes.
-///
-/// # Errors
-/// If stdin or stdout breaks.
+type Sender = mpsc::UnboundedSender<WorkerMessage>;
+
+/// Executes commands from stdin. Ends as soon as that closes, also in the middle of a command.
 pub(crate) fn run() -> Result<(), CliError> {
     let runtime = process::runtime()?;
-    let done = runtime.block_on(serve_stdin());
+    let done = runtime.block_on(serve(tokio::io::stdin(), tokio::io::stdout()));
     runtime.shutdown_background();
-    done
+    done.map(drop)
 }
 
-async fn serve_stdin() -> Result<(), CliError> {
-    let (sender, mut outgoing) = mpsc::unbounded_channel::<WorkerMessage>();
+/// Executes commands in the process of the benchmark. Ends when `input` has closed and the gateways have stopped.
+pub(super) async fn run_here(input: DuplexStream, output: DuplexStream) {
+    if let Ok(executing) = serve(input, output).await {
+        let _ = executing.await;
+    }
+}
+
+/// Reads commands until `input` closes. Returns the task that executes them, and then stops the gateways.
+async fn serve(
+    input: impl AsyncRead + Unpin,
+    mut output: impl AsyncWrite + Unpin + Send + 'static,
+) -> Result<JoinHandle<()>, CliError> {
+    let (sender, mut outgoing) = mpsc::unbounded_channel();
     task::spawn(async move {
-        let mut out = tokio::io::stdout();
-        while let Some(outgoing) = outgoing.recv().await {
-            let mut line = serde_json::to_vec(&outgoing).expect("a worker message serializes to JSON");
+        while let Some(message) = outgoing.recv().await {
+            let mut line = serde_json::to_vec(&message).expect("a worker message serializes to JSON");
             line.push(b'\n');
-            if out.write_all(&line).await.is_err() || out.flush().await.is_err() {
+            if output.write_all(&line).await.is_err() || output.flush().await.is_err() {
                 return;
             }
         }
     });
-    let (order, orders) = mpsc::unbounded_channel();
-    task::spawn(serve(Worker::new(None), orders, sender));
-    let mut lines = BufReader::new(tokio::io::stdin()).lines();
-    while let Some(line) = lines.next_line().await? {
-        let read =
-            serde_json::from_str(&line).map_err(|error| CliError::because("cannot parse a worker command", &error))?;
-        if order.send(read).is_err() {
-            break;
+    let (queue, mut commands) = mpsc::unbounded_channel();
+    let executing = task::spawn(async move {
+        let mut worker = Worker::default();
+        while let Some(command) = commands.recv().await {
+            let answer = worker.execute(command, &sender).await;
+            let _ = sender.send(answer.unwrap_or_else(|error| WorkerMessage::Failed { why: error.message }));
         }
+        for (_, node) in &worker.own.nodes {
+            node.stop().await;
+        }
+    });
+    let mut lines = BufReader::new(input).lines();
+    while let Some(line) = lines.next_line().await? {
+        let command = serde_json::from_str(&line);
+        let _ = queue.send(command.map_err(|error| CliError::because("cannot parse a worker command", &error))?);
     }
-    Ok(())
+    Ok(executing)
 }
 
-/// Executes commands until the channel closes.
-pub(crate) async fn serve(
-    mut worker: Worker,
-    mut orders: mpsc::UnboundedReceiver<WorkerCommand>,
-    sender: mpsc::UnboundedSender<WorkerMessage>,
-) {
-    while let Some(order) = orders.recv().await {
-        let answer = match worker.execute(order, &sender).await {
-            Ok(answer) => answer,
-            Err(error) => WorkerMessage::Failed { why: error.message },
-        };
-        if sender.send(answer).is_err() {
-            break;
-        }
-    }
-    for (_, node) in &worker.own.nodes {
-        node.stop().await;
-    }
+/// The message that answers a command of type `C`.
+fn answer<C: Command>(answer: C::Answer) -> WorkerMessage {
+    WorkerMessage::Answer(serde_json::value::to_raw_value(&answer).expect("an answer serializes to JSON"))
 }
 
 /// A worker with its gateways.
 #[derive(Default)]
-pub(crate) struct Worker {
-    /// Connects the gateways within this process; `None` for TCP.
-    memory: Option<MemoryNet>,
-    bound: Vec<(NodePlan, Listener, Params, Option<Arc<Keyring>>)>,
-    /// True if gateways with a data directory keep a history.
-    history: bool,
+struct Worker {
+    /// Gateways whose ports are open, and which have not started yet.
+    waiting: Vec<Waiting>,
     own: Nodes,
 }
 
+struct Waiting {
+    plan: PoolPlan,
+    node: NodePlan,
+    listener: Listener,
+    params: Params,
+    keyring: Option<Arc<Keyring>>,
+}
+
 impl Worker {
-    /// A worker that runs no gateways yet.
-    pub(crate) fn new(memory: Option<MemoryNet>) -> Self {
-        Self { memory, ..Self::default() }
-    }
-
-    async fn execute(
-        &mut self,
-        order: WorkerCommand,
-        sender: &mpsc::UnboundedSender<WorkerMessage>,
-    ) -> Result<WorkerMessage, CliError> {
-        match order {
-            WorkerCommand::Bind { nodes, cluster } => self.bind(nodes, &cluster).await,
-            WorkerCommand::Join { bootstrap, members, background_ms, marks, roster } => {
-                let mut merged = Roster::default();
-                merged.merge(roster);
-                let mut starting = Starting::new(sender);
-                self.join(bootstrap, background_ms, marks.then_some(sender), &Arc::new(merged), &mut starting).await?;
-                starting.wait_for_turn(&self.own, members).await;
-                self.wait_for_all(members).await?;
-                Ok(WorkerMessage::Ready)
-            }
-            WorkerCommand::Write { schedule } => self.write(schedule).await.map(WorkerMessage::Wrote),
-            WorkerCommand::WriteRaw { schedule, receivers, bytes } => {
+    async fn execute(&mut self, command: AnyCommand, sender: &Sender) -> Result<WorkerMessage, CliError> {
+        Ok(match command {
+            AnyCommand::Bind(bind) => answer::<Bind>(self.bind(bind).await?),
+            AnyCommand::Join(join) => self.join(join, sender).await.map(answer::<Join>)?,
+            AnyCommand::Schedule(schedule) => answer::<Schedule>(self.write(schedule).await?),
+            AnyCommand::WriteRaw(write) => {
                 let indices: Vec<usize> = self.own.nodes.iter().map(|(index, _)| *index).collect();
-                let writing = move || raw::write(schedule, &receivers, bytes, &indices);
-                let (latencies_us, missed) = pace::on_own_thread(writing).await?;
-                Ok(WorkerMessage::WroteRaw { latencies_us, missed })
+                answer::<WriteRaw>(pace::on_own_thread(move || raw::write(&write, &indices)).await?)
             }
-            WorkerCommand::Flood { flood } => self.own.flood(flood).await.map(|share| WorkerMessage::Flooded { share }),
-            WorkerCommand::WriteHotKey { writer, millis, first } => self
-                .own
-                .write_hot_key(writer, millis, first)
-                .await
-                .map(|hot_writes| WorkerMessage::HotKeyWritten { hot_writes }),
-            WorkerCommand::Stream { stream } => {
-                self.own.stream(stream).await.map(|streamed| WorkerMessage::Streamed { streamed })
-            }
-            WorkerCommand::Kept { keys, value } => {
-                self.own.await_keys(keys, value).await.map(|stored| WorkerMessage::Kept { kept: stored })
-            }
-            WorkerCommand::AwaitHotKey { value } => {
-                self.own.await_hot_key(value).await.map(|received| WorkerMessage::HotKeyArrived { states: received })
-            }
-        }
+            AnyCommand::Flood(flood) => answer::<Flood>(self.own.flood(flood).await?),
+            AnyCommand::WriteHotKey(write) => answer::<WriteHotKey>(self.own.write_hot_key(write).await?),
+            AnyCommand::AwaitHotKey(wanted) => answer::<AwaitHotKey>(self.own.await_hot_key(wanted).await?),
+            AnyCommand::Stream(stream) => answer::<Stream>(self.own.stream(stream).await?),
+            AnyCommand::AwaitKeys(wanted) => answer::<AwaitKeys>(self.own.await_keys(wanted).await?),
+        })
     }
 
-    async fn bind(&mut self, nodes: Vec<NodePlan>, cluster: &ClusterPlan) -> Result<WorkerMessage, CliError> {
-        let wrong = |error: sensorctl_core::id::NameError| CliError::usage(error.to_string());
-        let mut voters = BTreeMap::new();
-        for (region, names) in &cluster.voters {
-            let names = names.iter().map(|name| NodeId::new(name).map_err(wrong)).collect::<Result<Vec<_>, _>>()?;
-            voters.insert(RegionId::new(region).map_err(wrong)?, names);
-        }
-        self.history = cluster.history;
-        let mut peers = Vec::new();
-        let mut keys = Vec::new();
-        for plan in nodes {
-            let (listener, addr) = self.listen(&plan).await?;
-            let id = NodeId::new(&plan.id()).map_err(wrong)?;
-            let region = RegionId::new(&plan.region).map_err(wrong)?;
-            let mut params = Params::new("bench", id, region, addr.as_str().into());
+    async fn bind(&mut self, Bind { nodes, plan }: Bind) -> Result<Bound, CliError> {
+        let memory = MemoryNet::default();
+        let voters = plan.initial_voters();
+        let mut bound = Bound::default();
+        for node in nodes {
+            let id = node_id(node.node_index);
+            let (listener, addr): (Listener, _) = if plan.hosting == Hosting::Memory {
+                (memory.listen(id.as_str().into()).into(), id.to_string())
+            } else {
+                let listener = TcpListener::bind(&node.listen).await?;
+                let addr = listener.local_addr()?.to_string();
+                (listener.into(), addr)
+            };
+            let mut params = Params::new("bench", id, plan.region_id(node.node_index), addr.as_str().into());
             params.initial_voters = voters.clone();
-            params.consensus.checkpoint_interval = Duration::from_millis(cluster.checkpoint_ms);
-            if let Some(interval) = cluster.top_checkpoint_ms {
+            params.consensus.checkpoint_interval = Duration::from_millis(plan.checkpoint_ms);
+            if let Some(interval) = plan.top_checkpoint_ms {
                 params.top.checkpoint_interval = Duration::from_millis(interval);
             }
-            if let Some(degree) = cluster.degree {
+            if let Some(degree) = plan.degree {
                 params.gossip.overlay_degree = degree;
             }
-            params.liveness = LivenessParams::of_crowd(cluster.nodes);
-            let keyring = cluster.closed.then(|| Arc::new(Keyring::new(Identity::in_memory(), Roster::default())));
+            params.liveness = LivenessParams::of_crowd(plan.nodes);
+            let keyring = plan.closed.then(|| Arc::new(Keyring::new(Identity::in_memory(), Roster::default())));
             params.key = keyring.as_ref().map(|keyring| keyring.key());
-            peers.push(addr);
-            keys.extend(params.key);
-            self.bound.push((plan, listener, params, keyring));
+            bound.peers.push(addr);
+            bound.keys.extend(params.key);
+            self.waiting.push(Waiting { plan: plan.clone(), node, listener, params, keyring });
         }
         let receiver = TcpListener::bind("127.0.0.1:0").await?;
-        let raw = receiver.local_addr()?.to_string();
+        bound.raw = receiver.local_addr()?.to_string();
         task::spawn(raw::receive(receiver));
-        Ok(WorkerMessage::Bound { peers, keys, raw })
+        Ok(bound)
     }
 
-    async fn listen(&self, plan: &NodePlan) -> Result<(Listener, String), CliError> {
-        if let Some(net) = &self.memory {
-            let addr = plan.id();
-            return Ok((net.listen(addr.as_str().into()).into(), addr));
-        }
-        let listener = TcpListener::bind(&plan.listen).await?;
-        let addr = listener.local_addr()?.to_string();
-        Ok((listener.into(), addr))
-    }
-
-    /// Starts the gateways, each as soon as `starting` lets it.
-    async fn join(
-        &mut self,
-        bootstrap: Vec<Vec<String>>,
-        background_ms: Option<u64>,
-        marks: Option<&mpsc::UnboundedSender<WorkerMessage>>,
-        roster: &Arc<Roster>,
-        starting: &mut Starting<'_>,
-    ) -> Result<(), CliError> {
-        let bound = std::mem::take(&mut self.bound);
-        for ((plan, listener, mut params, keyring), bootstrap) in bound.into_iter().zip(bootstrap) {
+    async fn join(&mut self, join: Join, sender: &Sender) -> Result<(), CliError> {
+        let mut roster = Roster::default();
+        roster.merge(join.roster);
+        let roster = Arc::new(roster);
+        let mut starting = Starting::new(sender);
+        for (mut waiting, bootstrap) in std::mem::take(&mut self.waiting).into_iter().zip(join.bootstrap) {
             // All initial voters of a region must be up before others can join.
-            if !params.initial_voters.values().any(|voters| voters.contains(&params.node)) {
-                starting.wait_for_turn(&self.own, plan.node_index).await;
+            if !waiting.plan.is_voter(waiting.node.node_index) {
+                starting.wait_for_turn(&self.own, waiting.node.node_index).await;
             }
-            params.bootstrap = bootstrap.iter().map(|addr| addr.as_str().into()).collect();
-            let mut opened = match &plan.dir {
-                Some(dir) => Storage::open(dir).map_err(|error| CliError::because("cannot open a store", &error))?,
-                None => Storage::in_memory(),
-            };
-            if let Some(keyring) = &keyring {
-                keyring.set(roster.clone());
-                opened.recovered.roster = (**roster).clone();
-            }
-            let history = if self.history {
-                plan.dir.as_deref().map(|dir| {
-                    let me = Voter { node: params.node.clone(), store: opened.identity.id };
-                    let room = history::room(Some(dir), history::SIZE_MAX);
-                    let (history, found) = History::open(Some(dir), &me, room, Depth::Disk);
-                    opened.recovered.history = Some(found);
-                    history
-                })
-            } else {
-                None
-            };
-            let arrivals = SharedReceived::default();
-            let observer: runner::Observer = Box::new({
-                let arrivals = arrivals.clone();
-                let marks = marks.cloned();
-                let node = plan.node_index;
-                let name = plan.id();
-                move |observed| {
-                    note(observed, &arrivals);
-                    if let Some(sender) = &marks {
-                        mark(observed, node, &name, sender);
-                    }
-                }
-            });
-            let seed = entropy::seed();
-            let clock = Clock::default();
-            let (handle, _) = runner::start(Start {
-                params,
-                clock,
-                listener,
-                keyring,
-                opened,
-                history,
-                seed,
-                notifier: None,
-                observer: Some(observer),
-            });
-            if let Some(interval) = background_ms {
-                task::spawn(sense(handle.clone(), Duration::from_millis(interval)));
-            }
-            self.own.received.push(arrivals);
-            self.own.nodes.push((plan.node_index, handle));
+            waiting.params.bootstrap = bootstrap.iter().map(|addr| addr.as_str().into()).collect();
+            self.start(waiting, &roster, sender)?;
         }
+        starting.wait_for_turn(&self.own, join.members).await;
+        self.wait_for_all(join.members).await
+    }
+
+    /// Starts one gateway.
+    fn start(&mut self, waiting: Waiting, roster: &Arc<Roster>, sender: &Sender) -> Result<(), CliError> {
+        let Waiting { plan, node: NodePlan { node_index, dir, .. }, listener, params, keyring } = waiting;
+        let mut opened = match &dir {
+            Some(dir) => Storage::open(dir).map_err(|error| CliError::because("cannot open a store", &error))?,
+            None => Storage::in_memory(),
+        };
+        if let Some(keyring) = &keyring {
+            keyring.set(roster.clone());
+            opened.recovered.roster = (**roster).clone();
+        }
+        let history = (plan.history && dir.is_some()).then(|| {
+            let me = Voter { node: params.node.clone(), store: opened.identity.id };
+            let room = history::room(dir.as_deref(), history::SIZE_MAX);
+            let (history, found) = History::open(dir.as_deref(), &me, room, Depth::Disk);
+            opened.recovered.history = Some(found);
+            history
+        });
+        let arrivals = SharedReceived::default();
+        self.own.received.push(arrivals.clone());
+        let marks = plan.marks.then(|| sender.clone());
+        let observer: Option<runner::Observer> = Some(Box::new(move |seen| {
+            note(seen, &arrivals);
+            let Some(sender) = &marks else { return };
+            for marked in Marked::all_of(seen, node_index, machine_micros()) {
+                let _ = sender.send(WorkerMessage::Marked(marked));
+            }
+        }));
+        let seed = entropy::seed();
+        let clock = Clock::default();
+        let start = Start { params, clock, listener, keyring, opened, history, seed, notifier: None, observer };
+        let (handle, _) = runner::start(start);
+        if let Some(interval) = plan.background_ms {
+            task::spawn(sense(handle.clone(), Duration::from_millis(interval)));
+        }
+        self.own.nodes.push((node_index, handle));
         Ok(())
     }
 
@@ -289,7 +244,7 @@ impl Worker {
         // Poll a few at a time, so that all cores are busy and no timer fires much too late.
         for nodes in self.own.nodes.chunks(POLLS_AT_ONCE) {
             let waits: Vec<_> = nodes.iter().map(|(_, node)| wait(node)).collect();
-            try_join_all(waits).await.map_err(|error| CliError::because("a node has stopped", &error))?;
+            try_join_all(waits).await.map_err(stopped)?;
         }
         Ok(())
     }
@@ -322,8 +277,7 @@ impl Worker {
     /// Writes the updates for this worker's gateways when they are due. Returns how many writes began too late.
     async fn pace(&self, schedule: Schedule) -> Result<u64, CliError> {
         let indices: BTreeMap<usize, NodeHandle> = self.own.nodes.iter().cloned().collect();
-        let tasks = tokio::runtime::Handle::current();
-        let written = pace::on_own_thread(move || {
+        let written = write_paced(move |tasks| {
             let channel = Channel::new(CHANNEL).expect("a good name");
             let mut missed = 0;
             for (update, writer, due) in schedule.updates() {
@@ -333,9 +287,9 @@ impl Worker {
                 let reading = update_of(update, schedule.payload, node.clock().now().wall);
                 tasks.block_on(node.sense(vec![(channel.clone(), reading)]))?;
             }
-            Ok::<_, runner::AskError>(missed)
+            Ok(missed)
         });
-        written.await.map_err(|error| CliError::because("a node has stopped", &error))
+        written.await
     }
 
     /// Waits until all updates have arrived. Returns the numbers of this worker's gateways that did not get them in
@@ -358,13 +312,6 @@ impl Worker {
         let _ = tokio::time::timeout(timeout, all).await;
         let nodes = self.own.nodes.iter().zip(&self.own.received);
         nodes.filter(|(_, arrivals)| !has_all(arrivals)).map(|((index, _), _)| *index).collect()
-    }
-}
-
-/// Reports elections, commits and deaths that a gateway observes.
-fn mark(seen: Activity<'_>, index: usize, name: &str, sender: &mpsc::UnboundedSender<WorkerMessage>) {
-    for mark in Mark::of(seen, name) {
-        let _ = sender.send(WorkerMessage::Marked { node_index: index, at_us: machine_micros(), mark });
     }
 }
 
