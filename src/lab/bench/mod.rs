@@ -9,6 +9,7 @@ mod disk;
 mod failover;
 mod fusion;
 pub(crate) mod host;
+mod html;
 mod mark;
 mod progress;
 mod reconcile;

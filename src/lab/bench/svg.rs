@@ -3,9 +3,10 @@
 
 use std::fmt::Write as _;
 
-/// Style of the pages.
-pub(super) const STYLE: &str = include_str!("page.css");
+use crate::bench::html::escape;
 
+/// Number of colours in the style of the page.
+const COLOURS: usize = 8;
 /// Size of a chart. The page scales it.
 const WIDTH: f64 = 640.0;
 const HEIGHT: f64 = 340.0;
@@ -20,7 +21,7 @@ pub(super) struct Axis {
     log: bool,
     /// Makes the text for a value.
     label: fn(f64) -> String,
-    pub title: &'static str,
+    title: &'static str,
     /// Values that get a grid line; `None` for round numbers.
     marks: Option<Vec<f64>>,
 }
@@ -98,86 +99,92 @@ fn nice_step(rough: f64) -> f64 {
 
 /// A line through points.
 pub(super) struct Line {
-    /// Name in the legend.
-    pub name: String,
-    /// Number of the colour in the style of the page.
-    pub style: usize,
-    /// True for a dashed line, which shows something to compare with.
-    pub dashed: bool,
-    /// True if each point gets a dot.
-    pub dots: bool,
-    /// Points, ordered by x.
-    pub points: Vec<(f64, f64)>,
+    name: String,
+    style: usize,
+    dashed: bool,
+    dots: bool,
+    points: Vec<(f64, f64)>,
 }
 
-/// A chart with lines.
+impl Line {
+    /// A line with its name in the legend and the number of its colour. The points are ordered by x, and get dots.
+    pub(super) fn new(name: impl Into<String>, style: usize, points: impl IntoIterator<Item = (f64, f64)>) -> Self {
+        Self { name: name.into(), style: style % COLOURS, dashed: false, dots: true, points: Vec::from_iter(points) }
+    }
+
+    /// For something to compare with.
+    pub(super) fn dashed(self) -> Self {
+        Self { dashed: true, ..self }
+    }
+
+    pub(super) fn without_dots(self) -> Self {
+        Self { dots: false, ..self }
+    }
+}
+
+/// The x values of all points.
+pub(super) fn xs(lines: &[Line]) -> impl Iterator<Item = f64> {
+    lines.iter().flat_map(|line| &line.points).map(|(x, _)| *x)
+}
+
+/// The y values of all points.
+pub(super) fn ys(lines: &[Line]) -> impl Iterator<Item = f64> {
+    lines.iter().flat_map(|line| &line.points).map(|(_, y)| *y)
+}
+
+/// A chart with lines. Those without points are left out.
 pub(super) fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
-    let mut svg = open(HEIGHT);
-    axes(&mut svg, x, y, true);
-    for line in lines.iter().filter(|line| !line.points.is_empty()) {
-        let points: Vec<(f64, f64)> =
-            line.points.iter().map(|p| (at_x(x.fraction(p.0)), at_y(y.fraction(p.1)))).collect();
-        let path: Vec<String> = points.iter().map(|(px, py)| format!("{px:.1},{py:.1}")).collect();
-        let dash = if line.dashed { " stroke-dasharray=\"5 4\"" } else { "" };
-        let _ = write!(
-            svg,
-            "<polyline class=\"s{}\" fill=\"none\" stroke-width=\"2\"{dash} points=\"{}\"/>",
-            line.style,
-            path.join(" ")
-        );
-        if line.dots {
-            for ((px, py), (vx, vy)) in points.iter().zip(&line.points) {
-                let tip = format!("{}: {} at {}", line.name, (y.label)(*vy), (x.label)(*vx));
-                let _ = write!(
-                    svg,
-                    "<circle class=\"f{}\" cx=\"{px:.1}\" cy=\"{py:.1}\" r=\"3.4\"><title>{}</title></circle>",
-                    line.style,
-                    escape(&tip)
-                );
+    let mut svg = Svg::with_y_axis(y);
+    for tick in x.ticks() {
+        let px = at_x(x.fraction(tick));
+        svg.line("grid", (px, at_y(1.0)), (px, at_y(0.0)));
+        svg.text((px, at_y(0.0) + 18.0), "middle", &(x.label)(tick));
+    }
+    svg.text((at_x(0.5), HEIGHT - 8.0), "middle", x.title);
+    let mut legend = Vec::new();
+    for Line { name, style, dashed, dots, points } in lines.iter().filter(|line| !line.points.is_empty()) {
+        let place = |point: &(f64, f64)| (at_x(x.fraction(point.0)), at_y(y.fraction(point.1)));
+        let path: String = points.iter().map(place).map(|(px, py)| format!("{px:.1},{py:.1} ")).collect();
+        let dash = if *dashed { r#" stroke-dasharray="5 4""# } else { "" };
+        let _ = write!(svg.0, r#"<polyline class="s{style}" fill="none" stroke-width="2"{dash} points="{path}"/>"#);
+        if *dots {
+            for point in points {
+                let (px, py) = place(point);
+                let tip = escape(&format!("{name}: {} at {}", (y.label)(point.1), (x.label)(point.0)));
+                let _ = write!(svg.0, r#"<circle class="f{style}" cx="{px:.1}" cy="{py:.1}" r="3.4">"#);
+                let _ = write!(svg.0, "<title>{tip}</title></circle>");
             }
         }
+        legend.push((name.as_str(), *style, *dashed));
     }
-    close(svg, &lines.iter().map(|line| (line.name.as_str(), line.style, line.dashed)).collect::<Vec<_>>())
+    svg.close(legend)
 }
 
-/// A chart with a stacked bar for each name. Each part of a stack is (style, value), from the bottom up.
-pub(super) fn bars(y: &Axis, names: &[String], stacks: &[Vec<(usize, f64)>], legend: &[(String, usize)]) -> String {
-    let mut svg = open(HEIGHT);
-    let none = Axis::fixed(0.0, 1.0, "", |_| String::new());
-    axes(&mut svg, &none, y, false);
-    let slot = (WIDTH - MARGIN.0 - MARGIN.1) / names.len().max(1) as f64;
+/// A chart with a stacked bar for each name. The values of a bar belong to the `parts`, from the bottom up.
+pub(super) fn bars(
+    title: &'static str,
+    label: fn(f64) -> String,
+    parts: &[&str],
+    bars: &[(String, Vec<f64>)],
+) -> String {
+    let y = Axis::linear(bars.iter().map(|(_, values)| values.iter().sum()), title, label);
+    let mut svg = Svg::with_y_axis(&y);
+    let slot = (at_x(1.0) - at_x(0.0)) / bars.len().max(1) as f64;
     let width = (slot * 0.62).min(72.0);
-    for (i, (name, stack)) in names.iter().zip(stacks).enumerate() {
-        let middle = MARGIN.0 + slot * (i as f64 + 0.5);
-        let mut base = 0.0;
-        for (style, value) in stack.iter().filter(|(_, value)| *value > 0.0) {
-            let low = at_y(y.fraction(base));
-            let high = at_y(y.fraction(base + value));
-            base += value;
-            let title = legend.iter().find(|(_, s)| s == style).map_or("", |(name, _)| name);
-            let _ = write!(
-                svg,
-                "<rect class=\"f{style}\" x=\"{:.1}\" y=\"{high:.1}\" width=\"{width:.1}\" height=\"{:.1}\"><title>{}</title></rect>",
-                middle - width / 2.0,
-                (low - high).max(0.5),
-                escape(&format!("{title}: {}", (y.label)(*value)))
-            );
+    for (i, (name, values)) in bars.iter().enumerate() {
+        let middle = at_x(0.0) + slot * (i as f64 + 0.5);
+        let mut sum = 0.0;
+        for (style, value) in values.iter().enumerate().filter(|(_, value)| **value > 0.0) {
+            let low = at_y(y.fraction(sum));
+            sum += value;
+            let high = at_y(y.fraction(sum));
+            let tip = format!("{}: {}", parts[style], label(*value));
+            svg.rect(&format!("f{style}"), 1.0, (middle - width / 2.0, high), (width, (low - high).max(0.5)), &tip);
         }
-        let _ = write!(
-            svg,
-            "<text x=\"{middle:.1}\" y=\"{:.1}\" text-anchor=\"middle\" dy=\"-5\">{}</text>",
-            at_y(y.fraction(base)),
-            escape(&(y.label)(base))
-        );
-        let _ = write!(
-            svg,
-            "<text x=\"{middle:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{}</text>",
-            HEIGHT - MARGIN.3 + 18.0,
-            escape(name)
-        );
+        svg.text((middle, at_y(y.fraction(sum)) - 5.0), "middle", &label(sum));
+        svg.text((middle, at_y(0.0) + 18.0), "middle", name);
     }
-    let legend: Vec<(&str, usize, bool)> = legend.iter().map(|(name, style)| (name.as_str(), *style, false)).collect();
-    close(svg, &legend)
+    svg.close(parts.iter().enumerate().map(|(style, name)| (*name, style, false)))
 }
 
 /// A heat map of `bins` rows and columns. Darker cells have larger values, and unknown values stay empty.
@@ -185,76 +192,34 @@ pub(super) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, 
     let side = 300.0;
     let left = 64.0;
     let top = 12.0;
-    let height = top + side + 34.0;
-    let mut svg = open(height);
+    let bottom = top + side;
+    let mut svg = Svg::new(bottom + 34.0);
     let known = || cells.iter().flatten().copied();
     let lo = known().fold(f64::INFINITY, f64::min);
     let hi = known().fold(0.0, f64::max);
+    let opacity = |share: f64| 0.06 + 0.94 * share;
     let cell = side / bins.max(1) as f64;
     for (i, value) in cells.iter().enumerate() {
         let Some(value) = value else { continue };
         let share = if hi > lo { (value - lo) / (hi - lo) } else { 0.5 };
         let r = i / bins;
         let c = i % bins;
-        let _ = write!(
-            svg,
-            "<rect class=\"heat\" fill-opacity=\"{:.3}\" x=\"{:.2}\" y=\"{:.2}\" width=\"{:.2}\" height=\"{:.2}\"><title>{row} {r} to {column} {c}: {}</title></rect>",
-            0.06 + 0.94 * share,
-            left + c as f64 * cell,
-            top + r as f64 * cell,
-            cell * 0.96,
-            cell * 0.96,
-            escape(&label(*value))
-        );
+        let tip = format!("{row} {r} to {column} {c}: {}", label(*value));
+        let corner = (left + c as f64 * cell, top + r as f64 * cell);
+        svg.rect("heat", opacity(share), corner, (cell * 0.96, cell * 0.96), &tip);
     }
-    let _ = write!(
-        svg,
-        "<text x=\"{}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
-        left + side / 2.0,
-        top + side + 22.0,
-        escape(column)
-    );
-    let rx = left - 16.0;
-    let ry = top + side / 2.0;
-    let _ = write!(
-        svg,
-        "<text x=\"{rx}\" y=\"{ry}\" text-anchor=\"middle\" transform=\"rotate(-90 {rx} {ry})\">{}</text>",
-        escape(row)
-    );
+    svg.text((left + side / 2.0, bottom + 22.0), "middle", column);
+    svg.upright_text((left - 16.0, top + side / 2.0), row);
     // The colour scale beside the map.
-    for step in 0..24 {
-        let share = f64::from(step) / 23.0;
-        let y = top + side - (f64::from(step) + 1.0) * (side / 24.0);
-        let _ = write!(
-            svg,
-            "<rect class=\"heat\" fill-opacity=\"{:.3}\" x=\"{}\" y=\"{y:.1}\" width=\"16\" height=\"{:.1}\"/>",
-            0.06 + 0.94 * share,
-            left + side + 40.0,
-            side / 24.0 + 0.4
-        );
+    for step in (0..24).map(f64::from) {
+        let corner = (left + side + 40.0, bottom - (step + 1.0) * side / 24.0);
+        svg.rect("heat", opacity(step / 23.0), corner, (16.0, side / 24.0 + 0.4), "");
     }
     if hi > 0.0 {
-        let x = left + side + 64.0;
-        let _ = write!(svg, "<text x=\"{x}\" y=\"{}\">{}</text>", top + 12.0, escape(&label(hi)));
-        let _ = write!(svg, "<text x=\"{x}\" y=\"{}\">{}</text>", top + side, escape(&label(lo)));
+        svg.text((left + side + 64.0, top + 12.0), "start", &label(hi));
+        svg.text((left + side + 64.0, bottom), "start", &label(lo));
     }
-    svg.push_str("</svg>");
-    svg
-}
-
-fn open(height: f64) -> String {
-    format!("<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\">")
-}
-
-fn close(mut svg: String, legend: &[(&str, usize, bool)]) -> String {
-    svg.push_str("</svg>");
-    let mut html = String::from("<div class=\"legend\">");
-    for (name, style, dashed) in legend {
-        let kind = if *dashed { " dashed" } else { "" };
-        let _ = write!(html, "<span><i class=\"b{style}{kind}\"></i>{}</span>", escape(name));
-    }
-    html.push_str("</div>");
-    svg + &html
+    svg.close([])
 }
 
 fn at_x(position: f64) -> f64 {
@@ -265,55 +230,57 @@ fn at_y(position: f64) -> f64 {
     HEIGHT - MARGIN.3 - position * (HEIGHT - MARGIN.2 - MARGIN.3)
 }
 
-fn axes(svg: &mut String, x: &Axis, y: &Axis, x_ticks: bool) {
-    let left = at_x(0.0);
-    let right = at_x(1.0);
-    let bottom = at_y(0.0);
-    for tick in y.ticks() {
-        let py = at_y(y.fraction(tick));
-        let _ = write!(svg, "<line class=\"grid\" x1=\"{left}\" x2=\"{right}\" y1=\"{py:.1}\" y2=\"{py:.1}\"/>");
-        let _ = write!(
-            svg,
-            "<text x=\"{}\" y=\"{py:.1}\" dy=\"4\" text-anchor=\"end\">{}</text>",
-            left - 8.0,
-            escape(&(y.label)(tick))
-        );
-    }
-    if x_ticks {
-        for tick in x.ticks().into_iter() {
-            let px = at_x(x.fraction(tick));
-            let _ = write!(
-                svg,
-                "<line class=\"grid\" x1=\"{px:.1}\" x2=\"{px:.1}\" y1=\"{}\" y2=\"{bottom}\"/>",
-                at_y(1.0)
-            );
-            let _ = write!(
-                svg,
-                "<text x=\"{px:.1}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
-                bottom + 18.0,
-                escape(&(x.label)(tick))
-            );
-        }
-    }
-    let _ = write!(svg, "<line class=\"axis\" x1=\"{left}\" x2=\"{right}\" y1=\"{bottom}\" y2=\"{bottom}\"/>");
-    let _ = write!(
-        svg,
-        "<text class=\"title\" x=\"{}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
-        (left + right) / 2.0,
-        HEIGHT - 8.0,
-        escape(x.title)
-    );
-    let middle = at_y(0.5);
-    let _ = write!(
-        svg,
-        "<text class=\"title\" x=\"14\" y=\"{middle}\" text-anchor=\"middle\" transform=\"rotate(-90 14 {middle})\">{}</text>",
-        escape(y.title)
-    );
-}
+/// A drawing that is being written. Places are (x, y), from the top left.
+struct Svg(String);
 
-/// Text with the special characters of HTML replaced.
-pub(super) fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+impl Svg {
+    fn new(height: f64) -> Self {
+        Self(format!(r#"<svg viewBox="0 0 {WIDTH} {height}" role="img">"#))
+    }
+
+    fn with_y_axis(y: &Axis) -> Self {
+        let mut svg = Self::new(HEIGHT);
+        for tick in y.ticks() {
+            let py = at_y(y.fraction(tick));
+            svg.line("grid", (at_x(0.0), py), (at_x(1.0), py));
+            svg.text((at_x(0.0) - 8.0, py + 4.0), "end", &(y.label)(tick));
+        }
+        svg.line("axis", (at_x(0.0), at_y(0.0)), (at_x(1.0), at_y(0.0)));
+        svg.upright_text((14.0, at_y(0.5)), y.title);
+        svg
+    }
+
+    fn line(&mut self, class: &str, (x1, y1): (f64, f64), (x2, y2): (f64, f64)) {
+        let _ = write!(self.0, r#"<line class="{class}" x1="{x1:.1}" x2="{x2:.1}" y1="{y1:.1}" y2="{y2:.1}"/>"#);
+    }
+
+    fn rect(&mut self, class: &str, opacity: f64, (x, y): (f64, f64), (width, height): (f64, f64), tip: &str) {
+        let place = format!(r#"x="{x:.2}" y="{y:.2}" width="{width:.2}" height="{height:.2}""#);
+        let tip = escape(tip);
+        let _ =
+            write!(self.0, r#"<rect class="{class}" fill-opacity="{opacity:.3}" {place}><title>{tip}</title></rect>"#);
+    }
+
+    fn text(&mut self, (x, y): (f64, f64), anchor: &str, text: &str) {
+        let _ = write!(self.0, r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{}</text>"#, escape(text));
+    }
+
+    /// Text that reads from the bottom up.
+    fn upright_text(&mut self, (x, y): (f64, f64), text: &str) {
+        let _ = write!(self.0, r#"<g transform="rotate(-90 {x} {y})">"#);
+        self.text((x, y), "middle", text);
+        self.0.push_str("</g>");
+    }
+
+    /// Ends the drawing, and adds a legend of names, each with its style and whether it is dashed.
+    fn close<'a>(mut self, legend: impl IntoIterator<Item = (&'a str, usize, bool)>) -> String {
+        self.0.push_str(r#"</svg><div class="legend">"#);
+        for (name, style, dashed) in legend {
+            let kind = if dashed { " dashed" } else { "" };
+            let _ = write!(self.0, r#"<span><i class="b{style}{kind}"></i>{}</span>"#, escape(name));
+        }
+        self.0 + "</div>"
+    }
 }
 
 /// A time in µs as a label.
@@ -363,7 +330,7 @@ mod tests {
 
     #[test]
     fn text_does_not_break_the_page() {
-        let line = Line { name: "<b>".into(), style: 0, dashed: false, dots: true, points: vec![(1.0, 1.0)] };
+        let line = Line::new("<b>", 0, [(1.0, 1.0)]);
         let x = Axis::linear([1.0].into_iter(), "x", plain);
         assert!(!lines(&x, &x, &[line]).contains("<b>"));
     }

@@ -179,7 +179,7 @@ pub(super) fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
         recorded,
     };
     if let Some(path) = &args.report {
-        std::fs::write(path, report::html(&report))
+        std::fs::write(path, report::page(&report))
             .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
         eprintln!("curves are in {}", path.display());
     }

@@ -1,0 +1,108 @@
+//! The page of `--report`: one HTML file that contains its charts and loads nothing. It escapes all text.
+
+use std::fmt::Write as _;
+
+use sensorctl_cli::print::output::Column;
+
+const STYLE: &str = include_str!("page.css");
+
+/// A page that is written from top to bottom.
+pub(super) struct Page(String);
+
+/// A drawing of [`super::svg`], with the text above and below it.
+pub(super) struct Chart {
+    title: String,
+    svg: String,
+    note: String,
+}
+
+impl Chart {
+    pub(super) fn new(title: impl Into<String>, svg: String, note: &str) -> Self {
+        Self { title: title.into(), svg, note: note.to_owned() }
+    }
+}
+
+impl Page {
+    pub(super) fn new(benchmark: &str, heading: &str) -> Self {
+        Self(format!(
+            "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
+             content=\"width=device-width, initial-scale=1\"><title>sensorctl bench {benchmark}</title>\
+             <style>{STYLE}</style></head><body><main><h1>{}</h1>",
+            escape(heading)
+        ))
+    }
+
+    pub(super) fn heading(&mut self, text: &str) {
+        let _ = write!(self.0, "<h2>{}</h2>", escape(text));
+    }
+
+    pub(super) fn paragraph(&mut self, text: &str) {
+        let _ = write!(self.0, "<p class=\"sub\">{}</p>", escape(text));
+    }
+
+    pub(super) fn warning(&mut self, text: &str) {
+        let _ = write!(self.0, "<p class=\"bad\">{}</p>", escape(text));
+    }
+
+    /// The most important figures, each with what it means.
+    pub(super) fn tiles(&mut self, tiles: impl IntoIterator<Item = (String, String)>) {
+        self.0.push_str("<div class=\"tiles\">");
+        for (figure, what) in tiles {
+            let _ =
+                write!(self.0, "<div class=\"tile\"><b>{}</b><span>{}</span></div>", escape(&figure), escape(&what));
+        }
+        self.0.push_str("</div>");
+    }
+
+    pub(super) fn charts(&mut self, charts: &[Chart]) {
+        self.0.push_str("<div class=\"charts\">");
+        for Chart { title, svg, note } in charts {
+            let _ = write!(
+                self.0,
+                "<figure><figcaption>{}</figcaption>{svg}<p>{}</p></figure>",
+                escape(title),
+                escape(note)
+            );
+        }
+        self.0.push_str("</div>");
+    }
+
+    pub(super) fn table<T>(&mut self, columns: &[Column<T>], rows: &[T]) {
+        self.compared_table(columns, rows.iter().map(|row| (row, None)));
+    }
+
+    /// A table whose rows may come with an earlier result. Cells that differ from it show both.
+    pub(super) fn compared_table<'a, T: 'a>(
+        &mut self,
+        columns: &[Column<T>],
+        rows: impl Iterator<Item = (&'a T, Option<&'a T>)>,
+    ) {
+        self.0.push_str("<div class=\"scroll\"><table><thead><tr>");
+        for column in columns {
+            let _ = write!(self.0, "<th>{}</th>", escape(column.name()));
+        }
+        self.0.push_str("</tr></thead><tbody>");
+        for (row, earlier) in rows {
+            self.0.push_str("<tr>");
+            for column in columns {
+                let text = column.text(row);
+                let before = earlier.map(|earlier| column.text(earlier)).filter(|before| *before != text);
+                let before = before.map(|before| format!("<small>was {}</small>", escape(&before)));
+                let _ = write!(self.0, "<td>{}{}</td>", escape(&text), before.unwrap_or_default());
+            }
+            self.0.push_str("</tr>");
+        }
+        self.0.push_str("</tbody></table></div>");
+    }
+
+    /// Ends the page with these paragraphs.
+    pub(super) fn finish(self, notes: &[String]) -> String {
+        let notes: String = notes.iter().map(|note| format!("<p>{}</p>", escape(note))).collect();
+        format!("{}<footer>{notes}</footer></main></body></html>\n", self.0)
+    }
+}
+
+/// Text with the special characters of HTML replaced.
+pub(super) fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
