@@ -79,16 +79,18 @@ pub(crate) struct Measured<'a, T> {
     pub invalid_reason: Option<String>,
 }
 
-/// Compares all results with all thresholds.
+/// Compares all results with all thresholds. `setting` names a result, if there are several.
 ///
 /// # Errors
 /// Exit code 5 if a threshold is missed by any result, or cannot be evaluated.
-pub(crate) fn check_thresholds<T>(
+pub(crate) fn check_thresholds<'a, T: 'a>(
     thresholds: &[Threshold],
     figures: &[Figure<T>],
-    measured: &[Measured<'_, T>],
+    results: impl IntoIterator<Item = &'a T>,
+    setting: fn(&T) -> String,
 ) -> Result<(), CliError> {
-    verdict(&missed(thresholds, figures, measured))
+    let measured = results.into_iter().map(|of| Measured { setting: setting(of), of, invalid_reason: None });
+    verdict(&missed(thresholds, figures, &measured.collect::<Vec<_>>()))
 }
 
 /// A line for each threshold that is missed or cannot be evaluated.
@@ -126,13 +128,13 @@ mod tests {
             let result = &(5807.0, None);
             let measured =
                 Measured { setting: "N=3".into(), of: result, invalid_reason: invalid_reason.map(str::to_owned) };
-            check_thresholds(&[threshold.parse().unwrap()], FIGURES, &[measured]).err().map(|error| error.message)
+            verdict(&missed(&[threshold.parse().unwrap()], FIGURES, &[measured])).err().map(|error| error.message)
         };
         assert_eq!(text("p99<6ms", None), None);
         assert_eq!(text("p99<5ms", None).unwrap(), "N=3: p99 is 5.81 ms, not p99<5ms");
         assert_eq!(text("ratio<2", None).unwrap(), "N=3: ratio<2 was not measured");
         assert_eq!(text("p99<6ms", Some("too slow")).unwrap(), "N=3: p99<6ms is unknown: too slow");
-        assert!(check_thresholds(&["p99<1".parse().unwrap()], FIGURES, &[]).is_err());
+        assert!(check_thresholds(&["p99<1".parse().unwrap()], FIGURES, [], |_| String::new()).is_err());
         assert!(check(&["p98<1".parse().unwrap()], FIGURES).is_err());
     }
 }

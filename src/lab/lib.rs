@@ -1,8 +1,8 @@
 //! The laboratory: commands that measure clusters, put load on them, simulate them and cause faults in them. A gateway
 //! does not need it (cargo feature `lab`).
 
-// Unlike those of `std`, these macros do not panic on a closed pipe.
-#[macro_use(eprintln, println)]
+// Unlike that of `std`, this macro does not panic on a closed pipe.
+#[macro_use(eprintln)]
 extern crate anstream;
 
 mod bench;

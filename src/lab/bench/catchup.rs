@@ -8,17 +8,16 @@ use indicatif::ProgressBar;
 use rustix::process::Signal;
 use serde::Serialize;
 
-use crate::bench::bar;
 use crate::bench::convergence::times::Times;
+use crate::bench::driver::{Driver, Outcome};
 use crate::bench::host::Host;
 use crate::bench::pool::WorkerPool;
 use crate::bench::pool::orders::{AwaitKeys, FLOOD_TIMEOUT, Flood, Share, Stream};
 use crate::bench::pool::plan::{PoolPlan, Schedule};
 use crate::figure;
-use crate::figure::{Figure, Measured, number, time};
+use crate::figure::{Figure, number, time};
 use crate::stats::{Percentiles, integer_median};
 use crate::threshold::Threshold;
-use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, or_dash, text};
@@ -189,30 +188,28 @@ fn memory(kib: Option<u64>) -> String {
     or_dash(kib.map(|kib| format!("{:.1} MiB", kib as f64 / 1024.0)))
 }
 
-pub(super) async fn run(cx: &Context, args: CatchupArgs) -> Result<(), CliError> {
+pub(super) async fn run(driver: &Driver<'_>, args: CatchupArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
-    let progress = bar(u64::from(args.newcomers) + u64::from(args.pause_s > 0), "starting");
+    let progress = driver.progress(u64::from(args.newcomers) + u64::from(args.pause_s > 0), "starting");
     let host = Host::here();
     let mut newcomers = Vec::new();
     for _ in 0..args.newcomers {
-        newcomers.push(newcomer(&args, &progress).await?);
+        newcomers.push(newcomer(&args, progress).await?);
         progress.inc(1);
     }
-    let paused = if args.pause_s > 0 { Some(pause(&args, &progress).await?) } else { None };
-    progress.finish_and_clear();
+    let paused = if args.pause_s > 0 { Some(pause(&args, progress).await?) } else { None };
     let report = Report { schema: "sensorctl/bench-catchup/v1", entries: args.entries, host, newcomers, paused };
     let paused = report.paused.iter().map(Item::Stopped);
     let items: Vec<Item<'_>> = report.newcomers.iter().map(Item::Newcomer).chain(paused).collect();
-    output::print_with(cx.format, &report, &items, |wide| format_report(&report, wide))?;
-    if cx.format.is_for_people() {
-        eprintln!("\n{}", report.host.line());
-        eprintln!("medians of {} newcomers; all nodes share {} processors", args.newcomers, report.host.cores);
-    }
-    figure::check_thresholds(
-        &args.threshold,
-        FIGURES,
-        &[Measured { setting: String::new(), of: &report, invalid_reason: None }],
-    )
+    let note = format!("medians of {} newcomers; all nodes share {} processors", args.newcomers, report.host.cores);
+    driver.finish(Outcome {
+        document: &report,
+        rows: &items,
+        table: &|wide| format_report(&report, wide),
+        notes: &[report.host.line(), note],
+        page: None,
+        verdict: figure::check_thresholds(&args.threshold, FIGURES, [&report], |_| String::new()),
+    })
 }
 
 fn flood(args: &CatchupArgs) -> Flood {

@@ -8,8 +8,8 @@ use indicatif::ProgressBar;
 use rustix::process::Signal;
 use serde::Serialize;
 
-use crate::bench::bar;
 use crate::bench::convergence::List;
+use crate::bench::driver::{Driver, Outcome};
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
 use crate::bench::pool::WorkerPool;
@@ -18,7 +18,6 @@ use crate::figure;
 use crate::figure::{Figure, Measured, time};
 use crate::stats::Percentiles;
 use crate::threshold::{Threshold, verdict};
-use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, or_dash, text};
@@ -103,6 +102,9 @@ const POLL: Duration = Duration::from_millis(50);
 /// Maximum random delay from a healthy cluster to the kill, so that deaths fall anywhere between two keepalives.
 const QUIET_MS: usize = 1000;
 
+const NOTE: &str = "from the signal until the other nodes declare it dead: each of them, and the last;\n\
+    gone is when the system had cleaned up a killed process and closed its port";
+
 const COLUMNS: &[Column<Deaths>] = &[
     number("nodes", |deaths| deaths.nodes.to_string()),
     text("one is", |deaths| deaths.how.as_str().to_owned()),
@@ -116,32 +118,32 @@ const COLUMNS: &[Column<Deaths>] = &[
     number("gone by max", |deaths| or_dash(deaths.gone.map(|gone| duration_us(gone.max_us)))),
 ];
 
-pub(super) async fn run(cx: &Context, args: DeathArgs) -> Result<(), CliError> {
+pub(super) async fn run(driver: &Driver<'_>, args: DeathArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     if let Some(wrong) = args.nodes.0.iter().find(|nodes| !NODES.contains(nodes)) {
         let (least, most) = NODES.into_inner();
         return Err(CliError::usage(format!("--nodes {wrong}: use {least} to {most}; each node is a process")));
     }
-    let progress = bar(u64::from(args.deaths) * (args.nodes.0.len() * args.how.len()) as u64, "starting");
+    let progress = driver.progress(u64::from(args.deaths) * (args.nodes.0.len() * args.how.len()) as u64, "starting");
     let mut deaths = Vec::new();
     for nodes in &args.nodes.0 {
         progress.set_message(format!("{nodes} nodes start"));
         let mut cluster = Cluster::start(*nodes, args.seed).await?;
         for how in &args.how {
             progress.set_message(format!("{nodes} nodes, one is {}", how.as_str()));
-            deaths.push(cluster.measure(*how, args.deaths, &progress).await?);
+            deaths.push(cluster.measure(*how, args.deaths, progress).await?);
         }
         cluster.pool.stop().await;
     }
-    progress.finish_and_clear();
     let report = Report { schema: "sensorctl/bench-death/v1", host: Host::here(), deaths };
-    output::print(cx.format, &report, &report.deaths, COLUMNS)?;
-    if cx.format.is_for_people() {
-        eprintln!("\n{}", report.host.line());
-        eprintln!("from the signal until the other nodes declare it dead: each of them, and the last;");
-        eprintln!("gone is when the system had cleaned up a killed process and closed its port");
-    }
-    check_thresholds(&report.deaths, &args.threshold)
+    driver.finish(Outcome {
+        document: &report,
+        rows: &report.deaths,
+        table: &|wide| output::table(COLUMNS, &report.deaths, wide),
+        notes: &[report.host.line(), NOTE.to_owned()],
+        page: None,
+        verdict: check_thresholds(&report.deaths, &args.threshold),
+    })
 }
 
 /// A cluster in which each gateway is a process.

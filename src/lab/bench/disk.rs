@@ -9,11 +9,11 @@ use std::{fs, io};
 use clap::Args;
 use serde::Serialize;
 
+use crate::bench::driver::{Driver, Outcome};
 use crate::bench::host::Host;
 use crate::figure;
-use crate::figure::{Figure, Measured};
+use crate::figure::Figure;
 use crate::threshold::Threshold;
-use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number};
@@ -79,7 +79,7 @@ const COLUMNS: &[Column<Writes>] = &[
 /// Startup time that is not measured, since it creates the store.
 const START: Duration = Duration::from_secs(30);
 
-pub(super) async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
+pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let listeners = (0..args.nodes).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     let addrs =
@@ -115,9 +115,14 @@ pub(super) async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
         mb_a_day,
     };
     let report = Report { schema: "sensorctl/bench-disk/v1", host: Host::here(), writes };
-    output::print(cx.format, &report, &[writes], COLUMNS)?;
-    let setting = format!("{} sensors", writes.sensors);
-    figure::check_thresholds(&args.threshold, FIGURES, &[Measured { setting, of: &writes, invalid_reason: None }])
+    driver.finish(Outcome {
+        document: &report,
+        rows: &[writes],
+        table: &|wide| output::table(COLUMNS, [&writes], wide),
+        notes: &[],
+        page: None,
+        verdict: figure::check_thresholds(&args.threshold, FIGURES, [&writes], |it| format!("{} sensors", it.sensors)),
+    })
 }
 
 /// The bytes written so far to the block device of a folder: see `Documentation/block/stat.rst` of Linux.

@@ -6,9 +6,10 @@ mod convergence;
 mod pool;
 mod death;
 mod disk;
+mod driver;
 mod failover;
 mod fusion;
-pub(crate) mod host;
+mod host;
 mod html;
 mod mark;
 mod progress;
@@ -18,12 +19,11 @@ mod throughput;
 mod world;
 
 use clap::{Args, Subcommand};
-use futures_util::future::LocalBoxFuture;
 
 use sensorctl_cli::context::Context;
-use sensorctl_cli::error::{CliError, Kind};
+use sensorctl_cli::error::CliError;
 
-pub(crate) use progress::bar;
+use driver::{Driver, block_on};
 
 #[derive(Args)]
 pub struct BenchArgs {
@@ -62,29 +62,17 @@ pub(crate) fn run(cx: &Context, args: BenchArgs) -> Result<(), CliError> {
     if !is_live && !matches!(args.what, Benchmark::Worker) {
         crate::profile::warn_if_unoptimized();
     }
+    let driver = &Driver::new(cx);
     match args.what {
-        Benchmark::Convergence(args) => measure(Box::pin(convergence::run(cx, *args))),
-        Benchmark::Failover(args) => measure(Box::pin(failover::run(cx, args))),
-        Benchmark::Death(args) => measure(Box::pin(death::run(cx, args))),
-        Benchmark::Disk(args) => measure(Box::pin(disk::run(cx, args))),
-        Benchmark::Checkpoint(args) => measure(Box::pin(checkpoint::run(cx, args))),
-        Benchmark::Fusion(args) => fusion::run(cx, args),
-        Benchmark::Reconcile(args) => reconcile::run(cx, &args),
-        Benchmark::Catchup(args) => measure(Box::pin(catchup::run(cx, args))),
-        Benchmark::Throughput(args) => measure(Box::pin(throughput::run(cx, args))),
+        Benchmark::Convergence(args) => block_on(Box::pin(convergence::run(driver, *args))),
+        Benchmark::Failover(args) => block_on(Box::pin(failover::run(driver, args))),
+        Benchmark::Death(args) => block_on(Box::pin(death::run(driver, args))),
+        Benchmark::Disk(args) => block_on(Box::pin(disk::run(driver, args))),
+        Benchmark::Checkpoint(args) => block_on(Box::pin(checkpoint::run(driver, args))),
+        Benchmark::Fusion(args) => fusion::run(driver, args),
+        Benchmark::Reconcile(args) => reconcile::run(driver, &args),
+        Benchmark::Catchup(args) => block_on(Box::pin(catchup::run(driver, args))),
+        Benchmark::Throughput(args) => block_on(Box::pin(throughput::run(driver, args))),
         Benchmark::Worker => pool::worker::run(),
     }
-}
-
-/// Runs a benchmark on all cores, since its gateways may run in this process. Ctrl-C ends it.
-fn measure(bench: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let done = runtime.block_on(async {
-        tokio::select! {
-            done = bench => done,
-            _ = tokio::signal::ctrl_c() => Err(CliError::silent(Kind::Interrupted)),
-        }
-    });
-    runtime.shutdown_background();
-    done
 }

@@ -12,7 +12,7 @@ const TICK: Duration = Duration::from_secs(2);
 const TICKS_MAX: u32 = 5;
 
 /// Shows how much is done and how long the rest will take.
-pub(crate) fn bar(length: u64, what: &'static str) -> ProgressBar {
+pub(super) fn bar(length: u64, what: &'static str) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} {bar:30} {percent}% {elapsed}, {eta} to go");
     let bar = ProgressBar::new(length).with_style(style.expect("a good template")).with_message(what);
     if bar.is_hidden() {

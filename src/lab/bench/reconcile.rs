@@ -7,9 +7,8 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use crate::bench::bar;
-use sensorctl_cli::context::Context;
-use sensorctl_cli::error::{CliError, Kind};
+use crate::bench::driver::{Driver, Outcome};
+use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number};
 use sensorctl_core::effect::Effect;
@@ -88,24 +87,27 @@ const COLUMNS: &[Column<Run>] = &[
     number("cpu", |run| format!("{:.1} ms", run.cpu_us as f64 / 1000.0)),
 ];
 
-pub(super) fn run(cx: &Context, args: &ReconcileArgs) -> Result<(), CliError> {
+pub(super) fn run(driver: &Driver<'_>, args: &ReconcileArgs) -> Result<(), CliError> {
     if let Some(differ) = args.differ.iter().find(|differ| **differ > args.entries) {
-        return Err(CliError::new(
-            Kind::Usage,
-            format!("there are only {} entries, so {differ} cannot differ", args.entries),
-        ));
+        return Err(CliError::usage(format!("there are only {} entries, so {differ} cannot differ", args.entries)));
     }
     let mut differ: Vec<Option<u32>> = args.differ.iter().copied().map(Some).collect();
     differ.extend((!args.no_newcomer).then_some(None));
-    let progress = bar(differ.len() as u64, "reconciling");
+    let progress = driver.progress(differ.len() as u64, "reconciling");
     let mut runs = Vec::new();
     for differ in differ {
         runs.push(measure(args.entries, differ, args.opener)?);
         progress.inc(1);
     }
-    progress.finish_and_clear();
     let report = Report { schema: "sensorctl/bench-reconcile/v1", entries: args.entries, runs };
-    output::print(cx.format, &report, &report.runs, COLUMNS)
+    driver.finish(Outcome {
+        document: &report,
+        rows: &report.runs,
+        table: &|wide| output::table(COLUMNS, &report.runs, wide),
+        notes: &[],
+        page: None,
+        verdict: Ok(()),
+    })
 }
 
 fn measure(entries: u32, differ: Option<u32>, opener: Opener) -> Result<Run, CliError> {
@@ -123,7 +125,7 @@ fn measure(entries: u32, differ: Option<u32>, opener: Opener) -> Result<Run, Cli
     let [new, old] = [0, 1].map(|n| pair.nodes[n].replica().summary_of(Share::All));
     // The filter has false positives: the next exchange delivers those entries.
     if new != old && differ.is_some_and(|differ| differ < 1000) {
-        return Err(CliError::new(Kind::Failed, format!("the nodes still differ: {new:?} and {old:?}")));
+        return Err(CliError::failed(format!("the nodes still differ: {new:?} and {old:?}")));
     }
     Ok(run)
 }

@@ -7,16 +7,15 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::bench::bar;
+use crate::bench::driver::{Driver, Outcome};
 use crate::bench::host::Host;
 use crate::bench::pool::WorkerPool;
 use crate::bench::pool::orders::{AwaitHotKey, FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, WriteHotKey};
 use crate::bench::pool::plan::{PoolPlan, Traffic};
 use crate::figure;
-use crate::figure::{Figure, Measured, number, time};
+use crate::figure::{Figure, number, time};
 use crate::stats::median;
 use crate::threshold::Threshold;
-use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};
@@ -173,17 +172,16 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
     ]
 }
 
-pub(super) async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
+pub(super) async fn run(driver: &Driver<'_>, args: ThroughputArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let plan = PoolPlan { history: args.history, ..PoolPlan::processes(args.nodes as usize) };
     let host = Host::here();
     let steps = args.repetitions * if args.hot_ms > 0 { 2 } else { 1 };
-    let progress = bar(u64::from(steps) + 1, "starting");
+    let progress = driver.progress(u64::from(steps) + 1, "starting");
     let mut bench = Bench { pool: WorkerPool::start(plan).await?, before: 0, hot_written: 0, seen: BTreeMap::new() };
-    let measured = bench.measure(&args, &progress).await;
+    let measured = bench.measure(&args, progress).await;
     bench.pool.stop().await;
     let (floods, hot) = measured?;
-    progress.finish_and_clear();
     let report = Report {
         schema: "sensorctl/bench-throughput/v1",
         nodes: args.nodes,
@@ -201,19 +199,19 @@ pub(super) async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliErr
     };
     let floods = report.floods.iter().map(Item::Flood);
     let items: Vec<Item<'_>> = floods.chain(report.hot.iter().map(Item::Hot)).collect();
-    output::print_with(cx.format, &report, &items, |wide| format_report(&report, wide))?;
-    if cx.format.is_for_people() {
-        eprintln!("\n{}", report.host.line());
-        eprintln!(
-            "medians of {} repetitions; {} nodes and the writer share {} processors",
-            args.repetitions, args.nodes, report.host.cores
-        );
-    }
-    figure::check_thresholds(
-        &args.threshold,
-        FIGURES,
-        &[Measured { setting: String::new(), of: &report, invalid_reason: None }],
-    )
+    let cores = report.host.cores;
+    let note = format!(
+        "medians of {} repetitions; {} nodes and the writer share {cores} processors",
+        args.repetitions, args.nodes
+    );
+    driver.finish(Outcome {
+        document: &report,
+        rows: &items,
+        table: &|wide| format_report(&report, wide),
+        notes: &[report.host.line(), note],
+        page: None,
+        verdict: figure::check_thresholds(&args.threshold, FIGURES, [&report], |_| String::new()),
+    })
 }
 
 struct Bench {

@@ -6,16 +6,15 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::bench::bar;
+use crate::bench::driver::{Driver, Outcome};
 use crate::bench::failover::{round_trip, us};
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
 use crate::bench::world::{Cluster, Transport, WorldArgs};
 use crate::figure;
-use crate::figure::{Figure, Measured, time};
+use crate::figure::{Figure, time};
 use crate::stats::PercentilesMs;
 use crate::threshold::Threshold;
-use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};
@@ -142,19 +141,18 @@ fn p50_text(times: PercentilesMs) -> String {
     duration_us((times.p50_ms * 1000.0) as u64)
 }
 
-pub(super) async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
+pub(super) async fn run(driver: &Driver<'_>, args: CheckpointArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let settings = args.world.settings();
-    let progress = bar(u64::from(args.checkpoints) * settings.len() as u64, "watching checkpoints");
+    let progress = driver.progress(u64::from(args.checkpoints) * settings.len() as u64, "watching checkpoints");
     let mut figures = Vec::new();
     for far_ms in settings {
         let cluster = match far_ms {
             None => Cluster::real(args.nodes, args.regions, Some(REAL_INTERVAL_MS)).await?,
             Some(far_ms) => Cluster::simulated(&args.world.plan(args.nodes, args.regions, far_ms, args.seed)).await?,
         };
-        figures.push(Timed::of(&args, far_ms, &observe(cluster, args.checkpoints as usize, &progress).await?));
+        figures.push(Timed::of(&args, far_ms, &observe(cluster, args.checkpoints as usize, progress).await?));
     }
-    progress.finish_and_clear();
     let report = Report {
         schema: "sensorctl/bench-checkpoint/v1",
         host: Host::here(),
@@ -162,17 +160,19 @@ pub(super) async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliErr
         regions: args.regions,
         figures,
     };
-    output::print(cx.format, &report, &report.figures, COLUMNS)?;
-    if cx.format.is_for_people() {
-        eprintln!("\n{}", report.host.line());
-        eprintln!(
-            "{} regions of {}; across: one round trip between regions; in region: one round trip within the region \
-             that completed the quorum, with its write",
-            args.regions, args.nodes
-        );
-    }
-    let measured = report.figures.iter().map(|of| Measured { setting: of.setting(), of, invalid_reason: None });
-    figure::check_thresholds(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())
+    let note = format!(
+        "{} regions of {}; across: one round trip between regions; in region: one round trip within the region that \
+         completed the quorum, with its write",
+        args.regions, args.nodes
+    );
+    driver.finish(Outcome {
+        document: &report,
+        rows: &report.figures,
+        table: &|wide| output::table(COLUMNS, &report.figures, wide),
+        notes: &[report.host.line(), note],
+        page: None,
+        verdict: figure::check_thresholds(&args.threshold, FIGURES, &report.figures, Timed::setting),
+    })
 }
 
 /// Time between two global checkpoints of real processes.

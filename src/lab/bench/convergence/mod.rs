@@ -16,15 +16,14 @@ use std::path::PathBuf;
 use clap::Args;
 use indicatif::ProgressBar;
 
-use crate::bench::bar;
+use crate::bench::driver::{Driver, Outcome};
 use crate::bench::host::Host;
 use crate::figure;
 use crate::figure::Measured;
-use crate::threshold::Threshold;
-use sensorctl_cli::context::Context;
+use crate::threshold::{Threshold, verdict};
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::print_note;
+use sensorctl_cli::print::wrap::wrap_lines;
 use sensorctl_cli::values::seconds;
 use sensorctl_runtime::task;
 
@@ -148,26 +147,34 @@ impl ConvergenceArgs {
     }
 }
 
-pub(super) async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
+pub(super) async fn run(driver: &Driver<'_>, args: ConvergenceArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let baseline = args.baseline.as_deref().map(compare::read).transpose()?;
     let host = Host::here();
     let (runs, closed) = if args.live {
-        let (run, closed) = live::measure(cx, live::Plan::new(args.writes, &args.rate.0, args.timeout)?).await?;
+        let (run, closed) = live::measure(driver, live::Plan::new(args.writes, &args.rate.0, args.timeout)?).await?;
         (vec![run], closed)
     } else {
-        (measure_all(&args).await?, args.closed)
+        (measure_all(driver, &args).await?, args.closed)
     };
     let schema = "sensorctl/bench-convergence/v1".to_owned();
     let history = args.history && !args.live;
     let report = Report { schema, seed: args.seed, host, history, closed, sweep: args.sweep, runs };
-    let printed = show(cx, &report, baseline.as_ref(), &args);
-    // A reader that has closed the pipe does not make a partial answer a success.
-    check_thresholds(&report, &args).and(printed)
+    let mut notes = Vec::from_iter(curve::chart(&curve::curves(&report.runs, report.sweep)).map(|chart| chart + "\n"));
+    notes.extend(table::notes(&report).iter().flat_map(|note| wrap_lines(note, table::WIDTH)));
+    notes.extend(baseline.as_ref().map(|baseline| format!("\n{}", compare::render(&report, baseline))));
+    driver.finish(Outcome {
+        document: &report,
+        rows: &report.runs,
+        table: &|wide| table::runs(&report.runs, wide),
+        notes: &notes,
+        page: args.report.as_deref().map(|path| (path, report::page(&report, baseline.as_ref()))),
+        verdict: check_thresholds(&report, &args),
+    })
 }
 
 /// Starts and measures a cluster for each setting.
-async fn measure_all(args: &ConvergenceArgs) -> Result<Vec<Run>, CliError> {
+async fn measure_all(driver: &Driver<'_>, args: &ConvergenceArgs) -> Result<Vec<Run>, CliError> {
     let settings = settings(args)?;
     let options = RunOptions {
         writes: args.writes,
@@ -177,34 +184,12 @@ async fn measure_all(args: &ConvergenceArgs) -> Result<Vec<Run>, CliError> {
         history: args.history,
         closed: args.closed,
     };
-    let progress = bar(settings.iter().map(|setting| real::updates(setting, options)).sum(), "starting");
+    let progress = driver.progress(settings.iter().map(|setting| real::updates(setting, options)).sum(), "starting");
     let mut runs = Vec::new();
     for setting in settings {
-        runs.push(measure(setting, options, &progress).await);
+        runs.push(measure(setting, options, progress).await);
     }
-    progress.finish_and_clear();
     Ok(runs)
-}
-
-/// Prints the result before writing the page, so that a wrong path does not lose the figures.
-fn show(cx: &Context, report: &Report, baseline: Option<&Report>, args: &ConvergenceArgs) -> Result<(), CliError> {
-    let printed = output::print_with(cx.format, report, &report.runs, |wide| table::runs(&report.runs, wide));
-    if cx.format.is_for_people() {
-        if let Some(chart) = curve::chart(&curve::curves(&report.runs, report.sweep)) {
-            print_note(&format!("\n{chart}"));
-        }
-        print_note("");
-        table::notes(report).iter().for_each(|note| table::note(note));
-        if let Some(baseline) = baseline {
-            print_note(&format!("\n{}", compare::render(report, baseline)));
-        }
-    }
-    if let Some(path) = &args.report {
-        let page = report::page(report, baseline);
-        std::fs::write(path, page).map_err(|error| CliError::because(path.display().to_string(), &error))?;
-        print_note(&format!("report: {}", path.display()));
-    }
-    printed
 }
 
 /// All settings to measure. An error if one of them is impossible.
@@ -258,7 +243,7 @@ fn check_thresholds(report: &Report, args: &ConvergenceArgs) -> Result<(), CliEr
         let invalid_reason = run.caveat();
         Measured { setting, of: run, invalid_reason }
     });
-    figure::check_thresholds(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())?;
+    verdict(&figure::missed(&args.threshold, FIGURES, &measured.collect::<Vec<_>>()))?;
     let failed = report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.failed.as_ref()?)));
     let failed: Vec<String> = failed.collect();
     if failed.is_empty() { Ok(()) } else { Err(CliError::unreachable(failed.join("\n"))) }

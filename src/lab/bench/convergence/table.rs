@@ -4,8 +4,7 @@ use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{Report, Run};
 use crate::bench::convergence::setting::Transport;
 use sensorctl_cli::print::output;
-use sensorctl_cli::print::output::{Column, NONE, duration_us, number, print_note, text, wide};
-use sensorctl_cli::print::wrap;
+use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text, wide};
 
 /// Columns of the terminal that table, chart and notes fit into.
 pub(super) const WIDTH: usize = 100;
@@ -70,11 +69,6 @@ pub(super) fn runs(runs: &[Run], wide: bool) -> String {
     let regions: String =
         live_runs.map(|live| format!("\n\n{}", output::table(show::REGIONS, &live.regions, wide))).collect();
     output::table(&[SETTING, &measured(runs)].concat(), runs, wide) + &regions
-}
-
-/// Prints a paragraph on standard error.
-pub(super) fn note(text: &str) {
-    print_note(&wrap::wrap_lines(text, WIDTH).join("\n"));
 }
 
 /// Notes to print below the table.

@@ -9,14 +9,13 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
-use crate::bench::bar;
+use crate::bench::driver::{Driver, Outcome};
 use crate::bench::host::Host;
 use crate::bench::world::{Cluster, Transport, WorldArgs};
 use crate::figure;
-use crate::figure::{Figure, Measured, time};
+use crate::figure::{Figure, time};
 use crate::stats::PercentilesMs;
 use crate::threshold::Threshold;
-use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, number, text, wide};
@@ -140,39 +139,35 @@ pub(super) fn round_trip(ms: Option<f64>) -> String {
     ms.map_or_else(|| NONE.to_owned(), |ms| format!("{} ms", 2.0 * ms))
 }
 
-pub(super) async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
+pub(super) async fn run(driver: &Driver<'_>, args: FailoverArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let victims = victims(&args)?;
     let settings = args.world.settings();
-    let progress = bar(u64::from(args.kills) * (victims.len() * settings.len()) as u64, "killing leaders");
+    let progress = driver.progress(u64::from(args.kills) * (victims.len() * settings.len()) as u64, "killing leaders");
     let mut measured = Vec::new();
     for far_ms in settings {
         let mut failovers = Vec::new();
         if let Some(far_ms) = far_ms {
             let plan = args.world.plan(args.nodes, args.regions, far_ms, args.seed);
             for victim in &victims {
-                failovers.extend(kill::simulated(&plan, *victim, args.kills, &progress).await?);
+                failovers.extend(kill::simulated(&plan, *victim, args.kills, progress).await?);
             }
         } else {
             let cluster = Cluster::real(args.nodes, args.regions, None).await?;
-            failovers = kill::real(cluster, &victims, args.kills, args.seed, &progress).await?;
+            failovers = kill::real(cluster, &victims, args.kills, args.seed, progress).await?;
         }
         measured.push((far_ms, failovers));
     }
-    progress.finish_and_clear();
     let report = report(&args, measured);
-    if let Some(path) = &args.report {
-        let page = report::page(&report);
-        std::fs::write(path, page).map_err(|error| CliError::because(path.display().to_string(), &error))?;
-    }
-    output::print(cx.format, &report, &report.figures, &[SETTING, MEASURED].concat())?;
-    if cx.format.is_for_people() {
-        eprintln!("\n{}", report.host.line());
-        eprintln!(
-            "from the kill until a new leader is elected, and until it reports that a newer checkpoint is committed"
-        );
-    }
-    check_thresholds(&report, &args.threshold)
+    let note = "from the kill until a new leader is elected, and until it reports that a newer checkpoint is committed";
+    driver.finish(Outcome {
+        document: &report,
+        rows: &report.figures,
+        table: &|wide| output::table(&[SETTING, MEASURED].concat(), &report.figures, wide),
+        notes: &[report.host.line(), note.to_owned()],
+        page: args.report.as_deref().map(|path| (path, report::page(&report))),
+        verdict: check_thresholds(&report, &args.threshold),
+    })
 }
 
 fn victims(args: &FailoverArgs) -> Result<Vec<Victim>, CliError> {
@@ -231,12 +226,7 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
 
 fn check_thresholds(report: &Report, thresholds: &[Threshold]) -> Result<(), CliError> {
     let setting = |f: &Failovers| format!("{}, {} killed", f.setting(), f.victim.as_str());
-    let measured = report.figures.iter().map(|selected| Measured {
-        setting: setting(selected),
-        of: selected,
-        invalid_reason: None,
-    });
-    figure::check_thresholds(thresholds, FIGURES, &measured.collect::<Vec<_>>())
+    figure::check_thresholds(thresholds, FIGURES, &report.figures, setting)
 }
 
 #[cfg(test)]

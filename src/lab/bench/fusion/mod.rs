@@ -19,9 +19,9 @@ use std::path::PathBuf;
 use clap::Args;
 use serde::Serialize;
 
+use crate::bench::driver::{Driver, Outcome};
 use crate::bench::fusion::baselines::Baselines;
 use crate::stats::median;
-use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number, or_dash, text, wide};
@@ -147,7 +147,7 @@ impl Detection {
     }
 }
 
-pub(super) fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
+pub(super) fn run(driver: &Driver<'_>, args: FusionArgs) -> Result<(), CliError> {
     let synthetic = synthetic::curves(args.sensors as usize, u64::from(args.windows), args.seed);
     let mut detection = synthetic::detection(args.seed, u64::from(args.windows / 100).clamp(1, 20));
     let recorded = match (&args.data, &args.truth) {
@@ -162,7 +162,7 @@ pub(super) fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
                 every: args.every as usize,
                 seed: args.seed,
             };
-            let (recorded, found) = recorded::run(&plan)?;
+            let (recorded, found) = recorded::run(driver, &plan)?;
             detection.extend(found);
             Some(recorded)
         }
@@ -178,12 +178,18 @@ pub(super) fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
         detection,
         recorded,
     };
-    if let Some(path) = &args.report {
-        std::fs::write(path, report::page(&report))
-            .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
-        eprintln!("curves are in {}", path.display());
-    }
-    print(cx, &report)
+    let recorded = report.recorded.iter().flat_map(|recorded| &recorded.points);
+    let item = |from| move |point| Item { from, point };
+    let items: Vec<Item<'_>> =
+        report.synthetic.iter().map(item("simulated")).chain(recorded.map(item("recorded"))).collect();
+    driver.finish(Outcome {
+        document: &report,
+        rows: &items,
+        table: &|wide| tables(&report, &items, wide),
+        notes: &[],
+        page: args.report.as_deref().map(|path| (path, report::page(&report))),
+        verdict: Ok(()),
+    })
 }
 
 /// A row of the table: a point from simulated or from recorded sensors.
@@ -194,20 +200,12 @@ struct Item<'a> {
     point: &'a Point,
 }
 
-fn print(cx: &Context, report: &Report) -> Result<(), CliError> {
-    let recorded = report.recorded.iter().flat_map(|recorded| &recorded.points);
-    let item = |from| move |point| Item { from, point };
-    let items: Vec<Item<'_>> =
-        report.synthetic.iter().map(item("simulated")).chain(recorded.map(item("recorded"))).collect();
-    output::print(cx.format, report, &items, &columns())?;
-    if cx.format.is_for_people() {
-        println!("\n{}", output::table(DETECTIONS, &report.detection, false));
-        if let Some(recorded) = &report.recorded {
-            println!("\n{}", output::table(rooms::COLUMNS, &recorded.rooms, false));
-            println!("\n{}", recorded.notes());
-        }
+fn tables(report: &Report, items: &[Item<'_>], wide: bool) -> String {
+    let mut parts = vec![output::table(&columns(), items, wide), output::table(DETECTIONS, &report.detection, false)];
+    if let Some(recorded) = &report.recorded {
+        parts.extend([output::table(rooms::COLUMNS, &recorded.rooms, false), recorded.notes()]);
     }
-    Ok(())
+    parts.join("\n\n")
 }
 
 fn percent(share: f64) -> String {

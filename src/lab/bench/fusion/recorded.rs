@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::bench::bar;
+use crate::bench::driver::Driver;
 use crate::bench::fusion::rooms::Room;
 use crate::bench::fusion::{Detection, Point, Tally, Window, fuse, member, rooms};
 use sensorctl_cli::error::CliError;
@@ -127,14 +127,14 @@ pub(super) struct Node {
     near: Vec<usize>,
 }
 
-pub(super) fn run(plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
+pub(super) fn run(driver: &Driver<'_>, plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
     let (nodes, left_out) = load(plan)?;
     let windows = nodes[0].windows.len();
-    let progress = bar(windows as u64 * 2, "fusing the recording");
+    let progress = driver.progress(windows as u64 * 2, "fusing the recording");
     let spread = plan.spread.unwrap_or_else(|| spread(&nodes, plan.neighbours));
     let terms = Rules::default().terms(None);
-    let points = points(plan, &nodes, spread, &terms, &progress);
-    let peers = peers(plan, &nodes, spread, &terms, &progress);
+    let points = points(plan, &nodes, spread, &terms, progress);
+    let peers = peers(plan, &nodes, spread, &terms, progress);
     let in_sun = in_sun(&nodes, &peers, spread);
     let limits = Limits {
         sigma: Some(plan.sigma),
@@ -156,7 +156,6 @@ pub(super) fn run(plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
         .collect();
     let rooms = rooms::run(plan, &nodes, &peers, &limits, first, spread);
     let detection = detection(&nodes, &peers, &limits, first, &faulty, plan.seed);
-    progress.finish_and_clear();
     let recorded = Recorded {
         sensor: plan.sensor.clone(),
         nodes: nodes.len(),

@@ -9,10 +9,9 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use reqwest::Method;
 use tokio::time::MissedTickBehavior;
 
-use crate::bench::bar;
 use crate::bench::convergence::result::Run;
+use crate::bench::driver::Driver;
 use sensorctl_cli::client::Client;
-use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::probes::TIMEOUT_MAX;
 use sensorctl_shell::api::probes::{ProbeRequest, ProbeResult, ProbeTargets, TargetState};
@@ -62,8 +61,8 @@ impl Plan {
 ///
 /// # Errors
 /// If the gateway that is asked does not answer, or refuses. Other gateways that do not answer are part of the result.
-pub(super) async fn measure(cx: &Context, plan: Plan) -> Result<(Run, bool), CliError> {
-    let (client, _) = cx.client()?.pinned().await?;
+pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, bool), CliError> {
+    let (client, _) = driver.cx.client()?.pinned().await?;
     let targets: ProbeTargets = client.get_if_known(PATH, ANSWER_TIMEOUT).await?.ok_or_else(|| {
         CliError::failed("the gateway that was asked runs a version without probes")
             .hint("upgrade it, or ask another one with --node")
@@ -71,7 +70,7 @@ pub(super) async fn measure(cx: &Context, plan: Plan) -> Result<(Run, bool), Cli
     let online = targets.gateways.iter().filter(|target| target.state == TargetState::Online);
     let wait_for = online.map(|target| target.node.clone()).collect();
     let request = ProbeRequest { wait_for, timeout_ms: plan.timeout.as_millis() as u64 };
-    let progress = bar(plan.probes, "probing");
+    let progress = driver.progress(plan.probes, "probing");
     progress.set_message(format!("probing {} gateways from {}", targets.gateways.len(), targets.writer));
 
     // Probes follow a schedule, so that a slow gateway delays no later probe.
@@ -84,7 +83,6 @@ pub(super) async fn measure(cx: &Context, plan: Plan) -> Result<(Run, bool), Cli
         tally.add(&result.arrivals);
         progress.inc(1);
     }
-    progress.finish_and_clear();
     // By now the cluster may know why a gateway has stopped answering.
     if tally.is_anybody_missing()
         && let Ok(now) = client.get(PATH, ANSWER_TIMEOUT).await

@@ -1,0 +1,80 @@
+//! What all benchmarks do alike: they show progress, end on Ctrl-C, print their result, write its page and apply
+//! thresholds.
+
+use std::cell::OnceCell;
+use std::path::Path;
+
+use futures_util::future::LocalBoxFuture;
+use indicatif::ProgressBar;
+use serde::Serialize;
+
+use crate::bench::progress;
+use sensorctl_cli::context::Context;
+use sensorctl_cli::error::{CliError, Kind};
+use sensorctl_cli::print::output;
+use sensorctl_cli::print::output::print_note;
+
+/// The run of one benchmark.
+pub(super) struct Driver<'a> {
+    pub cx: &'a Context,
+    progress: OnceCell<ProgressBar>,
+}
+
+/// The result of a benchmark in all its forms.
+pub(super) struct Outcome<'a, D, R> {
+    /// For `-o json`.
+    pub document: &'a D,
+    /// For `-o ndjson` and `-o csv`.
+    pub rows: &'a [R],
+    /// For people. The argument is true for `-o wide`.
+    pub table: &'a dyn Fn(bool) -> String,
+    /// For people, below the table and on standard error.
+    pub notes: &'a [String],
+    /// The file of `--report`, and its HTML.
+    pub page: Option<(&'a Path, String)>,
+    /// An error if a threshold is missed, or the result is incomplete.
+    pub verdict: Result<(), CliError>,
+}
+
+impl<'a> Driver<'a> {
+    pub(super) fn new(cx: &'a Context) -> Self {
+        Self { cx, progress: OnceCell::new() }
+    }
+
+    /// Begins to show progress, which ends with [`Driver::finish`].
+    pub(super) fn progress(&self, steps: u64, what: &'static str) -> &ProgressBar {
+        self.progress.get_or_init(|| progress::bar(steps, what))
+    }
+
+    /// Prints the result before writing the page, so that a wrong path does not lose the figures.
+    pub(super) fn finish(&self, outcome: Outcome<'_, impl Serialize, impl Serialize>) -> Result<(), CliError> {
+        if let Some(progress) = self.progress.get() {
+            progress.finish_and_clear();
+        }
+        let mut shown = output::print_with(self.cx.format, outcome.document, outcome.rows, outcome.table);
+        if self.cx.format.is_for_people() && !outcome.notes.is_empty() {
+            print_note(&format!("\n{}", outcome.notes.join("\n")));
+        }
+        if let Some((path, html)) = outcome.page {
+            match std::fs::write(path, html) {
+                Ok(()) => print_note(&format!("report: {}", path.display())),
+                Err(error) => shown = Err(CliError::because(format!("cannot write {}", path.display()), &error)),
+            }
+        }
+        // A reader that has closed the pipe does not make a missed threshold a success.
+        outcome.verdict.and(shown)
+    }
+}
+
+/// Runs a benchmark on all cores, since its gateways may run in this process. Ctrl-C ends it.
+pub(super) fn block_on(bench: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let done = runtime.block_on(async {
+        tokio::select! {
+            done = bench => done,
+            _ = tokio::signal::ctrl_c() => Err(CliError::silent(Kind::Interrupted)),
+        }
+    });
+    runtime.shutdown_background();
+    done
+}
