@@ -29,7 +29,7 @@ use sensorctl_runtime::task;
 
 use real::RunOptions;
 use result::{FIGURES, Report, Run};
-use setting::{Lists, Setting, Transport};
+use setting::{Setting, Transport};
 
 pub(super) use setting::List;
 
@@ -194,23 +194,14 @@ async fn measure_all(driver: &Driver<'_>, args: &ConvergenceArgs) -> Result<Vec<
 
 /// All settings to measure. An error if one of them is impossible.
 fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
-    let lists = Lists {
-        nodes: args.nodes.clone(),
-        regions: args.regions.clone(),
-        degree: args.degree.clone(),
-        rate: args.rate.clone(),
-        payload: args.payload.clone(),
-        processes: args.processes,
-        loss: args.loss.clone(),
-        links: (args.link_ms, args.far_ms, args.jitter),
-    };
-    let mut settings = setting::grid(&args.transport, &lists);
+    let mut settings = setting::grid(args);
     if args.sweep {
         let in_regions: Vec<Setting> = settings.iter().filter_map(Setting::in_regions).collect();
         settings.extend(in_regions);
     }
     settings.iter().try_for_each(|setting| setting.check()).map_err(|error| CliError::usage(error.to_string()))?;
-    let shapes_links = lists.links != (LINK_MS, FAR_MS, JITTER) || lists.loss.0.iter().any(|loss| *loss > 0.0);
+    let shapes_links = (args.link_ms, args.far_ms, args.jitter) != (LINK_MS, FAR_MS, JITTER)
+        || args.loss.0.iter().any(|loss| *loss > 0.0);
     if shapes_links && !settings.iter().any(|setting| setting.transport.is_virtual()) {
         print_note("warning: --loss, --link-ms, --far-ms and --jitter have no effect here; add --transport sim");
     }

@@ -95,11 +95,10 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
         (Transport::Tcp, 0) => Hosting::Here,
         (Transport::Tcp, processes) => Hosting::Processes(processes),
     };
-    let voters = if setting.nodes / setting.regions < 3 { 1 } else { 3 };
     let plan = PoolPlan {
         regions: setting.regions,
         hosting,
-        voters,
+        voters: setting.voters(),
         checkpoint_ms: u64::from(crowd_factor(setting.nodes)) * 5000,
         degree: Some(setting.degree),
         history: options.history,
@@ -233,18 +232,9 @@ impl Bench {
     }
 
     fn schedule(&mut self, count: u64) -> Schedule {
-        let first = self.first;
+        let begin_us = machine_micros() + LEAD_TIME_US + LEAD_TIME_US_PER_NODE * self.setting.nodes as u64;
         self.first += count;
-        Schedule {
-            begin_us: machine_micros() + LEAD_TIME_US + LEAD_TIME_US_PER_NODE * self.setting.nodes as u64,
-            interval_ns: (1e9 / self.setting.rate) as u64,
-            first,
-            count,
-            seed: self.seed,
-            in_turn: false,
-            nodes: self.setting.nodes,
-            payload: self.setting.payload,
-        }
+        self.setting.schedule(begin_us, self.first - count..self.first, self.seed)
     }
 
     async fn push_on(&mut self, schedule: Schedule) -> Result<Vec<Share>, CliError> {

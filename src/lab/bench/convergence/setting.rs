@@ -1,9 +1,13 @@
 //! The settings of a run, and all combinations that the command line asks for.
 
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+
+use crate::bench::convergence::ConvergenceArgs;
+use crate::bench::pool::plan::Schedule;
 
 /// How the gateways are connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
@@ -107,6 +111,25 @@ impl Setting {
         (self.nodes > 1 && self.transport != Transport::Model).then_some(Self { regions, ..*self })
     }
 
+    /// Number of voters of each region.
+    pub(super) fn voters(&self) -> usize {
+        if self.nodes / self.regions < 3 { 1 } else { 3 }
+    }
+
+    /// A schedule of the updates with these numbers, on gateways that are drawn from `seed`.
+    pub(super) fn schedule(&self, begin_us: u64, updates: Range<u64>, seed: u64) -> Schedule {
+        Schedule {
+            begin_us,
+            interval_ns: (1e9 / self.rate) as u64,
+            first: updates.start,
+            count: updates.end - updates.start,
+            seed,
+            in_turn: false,
+            nodes: self.nodes,
+            payload: self.payload,
+        }
+    }
+
     /// The next round rate below this one: 50 after 100, then 20 and 10. `None` once the rate is down to one write a
     /// second.
     pub(crate) fn lower_rate(&self) -> Option<f64> {
@@ -148,75 +171,34 @@ impl Setting {
 }
 
 /// All combinations of the values, in the order in which they are measured.
-pub(super) fn grid(transports: &[Transport], lists: &Lists) -> Vec<Setting> {
-    let mut settings = Vec::new();
-    for &transport in transports {
-        let loss = if transport.is_virtual() { lists.loss.0.as_slice() } else { &[0.0] };
-        // The model counts messages and knows no bytes.
-        let payload = if transport == Transport::Model { &[0] } else { lists.payload.0.as_slice() };
-        for &regions in &lists.regions.0 {
-            for &degree in &lists.degree.0 {
-                for &loss in loss {
-                    for &payload in payload {
-                        for &rate in &lists.rate.0 {
-                            let sizes = lists.nodes.0.iter();
-                            settings.extend(sizes.map(|&nodes| {
-                                let processes = lists.processes_of(transport, nodes);
-                                let setting = Setting {
-                                    nodes,
-                                    transport,
-                                    regions,
-                                    processes,
-                                    degree,
-                                    rate,
-                                    payload,
-                                    loss,
-                                    ..Setting::default()
-                                };
-                                lists.with_links(setting)
-                            }));
-                        }
-                    }
-                }
-            }
+pub(super) fn grid(args: &ConvergenceArgs) -> Vec<Setting> {
+    let mut all = Vec::new();
+    for &transport in &args.transport {
+        let mut settings = vec![Setting { transport, ..Setting::default() }];
+        settings = combine(&settings, &args.regions, |it, regions| Setting { regions, ..it });
+        settings = combine(&settings, &args.degree, |it, degree| Setting { degree, ..it });
+        if transport.is_virtual() {
+            let ConvergenceArgs { link_ms, far_ms, jitter, .. } = *args;
+            settings = combine(&settings, &args.loss, |it, loss| Setting { loss, link_ms, far_ms, jitter, ..it });
         }
-    }
-    settings
-}
-
-/// The values to combine.
-pub(super) struct Lists {
-    /// Numbers of gateways.
-    pub nodes: List<usize>,
-    /// Numbers of regions.
-    pub regions: List<usize>,
-    /// Numbers of neighbours.
-    pub degree: List<usize>,
-    /// Writes per second.
-    pub rate: List<f64>,
-    /// Sizes of a value in bytes.
-    pub payload: List<usize>,
-    /// Number of processes: `None` for this one, 0 for one per gateway.
-    pub processes: Option<usize>,
-    /// In virtual time: shares of lost messages.
-    pub loss: List<f64>,
-    /// In virtual time: latency within a region and between regions in ms, and jitter.
-    pub links: (f64, f64, f64),
-}
-
-impl Lists {
-    fn processes_of(&self, transport: Transport, nodes: usize) -> usize {
-        match (transport, self.processes) {
+        // The model counts messages and knows no bytes.
+        if transport != Transport::Model {
+            settings = combine(&settings, &args.payload, |it, payload| Setting { payload, ..it });
+        }
+        settings = combine(&settings, &args.rate, |it, rate| Setting { rate, ..it });
+        let processes = |nodes| match (transport, args.processes) {
             (Transport::Tcp, Some(0)) => nodes,
             (Transport::Tcp, Some(processes)) => processes.min(nodes),
             _ => 0,
-        }
+        };
+        all.extend(combine(&settings, &args.nodes, |it, nodes| Setting { nodes, processes: processes(nodes), ..it }));
     }
+    all
+}
 
-    fn with_links(&self, setting: Setting) -> Setting {
-        let (link_ms, far_ms, jitter) = if setting.transport.is_virtual() { self.links } else { (0.0, 0.0, 0.0) };
-        Setting { link_ms, far_ms, jitter, ..setting }
-    }
+/// Each setting with each value.
+fn combine<T: Copy>(settings: &[Setting], values: &List<T>, with: impl Fn(Setting, T) -> Setting) -> Vec<Setting> {
+    settings.iter().flat_map(|setting| values.0.iter().map(|value| with(*setting, *value))).collect()
 }
 
 /// Values separated by commas.
@@ -244,6 +226,8 @@ impl<T: FromStr<Err: fmt::Display>> FromStr for List<T> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args, FromArgMatches};
+
     use super::*;
 
     #[test]
@@ -261,23 +245,19 @@ mod tests {
 
     #[test]
     fn a_grid_is_every_combination() {
-        let lists = Lists {
-            nodes: "3,10".parse().unwrap(),
-            regions: "1".parse().unwrap(),
-            degree: "6".parse().unwrap(),
-            rate: "100, 1_000".parse().unwrap(),
-            payload: "0,200".parse().unwrap(),
-            processes: Some(0),
-            loss: "0,0.1".parse().unwrap(),
-            links: (1.0, 30.0, 0.1),
+        let grid_of = |transport: &str| {
+            let lists = ["--nodes=3,10", "--rate=100, 1_000", "--payload=0,200", "--processes", "--loss=0,0.1"];
+            let command = ConvergenceArgs::augment_args(clap::Command::new("bench"));
+            let matches = command.get_matches_from([&["bench", "--transport", transport], &lists[..]].concat());
+            grid(&ConvergenceArgs::from_arg_matches(&matches).unwrap())
         };
-        let grid = grid(&[Transport::Tcp, Transport::Memory], &lists);
+        let grid = grid_of("tcp,memory");
         assert_eq!(grid.len(), 16);
         assert_eq!((grid[1].nodes, grid[1].rate, grid[1].processes), (10, 100.0, 10));
         assert_eq!((grid[15].to_string().as_str(), grid[15].payload), ("memory N=10 1000/s", 200));
-        let simulated = super::grid(&[Transport::Sim], &lists);
+        let simulated = grid_of("sim");
         assert_eq!((simulated.len(), simulated[0].link_ms, grid[0].link_ms), (16, 1.0, 0.0), "only virtual links lose");
-        let modelled = super::grid(&[Transport::Model], &lists);
+        let modelled = grid_of("model");
         assert!(modelled.len() == 8 && modelled.iter().all(|setting| setting.payload == 0), "a model has no bytes");
         assert_eq!(
             Setting { rate: 0.0, ..grid[0] }.check().unwrap_err().to_string(),

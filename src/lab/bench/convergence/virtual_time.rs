@@ -40,7 +40,7 @@ pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBa
     let plan = Plan {
         nodes: setting.nodes,
         regions: setting.regions,
-        voters: if setting.nodes / setting.regions < 3 { 1 } else { 3 },
+        voters: setting.voters(),
         degree: setting.degree,
         links: links(&setting),
         disk_us: DISK_US,
@@ -59,19 +59,8 @@ pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBa
     scale_sim.run_until(scale_sim.now() + SETTLE_US);
     let mut first = 0;
     let mut schedule = |scale_sim: &ScaleSim, count: u64| {
-        let begin_us = scale_sim.now() + 1000;
-        let interval_ns = (1e9 / setting.rate) as u64;
         first += count;
-        Schedule {
-            begin_us,
-            interval_ns,
-            first: first - count,
-            count,
-            seed: options.seed,
-            in_turn: false,
-            nodes: setting.nodes,
-            payload: setting.payload,
-        }
+        setting.schedule(scale_sim.now() + 1000, first - count..first, options.seed)
     };
     progress.set_message(format!("{setting}: warming up"));
     let interval_ns = (1e9 / real::warm_up_rate(&setting)) as u64;
