@@ -1,11 +1,9 @@
 //! Baseline estimators, given the same inputs as fusion.
 
-use serde::Serialize;
-
 use sensorctl_core::fusion::robust;
 
-/// Root mean square errors of the baseline estimators, in the sensors' unit.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+/// The estimates of the baselines, in the sensors' unit.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Baselines {
     /// The plain mean.
     pub mean: f64,
@@ -45,20 +43,26 @@ impl Baselines {
     pub(super) fn each(&self) -> [f64; 5] {
         [self.mean, self.median, self.trimmed, self.clipped, self.dersimonian_laird]
     }
+}
 
-    pub(super) fn map(&self, change: impl Fn(f64) -> f64) -> Self {
-        let [mean, median, trimmed, clipped, dersimonian_laird] = self.each().map(change);
-        Self { mean, median, trimmed, clipped, dersimonian_laird }
+/// Accumulates the errors of one estimator.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Errors {
+    count: u64,
+    squares: f64,
+    pub worst: f64,
+}
+
+impl Errors {
+    pub(super) fn add(&mut self, error: f64) {
+        self.count += 1;
+        self.squares += error * error;
+        self.worst = self.worst.max(error.abs());
     }
 
-    pub(super) fn plus(&self, other: &Self) -> Self {
-        Self {
-            mean: self.mean + other.mean,
-            median: self.median + other.median,
-            trimmed: self.trimmed + other.trimmed,
-            clipped: self.clipped + other.clipped,
-            dersimonian_laird: self.dersimonian_laird + other.dersimonian_laird,
-        }
+    /// The root mean square; zero without errors.
+    pub(super) fn rms(self) -> f64 {
+        (self.squares / self.count.max(1) as f64).sqrt()
     }
 }
 

@@ -20,12 +20,12 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::fusion::baselines::Baselines;
+use crate::bench::fusion::baselines::{Baselines, Errors};
 use crate::stats::median;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number, or_dash, text, wide};
-use sensorctl_core::fusion::estimate::{Estimate, Subject, estimate};
+use sensorctl_core::fusion::estimate::{Estimate, Status, Subject, estimate};
 use sensorctl_core::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::time::Wall;
@@ -255,9 +255,8 @@ const DETECTIONS: &[Column<Detection>] = &[
 #[derive(Default)]
 struct Tally {
     windows: u64,
-    /// Sums of squared errors.
-    baselines: Baselines,
-    fused2: f64,
+    baselines: [Errors; Baselines::NAMES.len()],
+    fused: Errors,
     within: u64,
     mean_within: u64,
     covered: u64,
@@ -290,17 +289,17 @@ impl Tally {
         let truth = window.truth;
         let reach = 2.0 * (sigma * sigma + window.truth_sigma * window.truth_sigma).sqrt();
         self.windows += 1;
-        self.baselines = self.baselines.plus(&baselines.map(|value| (value - truth) * (value - truth)));
-        self.fused2 += (value - truth) * (value - truth);
+        self.baselines.iter_mut().zip(baselines.each()).for_each(|(errors, value)| errors.add(value - truth));
+        self.fused.add(value - truth);
         self.within += u64::from((value - truth).abs() <= reach);
         self.mean_within += u64::from((baselines.mean - truth).abs() <= reach);
         self.covered += u64::from(interval.holds(truth));
         self.covered_marzullo += u64::from(smallest.is_some_and(|interval| interval.holds(truth)));
-        self.inconsistent += u64::from(fused.status != sensorctl_core::fusion::estimate::Status::Ok);
+        self.inconsistent += u64::from(fused.status != Status::Ok);
         if let Some(alone) = fuse(window.healthy, terms, window.at).sigma {
             self.ratios.push(sigma / alone);
         }
-        if fused.status != sensorctl_core::fusion::estimate::Status::Ok {
+        if fused.status != Status::Ok {
             return;
         }
         let widest =
@@ -310,17 +309,17 @@ impl Tally {
 
     fn point(self, fault: &str, faulty: u64) -> Point {
         let n = self.windows.max(1) as f64;
-        let rms = self.baselines.map(|squares| (squares / n).sqrt());
+        let [rms_mean, rms_median, rms_trimmed, rms_clipped, rms_dersimonian_laird] = self.baselines.map(Errors::rms);
         Point {
             fault: fault.to_owned(),
             faulty,
             windows: self.windows,
-            rms_mean: rms.mean,
-            rms_median: rms.median,
-            rms_trimmed: rms.trimmed,
-            rms_clipped: rms.clipped,
-            rms_dersimonian_laird: rms.dersimonian_laird,
-            rms_fused: (self.fused2 / n).sqrt(),
+            rms_mean,
+            rms_median,
+            rms_trimmed,
+            rms_clipped,
+            rms_dersimonian_laird,
+            rms_fused: self.fused.rms(),
             within_2_sigma: self.within as f64 / n,
             mean_within_2_sigma: self.mean_within as f64 / n,
             coverage: self.covered as f64 / n,

@@ -146,20 +146,18 @@ pub(super) fn run(driver: &Driver<'_>, plan: &Plan) -> Result<(Recorded, Vec<Det
     };
     let first =
         nodes.iter().filter_map(|node| node.readings.first()).map(|(at, _)| *at).min().expect("the list is not empty");
-    let faulty: Vec<FaultyNode> = nodes
-        .iter()
-        .zip(&peers)
-        .filter_map(|(node, peers)| {
-            let (fault, since) = watch(node, peers, &limits, first, |_, value| value)?;
-            Some(FaultyNode { node: node.name.clone(), fault, since: rfc3339(since) })
-        })
-        .collect();
-    let rooms = rooms::run(plan, &nodes, &peers, &limits, first, spread);
-    let detection = detection(&nodes, &peers, &limits, first, &faulty, plan.seed);
+    let site = Site { nodes, peers, limits, first };
+    let faulty = site.nodes.iter().enumerate().filter_map(|(i, node)| {
+        let (fault, since) = site.watch(i, |_, value| value)?;
+        Some(FaultyNode { node: node.name.clone(), fault, since: rfc3339(since) })
+    });
+    let faulty: Vec<FaultyNode> = faulty.collect();
+    let rooms = rooms::run(plan, &site);
+    let detection = detection(&site, &faulty, plan.seed);
     let recorded = Recorded {
         sensor: plan.sensor.clone(),
-        nodes: nodes.len(),
-        readings: nodes.iter().map(|node| node.readings.len()).sum(),
+        nodes: site.nodes.len(),
+        readings: site.nodes.iter().map(|node| node.readings.len()).sum(),
         windows,
         neighbours: plan.neighbours,
         spread,
@@ -395,67 +393,88 @@ fn in_sun(nodes: &[Node], peers: &[Vec<Option<Peers>>], spread: f64) -> Vec<InSu
     found
 }
 
-/// Runs the diagnosis over the readings of a node, changed by `fault`. Returns the first fault that was reported, and
-/// since when it exists.
-pub(super) fn watch(
-    node: &Node,
-    peers: &[Option<Peers>],
-    limits: &Limits,
-    first: Wall,
-    mut fault: impl FnMut(Wall, f64) -> f64,
-) -> Option<(Fault, Wall)> {
-    let mut diagnosis: Option<Diagnosis> = None;
-    for (at, value) in &node.readings {
-        let value = fault(*at, *value);
-        let window = (at.millis_after(first) as u64 / WINDOW_MS) as usize;
-        let observation = Observation::live(&node.channel, value, *at);
-        let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&observation));
-        diagnosis.observe(&observation, limits, peers.get(window).copied().flatten());
-        if let Some(verdict) = diagnosis.standing() {
-            return Some((verdict.fault, *at));
+/// The recorded nodes, with what their diagnosis needs.
+pub(super) struct Site {
+    pub nodes: Vec<Node>,
+    /// For every node and window, the fused values of the neighbours.
+    peers: Vec<Vec<Option<Peers>>>,
+    pub limits: Limits,
+    /// Time of the first reading.
+    pub first: Wall,
+}
+
+impl Site {
+    /// Runs the diagnosis over the readings of a node, changed by `fault`. Returns the first fault that was reported,
+    /// and since when it exists.
+    pub(super) fn watch(&self, index: usize, mut fault: impl FnMut(Wall, f64) -> f64) -> Option<(Fault, Wall)> {
+        let node = &self.nodes[index];
+        let mut diagnosis: Option<Diagnosis> = None;
+        for (at, value) in &node.readings {
+            let value = fault(*at, *value);
+            let window = (at.millis_after(self.first) as u64 / WINDOW_MS) as usize;
+            let observation = Observation::live(&node.channel, value, *at);
+            let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&observation));
+            diagnosis.observe(&observation, &self.limits, self.peers[index].get(window).copied().flatten());
+            if let Some(verdict) = diagnosis.standing() {
+                return Some((verdict.fault, *at));
+            }
+        }
+        None
+    }
+}
+
+/// A fault that is added to recorded values. Sizes are in the unit of the sensor.
+#[derive(Clone, Copy)]
+pub(super) enum Injected {
+    Offset(f64),
+    Stuck,
+    /// So much more each hour.
+    Drift(f64),
+    /// Three values in ten are this much too high.
+    Spikes(f64),
+    /// Uniform noise of this width.
+    Noise(f64),
+}
+
+impl Injected {
+    /// What a sensor reports instead of `value`, `hours` after its fault began with the value `at_first`.
+    pub(super) fn apply(self, value: f64, hours: f64, at_first: f64, rng: &mut Rng) -> f64 {
+        match self {
+            Self::Offset(offset) => value + offset,
+            Self::Stuck => at_first,
+            Self::Drift(per_hour) => value + per_hour * hours,
+            Self::Spikes(size) if rng.chance(0.3) => value + size,
+            Self::Spikes(_) => value,
+            Self::Noise(width) => value + width * (rng.unit() - 0.5),
         }
     }
-    None
 }
 
 /// Simulates faults in one node at a time, from a quarter of the recording on.
-fn detection(
-    nodes: &[Node],
-    peers: &[Vec<Option<Peers>>],
-    limits: &Limits,
-    first: Wall,
-    faulty: &[FaultyNode],
-    seed: u64,
-) -> Vec<Detection> {
+fn detection(site: &Site, faulty: &[FaultyNode], seed: u64) -> Vec<Detection> {
+    let nodes = &site.nodes;
     let faults = [
-        ("stuck (recorded)", Fault::Stuck),
-        ("drift of 1 an hour (recorded)", Fault::Drift),
-        ("spikes (recorded)", Fault::Spike),
-        ("noise (recorded)", Fault::Noise),
+        ("stuck (recorded)", Injected::Stuck, Fault::Stuck),
+        ("drift of 1 an hour (recorded)", Injected::Drift(1.0), Fault::Drift),
+        ("spikes (recorded)", Injected::Spikes(15.0), Fault::Spike),
+        ("noise (recorded)", Injected::Noise(6.0), Fault::Noise),
     ];
     let span = nodes[0].windows.len() as f64 * WINDOW_MS as f64;
-    let begins = Wall::from_millis(first.as_millis() + (span * BEGINS) as u64);
+    let begins = Wall::from_millis(site.first.as_millis() + (span * BEGINS) as u64);
     let mut found = Vec::new();
-    for (name, kind) in faults {
+    for (name, injected, kind) in faults {
         let mut outcomes = Vec::new();
-        let is_healthy = |node: &&(usize, &Node)| !faulty.iter().any(|faulty| faulty.node == node.1.name);
-        for (i, node) in nodes.iter().enumerate().collect::<Vec<_>>().iter().filter(is_healthy) {
-            let mut rng = Rng::new(seed.wrapping_add(*i as u64));
-            let mut stuck_value = None;
+        for i in (0..nodes.len()).filter(|i| !faulty.iter().any(|faulty| faulty.node == nodes[*i].name)) {
+            let mut rng = Rng::new(seed.wrapping_add(i as u64));
+            let mut at_first = None;
             let broken = |at: Wall, value: f64| {
                 if at < begins {
                     return value;
                 }
                 let hours = at.millis_after(begins) as f64 / 3_600_000.0;
-                match kind {
-                    Fault::Stuck => *stuck_value.get_or_insert(value),
-                    Fault::Drift => value + hours,
-                    Fault::Spike if rng.chance(0.3) => value + 15.0,
-                    Fault::Noise => value + 6.0 * (rng.unit() - 0.5),
-                    _ => value,
-                }
+                injected.apply(value, hours, *at_first.get_or_insert(value), &mut rng)
             };
-            let reported = watch(node, &peers[*i], limits, first, broken);
+            let reported = site.watch(i, broken);
             outcomes.push(reported.map(|(fault, at)| (at.millis_after(begins) as f64 / 1000.0, fault == kind)));
         }
         found.push(Detection::of(name.to_owned(), &outcomes, nodes.len() as u64, faulty.len() as u64));

@@ -6,12 +6,11 @@
 
 use serde::Serialize;
 
-use crate::bench::fusion::baselines::Baselines;
-use crate::bench::fusion::recorded::{BEGINS, Node, Plan, WINDOW_MS, watch};
+use crate::bench::fusion::baselines::{Baselines, Errors};
+use crate::bench::fusion::recorded::{BEGINS, Injected, Plan, Site, WINDOW_MS};
 use crate::bench::fusion::{fuse, member, percent};
 use crate::stats::median;
 use sensorctl_cli::print::output::{Column, number, text};
-use sensorctl_core::fusion::diagnosis::{Limits, Peers};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Member;
 use sensorctl_core::rng::Rng;
@@ -41,55 +40,19 @@ pub(super) struct Room {
     median_sigma: Option<f64>,
 }
 
-/// The value that a faulty node reports.
-type FaultModel = fn(&mut Rng, value: f64, hours: f64, at_first: f64) -> f64;
-
-/// Fault scenarios. The behaviours of each are assigned round-robin to the faulty nodes.
-const FAULT_MODELS: [(&str, &[FaultModel]); 3] = [
+/// Fault scenarios. The faults of each are assigned round-robin to the faulty nodes.
+const FAULT_MODELS: [(&str, &[Injected]); 3] = [
     ("nobody", &[]),
-    ("a quarter, each in another way", &[far, stuck, drift, noise]),
-    ("a quarter, all 10 too high", &[far]),
+    (
+        "a quarter, each in another way",
+        &[Injected::Offset(10.0), Injected::Stuck, Injected::Drift(0.5), Injected::Noise(20.0)],
+    ),
+    ("a quarter, all 10 too high", &[Injected::Offset(10.0)]),
 ];
 
-fn far(_: &mut Rng, value: f64, _: f64, _: f64) -> f64 {
-    value + 10.0
-}
-
-fn stuck(_: &mut Rng, _: f64, _: f64, at_first: f64) -> f64 {
-    at_first
-}
-
-fn drift(_: &mut Rng, value: f64, hours: f64, _: f64) -> f64 {
-    value + 0.5 * hours
-}
-
-fn noise(rng: &mut Rng, value: f64, _: f64, _: f64) -> f64 {
-    value + 20.0 * (rng.unit() - 0.5)
-}
-
-/// Accumulates the errors of one estimator.
-#[derive(Clone, Default)]
-struct Errors {
-    squares: f64,
-    worst: f64,
-}
-
-impl Errors {
-    fn add(&mut self, error: f64) {
-        self.squares += error * error;
-        self.worst = self.worst.max(error.abs());
-    }
-}
-
 /// Fuses every part of the site, and compares the result with the baselines.
-pub(super) fn run(
-    plan: &Plan,
-    nodes: &[Node],
-    peers: &[Vec<Option<Peers>>],
-    limits: &Limits,
-    first: Wall,
-    spread: f64,
-) -> Vec<Room> {
+pub(super) fn run(plan: &Plan, site: &Site) -> Vec<Room> {
+    let nodes = &site.nodes;
     let mut along: Vec<usize> = (0..nodes.len()).collect();
     along.sort_by(|a, b| nodes[*a].position.0.total_cmp(&nodes[*b].position.0).then(a.cmp(b)));
     let parts: Vec<&[usize]> = along.chunks(nodes.len().div_ceil((nodes.len() / NODES).max(1))).collect();
@@ -102,7 +65,7 @@ pub(super) fn run(
                 let mut faulty: Vec<usize> = part.to_vec();
                 (1..faulty.len()).rev().for_each(|i| faulty.swap(i, rng.below(i + 1)));
                 faulty.truncate(if fault_models.is_empty() { 0 } else { part.len() / 4 });
-                let replay = Replay { plan, nodes, peers, limits, first, spread, part, faulty: &faulty, fault_models };
+                let replay = Replay { plan, site, part, faulty: &faulty, fault_models };
                 replay.fuse(&mut rng, &mut tally);
             }
         }
@@ -127,7 +90,7 @@ impl Tally {
         let room = |estimator: &'static str, errors: &Errors| Room {
             liars,
             way: estimator,
-            rms: (errors.squares / n).sqrt(),
+            rms: errors.rms(),
             worst: errors.worst,
             within_2_sigma: None,
             median_sigma: None,
@@ -145,36 +108,33 @@ impl Tally {
 /// A part of the site, and its faulty nodes.
 struct Replay<'a> {
     plan: &'a Plan,
-    nodes: &'a [Node],
-    peers: &'a [Vec<Option<Peers>>],
-    limits: &'a Limits,
-    first: Wall,
-    spread: f64,
+    site: &'a Site,
     part: &'a [usize],
     faulty: &'a [usize],
-    fault_models: &'static [FaultModel],
+    fault_models: &'static [Injected],
 }
 
 impl Replay<'_> {
     fn fuse(&self, rng: &mut Rng, tally: &mut Tally) {
         let terms = Rules::default().terms(None);
-        let windows = self.nodes[0].windows.len();
+        let windows = self.site.nodes[0].windows.len();
         let begins = (windows as f64 * BEGINS) as usize;
         let truth = self.truth(windows);
         let marked = self.marked(begins, rng);
         for window in (begins..windows).step_by(self.plan.every.max(1)) {
-            let at = Wall::from_millis(self.first.as_millis() + window as u64 * WINDOW_MS);
+            let at = Wall::from_millis(self.site.first.as_millis() + window as u64 * WINDOW_MS);
             let mut members: Vec<Member> = Vec::new();
             for node in self.part {
-                let Some(value) = self.nodes[*node].windows[window] else { continue };
+                let Some(value) = self.site.nodes[*node].windows[window] else { continue };
                 let value = self.reported(*node, value, window, begins, rng);
-                let mut member = member(&self.nodes[*node].id, value, self.plan.sigma, self.spread, at);
+                let mut member =
+                    member(&self.site.nodes[*node].id, value, self.plan.sigma, self.site.limits.spread, at);
                 let is_marked = marked.iter().any(|(liar, since)| liar == node && at.millis_after(*since) >= 0);
                 member.fault = is_marked.then(|| "marked".to_owned());
                 members.push(member);
             }
             let fused = fuse(&members, &terms, at);
-            let sigma = (self.plan.sigma * self.plan.sigma + self.spread * self.spread).sqrt();
+            let sigma = (self.plan.sigma * self.plan.sigma + self.site.limits.spread * self.site.limits.spread).sqrt();
             let values: Vec<(f64, f64)> = members.iter().filter_map(|member| Some((member.value?, sigma))).collect();
             let (Some(truth), Some(value), Some(u)) = (truth[window], fused.value, fused.sigma) else { continue };
             if values.len() <= 5 {
@@ -193,18 +153,18 @@ impl Replay<'_> {
     fn reported(&self, node: usize, value: f64, window: usize, begins: usize, rng: &mut Rng) -> f64 {
         let Some(index) = self.faulty.iter().position(|liar| *liar == node) else { return value };
         let hours = (window - begins) as f64 * WINDOW_MS as f64 / 3_600_000.0;
-        let at_first = self.nodes[node].windows[begins..].iter().flatten().next().copied().unwrap_or(value);
-        self.fault_models[index % self.fault_models.len()](rng, value, hours, at_first)
+        let at_first = self.site.nodes[node].windows[begins..].iter().flatten().next().copied().unwrap_or(value);
+        self.fault_models[index % self.fault_models.len()].apply(value, hours, at_first, rng)
     }
 
     /// The faulty nodes that diagnosis detects, and when they are marked.
     fn marked(&self, begins: usize, rng: &mut Rng) -> Vec<(usize, Wall)> {
         let found = self.faulty.iter().filter_map(|node| {
             let faulty_value = |at: Wall, value: f64| {
-                let window = (at.millis_after(self.first) as u64 / WINDOW_MS) as usize;
+                let window = (at.millis_after(self.site.first) as u64 / WINDOW_MS) as usize;
                 if window < begins { value } else { self.reported(*node, value, window, begins, rng) }
             };
-            let (_, since) = watch(&self.nodes[*node], &self.peers[*node], self.limits, self.first, faulty_value)?;
+            let (_, since) = self.site.watch(*node, faulty_value)?;
             Some((*node, since))
         });
         found.collect()
@@ -213,7 +173,7 @@ impl Replay<'_> {
     fn truth(&self, windows: usize) -> Vec<Option<f64>> {
         let healthy = || self.part.iter().filter(|node| !self.faulty.contains(node));
         let middle = |window: usize| {
-            let mut values: Vec<f64> = healthy().filter_map(|node| self.nodes[*node].windows[window]).collect();
+            let mut values: Vec<f64> = healthy().filter_map(|node| self.site.nodes[*node].windows[window]).collect();
             values.sort_unstable_by(f64::total_cmp);
             let cut = values.len() / 4;
             let half = &values[cut..values.len() - cut];
