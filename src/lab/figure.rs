@@ -1,8 +1,12 @@
 //! Figures of a measurement. Each is described once: its name, its unit and where it comes from. Tables, pages and
 //! `--threshold` all use this description.
+//!
+//! A threshold such as `p99<50ms` is a limit for a figure. If the figure is beyond the limit, the exit code is 5.
 
-use crate::threshold::{Threshold, verdict};
-use sensorctl_cli::error::CliError;
+use std::fmt;
+use std::str::FromStr;
+
+use sensorctl_cli::error::{CliError, Kind};
 use sensorctl_cli::print::output::{NONE, duration_us};
 
 /// A figure of a result of type `T`.
@@ -58,6 +62,101 @@ pub(crate) fn value<T>(figures: &[Figure<T>], name: &str, result: &T) -> Option<
 pub(crate) fn render<T>(figures: &[Figure<T>], name: &str, result: &T) -> String {
     let figure = figures.iter().find(|figure| figure.name == name).expect("the column names a known figure");
     (figure.value)(result).map_or_else(|| NONE.to_owned(), |value| figure.unit.show(value))
+}
+
+/// A limit for one figure.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Threshold {
+    metric: String,
+    above: bool,
+    inclusive: bool,
+    /// The limit; times are in µs.
+    bound: f64,
+    text: String,
+}
+
+/// Why a text is not a threshold.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ThresholdError {
+    #[error("{0:?} is not of the form METRIC<VALUE, for example p99<50ms")]
+    Syntax(String),
+    #[error("unit {unit:?} in {text:?} is not one of us, ms, s, %")]
+    Unit { unit: String, text: String },
+}
+
+impl FromStr for Threshold {
+    type Err = ThresholdError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let form = || ThresholdError::Syntax(text.to_owned());
+        let at = text.find(['<', '>']).ok_or_else(form)?;
+        let (metric, rest) = text.split_at(at);
+        let above = rest.starts_with('>');
+        let rest = &rest[1..];
+        let (inclusive, value) = rest.strip_prefix('=').map_or((false, rest), |value| (true, value));
+        let value = value.trim();
+        let unit_at = value.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(value.len());
+        let (number, unit) = value.split_at(unit_at);
+        let factor = match unit.trim() {
+            "" | "us" | "µs" => 1.0,
+            "ms" => 1e3,
+            "s" => 1e6,
+            "%" => 0.01,
+            other => return Err(ThresholdError::Unit { unit: other.to_owned(), text: text.to_owned() }),
+        };
+        let bound = number.parse::<f64>().map_err(|_| form())? * factor;
+        let metric = metric.trim().to_owned();
+        if metric.is_empty() {
+            return Err(form());
+        }
+        Ok(Self { metric, above, inclusive, bound, text: text.to_owned() })
+    }
+}
+
+impl fmt::Display for Threshold {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl Threshold {
+    /// Name of the figure.
+    pub(crate) fn metric(&self) -> &str {
+        &self.metric
+    }
+
+    /// True if this value is within the limit.
+    pub(crate) fn is_met_by(&self, value: f64) -> bool {
+        match (self.above, self.inclusive) {
+            (false, false) => value < self.bound,
+            (false, true) => value <= self.bound,
+            (true, false) => value > self.bound,
+            (true, true) => value >= self.bound,
+        }
+    }
+
+    /// Checks that the figure is one of those that are measured.
+    ///
+    /// # Errors
+    /// If not; names the figures that there are.
+    pub(crate) fn check(&self, known: &[&str]) -> Result<(), CliError> {
+        if known.contains(&self.metric.as_str()) {
+            return Ok(());
+        }
+        Err(CliError::usage(format!("--threshold {self}: there is no figure {:?}", self.metric))
+            .hint(format!("there are {}", known.join(", "))))
+    }
+}
+
+/// Makes an error with exit code 5 of all missed limits.
+///
+/// # Errors
+/// If any limit was missed; one line for each.
+pub(crate) fn verdict(missed: &[String]) -> Result<(), CliError> {
+    match missed {
+        [] => Ok(()),
+        missed => Err(CliError::new(Kind::Threshold, missed.join("\n"))),
+    }
 }
 
 /// Checks that all thresholds are about figures that are measured.
@@ -136,5 +235,26 @@ mod tests {
         assert_eq!(text("p99<6ms", Some("too slow")).unwrap(), "N=3: p99<6ms is unknown: too slow");
         assert!(check_thresholds(&["p99<1".parse().unwrap()], FIGURES, [], |_| String::new()).is_err());
         assert!(check(&["p98<1".parse().unwrap()], FIGURES).is_err());
+    }
+
+    #[test]
+    fn thresholds_are_read_with_their_units() {
+        let threshold: Threshold = "p99<50ms".parse().unwrap();
+        assert_eq!(threshold.metric(), "p99");
+        assert!(threshold.is_met_by(49_999.0) && !threshold.is_met_by(50_000.0));
+        let threshold: Threshold = "errors <= 1%".parse().unwrap();
+        assert!(threshold.is_met_by(0.01) && !threshold.is_met_by(0.02));
+        let threshold: Threshold = "rate>=1000".parse().unwrap();
+        assert!(threshold.is_met_by(1000.0) && !threshold.is_met_by(999.0));
+    }
+
+    #[test]
+    fn an_invalid_threshold_is_refused_with_a_reason() {
+        let error = |text: &str| text.parse::<Threshold>().unwrap_err().to_string();
+        assert!(error("p99").contains("METRIC<VALUE") && error("<5").contains("METRIC<VALUE"));
+        assert!(error("p99<5h").contains("not one of us, ms, s"));
+        assert!(
+            "p98<1".parse::<Threshold>().unwrap().check(&["p50", "p99"]).unwrap_err().hint.unwrap().contains("p99")
+        );
     }
 }

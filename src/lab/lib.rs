@@ -8,12 +8,11 @@ extern crate anstream;
 mod bench;
 mod chaos;
 mod figure;
+mod host;
 mod load;
 mod pace;
-mod profile;
 mod sim;
 mod stats;
-mod threshold;
 
 use clap::Subcommand;
 

@@ -10,14 +10,13 @@ use serde::Serialize;
 
 use crate::bench::convergence::times::Times;
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::host::Host;
 use crate::bench::pool::WorkerPool;
 use crate::bench::pool::orders::{AwaitKeys, FLOOD_TIMEOUT, Flood, Share, Stream};
 use crate::bench::pool::plan::{PoolPlan, Schedule};
 use crate::figure;
-use crate::figure::{Figure, number, time};
+use crate::figure::{Figure, Threshold, number, time};
+use crate::host::Host;
 use crate::stats::{Percentiles, integer_median};
-use crate::threshold::Threshold;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, or_dash, text};

@@ -10,14 +10,13 @@ use serde::Serialize;
 
 use crate::bench::convergence::List;
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::host::Host;
 use crate::bench::mark::Mark;
 use crate::bench::pool::WorkerPool;
 use crate::bench::pool::plan::{PoolPlan, name};
 use crate::figure;
-use crate::figure::{Figure, Measured, time};
+use crate::figure::{Figure, Measured, Threshold, time, verdict};
+use crate::host::Host;
 use crate::stats::Percentiles;
-use crate::threshold::{Threshold, verdict};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, or_dash, text};

@@ -10,10 +10,9 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::host::Host;
 use crate::figure;
-use crate::figure::Figure;
-use crate::threshold::Threshold;
+use crate::figure::{Figure, Threshold};
+use crate::host::Host;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number};

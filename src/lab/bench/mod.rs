@@ -9,7 +9,6 @@ mod disk;
 mod driver;
 mod failover;
 mod fusion;
-mod host;
 mod html;
 mod mark;
 mod progress;
@@ -60,7 +59,7 @@ enum Benchmark {
 pub(crate) fn run(cx: &Context, args: BenchArgs) -> Result<(), CliError> {
     let is_live = matches!(&args.what, Benchmark::Convergence(args) if args.is_live());
     if !is_live && !matches!(args.what, Benchmark::Worker) {
-        crate::profile::warn_if_unoptimized();
+        crate::host::warn_if_unoptimized();
     }
     let driver = &Driver::new(cx);
     match args.what {

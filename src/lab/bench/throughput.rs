@@ -8,14 +8,13 @@ use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::host::Host;
 use crate::bench::pool::WorkerPool;
 use crate::bench::pool::orders::{AwaitHotKey, FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, WriteHotKey};
 use crate::bench::pool::plan::{PoolPlan, Traffic};
 use crate::figure;
-use crate::figure::{Figure, number, time};
+use crate::figure::{Figure, Threshold, number, time};
+use crate::host::Host;
 use crate::stats::median;
-use crate::threshold::Threshold;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};

@@ -22,9 +22,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
 use crate::figure;
-use crate::figure::{Figure, Measured, time};
+use crate::figure::{Figure, Measured, Threshold, time, verdict};
 use crate::stats::{histogram, record};
-use crate::threshold::{Threshold, verdict};
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind as ErrorKind};
 use sensorctl_cli::print::output;
@@ -205,7 +204,7 @@ fn span(text: &str) -> Result<Duration, String> {
 }
 
 pub(crate) fn run(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
-    crate::profile::warn_if_unoptimized();
+    crate::host::warn_if_unoptimized();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let done = runtime.block_on(load(cx, args));
     runtime.shutdown_background();

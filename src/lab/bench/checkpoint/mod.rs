@@ -8,13 +8,12 @@ use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
 use crate::bench::failover::{round_trip, us};
-use crate::bench::host::Host;
 use crate::bench::mark::Mark;
 use crate::bench::world::{Cluster, Transport, WorldArgs};
 use crate::figure;
-use crate::figure::{Figure, time};
+use crate::figure::{Figure, Threshold, time};
+use crate::host::Host;
 use crate::stats::PercentilesMs;
-use crate::threshold::Threshold;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};

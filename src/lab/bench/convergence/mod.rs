@@ -1,6 +1,5 @@
 //! `bench convergence`: how long it takes until a write on one gateway has reached all gateways.
 
-mod compare;
 mod curve;
 pub(super) mod times;
 mod live;
@@ -17,10 +16,9 @@ use clap::Args;
 use indicatif::ProgressBar;
 
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::host::Host;
 use crate::figure;
-use crate::figure::Measured;
-use crate::threshold::{Threshold, verdict};
+use crate::figure::{Measured, Threshold, verdict};
+use crate::host::Host;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::print_note;
 use sensorctl_cli::print::wrap::wrap_lines;
@@ -149,7 +147,7 @@ impl ConvergenceArgs {
 
 pub(super) async fn run(driver: &Driver<'_>, args: ConvergenceArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
-    let baseline = args.baseline.as_deref().map(compare::read).transpose()?;
+    let baseline = args.baseline.as_deref().map(table::read_baseline).transpose()?;
     let host = Host::here();
     let (runs, closed) = if args.live {
         let (run, closed) = live::measure(driver, live::Plan::new(args.writes, &args.rate.0, args.timeout)?).await?;
@@ -162,7 +160,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: ConvergenceArgs) -> Result<()
     let report = Report { schema, seed: args.seed, host, history, closed, sweep: args.sweep, runs };
     let mut notes = Vec::from_iter(curve::chart(&curve::curves(&report.runs, report.sweep)).map(|chart| chart + "\n"));
     notes.extend(table::notes(&report).iter().flat_map(|note| wrap_lines(note, table::WIDTH)));
-    notes.extend(baseline.as_ref().map(|baseline| format!("\n{}", compare::render(&report, baseline))));
+    notes.extend(baseline.as_ref().map(|baseline| format!("\n{}", table::comparison(&report, baseline))));
     driver.finish(Outcome {
         document: &report,
         rows: &report.runs,

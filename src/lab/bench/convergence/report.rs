@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::bench::convergence::curve::{Curve, curves};
 use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{Live, Report, Run};
-use crate::bench::convergence::{compare, table};
+use crate::bench::convergence::table;
 use crate::bench::html::{Chart, Page};
 use crate::bench::svg;
 use crate::bench::svg::{Axis, Line, percent, trim, us};
@@ -38,7 +38,7 @@ pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
     page.tiles(tiles(report));
     page.charts(&charts(report, baseline));
     let columns = [vec![text("setting", setting_text)], table::measured(&report.runs)].concat();
-    let rows = report.runs.iter().map(|run| (run, baseline.and_then(|baseline| compare::same(baseline, run))));
+    let rows = report.runs.iter().map(|run| (run, baseline.and_then(|baseline| table::baseline_run(baseline, run))));
     page.compared_table(&columns, rows);
     let Some((run, live)) = live else { return page.finish(&[report.host.line(), METHOD.to_owned()]) };
     page.table(show::REGIONS, &live.regions);
@@ -132,7 +132,7 @@ fn latency_by_nodes(curve: &Curve<'_>, baseline: Option<&Report>) -> Chart {
     let line = |name: &str, style, pick: &dyn Fn(&Run) -> Option<u64>| {
         Line::new(name, style, curve.runs.iter().filter_map(|run| Some((run.setting.nodes as f64, pick(run)? as f64))))
     };
-    let old = |run: &Run| Some(compare::same(baseline?, run)?.to_all);
+    let old = |run: &Run| Some(table::baseline_run(baseline?, run)?.to_all);
     let lines = [
         line("to all, p99", 0, &|run| Some(run.to_all.p99_us)),
         line("to all, p50", 1, &|run| Some(run.to_all.p50_us)),

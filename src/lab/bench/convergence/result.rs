@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::{HeatMap, Times};
-use crate::bench::host::Host;
 use crate::bench::pool::plan::Traffic;
 use crate::figure;
 use crate::figure::{Figure, memory, number, time};
+use crate::host::Host;
 use crate::stats::{Percentiles, median};
 use sensorctl_cli::print::output::NONE;
 use sensorctl_shell::api::probes::TargetState;

@@ -10,12 +10,11 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::host::Host;
 use crate::bench::world::{Cluster, Transport, WorldArgs};
 use crate::figure;
-use crate::figure::{Figure, time};
+use crate::figure::{Figure, Threshold, time};
+use crate::host::Host;
 use crate::stats::PercentilesMs;
-use crate::threshold::Threshold;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, number, text, wide};

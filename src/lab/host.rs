@@ -5,6 +5,8 @@ use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 
+use sensorctl_cli::print::output::print_note;
+
 /// Machine and build of a measurement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Host {
@@ -43,7 +45,7 @@ impl Host {
             memory_mib: system.as_ref().map_or(0, System::total_memory) / (1024 * 1024),
             system: format!("{} {kernel}", System::name().unwrap_or_default()).trim().to_owned(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            build: if crate::profile::IS_DEBUG { "debug" } else { "release" }.to_owned(),
+            build: if IS_DEBUG { "debug" } else { "release" }.to_owned(),
             commit: commit().unwrap_or_default(),
             started_at: jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
         }
@@ -56,6 +58,18 @@ impl Host {
             "{} cores of {}, {} MiB, {}; sensorctl {} ({}{commit})",
             self.cores, self.cpu, self.memory_mib, self.system, self.version, self.build
         )
+    }
+}
+
+/// Whether this is the `dev` profile, which does not optimize.
+const IS_DEBUG: bool = cfg!(debug_assertions);
+
+/// Warns that measurements of an unoptimized build are not representative.
+pub(crate) fn warn_if_unoptimized() {
+    if IS_DEBUG {
+        print_note(
+            "warning: this build is not optimized and is several times slower; measure with `cargo run --release`",
+        );
     }
 }
 
