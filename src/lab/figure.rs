@@ -42,6 +42,11 @@ pub(crate) const fn memory<T>(name: &'static str, value: fn(&T) -> Option<f64>) 
     Figure { name, unit: Unit::Memory, value }
 }
 
+/// A count, or a time in µs, as the value of a figure.
+pub(crate) fn measured(value: u64) -> Option<f64> {
+    Some(value as f64)
+}
+
 impl Unit {
     fn show(self, value: f64) -> String {
         match self {
@@ -134,24 +139,9 @@ impl Threshold {
             (true, true) => value >= self.bound,
         }
     }
-
-    /// Checks that the figure is one of those that are measured.
-    ///
-    /// # Errors
-    /// If not; names the figures that there are.
-    pub(crate) fn check(&self, known: &[&str]) -> Result<(), CliError> {
-        if known.contains(&self.metric.as_str()) {
-            return Ok(());
-        }
-        Err(CliError::usage(format!("--threshold {self}: there is no figure {:?}", self.metric))
-            .hint(format!("there are {}", known.join(", "))))
-    }
 }
 
 /// Makes an error with exit code 5 of all missed limits.
-///
-/// # Errors
-/// If any limit was missed; one line for each.
 pub(crate) fn verdict(missed: &[String]) -> Result<(), CliError> {
     match missed {
         [] => Ok(()),
@@ -160,12 +150,11 @@ pub(crate) fn verdict(missed: &[String]) -> Result<(), CliError> {
 }
 
 /// Checks that all thresholds are about figures that are measured.
-///
-/// # Errors
-/// If one is not; names the figures that there are.
 pub(crate) fn check<T>(thresholds: &[Threshold], figures: &[Figure<T>]) -> Result<(), CliError> {
     let names: Vec<&str> = figures.iter().map(|figure| figure.name).collect();
-    thresholds.iter().try_for_each(|threshold| threshold.check(&names))
+    let Some(unknown) = thresholds.iter().find(|threshold| !names.contains(&threshold.metric())) else { return Ok(()) };
+    let why = format!("--threshold {unknown}: there is no figure {:?}", unknown.metric);
+    Err(CliError::usage(why).hint(format!("there are {}", names.join(", "))))
 }
 
 /// A result to which thresholds apply.
@@ -253,8 +242,6 @@ mod tests {
         let error = |text: &str| text.parse::<Threshold>().unwrap_err().to_string();
         assert!(error("p99").contains("METRIC<VALUE") && error("<5").contains("METRIC<VALUE"));
         assert!(error("p99<5h").contains("not one of us, ms, s"));
-        assert!(
-            "p98<1".parse::<Threshold>().unwrap().check(&["p50", "p99"]).unwrap_err().hint.unwrap().contains("p99")
-        );
+        assert!(check(&["p98<1".parse().unwrap()], FIGURES).unwrap_err().hint.unwrap().contains("p99"));
     }
 }

@@ -73,6 +73,21 @@ pub(crate) fn warn_if_unoptimized() {
     }
 }
 
+/// Memory of this process in KiB; `None` if the system does not say.
+pub(crate) fn resident_kib() -> Option<u64> {
+    process_status("VmRSS:")
+}
+
+/// The maximum of [`resident_kib`] so far.
+pub(crate) fn peak_resident_kib() -> Option<u64> {
+    process_status("VmHWM:")
+}
+
+fn process_status(field: &str) -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    status.lines().find_map(|line| line.strip_prefix(field))?.split_whitespace().next()?.parse().ok()
+}
+
 /// The commit that was given at build time, or else the one of the checkout that the executable is in.
 fn commit() -> Option<String> {
     if let Some(commit) = option_env!("SENSORCTL_COMMIT") {

@@ -14,10 +14,14 @@ mod pace;
 mod sim;
 mod stats;
 
+use std::time::Duration;
+
 use clap::Subcommand;
+use clap::builder::TypedValueParser;
 
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
+use sensorctl_shell::config::Span;
 
 // A doc comment here would become the description in `--help`.
 #[derive(Subcommand)]
@@ -41,4 +45,9 @@ pub fn run(cx: &Context, verb: Verb) -> Result<(), CliError> {
         Verb::Sim(args) => sim::run(cx, args),
         Verb::Chaos(args) => chaos::run(cx, &args),
     }
+}
+
+/// Parses an argument such as `90s` or `30m`.
+fn duration() -> impl TypedValueParser<Value = Duration> {
+    str::parse::<Span>.map(|span| span.0)
 }

@@ -14,7 +14,7 @@ use crate::bench::mark::Mark;
 use crate::bench::pool::WorkerPool;
 use crate::bench::pool::plan::{PoolPlan, name};
 use crate::figure;
-use crate::figure::{Figure, Measured, Threshold, time, verdict};
+use crate::figure::{Figure, Measured, Threshold, measured, time, verdict};
 use crate::host::Host;
 use crate::stats::Percentiles;
 use sensorctl_cli::error::CliError;
@@ -225,29 +225,25 @@ struct Death {
 
 /// Figures of all deaths, of gateways that were killed, and of gateways that were stopped.
 const FIGURES: &[Figure<Deaths>] = &[
-    time("p50", |deaths| us(deaths.each.p50_us)),
-    time("p99", |deaths| us(deaths.each.p99_us)),
-    time("max", |deaths| us(deaths.each.max_us)),
-    time("last_p50", |deaths| us(deaths.last.p50_us)),
-    time("last_p99", |deaths| us(deaths.last.p99_us)),
-    time("last_max", |deaths| us(deaths.last.max_us)),
-    time("killed_p50", |deaths| us(deaths.of(How::Killed)?.each.p50_us)),
-    time("killed_p99", |deaths| us(deaths.of(How::Killed)?.each.p99_us)),
-    time("killed_max", |deaths| us(deaths.of(How::Killed)?.each.max_us)),
-    time("killed_last_p50", |deaths| us(deaths.of(How::Killed)?.last.p50_us)),
-    time("killed_last_p99", |deaths| us(deaths.of(How::Killed)?.last.p99_us)),
-    time("killed_last_max", |deaths| us(deaths.of(How::Killed)?.last.max_us)),
-    time("stopped_p50", |deaths| us(deaths.of(How::Stopped)?.each.p50_us)),
-    time("stopped_p99", |deaths| us(deaths.of(How::Stopped)?.each.p99_us)),
-    time("stopped_max", |deaths| us(deaths.of(How::Stopped)?.each.max_us)),
-    time("stopped_last_p50", |deaths| us(deaths.of(How::Stopped)?.last.p50_us)),
-    time("stopped_last_p99", |deaths| us(deaths.of(How::Stopped)?.last.p99_us)),
-    time("stopped_last_max", |deaths| us(deaths.of(How::Stopped)?.last.max_us)),
+    time("p50", |deaths| measured(deaths.each.p50_us)),
+    time("p99", |deaths| measured(deaths.each.p99_us)),
+    time("max", |deaths| measured(deaths.each.max_us)),
+    time("last_p50", |deaths| measured(deaths.last.p50_us)),
+    time("last_p99", |deaths| measured(deaths.last.p99_us)),
+    time("last_max", |deaths| measured(deaths.last.max_us)),
+    time("killed_p50", |deaths| measured(deaths.of(How::Killed)?.each.p50_us)),
+    time("killed_p99", |deaths| measured(deaths.of(How::Killed)?.each.p99_us)),
+    time("killed_max", |deaths| measured(deaths.of(How::Killed)?.each.max_us)),
+    time("killed_last_p50", |deaths| measured(deaths.of(How::Killed)?.last.p50_us)),
+    time("killed_last_p99", |deaths| measured(deaths.of(How::Killed)?.last.p99_us)),
+    time("killed_last_max", |deaths| measured(deaths.of(How::Killed)?.last.max_us)),
+    time("stopped_p50", |deaths| measured(deaths.of(How::Stopped)?.each.p50_us)),
+    time("stopped_p99", |deaths| measured(deaths.of(How::Stopped)?.each.p99_us)),
+    time("stopped_max", |deaths| measured(deaths.of(How::Stopped)?.each.max_us)),
+    time("stopped_last_p50", |deaths| measured(deaths.of(How::Stopped)?.last.p50_us)),
+    time("stopped_last_p99", |deaths| measured(deaths.of(How::Stopped)?.last.p99_us)),
+    time("stopped_last_max", |deaths| measured(deaths.of(How::Stopped)?.last.max_us)),
 ];
-
-fn us(value: u64) -> Option<f64> {
-    Some(value as f64)
-}
 
 impl Deaths {
     /// These deaths, if they are of this kind.

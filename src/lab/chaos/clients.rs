@@ -103,9 +103,6 @@ impl Clients {
 
     /// Records what every gateway holds: the present values, the ledger, and the newest checkpoint. Everything must
     /// work again, and the clients must be stopped.
-    ///
-    /// # Errors
-    /// If a gateway does not answer.
     pub(crate) async fn query_all(&self) -> Result<(), CliError> {
         let recorder = self.recorder.clone();
         let http = Client::new(no_target());
@@ -121,9 +118,6 @@ impl Clients {
     }
 
     /// Records what the history of every gateway and the database have, as soon as nothing is missing or after `timeout`.
-    ///
-    /// # Errors
-    /// If a gateway does not answer.
     pub(crate) async fn query_history(&self, database: Option<&Database>, timeout: Duration) -> Result<(), CliError> {
         let http = Client::new(no_target());
         let began = tokio::time::Instant::now();
@@ -172,9 +166,6 @@ fn no_target() -> Target {
 }
 
 /// The first value to write: one above all values that clients of earlier runs have left.
-///
-/// # Errors
-/// If no gateway answers.
 pub(crate) async fn first_value(client: &Client) -> Result<u64, CliError> {
     let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
     let stored: Readings = client.get(&path, TIMEOUT).await?;

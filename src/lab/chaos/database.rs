@@ -24,9 +24,6 @@ pub(super) struct Database {
 
 impl Database {
     /// Serves at this address until the program ends.
-    ///
-    /// # Errors
-    /// If the address is taken.
     pub(super) async fn serve(addr: &str) -> Result<Self, CliError> {
         let listener =
             TcpListener::bind(addr).await.map_err(|it| CliError::because(format!("cannot listen on {addr}"), &it))?;

@@ -147,9 +147,6 @@ impl Injector {
     }
 
     /// Causes a fault, waits for a while, and ends it.
-    ///
-    /// # Errors
-    /// If that fails, for instance because a process does not start again.
     pub(super) async fn inject(&mut self, fault: Fault) -> Result<(), CliError> {
         let fault = if fault == Fault::Wipe && self.done.contains_key(fault.as_str()) { Fault::Kill } else { fault };
         *self.done.entry(fault.as_str()).or_default() += 1;
@@ -235,9 +232,6 @@ impl Injector {
     }
 
     /// Ends all faults, and starts the gateways that do not run.
-    ///
-    /// # Errors
-    /// If a gateway does not start.
     pub(crate) async fn heal(&mut self) -> Result<(), CliError> {
         self.restore_network()?;
         self.database.iter().for_each(|database| database.set_down(false));

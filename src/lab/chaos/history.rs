@@ -116,9 +116,6 @@ enum Line {
 
 impl History {
     /// Writes the history to a file, one JSON object per line.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
     pub(super) fn save(&self, path: &Path) -> Result<(), CliError> {
         let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", path.display()), &error);
         let mut file = BufWriter::new(std::fs::File::create(path).map_err(failed)?);
@@ -131,9 +128,6 @@ impl History {
     }
 
     /// Reads a history from a file.
-    ///
-    /// # Errors
-    /// If the file cannot be read, or a line does not belong to a history.
     pub(super) fn load(path: &Path) -> Result<Self, CliError> {
         let failed = |error: std::io::Error| CliError::because(format!("cannot read {}", path.display()), &error);
         let mut history = Self::default();

@@ -31,7 +31,6 @@ use sensorctl_cli::signals;
 use sensorctl_cli::verbs::status;
 use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_shell::config::Span;
 
 #[derive(Args)]
 pub struct ChaosArgs {
@@ -39,7 +38,7 @@ pub struct ChaosArgs {
     #[arg(long)]
     name: Option<String>,
     /// How long faults are caused, for instance 90s or 30m
-    #[arg(long, default_value = "60s", value_parser = parse_span)]
+    #[arg(long, default_value = "60s", value_parser = crate::duration())]
     duration: Duration,
     /// Kinds of faults [default: all that this machine can cause, except wipe]
     #[arg(long, value_enum, value_delimiter = ',')]
@@ -61,11 +60,6 @@ pub struct ChaosArgs {
     /// Check the history in this file again, without touching a cluster
     #[arg(long, value_name = "FILE", conflicts_with_all = ["name", "faults", "history"])]
     judge: Option<PathBuf>,
-}
-
-fn parse_span(text: &str) -> Result<Duration, serde_json::Error> {
-    let json = serde_json::Value::String(text.to_owned());
-    serde_json::from_value::<Span>(json).map(|span| span.0)
 }
 
 /// Shortest and longest time between two faults.

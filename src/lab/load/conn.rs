@@ -106,9 +106,6 @@ impl Conn {
     }
 
     /// Sends a request and reads the whole answer.
-    ///
-    /// # Errors
-    /// [`RequestError`] if there is no successful answer within `limit`.
     pub(super) async fn ask(
         &mut self,
         method: Method,
@@ -135,9 +132,6 @@ impl Conn {
     }
 
     /// Opens a stream of server-sent events.
-    ///
-    /// # Errors
-    /// [`RequestError`] if it does not open.
     pub(super) async fn events(&mut self, path: &str) -> Result<Events, RequestError> {
         let request = self.request(Method::GET, path, Body::empty());
         let opened = async {
@@ -156,9 +150,6 @@ impl Conn {
 
 impl Conn {
     /// Opens a stream of events, waits for the first one, and closes the stream.
-    ///
-    /// # Errors
-    /// [`RequestError`] if there is none within `limit`.
     pub(crate) async fn first_event(&mut self, path: &str, limit: Duration) -> Result<(), RequestError> {
         let mut events = self.events(path).await?;
         let received = timeout(limit, events.next(|_| {})).await.map_err(|_| RequestError::Timeout);

@@ -90,9 +90,6 @@ const LEAD_TIME_US: u64 = 100_000;
 const SEEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs a job to its end, or until `stop`.
-///
-/// # Errors
-/// If a gateway cannot be watched.
 pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<RunResult, CliError> {
     let mut watchers = Vec::new();
     for addr in &job.watched {

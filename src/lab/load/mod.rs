@@ -22,7 +22,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
 use crate::figure;
-use crate::figure::{Figure, Measured, Threshold, time, verdict};
+use crate::figure::{Figure, Measured, Threshold, measured, time, verdict};
 use crate::stats::{histogram, record};
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind as ErrorKind};
@@ -34,7 +34,6 @@ use sensorctl_core::spelling::encode;
 use sensorctl_runtime::clock::{Clock, machine_micros};
 use sensorctl_runtime::task;
 use sensorctl_shell::api::model::Status;
-use sensorctl_shell::config::Span;
 
 use drive::{Job, Live, RunResult};
 use find::Search;
@@ -58,7 +57,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "FROM..TO", conflicts_with = "rate")]
     ramp: Option<Ramp>,
     /// How long to send; with --find-max, the length of each step
-    #[arg(long, default_value = "10s", value_parser = span)]
+    #[arg(long, default_value = "10s", value_parser = crate::duration())]
     duration: Duration,
     /// Number of channels written on each gateway
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
@@ -82,7 +81,7 @@ pub struct LoadArgs {
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=400))]
     connections: u64,
     /// Time after which a request without an answer counts as failed
-    #[arg(long, default_value = "5s", value_parser = span)]
+    #[arg(long, default_value = "5s", value_parser = crate::duration())]
     timeout: Duration,
     /// Do not measure when the readings reach each gateway
     #[arg(long)]
@@ -149,27 +148,23 @@ struct Step {
 }
 
 const FIGURES: &[Figure<Report>] = &[
-    time("p50", |report| us(measured(&report.latency)?.p50_us)),
-    time("p90", |report| us(measured(&report.latency)?.p90_us)),
-    time("p99", |report| us(measured(&report.latency)?.p99_us)),
-    time("p999", |report| us(measured(&report.latency)?.p999_us)),
-    time("max", |report| us(measured(&report.latency)?.max_us)),
-    time("uncorrected_p99", |report| us(measured(&report.latency_uncorrected)?.p99_us)),
+    time("p50", |report| measured(recorded(&report.latency)?.p50_us)),
+    time("p90", |report| measured(recorded(&report.latency)?.p90_us)),
+    time("p99", |report| measured(recorded(&report.latency)?.p99_us)),
+    time("p999", |report| measured(recorded(&report.latency)?.p999_us)),
+    time("max", |report| measured(recorded(&report.latency)?.max_us)),
+    time("uncorrected_p99", |report| measured(recorded(&report.latency_uncorrected)?.p99_us)),
     figure::number("errors", 4, |report| Some(report.failed() as f64 / report.requests.max(1) as f64)),
-    figure::number("missed", 0, |report| us(report.missed_sends)),
+    figure::number("missed", 0, |report| measured(report.missed_sends)),
     figure::number("rate", 0, |report| Some(report.rate)),
-    time("convergence_p50", |report| us(report.to_all()?.p50_us)),
-    time("convergence_p99", |report| us(report.to_all()?.p99_us)),
-    figure::number("unseen", 0, |report| us(report.convergence.as_ref()?.unseen)),
+    time("convergence_p50", |report| measured(report.to_all()?.p50_us)),
+    time("convergence_p99", |report| measured(report.to_all()?.p99_us)),
+    figure::number("unseen", 0, |report| measured(report.convergence.as_ref()?.unseen)),
 ];
 
 /// `None` if no time was recorded.
-fn measured(latency: &Latency) -> Option<&Latency> {
+fn recorded(latency: &Latency) -> Option<&Latency> {
     (latency.count > 0).then_some(latency)
-}
-
-fn us(value: u64) -> Option<f64> {
-    Some(value as f64)
 }
 
 /// If a larger share of the requests is sent late, the report says that the rate was not reached.
@@ -197,10 +192,6 @@ fn columns<'a>() -> [Column<Line<'a>>; 7] {
         number("p99.9", |(_, latency)| time(latency, latency.p999_us)),
         number("max", |(_, latency)| time(latency, latency.max_us)),
     ]
-}
-
-fn span(text: &str) -> Result<Duration, String> {
-    text.parse::<Span>().map(|span| span.0)
 }
 
 pub(crate) fn run(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
@@ -446,7 +437,7 @@ impl Report {
 
     /// The times until all watched gateways had a reading, if there are any and none was unseen.
     fn to_all(&self) -> Option<&Latency> {
-        measured(&self.convergence.as_ref().filter(|it| it.unseen == 0)?.to_all)
+        recorded(&self.convergence.as_ref().filter(|it| it.unseen == 0)?.to_all)
     }
 
     /// Why the figures are invalid for the requested rate; `None` if they are valid.

@@ -319,7 +319,7 @@ impl SweepReport {
             violations: reports.iter().filter_map(broken).collect(),
             faults: Fault::ALL.iter().map(|f| (f.as_str(), count(*f))).filter(|(_, n)| *n > 0).collect(),
             spread: Spreading::of(reports),
-            memory_max_mib: memory_max_mib(),
+            memory_max_mib: crate::host::peak_resident_kib().map(|kib| kib / 1024),
         }
     }
 
@@ -359,14 +359,6 @@ impl SweepReport {
     fn outcome(&self) -> Result<(), CliError> {
         if self.violations.is_empty() { Ok(()) } else { Err(CliError::silent(Kind::Failed)) }
     }
-}
-
-/// Peak memory of this process, in MiB. Linux only.
-fn memory_max_mib() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find(|line| line.starts_with("VmHWM:"))?;
-    let kib: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
-    Some(kib / 1024)
 }
 
 fn list(cx: &Context) -> Result<(), CliError> {

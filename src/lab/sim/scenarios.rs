@@ -64,9 +64,6 @@ pub(super) fn all() -> Vec<Scenario> {
 }
 
 /// The scenario with this name, or the one in this file.
-///
-/// # Errors
-/// If there is none, or a setting is wrong.
 pub(super) fn find(name: &str) -> Result<Scenario, CliError> {
     if let Some((name, text)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
         return parse(name, text);

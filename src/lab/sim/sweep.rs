@@ -1,5 +1,6 @@
 //! `sim sweep`: many seeds, on all cores.
 
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,7 +26,7 @@ pub(super) struct SweepArgs {
     scenarios: Vec<String>,
     /// Seeds to run of each scenario; the last one is not included
     #[arg(long, default_value = "1..101", value_parser = parse_seeds)]
-    seeds: std::ops::Range<u64>,
+    seeds: Range<u64>,
     /// Number of runs at the same time [default: one for each core]
     #[arg(long)]
     jobs: Option<usize>,
@@ -39,11 +40,14 @@ const SMALL_NODES_MAX: usize = 12;
 /// One in this many seeds runs twice, to check that both runs are equal.
 const DETERMINISM_CHECK_EVERY: u64 = 16;
 
-fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
+/// A text that is not a range of seeds.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("write seeds as A..B, with A below B")]
+struct SeedsError;
+
+fn parse_seeds(text: &str) -> Result<Range<u64>, SeedsError> {
     let bounds = text.split_once("..").and_then(|(a, b)| Some(a.parse().ok()?..b.parse().ok()?));
-    bounds
-        .filter(|range: &std::ops::Range<u64>| !range.is_empty())
-        .ok_or_else(|| "write seeds as A..B, with A below B".into())
+    bounds.filter(|range: &Range<u64>| !range.is_empty()).ok_or(SeedsError)
 }
 
 /// The results of several scenarios.

@@ -83,9 +83,6 @@ fn shares_a_tree(setting: &Setting) -> bool {
 }
 
 /// Measures a setting, at a lower rate if the machine cannot sustain the requested one.
-///
-/// # Errors
-/// If the gateways do not become one cluster, or an update does not reach all of them.
 pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     let hosting = match (setting.transport, setting.processes) {
         (Transport::Memory, _) => Hosting::Memory,

@@ -8,7 +8,7 @@ use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::{HeatMap, Times};
 use crate::bench::pool::plan::Traffic;
 use crate::figure;
-use crate::figure::{Figure, memory, number, time};
+use crate::figure::{Figure, measured, memory, number, time};
 use crate::host::Host;
 use crate::stats::{Percentiles, median};
 use sensorctl_cli::print::output::NONE;
@@ -202,22 +202,22 @@ const SATURATED: f64 = 0.7;
 
 /// The figures of a run.
 pub(crate) const FIGURES: &[Figure<Run>] = &[
-    time("p50", |run| us(run.to_all.p50_us)),
-    time("p90", |run| us(run.to_all.p90_us)),
-    time("p99", |run| us(run.to_all.p99_us)),
-    time("max", |run| us(run.to_all.max_us)),
-    time("to_99_p99", |run| us(run.to_99.p99_us)),
-    time("to_50_p50", |run| us(run.to_50.p50_us)),
-    time("to_50_p99", |run| us(run.to_50.p99_us)),
-    time("accepted_p50", |run| us(run.accepted_to_all.p50_us)),
-    time("accepted_p99", |run| us(run.accepted_to_all.p99_us)),
-    time("own_p50", |run| us(run.own_region?.p50_us)),
-    time("own_p99", |run| us(run.own_region?.p99_us)),
-    time("others_p50", |run| us(run.other_regions?.p50_us)),
-    time("others_p99", |run| us(run.other_regions?.p99_us)),
-    time("error_p50", |run| us(run.live.as_ref()?.error.p50_us)),
-    time("error_p99", |run| us(run.live.as_ref()?.error.p99_us)),
-    time("raw_p50", |run| us(run.raw_tcp?.p50_us)),
+    time("p50", |run| measured(run.to_all.p50_us)),
+    time("p90", |run| measured(run.to_all.p90_us)),
+    time("p99", |run| measured(run.to_all.p99_us)),
+    time("max", |run| measured(run.to_all.max_us)),
+    time("to_99_p99", |run| measured(run.to_99.p99_us)),
+    time("to_50_p50", |run| measured(run.to_50.p50_us)),
+    time("to_50_p99", |run| measured(run.to_50.p99_us)),
+    time("accepted_p50", |run| measured(run.accepted_to_all.p50_us)),
+    time("accepted_p99", |run| measured(run.accepted_to_all.p99_us)),
+    time("own_p50", |run| measured(run.own_region?.p50_us)),
+    time("own_p99", |run| measured(run.own_region?.p99_us)),
+    time("others_p50", |run| measured(run.other_regions?.p50_us)),
+    time("others_p99", |run| measured(run.other_regions?.p99_us)),
+    time("error_p50", |run| measured(run.live.as_ref()?.error.p50_us)),
+    time("error_p99", |run| measured(run.live.as_ref()?.error.p99_us)),
+    time("raw_p50", |run| measured(run.raw_tcp?.p50_us)),
     number("ratio", 2, |run| run.ratio_p50),
     number("messages", 3, |run| run.live.is_none().then_some(run.data_messages_per_node_update)),
     // The writer receives nothing.
@@ -227,13 +227,9 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
     }),
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
     time("cpu_us", |run| run.cpu_us_per_node_update),
-    memory("rss_kib", |run| us(run.rss_per_node_kib?)),
-    number("missed", 0, |run| if run.live.is_none() { us(run.missed_sends) } else { None }),
+    memory("rss_kib", |run| measured(run.rss_per_node_kib?)),
+    number("missed", 0, |run| if run.live.is_none() { measured(run.missed_sends) } else { None }),
 ];
-
-fn us(value: u64) -> Option<f64> {
-    Some(value as f64)
-}
 
 /// True if at most 1% of all `writes` began late.
 pub(crate) fn is_on_schedule(late: u64, writes: u64) -> bool {

@@ -138,9 +138,6 @@ impl Setting {
     }
 
     /// Checks that a run with these settings is possible.
-    ///
-    /// # Errors
-    /// Names the value that is out of its range.
     pub(super) fn check(&self) -> Result<(), SettingError> {
         let nodes_max = match self.transport {
             Transport::Tcp | Transport::Memory | Transport::Sim => 10_000.0,

@@ -93,9 +93,6 @@ fn comparison_columns<'a>() -> [Column<Pair<'a>>; 9] {
 }
 
 /// Reads an earlier result.
-///
-/// # Errors
-/// If the file does not exist, or is not the result of this benchmark.
 pub(super) fn read_baseline(path: &Path) -> Result<Report, CliError> {
     let name = path.display().to_string();
     let text = std::fs::read_to_string(path).map_err(|error| CliError::because(name.clone(), &error))?;

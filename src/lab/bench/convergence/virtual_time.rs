@@ -7,10 +7,11 @@ use crate::bench::convergence::real::RunOptions;
 use crate::bench::convergence::result::{Repetition, Run};
 use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::Times;
-use crate::bench::pool::nodes::{resident_kib, update_of};
+use crate::bench::pool::nodes::update_of;
 use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::{Schedule, Traffic};
 use crate::bench::world::START_INTERVAL_US;
+use crate::host::resident_kib;
 use crate::stats::record;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
@@ -33,9 +34,6 @@ fn links(setting: &Setting) -> Links {
 }
 
 /// Simulates full gateways. Blocks until that is computed.
-///
-/// # Errors
-/// If the gateways do not become one cluster, or an update does not reach all of them.
 pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     let plan = Plan {
         nodes: setting.nodes,
@@ -109,9 +107,6 @@ fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
 }
 
 /// Runs the model of push.
-///
-/// # Errors
-/// If an update does not reach every gateway, since the links do not connect all of them.
 pub(super) fn model(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     progress.set_message(format!("{setting}: generating the overlay"));
     let plan = flood::Plan { nodes: setting.nodes, degree: setting.degree, links: links(&setting), seed: options.seed };

@@ -10,6 +10,7 @@ use crate::bench::pool::orders::{
     WriteHotKey,
 };
 use crate::bench::pool::plan::node_id;
+use crate::host::resident_kib;
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::id::Channel;
@@ -42,7 +43,7 @@ impl Nodes {
                 tasks.block_on(node.sense((next..until).map(update).collect()))?;
                 next = until;
                 if tick % STREAM_POLLS == 0 {
-                    rss_max_kib = rss_max_kib.max(nodes::resident_kib());
+                    rss_max_kib = rss_max_kib.max(resident_kib());
                 }
                 if next == written {
                     break;
@@ -81,7 +82,7 @@ impl Nodes {
             changes: arrivals.flooded.keys,
             members_before_keys: arrivals.flooded.members.len() as u64,
             received: self.traffic(),
-            rss_kib: nodes::resident_kib(),
+            rss_kib: resident_kib(),
         })
     }
 
@@ -98,7 +99,7 @@ impl Nodes {
             held_us,
             received: self.traffic().since(&before),
             cpu_us: nodes::cpu_us() - cpu_before,
-            rss_kib: nodes::resident_kib(),
+            rss_kib: resident_kib(),
         })
     }
 

@@ -164,12 +164,6 @@ pub(crate) fn flooded(key: u64) -> Channel {
     Channel::new(&format!("{FLOODED}{key}")).expect("a good name")
 }
 
-/// Memory of this process in KiB; `None` if the system does not say.
-pub(crate) fn resident_kib() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    status.lines().find(|line| line.starts_with("VmRSS:"))?.split_whitespace().nth(1)?.parse().ok()
-}
-
 /// Processor time that this process has used, in µs.
 pub(crate) fn cpu_us() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::bench::mark::Marked;
-use crate::bench::pool::nodes::{Nodes, SharedReceived, cpu_us, note, resident_kib, stopped, update_of, write_paced};
+use crate::bench::pool::nodes::{Nodes, SharedReceived, cpu_us, note, stopped, update_of, write_paced};
 use crate::bench::pool::orders::{
     AnyCommand, ArrivalLog, AwaitHotKey, AwaitKeys, Bind, Bound, Command, Flood, Join, Share, Stream, WorkerMessage,
     WriteHotKey, WriteRaw,
@@ -21,6 +21,7 @@ use crate::bench::pool::orders::{
 use crate::bench::pool::plan::{CHANNEL, Hosting, NodePlan, PoolPlan, Schedule, node_id};
 use crate::bench::pool::raw;
 use crate::bench::pool::starting::Starting;
+use crate::host::resident_kib;
 use crate::pace;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::id::{Channel, Voter};

@@ -37,8 +37,6 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// # Errors
-    /// Names the option that is out of its range.
     pub(super) fn new(probes: u64, rates: &[f64], timeout_s: f64) -> Result<Self, CliError> {
         let &[rate] = rates else { return Err(CliError::usage("--live takes one --rate")) };
         let ranges = [
