@@ -11,7 +11,7 @@ fuzz_target!(|bytes: &[u8]| {
     let mut rows = 0;
     let _ = read_rows(file.path(), &ReplaySource::default(), |row| {
         if let Ok(row) = row {
-            assert!(row.value.is_finite());
+            assert!(row.reading.value.is_none_or(f64::is_finite));
         }
         rows += 1;
         rows < 10_000
