@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, BodyDataStream, Bytes};
 use futures_util::StreamExt;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, StatusCode, header};
@@ -96,13 +96,21 @@ impl Conn {
         Ok(self.sender.as_mut().expect("the connection was just opened"))
     }
 
-    fn request(&self, method: Method, path: &str, body: Body) -> Request<Body> {
+    /// Sends a request. Returns the status of the answer, and its body as it arrives.
+    async fn send(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Body,
+    ) -> Result<(StatusCode, BodyDataStream), RequestError> {
         let request = Request::builder().method(method).uri(path).header(header::HOST, &self.addr);
         let request = self
             .login
             .iter()
             .fold(request, |request, (token, _)| request.header(header::AUTHORIZATION, format!("Bearer {token}")));
-        request.body(body).expect("method, path and host are well formed")
+        let request = request.body(body).expect("method, path and host are well formed");
+        let answer = self.sender().await?.send_request(request).await.map_err(|_| RequestError::Connection)?;
+        Ok((answer.status(), Body::new(answer.into_body()).into_data_stream()))
     }
 
     /// Sends a request and reads the whole answer.
@@ -113,11 +121,8 @@ impl Conn {
         body: Vec<u8>,
         limit: Duration,
     ) -> Result<(), RequestError> {
-        let request = self.request(method, path, Body::from(body));
         let response = async {
-            let answer = self.sender().await?.send_request(request).await.map_err(|_| RequestError::Connection)?;
-            let status = answer.status();
-            let mut body = Body::new(answer.into_body()).into_data_stream();
+            let (status, mut body) = self.send(method, path, Body::from(body)).await?;
             while let Some(bytes) = body.next().await {
                 bytes.map_err(|_| RequestError::Connection)?;
             }
@@ -133,22 +138,15 @@ impl Conn {
 
     /// Opens a stream of server-sent events.
     pub(super) async fn events(&mut self, path: &str) -> Result<Events, RequestError> {
-        let request = self.request(Method::GET, path, Body::empty());
-        let opened = async {
-            let answer = self.sender().await?.send_request(request).await.map_err(|_| RequestError::Connection)?;
-            let status = answer.status();
-            let stream = Body::new(answer.into_body()).into_data_stream();
-            if status.is_success() {
-                Ok(Events { stream, buffer: Vec::new(), read: 0 })
-            } else {
-                Err(RequestError::of(status))
-            }
-        };
-        timeout(CONNECT_TIMEOUT, opened).await.unwrap_or(Err(RequestError::Timeout))
+        let opened = timeout(CONNECT_TIMEOUT, self.send(Method::GET, path, Body::empty())).await;
+        let (status, stream) = opened.map_err(|_| RequestError::Timeout)??;
+        if status.is_success() {
+            Ok(Events { stream, buffer: Vec::new(), read: 0 })
+        } else {
+            Err(RequestError::of(status))
+        }
     }
-}
 
-impl Conn {
     /// Opens a stream of events, waits for the first one, and closes the stream.
     pub(crate) async fn first_event(&mut self, path: &str, limit: Duration) -> Result<(), RequestError> {
         let mut events = self.events(path).await?;
@@ -160,7 +158,7 @@ impl Conn {
 
 /// Server-sent events, one at a time.
 pub(super) struct Events {
-    stream: axum::body::BodyDataStream,
+    stream: BodyDataStream,
     buffer: Vec<u8>,
     /// Number of bytes at the start of the buffer that were handed out already.
     read: usize,
