@@ -87,20 +87,24 @@ impl Nodes {
     }
 
     /// Writes a flood if gateway 0 belongs to this worker. Waits until all gateways of this worker hold the flood.
-    pub(crate) async fn flood(&self, flood: Flood) -> Result<FloodShare, CliError> {
-        let before = self.traffic();
-        let cpu_before = nodes::cpu_us();
+    pub(crate) async fn flood(&mut self, flood: Flood) -> Result<FloodShare, CliError> {
         let (index, node) = self.first()?;
         let begun_us = if index == 0 { Some(write(node, flood).await?) } else { None };
         let until = flood.keys * (flood.before + 1);
         let held_us = self.all_arrived(|arrivals| (arrivals.keys >= until).then_some(arrivals.keys_us)).await?;
-        Ok(FloodShare {
+        // Count from the end of the previous flood, since this one may arrive before its command does.
+        let traffic = self.traffic();
+        let cpu_us = nodes::cpu_us();
+        let share = FloodShare {
             begun_us,
             held_us,
-            received: self.traffic().since(&before),
-            cpu_us: nodes::cpu_us() - cpu_before,
+            received: traffic.since(&self.traffic_after_flood),
+            cpu_us: cpu_us - self.cpu_us_after_flood,
             rss_kib: resident_kib(),
-        })
+        };
+        self.traffic_after_flood = traffic;
+        self.cpu_us_after_flood = cpu_us;
+        Ok(share)
     }
 
     /// Writes one key as fast as possible.

@@ -31,6 +31,9 @@ pub(crate) struct Nodes {
     pub nodes: Vec<(usize, NodeHandle)>,
     /// What each gateway has received, in the same order.
     pub received: Vec<SharedReceived>,
+    /// The gateways' traffic and the process's processor time at the end of the last flood.
+    pub traffic_after_flood: Traffic,
+    pub cpu_us_after_flood: u64,
 }
 
 impl Nodes {
