@@ -6,13 +6,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::config::duration::Span;
-use crate::config::locator::Locator;
+use crate::config::error::did_you_mean;
 use crate::config::raw::RawNode;
-use crate::config::{ConfigError, did_you_mean, error, fusion, receivers, text};
+use crate::config::receivers::{self, SendConfig};
 use sensorctl_core::alarm::rule::{Checked, Rule, Severity, When};
-use sensorctl_core::fusion::params::Rules;
-
-pub use crate::config::receivers::SendConfig;
 
 /// Maximum number of rules in a file, since they are gossiped in one message.
 const RULES_MAX: usize = 64;
@@ -173,27 +170,6 @@ fn unknown_group(group: &str, raw: &RawNode) -> Option<String> {
     let hint = did_you_mean(group, &known);
     (!may_match)
         .then(|| format!("is {group:?}, which is not a group in this file: it must be among the agreed rules{hint}"))
-}
-
-/// Reads a file's alarms, and its fusion rules if it has any. No other settings are required.
-///
-/// # Errors
-/// [`ConfigError`] names file, line and what is wrong.
-pub fn load(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError> {
-    let text = text::read(path)?;
-    let file = path.display().to_string();
-    let at = Locator::new(&text, &file);
-    let raw: RawNode = error::parse(&text, &at)?;
-    let mut found = Vec::new();
-    let mut add = |path: &[&str], why: String| found.push(format!("{}: {} {why}", at.place(path), name(path)));
-    let (rules, _) = check(&raw, path.parent().unwrap_or(Path::new("")), &mut add);
-    let has_fusion = text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("fusion"));
-    let fused = has_fusion.then(|| fusion::check(&raw, |path, why| add(&[&["fusion"], path].concat(), why)).0);
-    ConfigError::from_findings(found)?;
-    if rules.is_empty() {
-        return Err(ConfigError::new(format!("{file}: there is no [[alarm]] in it")));
-    }
-    Ok((rules, fused))
 }
 
 /// A setting's name without its list index: `alarm.above`.

@@ -7,15 +7,18 @@ use std::time::Duration;
 
 use glob::Pattern;
 
-use crate::config::access::is_origin;
+use crate::config::access::{AccessConfig, is_origin};
 use crate::config::duration::Span;
+use crate::config::error::ConfigError;
 use crate::config::joined::ExplicitSettings;
 use crate::config::locator::Locator;
 use crate::config::mqtt::Broker;
+use crate::config::node::{IN_MEMORY, NodeConfig};
 use crate::config::raw::RawUplink;
 use crate::config::raw::{RawLogFormat, RawNode};
 use crate::config::sources::SourceConfig;
-use crate::config::{AccessConfig, ConfigError, IN_MEMORY, NodeConfig, TokenSource, address, level, paths};
+use crate::config::token::TokenSource;
+use crate::config::{address, level, paths};
 use crate::tls::certificate;
 use sensorctl_core::archive::THINNED_AFTER;
 use sensorctl_core::id::{NodeId, RegionId};

@@ -9,10 +9,13 @@ use toml::{Table, Value};
 
 use crate::config::check::Folders;
 use crate::config::duration::Span;
+use crate::config::error::ConfigError;
 use crate::config::locator::Locator;
+use crate::config::node::NodeConfig;
+use crate::config::overrides::Overrides;
 use crate::config::raw::RawNode;
 use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
-use crate::config::{ConfigError, NodeConfig, Overrides, address, error, outputs, text};
+use crate::config::{address, outputs, parse, text};
 use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams, crowd_factor};
 
 /// Generated clusters with more nodes than this count as large for one machine.
@@ -114,7 +117,7 @@ impl ClusterConfig {
 
     fn read(text: &str, file: &str, folder: &Path) -> Result<(Self, Vec<String>), ConfigError> {
         let at = Locator::new(text, file);
-        let config = Self { folder: folder.to_owned(), ..error::parse(text, &at)? };
+        let config = Self { folder: folder.to_owned(), ..parse::parse(text, &at)? };
         let mut ids = BTreeSet::new();
         for (i, node) in config.nodes.iter().enumerate() {
             if !ids.insert(&node.id) {

@@ -2,11 +2,66 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::config::duration::Span;
-use crate::config::raw::{RawFusion, RawNode};
-use sensorctl_core::fusion::params::{Edition, FusionParams, Rules};
+use crate::config::raw::RawNode;
+use sensorctl_core::fusion::derived::DerivedRule;
+use sensorctl_core::fusion::interval::Method;
+use sensorctl_core::fusion::params::{Edition, FusionParams, GroupRule, Rules, SensorRule};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::id::{Channel, NodeId};
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RawFusion {
+    pub ttl: Span,
+    /// For programs that fill in this type. The setting of a file is in `set_walk`.
+    #[serde(skip)]
+    pub walk: f64,
+    #[doc(hidden)]
+    #[serde(rename = "walk", skip_serializing_if = "Option::is_none")]
+    pub set_walk: Option<f64>,
+    pub coverage: f64,
+    pub method: Method,
+    pub exclude: Vec<String>,
+    pub in_checkpoints: bool,
+    pub diagnose: bool,
+    pub drift_after: Span,
+    pub battery_quantity: String,
+    pub battery_min: f64,
+    pub smoothing: f64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub group: Vec<GroupRule>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sensor: Vec<SensorRule>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub derived: Vec<DerivedRule>,
+}
+
+impl Default for RawFusion {
+    fn default() -> Self {
+        let p = FusionParams::default();
+        let c = FusionConfig::default();
+        Self {
+            ttl: Span::millis(p.ttl_ms),
+            walk: p.walk,
+            set_walk: None,
+            coverage: p.coverage,
+            method: p.method,
+            exclude: p.exclude,
+            in_checkpoints: true,
+            diagnose: c.diagnose,
+            drift_after: Span(c.drift_after),
+            battery_quantity: c.battery_quantity,
+            battery_min: c.battery_min,
+            smoothing: c.smoothing,
+            group: Vec::new(),
+            sensor: Vec::new(),
+            derived: Vec::new(),
+        }
+    }
+}
 
 /// Validates the section. Errors go to `add` with their path within `[fusion]`.
 pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rules, FusionConfig) {

@@ -8,8 +8,9 @@ use std::{fs, io};
 use toml::{Table, Value};
 
 use crate::config::error::{ConfigError, typed};
+use crate::config::overrides::Overrides;
 use crate::config::raw::{RawCluster, RawIdentity, RawNode};
-use crate::config::{Overrides, text};
+use crate::config::text;
 use sensorctl_core::roster::Welcome;
 use sensorctl_runtime::access::seed;
 

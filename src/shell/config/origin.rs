@@ -4,24 +4,20 @@ use std::path::{Path, PathBuf};
 
 use toml::Table;
 
-use crate::config::{ConfigError, NodeConfig, Overrides, text};
+use crate::config::overrides::Overrides;
+use crate::config::text;
 
 /// A configuration file with its overrides, and its text when it was read.
 #[derive(Clone)]
 pub(crate) struct Origin {
     pub path: PathBuf,
-    overrides: Overrides,
+    pub(super) overrides: Overrides,
     text: String,
 }
 
 impl Origin {
     pub(super) fn new(path: &Path, overrides: &Overrides, text: String) -> Self {
         Self { path: path.to_owned(), overrides: overrides.clone(), text }
-    }
-
-    /// Reads and checks the file as it is now.
-    pub(crate) fn load(&self) -> Result<NodeConfig, ConfigError> {
-        NodeConfig::load(&self.path, &self.overrides)
     }
 
     /// True if more than comments and layout has changed.

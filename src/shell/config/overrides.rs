@@ -2,8 +2,8 @@
 
 use toml::{Table, Value};
 
-use crate::config::RawNode;
 use crate::config::error::{ConfigError, did_you_mean, typed, words};
+use crate::config::raw::RawNode;
 use crate::config::token::is_token;
 
 /// Settings that take precedence over the file, weakest first.

@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::config::access::RawAccess;
-use crate::config::alarms::{RawAlarm, SendConfig};
+use crate::config::alarms::RawAlarm;
 use crate::config::duration::{SignedSpan, Span};
-use crate::config::fusion::FusionConfig;
+use crate::config::fusion::RawFusion;
 use crate::config::mqtt::RawMqtt;
 use crate::config::outputs::OutputConfig;
+use crate::config::receivers::SendConfig;
 use crate::config::sources::SourceConfig;
-use sensorctl_core::fusion::derived::DerivedRule;
-use sensorctl_core::fusion::interval::Method;
-use sensorctl_core::fusion::params::{FusionParams, GroupRule, SensorRule};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::document::PROTOCOL_VERSION;
 use sensorctl_core::params::{
@@ -244,57 +242,6 @@ impl Default for RawConsensus {
             voter_replace_after: Span(p.voter_replace_after),
             bodies_kept: p.bodies_kept as u64,
             documents_kept: Span(p.documents_kept),
-        }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawFusion {
-    pub ttl: Span,
-    /// For programs that fill in this type. The setting of a file is in `set_walk`.
-    #[serde(skip)]
-    pub walk: f64,
-    #[doc(hidden)]
-    #[serde(rename = "walk", skip_serializing_if = "Option::is_none")]
-    pub set_walk: Option<f64>,
-    pub coverage: f64,
-    pub method: Method,
-    pub exclude: Vec<String>,
-    pub in_checkpoints: bool,
-    pub diagnose: bool,
-    pub drift_after: Span,
-    pub battery_quantity: String,
-    pub battery_min: f64,
-    pub smoothing: f64,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub group: Vec<GroupRule>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub sensor: Vec<SensorRule>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub derived: Vec<DerivedRule>,
-}
-
-impl Default for RawFusion {
-    fn default() -> Self {
-        let p = FusionParams::default();
-        let c = FusionConfig::default();
-        Self {
-            ttl: Span::millis(p.ttl_ms),
-            walk: p.walk,
-            set_walk: None,
-            coverage: p.coverage,
-            method: p.method,
-            exclude: p.exclude,
-            in_checkpoints: true,
-            diagnose: c.diagnose,
-            drift_after: Span(c.drift_after),
-            battery_quantity: c.battery_quantity,
-            battery_min: c.battery_min,
-            smoothing: c.smoothing,
-            group: Vec::new(),
-            sensor: Vec::new(),
-            derived: Vec::new(),
         }
     }
 }

@@ -10,8 +10,9 @@ use reqwest::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 
 use crate::config::duration::Span;
+use crate::config::error::did_you_mean;
 use crate::config::hours::{Hours, first_gap};
-use crate::config::{did_you_mean, paths, proxy};
+use crate::config::{paths, proxy};
 use crate::formats::body_template;
 use crate::tls::ca_file;
 use sensorctl_core::alarm::rule::NAME_BYTES_MAX;

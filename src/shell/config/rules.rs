@@ -10,9 +10,10 @@ use std::path::Path;
 use serde_json::{Map, Value};
 
 use crate::config::alarms::{self, RawAlarm};
+use crate::config::error::{self, ConfigError};
 use crate::config::locator::Locator;
 use crate::config::raw::RawNode;
-use crate::config::{ConfigError, error, fusion, text};
+use crate::config::{fusion, parse, text};
 use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::rules::{ALARM, ByName, Table};
 use sensorctl_core::time::Wall;
@@ -62,7 +63,7 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     let at = Locator::new(text, file);
     let mut found = Vec::new();
     let mut add = |path: &[&str], why: String| found.push(format!("{}: {} {why}", at.place(path), alarms::name(path)));
-    let mut written: toml::Table = error::parse(text, &at)?;
+    let mut written: toml::Table = parse::parse(text, &at)?;
     let scopes = take_regions(&mut written, &mut add);
     let raw: RawNode = match error::typed(written) {
         Ok(raw) => raw,

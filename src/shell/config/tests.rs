@@ -1,8 +1,9 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 
+use super::locator::Locator;
 use super::*;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::LivenessParams;
+use sensorctl_core::params::{LivenessParams, Params};
 
 fn error(text: &str) -> String {
     NodeConfig::parse(text, "node.toml", &Overrides::default()).map(|_| ()).unwrap_err().to_string()
@@ -111,7 +112,7 @@ fn every_field_is_documented_at_its_default() {
         line.strip_prefix('#').filter(|rest| !rest.is_empty() && !rest.starts_with(' ')).unwrap_or(line).to_owned()
     };
     let text = text.lines().map(in_use).collect::<Vec<_>>().join("\n");
-    let written: RawNode = error::parse(&text, &Locator::new(&text, "configs/node.toml")).unwrap();
+    let written: RawNode = parse::parse(&text, &Locator::new(&text, "configs/node.toml")).unwrap();
     let defaults = RawNode {
         cluster: raw::RawCluster {
             bootstrap: written.cluster.bootstrap.clone(),

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use crate::config::ConfigError;
+use crate::config::error::ConfigError;
 
 /// Magic bytes of files that are not UTF-8, with their descriptions. Longer prefixes come first.
 const KINDS: &[(&[u8], &str)] = &[

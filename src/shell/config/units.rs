@@ -1,15 +1,11 @@
 //! `[[units]]`: units for this gateway's channels whose readings have no unit or a wrong one, from any source or
 //! client.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::error::ConfigError;
-use crate::config::locator::Locator;
 use crate::config::raw::RawNode;
-use crate::config::{error, text};
 use sensorctl_core::id::Channel;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
@@ -32,21 +28,6 @@ pub struct RawUnitRule {
 pub struct UnitRules(Arc<[(Pattern, RawUnitRule)]>);
 
 impl UnitRules {
-    /// Reads a file's unit rules. No other settings are required.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names file, line and what is wrong.
-    pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let toml = text::read(path)?;
-        let file = path.display().to_string();
-        let at = Locator::new(&toml, &file);
-        let mut found = Vec::new();
-        let rules = check(&error::parse(&toml, &at)?, |path, why| {
-            found.push(format!("{}: units.{} {why}", at.place(path), path[2]));
-        });
-        ConfigError::from_findings(found).map(|()| rules)
-    }
-
     /// Gives unitless readings the unit of the first matching rule. An existing unit stays unless a rule replaces it.
     pub fn apply(&self, readings: &mut [(Channel, Reading)]) {
         if self.0.is_empty() {

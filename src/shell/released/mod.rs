@@ -33,7 +33,9 @@ pub mod config {
         pub use crate::config::address::plain;
     }
     pub mod alarms {
-        pub use crate::config::alarms::{RawAlarm, SendConfig, load};
+        pub use crate::config::SendConfig;
+        pub use crate::config::alarms::RawAlarm;
+        pub use crate::config::load::alarms as load;
     }
     pub mod cluster {
         pub use crate::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode, default_node};
@@ -51,15 +53,17 @@ pub mod config {
         pub use crate::config::paths::{expand, given, of_source};
     }
     pub mod raw {
+        pub use crate::config::fusion::RawFusion;
         pub use crate::config::raw::{
-            RawCluster, RawConsensus, RawFusion, RawGossip, RawHierarchy, RawHistory, RawIdentity, RawLiveness, RawLog,
+            RawCluster, RawConsensus, RawGossip, RawHierarchy, RawHistory, RawIdentity, RawLiveness, RawLog,
             RawLogFormat, RawNode, RawState,
         };
     }
     pub mod sources {
+        pub use crate::config::load::sources as load;
         pub use crate::config::sources::{
             ExecSource, FileSource, Finding, HwmonSource, MqttSource, ReplaySource, Setting, SimulatedSource, Source,
-            SourceConfig, StdinSource, SystemSource, channel, interval, load, not_negative, path,
+            SourceConfig, StdinSource, SystemSource, channel, interval, not_negative, path,
         };
     }
     pub mod told {

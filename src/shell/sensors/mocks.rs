@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::codec::Framed;
 
 use crate::api::model::SourceStatus;
-use crate::config::sources;
+use crate::config::load;
 use crate::intake::{Sensed, SourceQuery};
 use crate::sensors::listener::{PendingAdmission, everybody};
 use crate::sensors::{Positions, Sources, start_guarded};
@@ -68,7 +68,7 @@ impl Running {
                 }
             }
         });
-        let configs = sources::load(&file).unwrap().0;
+        let configs = load::sources(&file).unwrap().0;
         let positions = Positions::open(dir.path(), TIMEOUT);
         let sources =
             start_guarded(admission, &positions, &configs, &NodeId::new("gw-1").unwrap(), Clock::default(), &out);

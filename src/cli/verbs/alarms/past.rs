@@ -29,7 +29,7 @@ use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 use sensorctl_shell::api::model::{Latest, Status};
 use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::config::{self, Span, alarms};
+use sensorctl_shell::config::{self, Span, load};
 use sensorctl_shell::history::Record;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -81,7 +81,7 @@ pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
         let hint = "try a copy without `regions`; `-o wide` shows in which region each alarm would have rung";
         return Err(CliError::new(Kind::Config, "rules with `regions` cannot be tried against the history").hint(hint));
     }
-    let (rules, fused) = alarms::load(&args.file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
+    let (rules, fused) = load::alarms(&args.file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
     let (gateways, rules): (Vec<_>, Vec<_>) = rules.into_iter().partition(Checked::watches_gateways);
     let skipped: Vec<String> = gateways.iter().map(|rule| rule.rule().name.clone()).collect();
     let client = cx.client()?;

@@ -22,8 +22,7 @@ use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, render, replac
 use crate::verbs::reload;
 use sensorctl_shell::api::fleet::Reloaded;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
-use sensorctl_shell::config::units::UnitRules;
-use sensorctl_shell::config::{RawNode, SourceConfig, sources};
+use sensorctl_shell::config::{RawNode, SourceConfig, load};
 
 #[derive(Args)]
 pub(super) struct AddArgs {
@@ -91,7 +90,7 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
             tried
         }
         _ => {
-            let tried = TrialReport::new(vec![trial.run(&UnitRules::load(&edit.path).map_err(config_error)?).await]);
+            let tried = TrialReport::new(vec![trial.run(&load::units(&edit.path).map_err(config_error)?).await]);
             show(cx, &tried)?;
             if !delivers(&tried) && !args.force {
                 return Err(not_added());
@@ -160,7 +159,7 @@ impl Edit {
             after += &render("sources", &table);
         }
         let (mut all, _) =
-            sources::parse(&after, &path).map_err(|error| config_error(error).hint("the file was not changed"))?;
+            load::parse_sources(&after, &path).map_err(|error| config_error(error).hint("the file was not changed"))?;
         let source = all.swap_remove(existing.unwrap_or(raw.sources.len()));
         let is_second_allowed = existing.is_some() || is_named && port_of(&source).is_none();
         if !is_second_allowed && let Some(other) = all.iter().find(|other| reads_the_same(other, &source)) {

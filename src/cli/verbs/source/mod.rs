@@ -20,8 +20,7 @@ use crate::print::output::{Column, NONE, number, print_note, text};
 use crate::print::{output, skipped};
 use crate::values;
 use sensorctl_shell::api::model::SkippedInput;
-use sensorctl_shell::config::units::UnitRules;
-use sensorctl_shell::config::{ConfigError, sources};
+use sensorctl_shell::config::{ConfigError, load};
 
 use registers::Register;
 use trial::{Trial, WaitArgs};
@@ -101,8 +100,8 @@ pub async fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
 
 async fn try_file(cx: &Context, args: &TryArgs) -> Result<(), CliError> {
     let timeout = args.wait.timeout()?;
-    let (configs, warnings) = sources::load(&args.file).map_err(config_error)?;
-    let units = UnitRules::load(&args.file).map_err(config_error)?;
+    let (configs, warnings) = load::sources(&args.file).map_err(config_error)?;
+    let units = load::units(&args.file).map_err(config_error)?;
     warnings.iter().for_each(|warning| print_note(warning));
     let one = async |config| {
         let trial = Trial { config, timeout, room: None };

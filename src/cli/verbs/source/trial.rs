@@ -246,7 +246,7 @@ mod tests {
 
     async fn tried(settings: &str, timeout: Option<Duration>) -> Source {
         let (configs, _) =
-            sensorctl_shell::config::sources::parse(&format!("[[sources]]\n{settings}"), Path::new("try.toml"))
+            sensorctl_shell::config::load::parse_sources(&format!("[[sources]]\n{settings}"), Path::new("try.toml"))
                 .unwrap();
         Trial { config: &configs[0], timeout, room: None }.run(&UnitRules::default()).await
     }

@@ -4,10 +4,12 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::{Finding, ProfileFiles, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};
+use super::source::{Finding, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};
+use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
-use crate::config::{Span, paths};
+use crate::config::paths;
 use crate::formats::topics::Pick;
 use crate::tls::ca_file;
 

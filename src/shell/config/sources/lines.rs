@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::shared::{shared_accessors, source_settings};
-use super::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
+use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
 use crate::config::duration::Span;
 use crate::config::text;
 use sensorctl_core::id::Channel;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::shared::{shared_accessors, source_settings};
-use super::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative};
+use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative};
 use crate::config::duration::Span;
 
 source_settings! {

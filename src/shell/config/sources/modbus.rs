@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use crate::config::Span;
-use crate::config::sources::{
-    Finding, ProfileFiles, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout,
-};
+use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout};
+use crate::config::duration::Span;
 use crate::formats::registers::{Order, Table, Type};
 use sensorctl_core::reading::UNIT_BYTES_MAX;
 

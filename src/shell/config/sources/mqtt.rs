@@ -4,9 +4,10 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::{Finding, ProfileFiles, ReadingDefaults, Source, interval, listen, picked_channels, picks};
-use crate::config::Span;
+use super::source::{Finding, ReadingDefaults, Source, interval, listen, picked_channels, picks};
+use crate::config::duration::Span;
 use crate::config::mqtt::{Broker, BrokerSettings};
 use crate::formats::topics::Pick;
 

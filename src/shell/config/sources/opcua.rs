@@ -7,9 +7,10 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
 use super::shared::{shared_accessors, source_settings};
+use super::source::{Finding, ReadingDefaults, Source, channel, interval};
+use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
-use crate::config::sources::{Finding, ReadingDefaults, Source, channel, interval};
-use crate::config::{Span, paths};
+use crate::config::paths;
 
 /// The URL scheme and default port of OPC UA.
 const SCHEME: &str = "opc.tcp://";

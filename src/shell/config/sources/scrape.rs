@@ -5,10 +5,11 @@ use std::path::Path;
 use glob::Pattern;
 use serde::{Deserialize, Serialize};
 
+use super::http::{self, WebSettings};
 use super::shared::{shared_accessors, source_settings};
-use crate::config::Span;
+use super::source::{Finding, ReadingDefaults, Source, interval, prefix};
+use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
-use crate::config::sources::{Finding, ReadingDefaults, Source, WebSettings, http, interval, prefix};
 
 source_settings! {
     /// An exporter, and the metrics to scrape from it.

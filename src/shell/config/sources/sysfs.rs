@@ -4,8 +4,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::{Finding, ProfileFiles, ReadingDefaults, Setting, Source, interval};
+use super::source::{Finding, ReadingDefaults, Setting, Source, interval};
 use crate::config::duration::Span;
 
 /// Declares the settings of a bus source. `$folder` lists the bus's devices in sysfs, and `$advice` tells the user what

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::{Finding, ProfileFiles, ReadingDefaults, Source, listen, prefix};
+use super::source::{Finding, ReadingDefaults, Source, listen, prefix};
 
 source_settings! {
     /// A port on which the gateway accepts uploads from weather stations.
