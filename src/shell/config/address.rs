@@ -20,6 +20,20 @@ pub fn plain(text: &str) -> Result<String, String> {
     }
 }
 
+/// Reads `HOST[:PORT]` of a server. An IPv6 address needs brackets only before a port.
+pub(super) fn host_and_port(text: &str, default_port: u16) -> Option<(String, u16)> {
+    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, "")) => (host, default_port),
+        Some((host, port)) => (host, port.strip_prefix(':')?.parse().ok()?),
+        None => match text.split_once(':') {
+            Some((host, port)) if !port.contains(':') => (host, port.parse().ok()?),
+            _ => (text, default_port),
+        },
+    };
+    let is_valid = !host.is_empty() && port != 0 && !host.contains(['/', ' ', '"', '@']);
+    is_valid.then(|| (host.to_owned(), port))
+}
+
 /// An IPv6 address and port with the brackets that they need (RFC 3986, section 3.2.2).
 fn bracketed(text: &str) -> String {
     match text.rsplit_once(':') {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::paths;
 use crate::config::raw::RawNode;
+use crate::config::{address, paths};
 use crate::tls::ca_file;
 use sensorctl_core::pattern::Pattern;
 
@@ -172,23 +172,9 @@ fn server(text: &str) -> Result<(String, u16, bool), AddressError> {
         // Do not quote the text: it may contain a password.
         return Err(AddressError::HasCredentials);
     }
-    let wrong = || AddressError::Malformed { text: text.to_owned() };
-    let default_port = PORTS[usize::from(tls)];
-    let (host, port) = match rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((host, "")) => (host, default_port),
-        Some((host, port)) => (host, port.strip_prefix(':').and_then(|port| port.parse().ok()).ok_or_else(wrong)?),
-        None => match rest.split_once(':') {
-            // An IPv6 address without brackets.
-            Some((_, port)) if port.contains(':') => (rest, default_port),
-            Some((host, port)) => (host, port.parse().map_err(|_| wrong())?),
-            None => (rest, default_port),
-        },
-    };
-    if host.is_empty() || port == 0 || host.contains(['/', ' ', '"']) {
-        Err(wrong())
-    } else {
-        Ok((host.to_owned(), port, tls))
-    }
+    let (host, port) = address::host_and_port(rest, PORTS[usize::from(tls)])
+        .ok_or_else(|| AddressError::Malformed { text: text.to_owned() })?;
+    Ok((host, port, tls))
 }
 
 /// Why this topic prefix is invalid, if it is.

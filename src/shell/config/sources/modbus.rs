@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout};
+use crate::config::address;
 use crate::config::duration::Span;
 use crate::formats::registers::{Order, Table, Type};
 use sensorctl_core::reading::UNIT_BYTES_MAX;
@@ -291,24 +292,8 @@ pub enum AddressError {
 
 /// Reads `HOST[:PORT]`.
 pub fn server(text: &str) -> Result<(String, u16), AddressError> {
-    let wrong = || AddressError::Malformed { text: text.to_owned() };
     if text.is_empty() {
         return Err(AddressError::Missing);
     }
-    let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((host, "")) => (host, None),
-        Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(wrong)?)),
-        None => match text.split_once(':') {
-            // An IPv6 address without brackets.
-            Some((_, port)) if port.contains(':') => (text, None),
-            Some((host, port)) => (host, Some(port)),
-            None => (text, None),
-        },
-    };
-    let port = port.map_or(Ok(PORT), |port| port.parse().map_err(|_| wrong()))?;
-    if host.is_empty() || port == 0 || host.contains(['/', ' ', '"', '@']) {
-        Err(wrong())
-    } else {
-        Ok((host.to_owned(), port))
-    }
+    address::host_and_port(text, PORT).ok_or_else(|| AddressError::Malformed { text: text.to_owned() })
 }
