@@ -12,7 +12,8 @@ use tokio::sync::Mutex;
 use crate::alarms::message::{Message, one_line};
 use crate::alarms::{Refusal, services};
 use crate::config::SendConfig;
-use crate::config::receivers::{SecretError, Service, is_web_address, read_secret};
+use crate::config::credentials::{SecretError, SecretFormat};
+use crate::config::receivers::{Service, is_web_address};
 use crate::connect::http;
 use crate::connect::web::retry_after;
 use crate::formats::body_template;
@@ -44,8 +45,7 @@ impl WebClient {
     }
 
     async fn request(&self, send: &SendConfig, messages: Option<&[&Message]>) -> Result<(), Refusal> {
-        let token = Some(&send.token_file).filter(|file| !file.is_empty()).map(|file| read_secret(file));
-        let token = token.transpose().map_err(RequestError::Secret)?;
+        let token = send.credentials().token().map_err(RequestError::Secret)?;
         let url = address(send, token.as_deref())?;
         let mut secrets: Vec<String> =
             url.as_str().split(['/', '?', '&', '=', '@', ':']).skip(4).map(str::to_owned).collect();
@@ -56,7 +56,7 @@ impl WebClient {
                 body.headers.into_iter().fold(request.body(body.text), |all, (name, value)| all.header(name, value));
         }
         if !send.user.is_empty() {
-            let password = read_secret(&send.password_file).map_err(RequestError::Secret)?;
+            let password = send.credentials().password().map_err(RequestError::Secret)?;
             request = request.basic_auth(&send.user, Some(&password));
             secrets.push(password);
         }
@@ -102,7 +102,11 @@ impl From<RequestError> for Refusal {
 }
 
 fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, RequestError> {
-    let given = if send.webhook_file.is_empty() { send.webhook.clone() } else { read_secret(&send.webhook_file)? };
+    let given = if send.webhook_file.is_empty() {
+        send.webhook.clone()
+    } else {
+        SecretFormat::NonEmpty.read(&send.webhook_file)?
+    };
     let text = match send.kind {
         Some(Service::Telegram) => {
             let server = if given.is_empty() { TELEGRAM } else { given.trim_end_matches('/') };
@@ -130,7 +134,7 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, RequestError> 
 /// The headers of the settings. They replace those that a service gets by default.
 fn headers(send: &SendConfig) -> Result<HeaderMap, RequestError> {
     let given = send.headers.iter().map(|(name, value)| (name, Ok(value.clone())));
-    let of_files = send.header_files.iter().map(|(name, file)| (name, read_secret(file)));
+    let of_files = send.header_files.iter().map(|(name, file)| (name, SecretFormat::NonEmpty.read(file)));
     let header = |(name, value): (&String, Result<String, SecretError>)| {
         let both = name.parse::<HeaderName>().ok().zip(value?.parse::<HeaderValue>().ok());
         both.ok_or_else(|| RequestError::InvalidHeader { name: name.to_owned() })

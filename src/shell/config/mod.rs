@@ -23,6 +23,7 @@ pub mod joined;
 
 mod access;
 mod check;
+pub(crate) mod credentials;
 mod duration;
 mod error;
 pub mod fusion;

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::credentials::Credentials;
 use crate::config::raw::RawNode;
 use crate::config::{address, paths};
 use crate::tls::ca_file;
@@ -71,14 +72,6 @@ pub struct MqttConfig {
     pub sensors: Option<Pattern>,
 }
 
-/// The settings that describe a broker, before validation.
-pub(super) struct BrokerSettings<'a> {
-    pub server: &'a str,
-    pub user: &'a str,
-    pub password_file: &'a str,
-    pub ca_file: &'a str,
-}
-
 /// Checks the section; what is wrong is given to `add` with its key. `None` if no broker is named.
 pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&'static str, String)) -> Option<MqttConfig> {
     let mqtt = &raw.mqtt;
@@ -99,53 +92,51 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&'static s
         add("sensors", "is set without mqtt.server, the broker that it is for".to_owned());
     }
     let discovery = (!mqtt.discovery.is_empty()).then(|| mqtt.discovery.clone());
-    let settings = BrokerSettings {
-        server: &mqtt.server,
-        user: &mqtt.user,
-        password_file: &mqtt.password_file,
-        ca_file: &mqtt.ca_file,
-    };
-    let broker = settings.broker(folder, add)?;
+    let RawMqtt { server, user, password_file, ca_file, .. } = mqtt;
+    let broker = broker(server, Credentials { user, password_file, ca_file, ..Credentials::default() }, folder, add)?;
     Some(MqttConfig { broker, prefix, discovery, sensors })
 }
 
-impl BrokerSettings<'_> {
-    /// The broker, if one is named; what is wrong is given to `add` with its key.
-    pub(super) fn broker(&self, folder: &Path, mut add: impl FnMut(&'static str, String)) -> Option<Broker> {
-        let Self { server, user, password_file, ca_file } = *self;
-        if server.is_empty() {
-            for (key, _) in
-                [("user", user), ("password_file", password_file)].iter().filter(|(_, settings)| !settings.is_empty())
-            {
-                add(key, "is set without server, the broker that it is for".to_owned());
-            }
-            return None;
+/// The broker, if one is named; what is wrong is given to `add` with its key.
+pub(super) fn broker(
+    server: &str,
+    credentials: Credentials<'_>,
+    folder: &Path,
+    mut add: impl FnMut(&'static str, String),
+) -> Option<Broker> {
+    let Credentials { user, password_file, ca_file, .. } = credentials;
+    if server.is_empty() {
+        for (key, _) in
+            [("user", user), ("password_file", password_file)].iter().filter(|(_, settings)| !settings.is_empty())
+        {
+            add(key, "is set without server, the broker that it is for".to_owned());
         }
-        if user.is_empty() && !password_file.is_empty() {
-            add("user", "is missing; a broker asks for it with the password".to_owned());
-        }
-        let mut file = |key: &'static str, text: &str| match paths::of_source(text, folder) {
-            _ if text.is_empty() => None,
-            Ok(path) if path.is_file() => Some(path),
-            Ok(path) => {
-                add(key, format!("names {}, and there is no such file", path.display()));
-                None
-            }
-            Err(why) => {
-                add(key, why);
-                None
-            }
-        };
-        let password_file = file("password_file", password_file);
-        let ca_file = file("ca_file", ca_file);
-        let (host, port, tls) = self::server(server).map_err(|error| add("server", error.to_string())).ok()?;
-        match &ca_file {
-            Some(_) if !tls => add("ca_file", "needs TLS; write server = \"mqtts://…\"".to_owned()),
-            Some(file) => ca_file::read(file).map_or_else(|error| add("ca_file", error.to_string()), drop),
-            None => {}
-        }
-        Some(Broker { host, port, tls, user: (!user.is_empty()).then(|| user.to_owned()), password_file, ca_file })
+        return None;
     }
+    if let Some((key, why)) = credentials.check_user() {
+        add(key, why);
+    }
+    let mut file = |key: &'static str, text: &str| match paths::of_source(text, folder) {
+        _ if text.is_empty() => None,
+        Ok(path) if path.is_file() => Some(path),
+        Ok(path) => {
+            add(key, format!("names {}, and there is no such file", path.display()));
+            None
+        }
+        Err(why) => {
+            add(key, why);
+            None
+        }
+    };
+    let password_file = file("password_file", password_file);
+    let ca_file = file("ca_file", ca_file);
+    let (host, port, tls) = self::server(server).map_err(|error| add("server", error.to_string())).ok()?;
+    if let Some((key, why)) = credentials.check_tls(tls, "server", "mqtts") {
+        add(key, why);
+    } else if let Some(Err(error)) = ca_file.as_deref().map(ca_file::read) {
+        add("ca_file", error.to_string());
+    }
+    Some(Broker { host, port, tls, user: (!user.is_empty()).then(|| user.to_owned()), password_file, ca_file })
 }
 
 /// Why a broker's address is invalid. The message follows the name of the setting.

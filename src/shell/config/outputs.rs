@@ -7,6 +7,7 @@ use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::raw::RawNode;
 use crate::config::{files, paths, proxy};
 use crate::tls::ca_file;
@@ -60,6 +61,11 @@ pub struct OutputConfig {
 }
 
 impl OutputConfig {
+    pub(crate) fn credentials(&self) -> Credentials<'_> {
+        let Self { user, password_file, token_file, ca_file, .. } = self;
+        Credentials { user, password_file, token_file, ca_file, format: SecretFormat::Trimmed }
+    }
+
     /// This configuration without the proxy's credentials.
     pub(super) fn without_secrets(self) -> Self {
         Self { proxy: proxy::without_login(&self.proxy), ..self }
@@ -166,11 +172,8 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         } else if !seen.insert(output.url.clone()) {
             add("url", "appears twice; one entry is enough".to_owned());
         }
-        match (output.user.is_empty(), output.password_file.is_empty(), output.token_file.is_empty()) {
-            (false, true, _) => add("password_file", "is missing; name a file with the password of user".to_owned()),
-            (true, false, _) => add("user", "is missing; password_file requires it".to_owned()),
-            (false, false, false) => add("token_file", "conflicts with user; choose one".to_owned()),
-            _ => {}
+        if let Some((key, why)) = output.credentials().check_login() {
+            add(key, why);
         }
         if let Some(Err(error)) = (!output.sensors.is_empty()).then(|| Pattern::parse(&output.sensors)) {
             add("sensors", format!("is refused: {error}"));
@@ -197,8 +200,8 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         let url =
             if output.s3_endpoint.is_empty() { output.urls().next().unwrap_or_default() } else { &output.s3_endpoint };
         let is_secure = url.parse().is_ok_and(|url: Url| url.scheme() == secure || url.scheme() == "s3");
-        if !output.ca_file.is_empty() && !is_secure {
-            add("ca_file", format!("requires a url that begins with {secure}://"));
+        if let Some((key, why)) = output.credentials().check_tls(is_secure, "url", secure) {
+            add(key, why);
         }
         let files = [
             ("password_file", &mut output.password_file),

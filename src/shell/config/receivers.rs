@@ -9,6 +9,7 @@ use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 
+use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
 use crate::config::error::did_you_mean;
 use crate::config::hours::{Hours, first_gap};
@@ -120,6 +121,11 @@ pub enum Service {
 }
 
 impl SendConfig {
+    pub(crate) fn credentials(&self) -> Credentials<'_> {
+        let Self { user, password_file, token_file, ca_file, .. } = self;
+        Credentials { user, password_file, token_file, ca_file, format: SecretFormat::NonEmpty }
+    }
+
     /// The hours in which the receiver gets new alarms; `None` if it always does.
     pub(crate) fn active_hours(&self) -> Option<Hours> {
         let is_limited = !self.hours.is_empty() || !self.days.is_empty();
@@ -238,8 +244,8 @@ pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&
             (None, Some(_)) => {}
             _ => check_web(send, &mut add),
         }
-        if send.user.is_empty() != send.password_file.is_empty() {
-            add("user", "and password_file belong together; write both or none");
+        if let Some((key, why)) = send.credentials().check_pair() {
+            add(key, &why);
         }
         if let Err((key, why)) = Hours::parse(&send.hours, &send.days, &send.time_zone) {
             add(key, &why);
@@ -265,10 +271,12 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
         (url, "") if !is_web_address(url) => {
             add("webhook", "is not a valid address; write http://HOST/PATH or https://HOST/PATH")
         }
-        (url, "") if !send.ca_file.is_empty() && !url.parse().is_ok_and(|url: Url| url.scheme() == "https") => {
-            add("ca_file", "requires a webhook that begins with https://");
+        (url, "") => {
+            let has_tls = url.parse().is_ok_and(|url: Url| url.scheme() == "https");
+            if let Some((key, why)) = send.credentials().check_tls(has_tls, "webhook", "https") {
+                add(key, &why);
+            }
         }
-        (_, "") => {}
         _ => add("webhook_file", "conflicts with webhook; write one of them"),
     }
     for (key, _) in [("token_file", &send.token_file), ("chat", &send.chat)].iter().filter(|(_, it)| it.is_empty()) {
@@ -350,27 +358,6 @@ fn find_files(send: &mut SendConfig, folder: &Path, add: &mut impl FnMut(&str, &
     }
 }
 
-/// Why a file yields no secret.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SecretError {
-    #[error("{file} cannot be read: {error}")]
-    Unreadable { file: String, error: std::io::Error },
-    #[error("{file} is empty")]
-    Empty { file: String },
-}
-
-/// Reads a file that holds one secret.
-///
-/// # Errors
-/// If it cannot be read, or is empty.
-pub(crate) fn read_secret(file: &str) -> Result<String, SecretError> {
-    let text =
-        std::fs::read_to_string(file).map_err(|error| SecretError::Unreadable { file: file.to_owned(), error })?;
-    Some(text.trim().to_owned())
-        .filter(|text| !text.is_empty())
-        .ok_or_else(|| SecretError::Empty { file: file.to_owned() })
-}
-
 /// Warns of missing programs and files of validated receivers. The gateway still starts.
 pub(super) fn warnings(sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
     for (index, send) in sends.iter().enumerate() {
@@ -385,7 +372,7 @@ pub(super) fn warnings(sends: &[SendConfig], mut add: impl FnMut(&[&str], String
         ];
         let files = single.into_iter().chain(send.header_files.values().map(|file| ("header_files", file)));
         for (key, file) in files.filter(|(_, file)| !file.is_empty()) {
-            match read_secret(file) {
+            match SecretFormat::NonEmpty.read(file) {
                 Err(why) => add(&["send", &index, key], format!("is unusable: {why}")),
                 Ok(url) if key == "webhook_file" && !is_web_address(&url) => {
                     add(&["send", &index, key], "holds no address; write https://HOST/PATH into it".to_owned());

@@ -2,11 +2,12 @@
 //!
 //! Invariant: what is written about a configuration, such as `config show`, errors and logs, never has the text of a token.
 
+use std::fmt;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs};
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::config::credentials::SecretFormat;
 use crate::config::paths;
 use sensorctl_runtime::access::{Kind, Token};
 
@@ -68,8 +69,7 @@ impl TokenSource {
     pub fn read(&self) -> Result<Token, String> {
         let text = match self {
             Self::Text(text) => text.clone(),
-            Self::File(path) => fs::read_to_string(path)
-                .map_err(|error| format!("names {}, which cannot be read: {error}", path.display()))?,
+            Self::File(path) => SecretFormat::Trimmed.read(path).map_err(|error| format!("is unusable: {error}"))?,
         };
         let text = text.trim();
         let token: Token = text.strip_prefix(COMMAND).unwrap_or(text).parse().map_err(|why| match self {
@@ -136,10 +136,10 @@ mod tests {
         let read = |text: &str| TokenSource::of(&RawToken(text.to_owned()), dir.path()).unwrap().unwrap().read();
         for text in [created.clone(), format!("{COMMAND}{created}\n"), created.to_uppercase()] {
             assert_eq!(read(&text).unwrap().to_string(), created);
-            fs::write(dir.path().join("gateways.token"), text).unwrap();
+            std::fs::write(dir.path().join("gateways.token"), text).unwrap();
             assert_eq!(read("gateways.token").unwrap().to_string(), created);
         }
-        assert!(read("nowhere.token").unwrap_err().contains("nowhere.token, which cannot be read"));
+        assert!(read("nowhere.token").unwrap_err().contains("nowhere.token cannot be read"));
         assert!(read(&created[..50]).unwrap_err().contains("copy the whole line"));
         assert!(read(&token(Kind::Client)).unwrap_err().contains("sensorctl token gateway"));
     }

@@ -9,6 +9,7 @@ use http_auth::{ChallengeParser, DigestClient, PasswordParams};
 use reqwest::header::{ACCEPT, AUTHORIZATION, LOCATION, WWW_AUTHENTICATE};
 use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 
+use crate::config::credentials::SecretError;
 use crate::config::sources::WebSettings;
 use crate::connect::http;
 use crate::text::{cause, chain};
@@ -40,8 +41,8 @@ pub(crate) enum FetchError {
     Client(#[from] http::ClientError),
     #[error("the url is invalid")]
     InvalidUrl,
-    #[error("{file} cannot be read: {error}")]
-    UnreadableSecret { file: String, error: std::io::Error },
+    #[error(transparent)]
+    Secret(#[from] SecretError),
     #[error("{server_label} does not answer: {}{hint}", chain(.error))]
     Unreachable { server_label: &'static str, error: reqwest::Error, hint: &'static str },
     #[error("{server_label} asks for a kind of Digest login that is not supported; set it to SHA-256, MD5 or Basic")]
@@ -68,10 +69,10 @@ impl<'a> Page<'a> {
     /// Why there is no page. The address is not repeated, since it may hold a key.
     pub(crate) async fn fetch(&mut self) -> Result<Vec<u8>, FetchError> {
         // Rebuild the client after a failure: the server's certificate may have a new CA by then.
-        let new = || http::device_client(self.settings.url, self.settings.ca_file, self.timeout);
+        let new = || http::device_client(self.settings.url, self.settings.credentials.ca_file, self.timeout);
         let client = self.client.take().map_or_else(new, Ok)?;
         let mut response = self.send(&client).await?;
-        if is_refusal(response.status()) && !self.settings.user.is_empty() {
+        if is_refusal(response.status()) && !self.settings.credentials.user.is_empty() {
             self.scheme =
                 Some(scheme(&response).ok_or(FetchError::UnsupportedDigest { server_label: self.server_label })?);
             response = self.send(&client).await?;
@@ -104,18 +105,25 @@ impl<'a> Page<'a> {
     }
 
     fn request(&mut self, client: &Client) -> Result<RequestBuilder, FetchError> {
-        let WebSettings { url, user, password_file, token_file, .. } = self.settings;
+        let WebSettings { url, credentials } = self.settings;
         let url: Url = url.parse().map_err(|_| FetchError::InvalidUrl)?;
         let request = client.get(url.clone()).header(ACCEPT, self.accept);
         let request = match &mut self.scheme {
-            None if token_file.is_empty() => request,
-            None => request.bearer_auth(secret(token_file)?.trim()),
-            Some(Scheme::Basic) => request.basic_auth(user, Some(secret(password_file)?)),
+            None => match credentials.token()? {
+                Some(token) => request.bearer_auth(token),
+                None => request,
+            },
+            Some(Scheme::Basic) => request.basic_auth(credentials.user, Some(credentials.password()?)),
             Some(Scheme::Digest(digest)) => {
                 let uri = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
-                let password = secret(password_file)?;
-                let params =
-                    PasswordParams { username: user, password: &password, uri: &uri, method: "GET", body: None };
+                let password = credentials.password()?;
+                let params = PasswordParams {
+                    username: credentials.user,
+                    password: &password,
+                    uri: &uri,
+                    method: "GET",
+                    body: None,
+                };
                 request.header(AUTHORIZATION, digest.respond(&params).map_err(FetchError::Digest)?)
             }
         };
@@ -144,7 +152,7 @@ impl<'a> Page<'a> {
                 )
             }
             _ if !is_refusal(response.status()) => String::new(),
-            _ if self.settings.user.is_empty() && self.settings.token_file.is_empty() => {
+            _ if self.settings.credentials.user.is_empty() && self.settings.credentials.token_file.is_empty() => {
                 "; log in by user and password_file, or by token_file".to_owned()
             }
             _ => "; it does not accept this login".to_owned(),
@@ -154,13 +162,6 @@ impl<'a> Page<'a> {
 
 fn is_refusal(status: StatusCode) -> bool {
     matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
-}
-
-/// Read for each request, so that the file can be replaced.
-fn secret(file: &str) -> Result<String, FetchError> {
-    let text =
-        std::fs::read_to_string(file).map_err(|error| FetchError::UnreadableSecret { file: file.to_owned(), error })?;
-    Ok(text.trim_start_matches('\u{FEFF}').trim_end_matches(['\r', '\n']).to_owned())
 }
 
 /// The scheme that a refusal asks for; `None` if it is an unsupported kind of Digest.
@@ -188,6 +189,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::config::credentials::Credentials;
     use sensorctl_runtime::task;
 
     #[tokio::test]
@@ -225,9 +227,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("secret").display().to_string();
         std::fs::write(&file, "pw\r\n").unwrap();
-        let nobody = WebSettings::default();
+        let nobody = Credentials::default();
         let (user, token) =
-            (WebSettings { user: "me", password_file: &file, ..nobody }, WebSettings { token_file: &file, ..nobody });
+            (Credentials { user: "me", password_file: &file, ..nobody }, Credentials { token_file: &file, ..nobody });
         for (path, login, part) in [
             ("basic", user, "Basic bWU6cHc="),
             ("basic", token, "Bearer pw"),
@@ -237,7 +239,8 @@ mod tests {
             ("moved", nobody, "/new as url"),
         ] {
             let url = format!("{base}/{path}?key=secret");
-            let mut page = Page::new(WebSettings { url: &url, ..login }, "it", "*/*", Duration::from_secs(30));
+            let mut page =
+                Page::new(WebSettings { url: &url, credentials: login }, "it", "*/*", Duration::from_secs(30));
             let _ = page.fetch().await;
             let outcome =
                 page.fetch().await.map_or_else(|error| error.to_string(), |page| String::from_utf8(page).unwrap());

@@ -1,7 +1,6 @@
 //! Credentials for the target of an output.
 
-use std::io;
-
+use crate::config::credentials::SecretError;
 use crate::config::outputs::OutputConfig;
 
 /// The credentials that a gateway sends to a target.
@@ -15,30 +14,17 @@ pub enum Login {
     Token(String),
 }
 
-/// A file with a password, a token or other credentials that cannot be read.
-#[derive(Debug, thiserror::Error)]
-#[error("{file} cannot be read: {error}")]
-pub(crate) struct CredentialsError {
-    file: String,
-    error: io::Error,
-}
-
 impl Login {
     /// Reads the files that the settings name, which may have been replaced since the last time.
     ///
     /// # Errors
     /// If one cannot be read.
-    pub(crate) fn from_config(config: &OutputConfig) -> Result<Self, CredentialsError> {
-        let read = |file: &str| read_credentials(file).map(|text| text.trim().to_owned());
-        Ok(match config {
-            _ if !config.token_file.is_empty() => Self::Token(read(&config.token_file)?),
-            _ if !config.user.is_empty() => Self::User(config.user.clone(), read(&config.password_file)?),
-            _ => Self::Nobody,
+    pub(crate) fn from_config(config: &OutputConfig) -> Result<Self, SecretError> {
+        let credentials = config.credentials();
+        Ok(match credentials.token()? {
+            Some(token) => Self::Token(token),
+            None if credentials.user.is_empty() => Self::Nobody,
+            None => Self::User(config.user.clone(), credentials.password()?),
         })
     }
-}
-
-/// The whole text of a file with credentials.
-pub(crate) fn read_credentials(file: &str) -> Result<String, CredentialsError> {
-    std::fs::read_to_string(file).map_err(|error| CredentialsError { file: file.to_owned(), error })
 }

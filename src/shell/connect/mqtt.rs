@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use crate::config::credentials::{SecretError, SecretFormat};
 use crate::config::mqtt::Broker;
 use crate::text::chain;
 use crate::tls::ca_file::{TrustError, client_config, explain};
@@ -128,8 +129,8 @@ impl From<ClientError> for Ended {
 pub(crate) enum ConnectError {
     #[error(transparent)]
     Trust(#[from] TrustError),
-    #[error("the password in {file} cannot be read: {error}")]
-    UnreadablePassword { file: std::path::PathBuf, error: std::io::Error },
+    #[error("the password in {0}")]
+    Password(#[from] SecretError),
     #[error("no answer in {} s", CONNECT_TIMEOUT.as_secs())]
     Timeout,
     #[error("{}", explain(.0.as_ref()))]
@@ -142,7 +143,8 @@ fn options(broker: &Broker, id: &str) -> Result<MqttOptions, ConnectError> {
     options.set_keep_alive(KEEP_ALIVE_S).set_clean_session(true);
     options.set_max_packet_size(INCOMING_BYTES_MAX, MESSAGE_BYTES_MAX);
     if let Some(user) = &broker.user {
-        options.set_credentials(user, password(broker)?.into_bytes());
+        let password = broker.password_file.as_ref().map(|file| SecretFormat::Line.read(file)).transpose()?;
+        options.set_credentials(user, password.unwrap_or_default().into_bytes());
     }
     if broker.tls {
         options.set_transport(transport(broker)?);
@@ -190,13 +192,6 @@ async fn forward_incoming(
             Err(error) => return chain(&error),
         }
     }
-}
-
-fn password(broker: &Broker) -> Result<String, ConnectError> {
-    let Some(file) = &broker.password_file else { return Ok(String::new()) };
-    let text = std::fs::read_to_string(file);
-    let text = text.map_err(|error| ConnectError::UnreadablePassword { file: file.clone(), error })?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 fn transport(broker: &Broker) -> Result<Transport, ConnectError> {

@@ -16,7 +16,8 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::connect::login::{CredentialsError, Login};
+use crate::config::credentials::SecretError;
+use crate::connect::login::Login;
 use crate::tls::ca_file::{TrustError, client_config, explain};
 
 /// Timeouts for connecting, and for publishing one batch.
@@ -84,7 +85,7 @@ pub(crate) enum Streams {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
     #[error(transparent)]
-    UnreadableCredentials(#[from] CredentialsError),
+    UnreadableCredentials(#[from] SecretError),
     #[error("credentials_file is invalid: {0}")]
     InvalidCredentials(std::io::Error),
     #[error(transparent)]

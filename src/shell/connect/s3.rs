@@ -11,9 +11,10 @@ use object_store::client::{
 use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStoreExt as _, RetryConfig};
 
+use crate::config::credentials::SecretError;
 use crate::config::outputs::OutputConfig;
 use crate::connect::http::{self, ClientError};
-use crate::connect::login::{CredentialsError, Login};
+use crate::connect::login::Login;
 use crate::tls::ca_file::explain;
 use sensorctl_core::time::Wall;
 
@@ -38,7 +39,7 @@ pub struct Bucket {
 #[derive(Debug, thiserror::Error)]
 enum StoreError {
     #[error(transparent)]
-    Credentials(#[from] CredentialsError),
+    Credentials(#[from] SecretError),
     #[error(transparent)]
     Settings(object_store::Error),
 }

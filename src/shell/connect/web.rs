@@ -5,9 +5,10 @@ use std::time::Duration;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};
 
+use crate::config::credentials::SecretError;
 use crate::config::outputs::{OutputConfig, OutputKind};
 use crate::connect::http::{self, ClientError};
-use crate::connect::login::{CredentialsError, Login};
+use crate::connect::login::Login;
 use crate::tls::ca_file::explain;
 
 /// How long a request may take.
@@ -63,7 +64,7 @@ impl Target {
     ///
     /// # Errors
     /// If a password cannot be read.
-    pub(crate) fn authenticated_post(&self, url: Url) -> Result<RequestBuilder, CredentialsError> {
+    pub(crate) fn authenticated_post(&self, url: Url) -> Result<RequestBuilder, SecretError> {
         let request = self.client.post(url);
         Ok(match Login::from_config(&self.config)? {
             Login::Nobody => request,

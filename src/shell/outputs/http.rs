@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use reqwest::{RequestBuilder, StatusCode};
 
-use crate::connect::login::CredentialsError;
+use crate::config::credentials::SecretError;
 use crate::connect::web::retry_after;
 use crate::outputs::output::{Down, Outcome, Refusal};
 use crate::tls::ca_file::explain;
@@ -24,10 +24,7 @@ pub(super) struct Reply {
 ///
 /// # Errors
 /// If there is no answer.
-pub(super) async fn exchange(
-    request: Result<RequestBuilder, CredentialsError>,
-    bytes_max: usize,
-) -> Result<Reply, Down> {
+pub(super) async fn exchange(request: Result<RequestBuilder, SecretError>, bytes_max: usize) -> Result<Reply, Down> {
     let failed = |error: reqwest::Error| Down { timed_out: error.is_timeout(), ..explain(&error.without_url()).into() };
     let request = request.map_err(|error| Down::from(error.to_string()))?;
     let mut response = request.send().await.map_err(failed)?;

@@ -8,8 +8,9 @@ use serde_json::{Map, Value, json};
 use tokio::sync::Mutex;
 
 use crate::api::rfc3339;
+use crate::config::credentials::SecretFormat;
 use crate::config::outputs::OutputConfig;
-use crate::connect::login::{Login, read_credentials};
+use crate::connect::login::Login;
 use crate::connect::nats::{ConnectError, Link, Message, PublishError, Server, Streams};
 use crate::outputs::output::{OpenError, Outcome, Output};
 use crate::outputs::points::{Point, PointKind};
@@ -52,7 +53,7 @@ impl Nats {
             return Ok(link);
         }
         let file = Some(&self.config.credentials_file).filter(|file| !file.is_empty());
-        let credentials = file.map(|file| read_credentials(file)).transpose()?;
+        let credentials = file.map(|file| SecretFormat::Whole.read(file)).transpose()?;
         Link::open_any(&self.servers, &Login::from_config(&self.config)?, credentials.as_deref(), &self.name).await
     }
 

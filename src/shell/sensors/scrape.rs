@@ -162,8 +162,6 @@ fn reading(sample: &Sample, now: Wall) -> Reading {
 mod tests {
     use super::*;
     use crate::config::sources::Source as _;
-    use std::path::Path;
-
     const TEXT: &str = "# TYPE node_hwmon_temp_celsius gauge\n\
         node_hwmon_temp_celsius{sensor=\"temp1\",chip=\"cpu 0\"} 45\n\
         node_hwmon_temp_celsius{sensor=\"temp2\",chip=\"\"} NaN\n\
@@ -234,9 +232,8 @@ mod tests {
         );
         let secret = ScrapeSource { url: "http://me:secret@127.0.0.1/".into(), ..good.clone() };
         assert!(!secret.findings()[1].as_ref().unwrap().1.contains("secret"));
-        let mut reported = Vec::new();
-        let mut plain = ScrapeSource { ca_file: "ca.pem".into(), ..good };
-        plain.meet(None, Path::new(""), &mut |key, why| reported.push(format!("{key} {why}")));
-        assert_eq!(reported, ["ca_file requires a url that begins with https://"]);
+        let plain = ScrapeSource { ca_file: "ca.pem".into(), ..good };
+        let reported: Vec<_> = plain.findings().into_iter().flatten().collect();
+        assert_eq!(reported, [("ca_file", "requires a url that begins with https://".to_owned())]);
     }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarms::message::one_line;
 use crate::config::SendConfig;
-use crate::config::receivers::{SecretError, read_secret};
+use crate::config::credentials::SecretError;
 use crate::tls::ca_file;
 use sensorctl_runtime::{entropy, task};
 
@@ -133,7 +133,7 @@ fn transport(send: &SendConfig) -> Result<SmtpTransport, SetupError> {
     // `builder_dangerous` starts without TLS, which is safe here because `tls` sets it immediately.
     let mut builder = SmtpTransport::builder_dangerous(host).tls(tls).port(url.port().unwrap_or(port));
     if !send.user.is_empty() {
-        builder = builder.credentials(Credentials::new(send.user.clone(), read_secret(&send.password_file)?));
+        builder = builder.credentials(Credentials::new(send.user.clone(), send.credentials().password()?));
     }
     Ok(builder.hello_name(ClientId::Domain(own_domain(send)?)).timeout(Some(send.attempt_timeout())).build())
 }

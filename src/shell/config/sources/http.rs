@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};
+use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
 use crate::config::paths;
@@ -46,7 +47,10 @@ impl HttpSource {
     /// Where the page is, and how to log in.
     pub(crate) fn web(&self) -> WebSettings<'_> {
         let Self { url, ca_file, user, password_file, token_file, .. } = self;
-        WebSettings { url, ca_file, user, password_file, token_file }
+        WebSettings {
+            url,
+            credentials: Credentials { user, password_file, token_file, ca_file, format: SecretFormat::Line },
+        }
     }
 }
 
@@ -73,7 +77,7 @@ impl Source for HttpSource {
     }
 
     fn meet(&mut self, _default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-        find_files(&self.url, [&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
+        find_files([&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
     }
 
     fn channels(&self) -> Vec<(String, String)> {
@@ -81,14 +85,11 @@ impl Source for HttpSource {
     }
 }
 
-/// A page's URL and credentials. An empty string means that the setting is unset.
+/// A page's URL and credentials.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct WebSettings<'a> {
     pub url: &'a str,
-    pub ca_file: &'a str,
-    pub user: &'a str,
-    pub password_file: &'a str,
-    pub token_file: &'a str,
+    pub credentials: Credentials<'a>,
 }
 
 impl WebSettings<'_> {
@@ -106,26 +107,17 @@ impl WebSettings<'_> {
     }
 
     pub(super) fn login(&self) -> Finding {
-        let (key, why) = match [self.user, self.password_file, self.token_file].map(|text| !text.is_empty()) {
-            [true, _, true] | [_, true, true] => {
-                ("token_file", "conflicts with a user or a password; use only one way to log in")
-            }
-            [true, false, _] => ("password_file", "is missing; name the file that holds the user's password"),
-            [false, true, _] => ("user", "is missing; password_file requires it"),
-            _ => return None,
-        };
-        Some((key, why.to_owned()))
+        let has_tls = self.url.parse().is_ok_and(|url: reqwest::Url| url.scheme() == "https");
+        self.credentials.check_login().or(self.credentials.check_tls(has_tls, "url", "https"))
     }
 }
 
 /// Resolves `ca_file`, `password_file` and `token_file` to full paths. Errors go to `add`.
-pub(super) fn find_files(url: &str, files: [&mut String; 3], folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-    let has_tls = url.parse().is_ok_and(|url: reqwest::Url| url.scheme() == "https");
+pub(super) fn find_files(files: [&mut String; 3], folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
     for (key, text) in
         ["ca_file", "password_file", "token_file"].into_iter().zip(files).filter(|(_, text)| !text.is_empty())
     {
         let found = paths::of_source(text, folder).and_then(|path| match key {
-            "ca_file" if !has_tls => Err("requires a url that begins with https://".to_owned()),
             "ca_file" => ca_file::read(&path).map_err(|error| error.to_string()).map(|_| path),
             _ if path.is_file() => Ok(path),
             _ => Err(format!("names {}, and there is no such file", path.display())),

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, interval, listen, picked_channels, picks};
+use crate::config::credentials::Credentials;
 use crate::config::duration::Span;
-use crate::config::mqtt::{Broker, BrokerSettings};
+use crate::config::mqtt::{self, Broker};
 use crate::formats::topics::Pick;
 
 source_settings! {
@@ -53,7 +54,8 @@ impl Source for MqttSource {
 
     fn meet(&mut self, default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
         let Self { server, user, password_file, ca_file, .. } = &*self;
-        let own = BrokerSettings { server, user, password_file, ca_file }.broker(folder, &mut *add);
+        let credentials = Credentials { user, password_file, ca_file, ..Credentials::default() };
+        let own = mqtt::broker(server, credentials, folder, &mut *add);
         self.broker = own.or_else(|| default_broker.cloned());
         if self.broker.is_none() && self.server.is_empty() {
             add("server", "is missing; name the broker here, or in [mqtt]".to_owned());

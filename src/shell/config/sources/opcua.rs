@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, channel, interval};
+use crate::config::credentials::Credentials;
 use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
 use crate::config::paths;
@@ -77,6 +78,12 @@ impl Variable {
     }
 }
 
+impl OpcuaSource {
+    pub(crate) fn credentials(&self) -> Credentials<'_> {
+        Credentials { user: &self.user, password_file: &self.password_file, ..Credentials::default() }
+    }
+}
+
 impl Source for OpcuaSource {
     shared_accessors!(unit, sigma);
 
@@ -94,16 +101,11 @@ impl Source for OpcuaSource {
         let twice = self.read.iter().find(|variable| !names.insert(&variable.channel));
         let twice =
             twice.map(|variable| ("read", format!("has {} twice; each needs a channel of its own", variable.channel)));
-        let login = match (self.user.is_empty(), self.password_file.is_empty()) {
-            (false, true) => Some(("password_file", "is missing; name a file with the password of user".to_owned())),
-            (true, false) => Some(("user", "is missing; password_file requires it".to_owned())),
-            _ => None,
-        };
         vec![
             lacks,
             interval(self.interval),
             server(&self.server).err().map(|error| ("server", error.to_string())),
-            login,
+            self.credentials().check_login(),
             self.read.is_empty().then(missing),
             wrong.or(twice),
         ]

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::http::{self, WebSettings};
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, interval, prefix};
+use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
 
@@ -39,7 +40,10 @@ impl ScrapeSource {
     /// Where the exporter is, and how to log in.
     pub(crate) fn web(&self) -> WebSettings<'_> {
         let Self { url, ca_file, user, password_file, token_file, .. } = self;
-        WebSettings { url, ca_file, user, password_file, token_file }
+        WebSettings {
+            url,
+            credentials: Credentials { user, password_file, token_file, ca_file, format: SecretFormat::Line },
+        }
     }
 }
 
@@ -56,6 +60,6 @@ impl Source for ScrapeSource {
     }
 
     fn meet(&mut self, _default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-        http::find_files(&self.url, [&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
+        http::find_files([&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
     }
 }

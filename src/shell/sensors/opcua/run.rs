@@ -54,11 +54,7 @@ async fn open(config: &OpcuaSource) -> Result<(Link, Vec<MonitoredItem>), String
     let (url, host, port) = opcua::server(&config.server).map_err(|error| error.to_string())?;
     let login = match config.user.as_str() {
         "" => None,
-        user => {
-            let file = &config.password_file;
-            let text = std::fs::read_to_string(file).map_err(|error| format!("{file} cannot be read: {error}"))?;
-            Some((user.to_owned(), text.trim_end_matches(['\r', '\n']).to_owned()))
-        }
+        user => Some((user.to_owned(), config.credentials().password().map_err(|error| error.to_string())?)),
     };
     let link = Link::open(&url, (&host, port), login).await?;
     let nodes: Vec<String> = config.read.iter().map(|variable| variable.node.clone()).collect();
