@@ -1,13 +1,13 @@
 //! `[[alarm]]`: alarm rules.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::duration::Span;
 use crate::config::error::did_you_mean;
-use crate::config::raw::RawNode;
+use crate::config::findings::Findings;
+use crate::config::fusion::RawFusion;
 use crate::config::receivers::{self, SendConfig};
 use sensorctl_core::alarm::rule::{Checked, Rule, Severity, When};
 
@@ -105,75 +105,69 @@ impl RawAlarm {
     }
 }
 
-/// Validates all alarms and their receivers, resolving file paths against `folder`. Errors go to `add` with the
-/// setting's path and name.
-pub(super) fn check(
-    raw: &RawNode,
-    folder: &Path,
-    mut add: impl FnMut(&[&str], String),
-) -> (Vec<Checked>, Vec<SendConfig>) {
+/// Validates all alarms.
+pub(super) fn check(alarms: &[RawAlarm], f: &mut Findings<'_>) -> Vec<Checked> {
     let mut names = BTreeSet::new();
     let mut rules = Vec::new();
-    for (index, alarm) in raw.alarm.iter().enumerate() {
+    for (index, alarm) in alarms.iter().enumerate() {
         let index = index.to_string();
         if !alarm.name.is_empty() && !names.insert(&alarm.name) {
-            add(&["alarm", &index, "name"], "is used by another alarm; give each a name of its own".to_owned());
+            f.add(&["alarm", &index, "name"], "is used by another alarm; give each a name of its own");
         }
         match alarm.rule().check() {
             Ok(rule) => rules.push(rule),
-            Err(error) => add(&["alarm", &index, error.key], error.why),
+            Err(error) => f.add(&["alarm", &index, error.key], error.why),
         }
     }
-    if raw.alarm.len() > RULES_MAX {
-        add(&["alarm"], format!("appears {} times; at most {RULES_MAX} are allowed", raw.alarm.len()));
+    if alarms.len() > RULES_MAX {
+        f.add(&["alarm"], format!("appears {} times; at most {RULES_MAX} are allowed", alarms.len()));
     }
-    (rules, receivers::check(&raw.send, folder, add))
+    rules
 }
 
-/// Warns of receivers that cannot work, and alarms that may reach no receiver.
-pub(super) fn warnings(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
-    receivers::warnings(sends, &mut add);
+/// Warns of alarms that may match nothing or reach no receiver. `regions` are those that the file names.
+pub(super) fn warn(
+    alarms: &[RawAlarm],
+    sends: &[SendConfig],
+    fusion: &RawFusion,
+    regions: &[&str],
+    f: &mut Findings<'_>,
+) {
     if let Some(index) = sends.iter().position(|send| send.heartbeat.is_some())
-        && !raw.alarm.iter().any(|alarm| alarm.when == Some(When::Unhealthy))
+        && !alarms.iter().any(|alarm| alarm.when == Some(When::Unhealthy))
     {
         let why = "goes on while a disk or an output fails: to hear of that, have an alarm with gateway = \"*\" and \
                    when = \"unhealthy\" in this file or in the agreed rules";
-        add(&["send", &index.to_string(), "heartbeat"], why.to_owned());
+        f.warn(&["send", &index.to_string(), "heartbeat"], why);
     }
-    for (index, alarm) in raw.alarm.iter().enumerate() {
+    for (index, alarm) in alarms.iter().enumerate() {
         for why in alarm.send.iter().filter_map(|name| receivers::unknown(name, sends)) {
-            add(&["alarm", &index.to_string(), "send"], why);
+            f.warn(&["alarm", &index.to_string(), "send"], why);
         }
         for why in alarm.escalate.iter().filter_map(|name| receivers::unknown(name, sends)) {
-            add(&["alarm", &index.to_string(), "escalate"], why);
+            f.warn(&["alarm", &index.to_string(), "escalate"], why);
         }
         if let Some(time) = receivers::time_without(&alarm.send, sends) {
             let why =
                 format!("has no receiver in this file on {time}: an alarm then waits until a receiver's `hours` begin");
-            add(&["alarm", &index.to_string(), "send"], why);
+            f.warn(&["alarm", &index.to_string(), "send"], why);
         }
-        if let Some(why) = alarm.group.as_deref().and_then(|group| unknown_group(group, raw)) {
-            add(&["alarm", &index.to_string(), "group"], why);
+        if let Some(why) = alarm.group.as_deref().and_then(|group| unknown_group(group, fusion, regions)) {
+            f.warn(&["alarm", &index.to_string(), "group"], why);
         }
     }
 }
 
 /// Why an alarm on this group may match nothing.
-fn unknown_group(group: &str, raw: &RawNode) -> Option<String> {
-    let derived = raw.fusion.derived.iter().map(|rule| rule.name.as_str());
-    let known: Vec<&str> = raw.fusion.group.iter().map(|rule| rule.name.as_str()).chain(derived).collect();
+fn unknown_group(group: &str, fusion: &RawFusion, regions: &[&str]) -> Option<String> {
+    let derived = fusion.derived.iter().map(|rule| rule.name.as_str());
+    let known: Vec<&str> = fusion.group.iter().map(|rule| rule.name.as_str()).chain(derived).collect();
     let is_templated =
         |name: &&str| name.contains('{') || group.strip_prefix(*name).is_some_and(|it| it.starts_with('/'));
-    let is_region = group == raw.node.region || raw.cluster.voters.contains_key(group);
+    let is_region = regions.contains(&group);
     let may_match =
         group.contains(['*', '?', '[']) || is_region || known.contains(&group) || known.iter().any(is_templated);
     let hint = did_you_mean(group, &known);
     (!may_match)
         .then(|| format!("is {group:?}, which is not a group in this file: it must be among the agreed rules{hint}"))
-}
-
-/// A setting's name without its list index: `alarm.above`.
-pub(super) fn name(path: &[&str]) -> String {
-    let steps = path.iter().filter(|step| step.parse::<usize>().is_err());
-    steps.copied().collect::<Vec<_>>().join(".")
 }

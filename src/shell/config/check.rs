@@ -10,15 +10,15 @@ use glob::Pattern;
 use crate::config::access::{AccessConfig, is_origin};
 use crate::config::duration::Span;
 use crate::config::error::ConfigError;
+use crate::config::findings::Findings;
 use crate::config::joined::ExplicitSettings;
-use crate::config::locator::Locator;
-use crate::config::mqtt::Broker;
+use crate::config::mqtt::{self, MqttConfig};
 use crate::config::node::{IN_MEMORY, NodeConfig};
 use crate::config::raw::RawUplink;
 use crate::config::raw::{RawLogFormat, RawNode};
 use crate::config::sources::SourceConfig;
 use crate::config::token::TokenSource;
-use crate::config::{address, level, paths};
+use crate::config::{address, alarms, fusion, level, outputs, paths, receivers, units};
 use crate::tls::certificate;
 use sensorctl_core::archive::THINNED_AFTER;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -29,66 +29,19 @@ use sensorctl_core::roster::Role;
 use sensorctl_core::spelling::check_label;
 use sensorctl_runtime::telemetry::LogFormat;
 
-/// Base directories for relative paths.
-#[derive(Clone, Copy)]
-pub(super) struct Folders<'a> {
-    /// The base for the data directory.
-    pub data_dir: &'a Path,
-    /// Fallback directory for source files that are not in the working directory; `None` skips the lookup.
-    pub sources: Option<&'a Path>,
-}
-
-/// Collects findings with their locations.
-struct Findings<'a, 't> {
-    at: &'a Locator<'t>,
-    found: Vec<String>,
-    /// Settings that are valid but probably unintended.
-    doubts: Vec<String>,
-}
-
-impl Findings<'_, '_> {
-    fn add(&mut self, section: &str, key: &str, why: impl AsRef<str>) {
-        let path: Vec<&str> = section.split('.').chain([key]).collect();
-        self.add_at(&path, &format!("{section}.{key}"), why.as_ref());
-    }
-
-    /// A finding on the setting at `path`, called `name`.
-    fn add_at(&mut self, path: &[&str], name: &str, why: &str) {
-        self.found.push(format!("{}: {name} {why}", self.at.place(path)));
-    }
-
-    fn warn(&mut self, path: &[&str], name: &str, why: &str) {
-        self.doubts.push(format!("{}: {name} {why}", self.at.place(path)));
-    }
-
+impl Findings<'_> {
     fn duration(&mut self, section: &str, key: &str, value: Span, min: Duration, max: Duration) -> Duration {
         if value.0 < min || value.0 > max {
-            self.add(section, key, format!("is {value}; it must be between {} and {}", Span(min), Span(max)));
+            self.add(&[section, key], format!("is {value}; it must be between {} and {}", Span(min), Span(max)));
         }
         value.0
     }
 
     fn count(&mut self, section: &str, key: &str, value: u64, min: u64, max: u64) -> usize {
         if value < min || value > max {
-            self.add(section, key, format!("is {value}; it must be between {min} and {max}"));
+            self.add(&[section, key], format!("is {value}; it must be between {min} and {max}"));
         }
         value as usize
-    }
-
-    /// Validates an address, and strips its scheme and trailing slash.
-    fn address(&mut self, section: &str, key: &str, value: &mut String) {
-        match address::plain(value) {
-            Ok(plain) if plain == *value => {}
-            Ok(plain) => {
-                self.warn(&[section, key], &format!("{section}.{key}"), &format!("is read as {plain:?}; write it so"));
-                *value = plain;
-            }
-            Err(why) => return self.add(section, key, format!("is refused: {why}")),
-        }
-        let port = value.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
-        if !matches!(port, Some(Ok(_))) {
-            self.add(section, key, format!("is {value:?}; write HOST:PORT, for instance \"127.0.0.1:7401\""));
-        }
     }
 }
 
@@ -98,22 +51,28 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Checks everything and reports all findings at once.
-pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> Result<NodeConfig, ConfigError> {
-    let mut f = Findings { at, found: Vec::new(), doubts: at.hidden() };
-    let id = NodeId::new(&raw.node.id).map_err(|error| f.add("node", "id", format!("is refused: {error}"))).ok();
+///
+/// `data_base` is the base of a relative data directory, and `folder` that of the file, if the settings are in one.
+pub(super) fn node(
+    mut raw: RawNode,
+    mut f: Findings<'_>,
+    data_base: &Path,
+    folder: Option<&Path>,
+) -> Result<NodeConfig, ConfigError> {
+    let id = NodeId::new(&raw.node.id).map_err(|error| f.add(&["node", "id"], format!("is refused: {error}"))).ok();
     let region = RegionId::new(&raw.node.region);
-    let region = region.map_err(|error| f.add("node", "region", format!("is refused: {error}"))).ok();
+    let region = region.map_err(|error| f.add(&["node", "region"], format!("is refused: {error}"))).ok();
     let region_label = Some(raw.node.region_label.clone()).filter(|label| !label.is_empty());
     if let Err(why) = region_label.as_deref().map_or(Ok(()), check_label) {
-        f.add("node", "region_label", why);
+        f.add(&["node", "region_label"], why);
     }
     let voters = voters(&raw, &mut f);
     addresses(&mut raw, &mut f);
     let mut api_hosts = api_hosts(&raw, &mut f);
-    let public_url = super::receivers::public_url(&raw.node.public_url);
-    let public_url = public_url.map_err(|why| f.add("node", "public_url", why)).ok().flatten();
+    let public_url = receivers::public_url(&raw.node.public_url);
+    let public_url = public_url.map_err(|why| f.add(&["node", "public_url"], why)).ok().flatten();
     api_hosts.extend(public_url.as_ref().and_then(|url| Pattern::new(&Pattern::escape(url.domain()?)).ok()));
-    let access = access(&raw, folders.sources, &mut f);
+    let access = access(&raw, folder, &mut f);
     let gossip = gossip(&raw, &mut f);
     let liveness = liveness(&raw, &mut f);
     let consensus = consensus(&raw, &mut f);
@@ -125,8 +84,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     let frame_bytes_max = f.count("state", "frame_bytes_max", raw.state.frame_bytes_max, 3 << 20, 64 << 20);
     if gossip.flush_bytes * 4 > frame_bytes_max {
         f.add(
-            "gossip",
-            "flush_bytes",
+            &["gossip", "flush_bytes"],
             format!("is {}; keep it below a quarter of state.frame_bytes_max", gossip.flush_bytes),
         );
     }
@@ -134,37 +92,28 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     let [lowest, highest] = raw.node.protocol;
     if lowest == 0 || lowest > highest {
         f.add(
-            "node",
-            "protocol",
+            &["node", "protocol"],
             format!("is [{lowest}, {highest}]; write the lowest and the highest protocol version, both 1 or more"),
         );
     }
     if raw.cluster.name.is_empty() || raw.cluster.name.len() > 64 {
-        f.add("cluster", "name", "must have 1 to 64 characters");
+        f.add(&["cluster", "name"], "must have 1 to 64 characters");
     }
-    let log_level = level::filter(&raw.log.level).map_err(|why| f.add("log", "level", why)).unwrap_or_default();
-    let data_dir = data_dir(&raw.node.data_dir, folders.data_dir, &mut f);
-    let folder = folders.sources.unwrap_or(Path::new(""));
-    let mqtt = super::mqtt::check(&raw, folder, |key, why| f.add("mqtt", key, why));
-    let sources = sources(&raw, mqtt.as_ref().map(|mqtt| &mqtt.broker), folders.sources, &mut f);
-    let fusion = super::fusion::check(&raw, |path, why| {
-        f.add_at(&[&["fusion"], path].concat(), &format!("fusion.{}", path[0]), &why)
-    });
-    for (path, why) in super::fusion::warnings(&raw, &fusion.0) {
-        let path: Vec<&str> = ["fusion"].into_iter().chain(path.iter().map(String::as_str)).collect();
-        f.doubts.push(format!("{}: fusion.{why}", at.place(&path)));
-    }
-    let folder = folders.sources.unwrap_or(Path::new(""));
-    let (alarms, sends) =
-        super::alarms::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
-    super::alarms::warnings(&raw, &sends, |path, why| f.warn(path, &super::alarms::name(path), &why));
-    let outputs = super::outputs::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
-    let units = super::units::check(&raw, |path, why| f.add_at(path, &format!("units.{}", path[2]), &why));
-    if !f.found.is_empty() {
-        // The warnings may explain the errors.
-        f.found.append(&mut f.doubts);
-    }
-    ConfigError::from_findings(f.found)?;
+    let log_level = level::filter(&raw.log.level).map_err(|why| f.add(&["log", "level"], why)).unwrap_or_default();
+    let data_dir = data_dir(&raw.node.data_dir, data_base, &mut f);
+    let (mqtt, sources) = mqtt_and_sources(&raw, folder, &mut f);
+    let (rules, fusion) = fusion::check(&raw.fusion, &raw.node.id, &raw.sources, &mut f);
+    fusion::warn(&raw.fusion, &rules, &mut f);
+    fusion::warn_of_inputs(&raw.fusion, &rules, &mut f);
+    let alarms = alarms::check(&raw.alarm, &mut f);
+    let folder = folder.unwrap_or(Path::new(""));
+    let sends = receivers::check(&raw.send, folder, &mut f);
+    receivers::warn(&sends, &mut f);
+    let regions: Vec<&str> = raw.cluster.voters.keys().chain([&raw.node.region]).map(String::as_str).collect();
+    alarms::warn(&raw.alarm, &sends, &raw.fusion, &regions, &mut f);
+    let outputs = outputs::check(&raw.outputs, raw.history.keep, folder, &mut f);
+    let units = units::check(&raw.units, &mut f);
+    let doubts = f.finish()?;
 
     let id = id.expect("checked above");
     let region = region.expect("checked above");
@@ -182,7 +131,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         gossip,
         liveness,
         consensus,
-        fusion: fusion.0,
+        fusion: rules,
         estimates: raw.fusion.in_checkpoints,
         top,
         uplink,
@@ -210,13 +159,13 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
             RawLogFormat::Text => LogFormat::Text,
             RawLogFormat::Json => LogFormat::Json,
         },
-        fusion: fusion.1,
+        fusion,
         sends,
         mqtt,
         outputs,
         sources,
         units,
-        doubts: f.doubts,
+        doubts,
         explicit: ExplicitSettings::default(),
         origin: None,
         raw,
@@ -233,7 +182,7 @@ fn reached(api: &str, advertise: &str) -> String {
     }
 }
 
-fn voters(raw: &RawNode, f: &mut Findings<'_, '_>) -> BTreeMap<RegionId, Vec<NodeId>> {
+fn voters(raw: &RawNode, f: &mut Findings<'_>) -> BTreeMap<RegionId, Vec<NodeId>> {
     let mut voters = BTreeMap::new();
     let mut seen = BTreeSet::new();
     for (region, names) in &raw.cluster.voters {
@@ -242,21 +191,21 @@ fn voters(raw: &RawNode, f: &mut Findings<'_, '_>) -> BTreeMap<RegionId, Vec<Nod
             // Already reported for `node.region`.
             Err(_) if *region == raw.node.region => continue,
             Err(error) => {
-                f.add("cluster.voters", region, format!("is refused: {error}"));
+                f.add(&["cluster", "voters", region], format!("is refused: {error}"));
                 continue;
             }
         };
         if names.is_empty() {
-            f.add("cluster.voters", region, "is empty; a region needs a voter, three or five are usual");
+            f.add(&["cluster", "voters", region], "is empty; a region needs a voter, three or five are usual");
         }
         let mut ids = Vec::new();
         for name in names {
             match NodeId::new(name) {
                 Ok(id) if seen.insert(id.clone()) => ids.push(id),
-                Ok(id) => f.add("cluster.voters", region, format!("names {id}, which is listed already")),
+                Ok(id) => f.add(&["cluster", "voters", region], format!("names {id}, which is listed already")),
                 // Already reported for `node.id`.
                 Err(_) if *name == raw.node.id => {}
-                Err(error) => f.add("cluster.voters", region, format!("is refused: {error}")),
+                Err(error) => f.add(&["cluster", "voters", region], format!("is refused: {error}")),
             }
         }
         voters.insert(region_id, ids);
@@ -268,63 +217,78 @@ fn voters(raw: &RawNode, f: &mut Findings<'_, '_>) -> BTreeMap<RegionId, Vec<Nod
     if raw.cluster.voters.is_empty() && raw.cluster.bootstrap.is_empty() {
         let why = "must list the cluster's initial voters, for instance main = [\"gw-1\", \"gw-2\", \"gw-3\"]; \
                    or name cluster.bootstrap addresses to join a cluster that exists, or an access.token to join a closed one";
-        f.add("cluster", "voters", why);
+        f.add(&["cluster", "voters"], why);
     }
     // A region that was added later is not among the initial ones: its nodes find the cluster by an address.
     let listed = voters.is_empty() || raw.cluster.voters.contains_key(&raw.node.region);
     if !listed && raw.cluster.bootstrap.is_empty() {
         let why = "has no voters for this node's region";
-        f.add("cluster", "voters", format!("{why} {}", raw.node.region));
+        f.add(&["cluster", "voters"], format!("{why} {}", raw.node.region));
     }
     let others = voters.values().flatten().any(|voter| voter.as_str() != raw.node.id);
     if others && raw.cluster.bootstrap.is_empty() {
-        f.add("cluster", "bootstrap", "is empty, so the other voters cannot be found; name their peer addresses");
+        f.add(&["cluster", "bootstrap"], "is empty, so the other voters cannot be found; name their peer addresses");
     }
     voters
 }
 
-fn addresses(raw: &mut RawNode, f: &mut Findings<'_, '_>) {
+fn addresses(raw: &mut RawNode, f: &mut Findings<'_>) {
     let node = &mut raw.node;
-    f.address("node", "listen", &mut node.listen);
+    check_address(&["node", "listen"], &mut node.listen, f);
     if !node.api.is_empty() {
-        f.address("node", "api", &mut node.api);
+        check_address(&["node", "api"], &mut node.api, f);
         // For port 0 the system chooses a free one each time.
         if node.api == node.listen && !node.api.ends_with(":0") {
-            f.add("node", "api", "is the same address as node.listen; peers and clients need a port each");
+            f.add(&["node", "api"], "is the same address as node.listen; peers and clients need a port each");
         }
     }
     if !node.advertise.is_empty() {
-        f.address("node", "advertise", &mut node.advertise);
+        check_address(&["node", "advertise"], &mut node.advertise, f);
     } else if node.listen.starts_with("0.0.0.0") || node.listen.starts_with("[::]") {
-        f.add("node", "advertise", "must say where peers reach this node, since node.listen is a wildcard address");
+        f.add(&["node", "advertise"], "must say where peers reach this node, since node.listen is a wildcard address");
     }
     for addr in &mut raw.cluster.bootstrap {
-        f.address("cluster", "bootstrap", addr);
+        check_address(&["cluster", "bootstrap"], addr, f);
+    }
+}
+
+/// Validates an address, and strips its scheme and trailing slash.
+fn check_address(path: &[&str], value: &mut String, f: &mut Findings<'_>) {
+    match address::plain(value) {
+        Ok(plain) if plain == *value => {}
+        Ok(plain) => {
+            f.warn(path, format!("is read as {plain:?}; write it so"));
+            *value = plain;
+        }
+        Err(why) => return f.add(path, format!("is refused: {why}")),
+    }
+    let port = value.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
+    if !matches!(port, Some(Ok(_))) {
+        f.add(path, format!("is {value:?}; write HOST:PORT, for instance \"127.0.0.1:7401\""));
     }
 }
 
 /// The data directory, `None` for none.
-fn data_dir(text: &str, folder: &Path, f: &mut Findings<'_, '_>) -> Option<PathBuf> {
+fn data_dir(text: &str, folder: &Path, f: &mut Findings<'_>) -> Option<PathBuf> {
     if text == IN_MEMORY {
         return None;
     }
-    let path = paths::resolve(text, folder).map_err(|why| f.add("node", "data_dir", why)).ok()?;
+    let path = paths::resolve(text, folder).map_err(|why| f.add(&["node", "data_dir"], why)).ok()?;
     if text.starts_with(['~', '$']) && path == folder.join(text) {
         let why = format!("is the folder {}, taken literally since it exists; write its whole path", path.display());
-        f.warn(&["node", "data_dir"], "node.data_dir", &why);
+        f.warn(&["node", "data_dir"], why);
     }
     Some(path)
 }
 
-fn api_hosts(raw: &RawNode, f: &mut Findings<'_, '_>) -> Vec<Pattern> {
+fn api_hosts(raw: &RawNode, f: &mut Findings<'_>) -> Vec<Pattern> {
     let mut patterns = Vec::new();
     for host in &raw.node.api_hosts {
         let is_name = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "/:@".contains(c));
         match Pattern::new(&host.to_ascii_lowercase()) {
             Ok(pattern) if is_name => patterns.push(pattern),
             _ => f.add(
-                "node",
-                "api_hosts",
+                &["node", "api_hosts"],
                 format!("names {host:?}; write names without scheme and port, for instance \"sensors.example.org\""),
             ),
         }
@@ -332,32 +296,31 @@ fn api_hosts(raw: &RawNode, f: &mut Findings<'_, '_>) -> Vec<Pattern> {
     patterns
 }
 
-fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> AccessConfig {
+fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_>) -> AccessConfig {
     let a = &raw.access;
     if a.anyone.contains(&Role::Admin) {
         let why = "has \"admin\": whoever reaches the API of a closed cluster can change it";
-        f.warn(&["access", "anyone"], "access.anyone", why);
+        f.warn(&["access", "anyone"], why);
     }
     let certificate = (!a.certificate.is_empty()).then(|| {
         let path = paths::of_source(&a.certificate, folder.unwrap_or(Path::new("")))?;
         certificate::read(&path).map(|_| path)
     });
-    let certificate = certificate.transpose().map_err(|why| f.add("access", "certificate", why)).unwrap_or_default();
+    let certificate = certificate.transpose().map_err(|why| f.add(&["access", "certificate"], why)).unwrap_or_default();
     let token = TokenSource::of(&a.token, folder.unwrap_or(Path::new("")));
-    let token = token.map_err(|why| f.add("access", "token", why)).unwrap_or_default();
+    let token = token.map_err(|why| f.add(&["access", "token"], why)).unwrap_or_default();
     // A token that was already used may stay in place, even if malformed.
     if let Some(Err(why)) = token.as_ref().filter(|token| matches!(token, TokenSource::Text(_))).map(TokenSource::read)
     {
-        f.warn(&["access", "token"], "access.token", &why);
+        f.warn(&["access", "token"], why);
     }
     if token.is_some() && raw.node.data_dir == IN_MEMORY {
         let why = "needs a data directory: without one the gateway needs a new token at each start";
-        f.add("access", "token", why);
+        f.add(&["access", "token"], why);
     }
     for wrong in a.embed_in.iter().filter(|origin| !is_origin(origin)) {
         f.add(
-            "access",
-            "embed_in",
+            &["access", "embed_in"],
             format!("has {wrong:?}, which is not an origin; write it as \"https://HOST:PORT\", without a path"),
         );
     }
@@ -367,7 +330,7 @@ fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> Acc
     AccessConfig { token, local, anyone, certificate, embed_in, file_with_secrets: None }
 }
 
-fn gossip(raw: &RawNode, f: &mut Findings<'_, '_>) -> GossipParams {
+fn gossip(raw: &RawNode, f: &mut Findings<'_>) -> GossipParams {
     let s = "gossip";
     let g = &raw.gossip;
     let params = GossipParams {
@@ -383,12 +346,12 @@ fn gossip(raw: &RawNode, f: &mut Findings<'_, '_>) -> GossipParams {
         swap_interval: f.duration(s, "swap_interval", g.swap_interval, 1000 * MS, 24 * HOUR),
     };
     if params.redial_max < params.redial_min {
-        f.add(s, "redial_max", "is below gossip.redial_min");
+        f.add(&[s, "redial_max"], "is below gossip.redial_min");
     }
     params
 }
 
-fn liveness(raw: &RawNode, f: &mut Findings<'_, '_>) -> LivenessParams {
+fn liveness(raw: &RawNode, f: &mut Findings<'_>) -> LivenessParams {
     let s = "liveness";
     let l = &raw.liveness;
     let params = LivenessParams {
@@ -398,12 +361,12 @@ fn liveness(raw: &RawNode, f: &mut Findings<'_, '_>) -> LivenessParams {
     };
     if params.silence_max < 2 * params.keepalive_interval {
         let why = format!("is {}; keep it at twice liveness.keepalive_interval or more", l.silence_max);
-        f.add(s, "silence_max", why);
+        f.add(&[s, "silence_max"], why);
     }
     params
 }
 
-fn consensus(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
+fn consensus(raw: &RawNode, f: &mut Findings<'_>) -> ConsensusParams {
     let s = "consensus";
     let c = &raw.consensus;
     let params = ConsensusParams {
@@ -421,15 +384,14 @@ fn consensus(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
         let timeout = c.election_timeout;
         let heartbeat = c.heartbeat_interval;
         f.add(
-            s,
-            "election_timeout",
+            &[s, "election_timeout"],
             format!("is {timeout}; keep it at five times consensus.heartbeat_interval ({heartbeat}) or more"),
         );
     }
     params
 }
 
-fn top(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
+fn top(raw: &RawNode, f: &mut Findings<'_>) -> ConsensusParams {
     let s = "hierarchy";
     let h = &raw.hierarchy;
     let least = h.election_timeout;
@@ -446,17 +408,17 @@ fn top(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
             "is {least}; keep it at five times hierarchy.heartbeat_interval ({}) or more",
             h.heartbeat_interval
         );
-        f.add(s, "election_timeout", why);
+        f.add(&[s, "election_timeout"], why);
     }
     if most.0 < least.0 + least.0 / 10 || most.0 > 4 * least.0 {
         let why = format!("is {most}; it must be between 1.1 and 4 times hierarchy.election_timeout ({least})");
-        f.add(s, "election_timeout_max", why);
+        f.add(&[s, "election_timeout_max"], why);
         return params;
     }
     ConsensusParams { election_spread: election_spread(least.0, most.0), ..params }
 }
 
-fn uplink(raw: &RawNode, f: &mut Findings<'_, '_>) -> UplinkParams {
+fn uplink(raw: &RawNode, f: &mut Findings<'_>) -> UplinkParams {
     let s = "hierarchy";
     let h = &raw.hierarchy;
     let params = UplinkParams {
@@ -467,52 +429,40 @@ fn uplink(raw: &RawNode, f: &mut Findings<'_, '_>) -> UplinkParams {
         ..UplinkParams::default()
     };
     if params.silence_max < 2 * params.keepalive_interval {
-        f.add(s, "silence_max", format!("is {}; keep it at twice hierarchy.keepalive_interval or more", h.silence_max));
+        f.add(
+            &[s, "silence_max"],
+            format!("is {}; keep it at twice hierarchy.keepalive_interval or more", h.silence_max),
+        );
     }
     params
 }
 
-/// Only the sources of a file, with their warnings.
-pub(super) fn sources_alone(
+/// Checks `[mqtt]`, and the sources, which may use its broker.
+pub(super) fn mqtt_and_sources(
     raw: &RawNode,
-    at: &Locator<'_>,
-    folder: &Path,
-) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
-    let mut f = Findings { at, found: Vec::new(), doubts: at.hidden() };
-    let mqtt = super::mqtt::check(raw, folder, |key, why| f.add("mqtt", key, why));
-    let sources = sources(raw, mqtt.as_ref().map(|mqtt| &mqtt.broker), Some(folder), &mut f);
-    ConfigError::from_findings(f.found)?;
-    Ok((sources, f.doubts))
-}
-
-/// The sources, with full paths for files in `folder`.
-fn sources(
-    raw: &RawNode,
-    broker: Option<&Broker>,
     folder: Option<&Path>,
-    f: &mut Findings<'_, '_>,
-) -> Vec<SourceConfig> {
+    f: &mut Findings<'_>,
+) -> (Option<MqttConfig>, Vec<SourceConfig>) {
+    let mqtt = mqtt::check(&raw.mqtt, &raw.cluster.name, folder.unwrap_or(Path::new("")), f);
+    f.source_names = raw.sources.iter().map(|source| source.name().to_owned()).collect();
     let mut names = BTreeSet::new();
     let mut sources = raw.sources.clone();
     for (index, source) in sources.iter_mut().enumerate() {
-        let name = source.name().to_owned();
         let index = index.to_string();
-        let twice = !names.insert(name.clone());
-        let twice = twice.then(|| ("name", "is used by another source; give each a name of its own".to_owned()));
-        for (key, why) in twice.into_iter().chain(source.findings()) {
-            f.add_at(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
+        let mut add = |key, why: String| f.add(&["sources", &index, key], why);
+        if !names.insert(source.name().to_owned()) {
+            add("name", "is used by another source; give each a name of its own".to_owned());
         }
-        source.meet(broker, folder.unwrap_or(Path::new("")), &mut |key, why| {
-            f.add_at(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
-        });
+        source.findings().into_iter().for_each(|(key, why)| add(key, why));
+        source.meet(mqtt.as_ref().map(|mqtt| &mqtt.broker), folder.unwrap_or(Path::new("")), &mut add);
         let Some(folder) = folder else { continue };
         if let Err((key, why)) = source.settle(folder) {
-            f.add_at(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
+            add(key, why);
             continue;
         }
         for (key, why) in source.warnings(folder) {
-            f.warn(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
+            f.warn(&["sources", &index, key], why);
         }
     }
-    sources
+    (mqtt, sources)
 }

@@ -7,15 +7,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-use crate::config::check::Folders;
 use crate::config::duration::Span;
 use crate::config::error::ConfigError;
+use crate::config::findings::Findings;
 use crate::config::locator::Locator;
-use crate::config::node::NodeConfig;
-use crate::config::overrides::Overrides;
+use crate::config::parse::{self, SettingsFile};
 use crate::config::raw::RawNode;
 use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
-use crate::config::{address, outputs, parse, text};
+use crate::config::{address, check, outputs};
 use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams, crowd_factor};
 
 /// Generated clusters with more nodes than this count as large for one machine.
@@ -101,10 +100,10 @@ impl ClusterConfig {
 
     /// Like `load`, and also returns warnings.
     pub(super) fn load_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigError> {
-        let folder = path.parent().unwrap_or(Path::new(""));
+        let file = SettingsFile::read(path)?;
         // The nodes' configuration files are in other directories.
-        let folder = std::path::absolute(folder.join(".")).unwrap_or_else(|_| folder.to_owned());
-        Self::read(&text::read(path)?, &path.display().to_string(), &folder)
+        let folder = file.folder.and_then(|folder| std::path::absolute(folder.join(".")).ok());
+        Self::read(&file, folder.unwrap_or_default())
     }
 
     /// Checks a cluster's configuration; `file` names it in errors.
@@ -112,12 +111,12 @@ impl ClusterConfig {
     /// # Errors
     /// See [`ClusterConfig::load`].
     pub fn parse(text: &str, file: &str) -> Result<Self, ConfigError> {
-        Self::read(text, file, Path::new("")).map(|(config, _)| config)
+        Self::read(&SettingsFile::of_text(text, file), PathBuf::new()).map(|(config, _)| config)
     }
 
-    fn read(text: &str, file: &str, folder: &Path) -> Result<(Self, Vec<String>), ConfigError> {
-        let at = Locator::new(text, file);
-        let config = Self { folder: folder.to_owned(), ..parse::parse(text, &at)? };
+    fn read(file: &SettingsFile<'_>, folder: PathBuf) -> Result<(Self, Vec<String>), ConfigError> {
+        let config = Self { folder, ..file.parse()?.0 };
+        let at = file.locator();
         let mut ids = BTreeSet::new();
         for (i, node) in config.nodes.iter().enumerate() {
             if !ids.insert(&node.id) {
@@ -126,7 +125,7 @@ impl ClusterConfig {
             }
         }
         if config.nodes.is_empty() {
-            return Err(ConfigError::new(format!("{file}: a cluster needs nodes: write [[nodes]] with an id each")));
+            return Err(file.error("a cluster needs nodes: write [[nodes]] with an id each"));
         }
         let warnings = config.check(&at)?;
         Ok((config, warnings))
@@ -137,25 +136,26 @@ impl ClusterConfig {
         let mut warnings = at.hidden();
         // Look up source files only if the configuration came from a file.
         let has_file = !self.folder.as_os_str().is_empty();
-        let folders = Folders { data_dir: Path::new(""), sources: has_file.then_some(self.folder.as_path()) };
         let mut reported = BTreeSet::new();
         let common = Self { nodes: Vec::new(), ..self.clone() };
         // Validate each node alone first, so that its errors are not also reported for nodes that refer to it.
         for (i, node) in self.nodes.iter().enumerate() {
             let alone = Self { nodes: vec![ClusterNode { voter: true, ..node.clone() }], ..common.clone() };
             let note = format!(": node {}", node.id);
-            let at = at.under(roots(i), note.clone());
-            let text = alone.node_toml(0, Path::new("data"));
-            let own = NodeConfig::parse_at(&text, "", &Overrides::default(), &at, folders)?.doubts;
+            let own = alone.check_node(0, at.under(roots(i), note.clone()), has_file.then_some(&self.folder))?;
             // Report warnings about shared settings only once.
             warnings.extend(own.into_iter().filter(|warning| reported.insert(warning.replacen(&note, "", 1))));
         }
         for (i, node) in self.nodes.iter().enumerate() {
-            let at = at.under(roots(i), format!(": node {}", node.id));
-            let text = self.node_toml(i, Path::new("data"));
-            NodeConfig::parse_at(&text, "", &Overrides::default(), &at, Folders { sources: None, ..folders })?;
+            self.check_node(i, at.under(roots(i), format!(": node {}", node.id)), None)?;
         }
         Ok(warnings)
+    }
+
+    /// Checks the file of one node, and returns its warnings. `at` finds its settings in the cluster's file.
+    fn check_node(&self, i: usize, at: Locator<'_>, folder: Option<&Path>) -> Result<Vec<String>, ConfigError> {
+        let raw = parse::parse(&self.node_toml(i, Path::new("data")), &at)?;
+        Ok(check::node(raw, Findings::new(at), Path::new(""), folder)?.doubts)
     }
 
     /// `count` nodes in one region, on this machine's own sensors and a simulated temperature each.

@@ -2,9 +2,6 @@
 
 use std::path::PathBuf;
 
-use reqwest::Url;
-
-use crate::config::outputs::{OutputConfig, OutputKind};
 use crate::config::paths;
 
 /// The destination that a file output's `url` names.
@@ -45,52 +42,10 @@ impl Destination {
     }
 }
 
-/// Validates settings specific to some output kinds, and resolves paths. Errors go to `add` with the setting's name.
-pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl FnMut(&str, String)) {
-    let destination = (output.kind == OutputKind::Parquet).then(|| Destination::parse(&output.url));
-    let is_s3 = !matches!(destination, None | Some(Ok(Destination::Folder(_))));
-    let has_endpoint = !output.s3_endpoint.is_empty();
-    let has_region = !output.s3_region.is_empty();
-    for (key, is_set) in [("s3_endpoint", has_endpoint), ("s3_region", has_region), ("s3_role", output.s3_role)] {
-        if is_set && !is_s3 {
-            add(key, "requires kind = \"parquet\" with a url that begins with s3://".to_owned());
-        }
-    }
-    let Some(destination) = destination else { return };
-    if !has_history {
-        add("kind", "is \"parquet\", which needs the history; set history.keep = true".to_owned());
-    }
-    let endpoint = output.s3_endpoint.parse::<Url>().ok();
-    let is_address = |url: &Url| {
-        matches!(url.scheme(), "http" | "https")
-            && url.has_host()
-            && url.username().is_empty()
-            && url.password().is_none()
-    };
-    if !output.s3_endpoint.is_empty() && !endpoint.is_some_and(|url| is_address(&url) && url.query().is_none()) {
-        add("s3_endpoint", "is not a valid address; write http://HOST:PORT or https://HOST:PORT".to_owned());
-    }
-    if !output.s3_region.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_')) {
-        add("s3_region", "is not a region of S3; write for instance \"eu-central-1\"".to_owned());
-    }
-    if !output.token_file.is_empty() {
-        add("token_file", "does not apply to files; S3 takes user and password_file".to_owned());
-    }
-    match destination {
-        Err(why) => add("url", why),
-        Ok(Destination::Folder(path)) => {
-            if !output.user.is_empty() {
-                add("user", "requires a url that begins with s3://".to_owned());
-            }
-            output.url = path.display().to_string();
-        }
-        Ok(Destination::S3 { .. }) => {}
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::outputs::OutputConfig;
     use crate::config::{NodeConfig, Overrides};
 
     fn read(output: &str) -> Result<OutputConfig, String> {

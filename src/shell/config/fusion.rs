@@ -5,7 +5,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::config::duration::Span;
-use crate::config::raw::RawNode;
+use crate::config::findings::Findings;
+use crate::config::sources::SourceConfig;
 use sensorctl_core::fusion::derived::DerivedRule;
 use sensorctl_core::fusion::interval::Method;
 use sensorctl_core::fusion::params::{Edition, FusionParams, GroupRule, Rules, SensorRule};
@@ -63,14 +64,18 @@ impl Default for RawFusion {
     }
 }
 
-/// Validates the section. Errors go to `add` with their path within `[fusion]`.
-pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rules, FusionConfig) {
-    let r = &raw.fusion;
+/// Validates the section, and the units that the `sources` of the gateway `node` feed into its groups.
+pub(super) fn check(
+    r: &RawFusion,
+    node: &str,
+    sources: &[SourceConfig],
+    f: &mut Findings<'_>,
+) -> (Rules, FusionConfig) {
     for (key, span, min) in [("ttl", r.ttl, 10), ("drift_after", r.drift_after, 1000)] {
         let least = Duration::from_millis(min);
         let most = Duration::from_secs(365 * 24 * 3600);
         if span.0 < least || span.0 > most {
-            add(&[key], format!("is {span}; it must be between {} and {}", Span(least), Span(most)));
+            f.add(&["fusion", key], format!("is {span}; it must be between {} and {}", Span(least), Span(most)));
         }
     }
     let walk = r.set_walk.unwrap_or(r.walk);
@@ -80,11 +85,11 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
         let positive = key != "coverage" || value > 0.0;
         if !(0.0..=max).contains(&value) || !positive {
             let range = if key == "coverage" { "above 0 and at most" } else { "between 0 and" };
-            add(&[key], format!("is {value}; it must be {range} {max}"));
+            f.add(&["fusion", key], format!("is {value}; it must be {range} {max}"));
         }
     }
     if !r.battery_min.is_finite() || r.battery_min < 0.0 {
-        add(&["battery_min"], format!("is {}; it must not be negative", r.battery_min));
+        f.add(&["fusion", "battery_min"], format!("is {}; it must not be negative", r.battery_min));
     }
     let params = FusionParams {
         edition: Edition::NEWEST,
@@ -104,12 +109,12 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
         Err(error) if error.rule == "fusion" => Rules::default(),
         Err(error) => {
             let (key, index) = position_of(&error.rule, r);
-            add(&[key, &index.to_string()], format!("is refused: {error}"));
+            f.add(&["fusion", key, &index.to_string()], format!("is refused: {error}"));
             Rules::default()
         }
     };
-    for why in incompatible(raw, &rules) {
-        add(&["group"], why);
+    for why in incompatible(node, sources, &rules) {
+        f.add(&["fusion", "group"], why);
     }
     let config = FusionConfig {
         diagnose: r.diagnose,
@@ -121,23 +126,22 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
     (rules, config)
 }
 
-/// Warnings, each with its path within `[fusion]`.
-pub(super) fn warnings(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)> {
-    let r = &raw.fusion;
-    let at = |steps: &[&str]| steps.iter().map(|step| (*step).to_owned()).collect::<Vec<_>>();
-    let of_groups = rules
-        .warnings()
-        .into_iter()
-        .map(|warning| (at(&["group", &warning.group.to_string(), warning.setting]), warning.text));
-    let mut found: Vec<_> = of_groups.collect();
+/// Warns of rules that are valid but probably unintended.
+pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
+    for warning in rules.warnings() {
+        f.warn_at(
+            &["fusion", "group", &warning.group.to_string(), warning.setting],
+            format!("fusion.{}", warning.text),
+        );
+    }
     for (index, group) in r.group.iter().enumerate() {
         for text in &group.nodes {
             if let Some(character) = impossible(text, |character| NodeId::new(character).is_ok()) {
                 let why = format!(
-                    "group {:?}: no gateway has {character:?} in its name, so {text:?} matches none",
+                    "fusion.group {:?}: no gateway has {character:?} in its name, so {text:?} matches none",
                     group.name
                 );
-                found.push((at(&["group", &index.to_string(), "nodes"]), why));
+                f.warn_at(&["fusion", "group", &index.to_string(), "nodes"], why);
             }
         }
     }
@@ -145,25 +149,30 @@ pub(super) fn warnings(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String
     for (index, rule) in r.sensor.iter().enumerate() {
         let channel = rule.sensors.split_once(':').map_or(rule.sensors.as_str(), |(_, channel)| channel);
         if let Some(character) = impossible(channel, is_channel) {
-            let why = format!("sensor: no channel has {character:?}, so {:?} matches none", rule.sensors);
-            found.push((at(&["sensor", &index.to_string(), "sensors"]), why));
-        }
-    }
-    // Rejected rules have no groups to look up.
-    for (index, rule) in r.derived.iter().enumerate().filter(|(_, rule)| rules.params().derived.contains(rule)) {
-        for group in rules.unknown_inputs(rule) {
-            let why =
-                format!("derived {:?}: no [[fusion.group]] is called {group:?}, so it has no such input", rule.name);
-            found.push((at(&["derived", &index.to_string(), "of"]), why));
+            let why = format!("fusion.sensor: no channel has {character:?}, so {:?} matches none", rule.sensors);
+            f.warn_at(&["fusion", "sensor", &index.to_string(), "sensors"], why);
         }
     }
     for (index, text) in r.exclude.iter().enumerate() {
         if let Some(character) = impossible(text, is_channel) {
-            let why = format!("exclude: no channel has {character:?}, so {text:?} excludes none");
-            found.push((at(&["exclude", &index.to_string()]), why));
+            let why = format!("fusion.exclude: no channel has {character:?}, so {text:?} excludes none");
+            f.warn_at(&["fusion", "exclude", &index.to_string()], why);
         }
     }
-    found
+}
+
+/// Warns of derived values whose inputs are no groups of the same file.
+pub(super) fn warn_of_inputs(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
+    // Rejected rules have no groups to look up.
+    for (index, rule) in r.derived.iter().enumerate().filter(|(_, rule)| rules.params().derived.contains(rule)) {
+        for group in rules.unknown_inputs(rule) {
+            let why = format!(
+                "fusion.derived {:?}: no [[fusion.group]] is called {group:?}, so it has no such input",
+                rule.name
+            );
+            f.warn_at(&["fusion", "derived", &index.to_string(), "of"], why);
+        }
+    }
 }
 
 /// The first literal character of a glob that `is_allowed` rejects, and that therefore no name can match.
@@ -187,10 +196,10 @@ fn position_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
 }
 
 /// Local sources that feed a group in a unit that does not convert to the group's.
-fn incompatible(raw: &RawNode, rules: &Rules) -> Vec<String> {
-    let Ok(node) = NodeId::new(&raw.node.id) else { return Vec::new() };
+fn incompatible(node: &str, sources: &[SourceConfig], rules: &Rules) -> Vec<String> {
+    let Ok(node) = NodeId::new(node) else { return Vec::new() };
     let mut found = Vec::new();
-    for source in &raw.sources {
+    for source in sources {
         for (channel, unit) in source.channels() {
             let Ok(channel) = Channel::new(&channel) else { continue };
             for (_, group) in rules.groups_of(&node, &channel) {

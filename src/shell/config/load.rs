@@ -2,19 +2,16 @@
 
 use std::path::Path;
 
-use toml::Table;
-
-use crate::config::check::{self, Folders};
 use crate::config::error::ConfigError;
 use crate::config::joined::{self, ExplicitSettings};
-use crate::config::locator::Locator;
 use crate::config::node::{IN_MEMORY, NodeConfig};
 use crate::config::origin::Origin;
 use crate::config::overrides::Overrides;
+use crate::config::parse::SettingsFile;
 use crate::config::raw::RawNode;
 use crate::config::sources::SourceConfig;
 use crate::config::units::{self, UnitRules};
-use crate::config::{access, alarms, fusion, parse, paths, text};
+use crate::config::{access, alarms, check, fusion, paths, receivers};
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::params::Rules;
 
@@ -24,22 +21,22 @@ impl NodeConfig {
     /// # Errors
     /// [`ConfigError`] names file, line, what is wrong and what was probably meant.
     pub fn load(path: &Path, overrides: &Overrides) -> Result<Self, ConfigError> {
-        let text = text::read(path)?;
-        let file = path.display().to_string();
-        let folder = path.parent().unwrap_or(Path::new(""));
+        let file = SettingsFile::read(path)?;
         // Paths from flags and the environment are relative to the working directory.
-        let data_dir = if overrides.sets("node.data_dir") { Path::new("") } else { folder };
-        let folders = Folders { data_dir, sources: Some(folder) };
-        let at = Locator::new(&text, &file);
-        let mut raw = overrides.apply(&text, &file, parse::parse(&text, &at)?)?;
-        let configured = ExplicitSettings::new(&text, overrides);
+        let data_dir = match file.folder {
+            Some(folder) if !overrides.sets("node.data_dir") => folder,
+            _ => Path::new(""),
+        };
+        let (raw, f) = file.parse()?;
+        let mut raw = overrides.apply(&file.text, &file.name, raw)?;
+        let configured = ExplicitSettings::new(&file.text, overrides);
         let in_memory = raw.node.data_dir == IN_MEMORY;
         if !in_memory && let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok() {
             joined::fill(&mut raw, &configured, &dir)?;
         }
-        let mut config = Self { explicit: configured, ..check::node(raw, &at, folders)? };
-        config.access.file_with_secrets = access::has_secrets(&text).then(|| path.to_owned());
-        config.origin = Some(Origin::new(path, overrides, text));
+        let mut config = Self { explicit: configured, ..check::node(raw, f, data_dir, file.folder)? };
+        config.access.file_with_secrets = access::has_secrets(&file.text).then(|| path.to_owned());
+        config.origin = Some(Origin::new(path, overrides, file.text));
         Ok(config)
     }
 
@@ -48,21 +45,9 @@ impl NodeConfig {
     /// # Errors
     /// See [`NodeConfig::load`].
     pub fn parse(text: &str, file: &str, overrides: &Overrides) -> Result<Self, ConfigError> {
-        let folders = Folders { data_dir: Path::new(""), sources: None };
-        Self::parse_at(text, file, overrides, &Locator::new(text, file), folders)
-    }
-
-    /// Like `parse`, for settings that originate in another file, which `at` locates.
-    pub(super) fn parse_at(
-        text: &str,
-        file: &str,
-        overrides: &Overrides,
-        at: &Locator<'_>,
-        folders: Folders<'_>,
-    ) -> Result<Self, ConfigError> {
-        let raw: RawNode = parse::parse(text, at)?;
-        let raw = overrides.apply(text, file, raw)?;
-        check::node(raw, at, folders)
+        let file = SettingsFile::of_text(text, file);
+        let (raw, f) = file.parse()?;
+        check::node(overrides.apply(text, &file.name, raw)?, f, Path::new(""), None)
     }
 }
 
@@ -78,7 +63,7 @@ impl Origin {
 /// # Errors
 /// [`ConfigError`] names file, line and what is wrong.
 pub fn sources(path: &Path) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
-    parse_sources(&text::read(path)?, path)
+    sources_of(&SettingsFile::read(path)?)
 }
 
 /// Like [`sources`], with `toml` as the future content of the file at `path`.
@@ -87,16 +72,19 @@ pub fn sources(path: &Path) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigEr
 /// See [`sources`].
 #[doc(hidden)]
 pub fn parse_sources(toml: &str, path: &Path) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
-    let file = path.display().to_string();
-    if toml.parse::<Table>().is_ok_and(|table| table.contains_key("nodes")) {
-        return Err(ConfigError::new(format!("{file} is the file of a cluster; name the file of one gateway")));
+    sources_of(&SettingsFile::at(path, toml.to_owned()))
+}
+
+fn sources_of(file: &SettingsFile<'_>) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
+    if file.is_cluster() {
+        return Err(ConfigError::new(format!("{} is the file of a cluster; name the file of one gateway", file.name)));
     }
-    let at = Locator::new(toml, &file);
-    let raw: RawNode = parse::parse(toml, &at)?;
+    let (raw, mut f) = file.parse::<RawNode>()?;
     if raw.sources.is_empty() {
-        return Err(ConfigError::new(format!("{file}: there are no [[sources]] in it")));
+        return Err(file.error("there are no [[sources]] in it"));
     }
-    check::sources_alone(&raw, &at, path.parent().unwrap_or(Path::new("")))
+    let (_, sources) = check::mqtt_and_sources(&raw, file.folder, &mut f);
+    Ok((sources, f.finish()?))
 }
 
 /// Reads a file's alarms, and its fusion rules if it has any. No other settings are required.
@@ -104,18 +92,14 @@ pub fn parse_sources(toml: &str, path: &Path) -> Result<(Vec<SourceConfig>, Vec<
 /// # Errors
 /// [`ConfigError`] names file, line and what is wrong.
 pub fn alarms(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError> {
-    let text = text::read(path)?;
-    let file = path.display().to_string();
-    let at = Locator::new(&text, &file);
-    let raw: RawNode = parse::parse(&text, &at)?;
-    let mut found = Vec::new();
-    let mut add = |path: &[&str], why: String| found.push(format!("{}: {} {why}", at.place(path), alarms::name(path)));
-    let (rules, _) = alarms::check(&raw, path.parent().unwrap_or(Path::new("")), &mut add);
-    let has_fusion = text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("fusion"));
-    let fused = has_fusion.then(|| fusion::check(&raw, |path, why| add(&[&["fusion"], path].concat(), why)).0);
-    ConfigError::from_findings(found)?;
+    let file = SettingsFile::read(path)?;
+    let (raw, mut f) = file.parse::<RawNode>()?;
+    let rules = alarms::check(&raw.alarm, &mut f);
+    receivers::check(&raw.send, file.folder.unwrap_or(Path::new("")), &mut f);
+    let fused = file.has("fusion").then(|| fusion::check(&raw.fusion, &raw.node.id, &raw.sources, &mut f).0);
+    f.finish()?;
     if rules.is_empty() {
-        return Err(ConfigError::new(format!("{file}: there is no [[alarm]] in it")));
+        return Err(file.error("there is no [[alarm]] in it"));
     }
     Ok((rules, fused))
 }
@@ -125,12 +109,9 @@ pub fn alarms(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError>
 /// # Errors
 /// [`ConfigError`] names file, line and what is wrong.
 pub fn units(path: &Path) -> Result<UnitRules, ConfigError> {
-    let toml = text::read(path)?;
-    let file = path.display().to_string();
-    let at = Locator::new(&toml, &file);
-    let mut found = Vec::new();
-    let rules = units::check(&parse::parse(&toml, &at)?, |path, why| {
-        found.push(format!("{}: units.{} {why}", at.place(path), path[2]));
-    });
-    ConfigError::from_findings(found).map(|()| rules)
+    let file = SettingsFile::read(path)?;
+    let (raw, mut f) = file.parse::<RawNode>()?;
+    let rules = units::check(&raw.units, &mut f);
+    f.finish()?;
+    Ok(rules)
 }

@@ -9,7 +9,7 @@ use crate::config::text;
 use crate::config::token::masked;
 
 /// The path of a setting: table names, keys and zero-based list indexes.
-pub(super) type Path = Vec<String>;
+pub(super) type SettingPath = Vec<String>;
 
 /// Finds the lines of settings.
 pub(super) struct Locator<'a> {
@@ -19,7 +19,7 @@ pub(super) struct Locator<'a> {
     /// The offsets of the line feeds.
     line_ends: OnceCell<Vec<usize>>,
     /// Prefixes under which a path is looked up, each with the number of leading components to skip.
-    roots: Vec<(Path, usize)>,
+    roots: Vec<(SettingPath, usize)>,
     /// Appended to each location.
     note: String,
 }
@@ -27,13 +27,13 @@ pub(super) struct Locator<'a> {
 impl<'a> Locator<'a> {
     /// For the settings of a file.
     pub(super) fn new(text: &'a str, file: &'a str) -> Self {
-        let roots = vec![(Path::new(), 0)];
+        let roots = vec![(SettingPath::new(), 0)];
         Self { file, text, document: OnceCell::new(), line_ends: OnceCell::new(), roots, note: String::new() }
     }
 
     /// A locator for settings nested in parts of the same file. The first root that has a setting wins; the last is the
     /// fallback.
-    pub(super) fn under(&self, roots: Vec<(Path, usize)>, note: String) -> Self {
+    pub(super) fn under(&self, roots: Vec<(SettingPath, usize)>, note: String) -> Self {
         Self { roots, note, ..Self::new(self.text, self.file) }
     }
 

@@ -26,6 +26,7 @@ mod check;
 pub(crate) mod credentials;
 mod duration;
 mod error;
+mod findings;
 pub mod fusion;
 pub(crate) mod hours;
 mod proxy;
@@ -66,10 +67,7 @@ pub enum ConfigKind {
 /// # Errors
 /// See [`NodeConfig::load`].
 pub fn check(path: &Path) -> Result<(ConfigKind, Vec<String>), ConfigError> {
-    let text = text::read(path)?;
-    // A cluster's file is the one that lists nodes.
-    let is_cluster = text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("nodes"));
-    if is_cluster {
+    if parse::SettingsFile::read(path)?.is_cluster() {
         Ok((ConfigKind::Cluster, ClusterConfig::load_with_warnings(path)?.1))
     } else {
         Ok((ConfigKind::Node, NodeConfig::load(path, &Overrides::default())?.doubts))

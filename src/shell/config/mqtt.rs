@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::config::credentials::Credentials;
-use crate::config::raw::RawNode;
+use crate::config::findings::Findings;
 use crate::config::{address, paths};
 use crate::tls::ca_file;
 use sensorctl_core::pattern::Pattern;
@@ -72,15 +72,15 @@ pub struct MqttConfig {
     pub sensors: Option<Pattern>,
 }
 
-/// Checks the section; what is wrong is given to `add` with its key. `None` if no broker is named.
-pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&'static str, String)) -> Option<MqttConfig> {
-    let mqtt = &raw.mqtt;
+/// Checks the section of a gateway in the cluster of this name. `None` if no broker is named.
+pub(super) fn check(mqtt: &RawMqtt, cluster: &str, folder: &Path, f: &mut Findings<'_>) -> Option<MqttConfig> {
+    let mut add = |key, why: String| f.add(&["mqtt", key], why);
     let sensors = match mqtt.sensors.as_str() {
         "" => None,
         text => Pattern::parse(text).map_err(|error| add("sensors", format!("is refused: {error}"))).ok(),
     };
     let prefix = match mqtt.prefix.trim_end_matches('/') {
-        "" => format!("sensorctl/{}", topic_part(&raw.cluster.name)),
+        "" => format!("sensorctl/{}", topic_part(cluster)),
         text => text.to_owned(),
     };
     for (key, topic) in [("prefix", &prefix), ("discovery", &mqtt.discovery)] {

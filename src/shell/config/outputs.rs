@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use toml::Value;
 
 use crate::config::credentials::{Credentials, SecretFormat};
-use crate::config::raw::RawNode;
-use crate::config::{files, paths, proxy};
+use crate::config::files::Destination;
+use crate::config::findings::Findings;
+use crate::config::{paths, proxy};
 use crate::tls::ca_file;
 use sensorctl_core::pattern::Pattern;
 
@@ -145,14 +146,19 @@ impl OutputKind {
 /// URL parameters that carry credentials in InfluxDB and elsewhere.
 const SECRETS: [&str; 6] = ["u", "p", "user", "password", "token", "access_token"];
 
-/// Validates all outputs, resolving file paths against `folder`. Errors go to `add` with the setting's path and name.
-pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], String)) -> Vec<OutputConfig> {
+/// Validates all outputs, resolving file paths against `folder`.
+pub(super) fn check(
+    outputs: &[OutputConfig],
+    has_history: bool,
+    folder: &Path,
+    f: &mut Findings<'_>,
+) -> Vec<OutputConfig> {
     let mut seen = BTreeSet::new();
     let mut names = BTreeSet::from([MQTT_NAME.to_owned()]);
-    let mut outputs = raw.outputs.clone();
+    let mut outputs = outputs.to_vec();
     for (index, output) in outputs.iter_mut().enumerate() {
         let index = index.to_string();
-        let mut add = |key: &str, why: String| add(&["outputs", &index, key], why);
+        let mut add = |key: &str, why: String| f.add(&["outputs", &index, key], why);
         let is_plain = output.name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
         if !is_plain || output.name.len() > NAME_BYTES_MAX {
             add("name", format!("must be at most {NAME_BYTES_MAX} of the characters a-z, A-Z, 0-9, - and _"));
@@ -164,7 +170,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         } else if !output.proxy.is_empty() && output.kind == OutputKind::Nats {
             add("proxy", "is for HTTP, which NATS does not use; remove it".to_owned());
         }
-        files::check(output, raw.history.keep, &mut add);
+        check_destination(output, has_history, &mut add);
         if let Some(Err(why)) = (output.kind != OutputKind::Parquet)
             .then(|| output.urls().try_for_each(|url| address(output.kind, url)).map_err(|error| error.to_string()))
         {
@@ -177,7 +183,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         }
         if let Some(Err(error)) = (!output.sensors.is_empty()).then(|| Pattern::parse(&output.sensors)) {
             add("sensors", format!("is refused: {error}"));
-        } else if !output.sensors.is_empty() && !raw.history.keep {
+        } else if !output.sensors.is_empty() && !has_history {
             add(
                 "sensors",
                 "requires the history, because readings are sent from it; set history.keep = true".to_owned(),
@@ -225,6 +231,49 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         }
     }
     outputs
+}
+
+/// Validates settings specific to some output kinds, and resolves paths. Errors go to `add` with the setting's name.
+fn check_destination(output: &mut OutputConfig, has_history: bool, mut add: impl FnMut(&str, String)) {
+    let destination = (output.kind == OutputKind::Parquet).then(|| Destination::parse(&output.url));
+    let is_s3 = !matches!(destination, None | Some(Ok(Destination::Folder(_))));
+    let has_endpoint = !output.s3_endpoint.is_empty();
+    let has_region = !output.s3_region.is_empty();
+    for (key, is_set) in [("s3_endpoint", has_endpoint), ("s3_region", has_region), ("s3_role", output.s3_role)] {
+        if is_set && !is_s3 {
+            add(key, "requires kind = \"parquet\" with a url that begins with s3://".to_owned());
+        }
+    }
+    let Some(destination) = destination else { return };
+    if !has_history {
+        add("kind", "is \"parquet\", which needs the history; set history.keep = true".to_owned());
+    }
+    let endpoint = output.s3_endpoint.parse::<Url>().ok();
+    let is_address = |url: &Url| {
+        matches!(url.scheme(), "http" | "https")
+            && url.has_host()
+            && url.username().is_empty()
+            && url.password().is_none()
+    };
+    if !output.s3_endpoint.is_empty() && !endpoint.is_some_and(|url| is_address(&url) && url.query().is_none()) {
+        add("s3_endpoint", "is not a valid address; write http://HOST:PORT or https://HOST:PORT".to_owned());
+    }
+    if !output.s3_region.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_')) {
+        add("s3_region", "is not a region of S3; write for instance \"eu-central-1\"".to_owned());
+    }
+    if !output.token_file.is_empty() {
+        add("token_file", "does not apply to files; S3 takes user and password_file".to_owned());
+    }
+    match destination {
+        Err(why) => add("url", why),
+        Ok(Destination::Folder(path)) => {
+            if !output.user.is_empty() {
+                add("user", "requires a url that begins with s3://".to_owned());
+            }
+            output.url = path.display().to_string();
+        }
+        Ok(Destination::S3 { .. }) => {}
+    }
 }
 
 /// Expands the files of a source, output or receiver to full paths if they exist in the working directory or in `folder`.

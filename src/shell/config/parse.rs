@@ -1,12 +1,63 @@
-//! Turns TOML into typed settings, and reports all mistakes of syntax and types at once.
+//! The loader of all files of settings: turns TOML into types, and reports all mistakes of syntax and types at once.
+
+use std::path::Path;
 
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
 use crate::config::error::{ConfigError, typed, words};
-use crate::config::locator::{Locator, Path};
+use crate::config::findings::Findings;
+use crate::config::locator::{Locator, SettingPath};
 use crate::config::sources::SourceConfig;
 use crate::config::text;
+
+/// The text of a gateway's file, a cluster's file or a file of rules.
+pub(super) struct SettingsFile<'a> {
+    pub text: String,
+    /// What messages call it.
+    pub name: String,
+    /// The folder that it is in; `None` for a text that is no file.
+    pub folder: Option<&'a Path>,
+}
+
+impl<'a> SettingsFile<'a> {
+    pub(super) fn read(path: &'a Path) -> Result<Self, ConfigError> {
+        Ok(Self::at(path, text::read(path)?))
+    }
+
+    /// The file at `path`, with this content.
+    pub(super) fn at(path: &'a Path, text: String) -> Self {
+        Self { text, name: path.display().to_string(), folder: Some(path.parent().unwrap_or(Path::new(""))) }
+    }
+
+    pub(super) fn of_text(text: &str, name: &str) -> Self {
+        Self { text: text.to_owned(), name: name.to_owned(), folder: None }
+    }
+
+    /// Its settings, and the collector for the checks that follow.
+    pub(super) fn parse<T: DeserializeOwned>(&self) -> Result<(T, Findings<'_>), ConfigError> {
+        let at = self.locator();
+        Ok((parse(&self.text, &at)?, Findings::new(at)))
+    }
+
+    pub(super) fn locator(&self) -> Locator<'_> {
+        Locator::new(&self.text, &self.name)
+    }
+
+    pub(super) fn has(&self, section: &str) -> bool {
+        self.text.parse::<Table>().is_ok_and(|table| table.contains_key(section))
+    }
+
+    /// A cluster's file is the one that lists nodes.
+    pub(super) fn is_cluster(&self) -> bool {
+        self.has("nodes")
+    }
+
+    /// An error of the file as a whole.
+    pub(super) fn error(&self, why: &str) -> ConfigError {
+        ConfigError::new(format!("{}: {why}", self.name))
+    }
+}
 
 /// Reads TOML as `T`; `at` finds the lines of its settings.
 pub(super) fn parse<T: DeserializeOwned>(toml: &str, at: &Locator<'_>) -> Result<T, ConfigError> {
@@ -26,9 +77,9 @@ fn is_missing(why: &str) -> bool {
 }
 
 /// All deserialization errors in a file, in line order. `first` is the error that stopped deserialization.
-fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (Path, String)) -> Vec<String> {
+fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (SettingPath, String)) -> Vec<String> {
     let mut found = source_mistakes(file);
-    let mut check = |path: &Path, lone: Table| {
+    let mut check = |path: &SettingPath, lone: Table| {
         let why = typed::<T>(lone).err().map(|(_, why)| why);
         // Other required settings are omitted on purpose.
         let why = why.filter(|why| !is_missing(why));
@@ -64,10 +115,10 @@ fn single_brackets(path: &[String], why: &str) -> Option<String> {
 /// Checks a setting, or each nested one, in an otherwise empty file built by `wrap`. Sources are skipped. If `check`
 /// reports an error, nested settings are not checked.
 fn check_alone(
-    path: &mut Path,
+    path: &mut SettingPath,
     value: &Value,
     wrap: &dyn Fn(Value) -> Table,
-    check: &mut impl FnMut(&Path, Table) -> bool,
+    check: &mut impl FnMut(&SettingPath, Table) -> bool,
 ) {
     let (inner, empty): (Vec<(String, &Value)>, Value) = match value {
         Value::Table(table) => (table.iter().map(|(key, value)| (key.clone(), value)).collect(), Table::new().into()),
@@ -135,8 +186,8 @@ fn blanked(text: &str, at: usize) -> String {
 /// The setting path and error of each source that fails to deserialize.
 ///
 /// `serde` buffers a source before its kind is known, and so loses the position of a mistake in it.
-fn source_mistakes(file: &Table) -> Vec<(Path, String)> {
-    let at = |steps: &[&str]| steps.iter().map(|step| (*step).to_owned()).collect::<Path>();
+fn source_mistakes(file: &Table) -> Vec<(SettingPath, String)> {
+    let at = |steps: &[&str]| steps.iter().map(|step| (*step).to_owned()).collect::<SettingPath>();
     let of_nodes = file.get("nodes").and_then(Value::as_array).into_iter().flatten().enumerate();
     let of_nodes =
         of_nodes.filter_map(|(i, node)| Some((at(&["nodes", &i.to_string(), "sources"]), node.get("sources")?)));
@@ -148,7 +199,7 @@ fn source_mistakes(file: &Table) -> Vec<(Path, String)> {
     sources.flat_map(|(path, source)| errors_of(path, source)).collect()
 }
 
-fn errors_of(path: Path, source: &Value) -> Vec<(Path, String)> {
+fn errors_of(path: SettingPath, source: &Value) -> Vec<(SettingPath, String)> {
     let read = |source: Value| source.try_into::<SourceConfig>().err().map(|error| error.message().to_owned());
     let Some(error_text) = read(source.clone()) else { return Vec::new() };
     // All settings except `kind` are optional, so each can be deserialized alone to find the invalid one.
@@ -161,7 +212,7 @@ fn errors_of(path: Path, source: &Value) -> Vec<(Path, String)> {
         read(Table::from_iter(both).into())
     };
     let settings = source.as_table().into_iter().flatten();
-    let found: Vec<(Path, String)> = settings
+    let found: Vec<(SettingPath, String)> = settings
         .filter_map(|(key, value)| Some(([&path[..], std::slice::from_ref(key)].concat(), alone(key, value)?)))
         .collect();
     if found.is_empty() { vec![(path, error_text)] } else { found }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
 use crate::config::error::did_you_mean;
+use crate::config::findings::Findings;
 use crate::config::hours::{Hours, first_gap};
 use crate::config::{paths, proxy};
 use crate::formats::body_template;
@@ -211,13 +212,13 @@ pub(super) fn public_url(text: &str) -> Result<Option<Url>, String> {
     }
 }
 
-/// Validates all receivers, resolving file paths against `folder`. Errors go to `add` with the setting's path.
-pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&str], String)) -> Vec<SendConfig> {
+/// Validates all receivers, resolving file paths against `folder`.
+pub(super) fn check(sends: &[SendConfig], folder: &Path, f: &mut Findings<'_>) -> Vec<SendConfig> {
     let mut names = BTreeSet::new();
     let mut sends = sends.to_vec();
     for (index, send) in sends.iter_mut().enumerate() {
         let index = index.to_string();
-        let mut add = |key: &str, why: &str| add(&["send", &index, key], why.to_owned());
+        let mut add = |key: &str, why: &str| f.add(&["send", &index, key], why);
         match send.name.trim() {
             "" => add("name", "is missing; alarms refer to receivers by name"),
             name if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) => {
@@ -359,11 +360,11 @@ fn find_files(send: &mut SendConfig, folder: &Path, add: &mut impl FnMut(&str, &
 }
 
 /// Warns of missing programs and files of validated receivers. The gateway still starts.
-pub(super) fn warnings(sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
+pub(super) fn warn(sends: &[SendConfig], f: &mut Findings<'_>) {
     for (index, send) in sends.iter().enumerate() {
         let index = index.to_string();
         if let Some(program) = send.command.first().filter(|program| !is_installed(program)) {
-            add(&["send", &index, "command"], format!("begins with {program:?}, and there is no such program"));
+            f.warn(&["send", &index, "command"], format!("begins with {program:?}, and there is no such program"));
         }
         let single = [
             ("webhook_file", &send.webhook_file),
@@ -373,9 +374,9 @@ pub(super) fn warnings(sends: &[SendConfig], mut add: impl FnMut(&[&str], String
         let files = single.into_iter().chain(send.header_files.values().map(|file| ("header_files", file)));
         for (key, file) in files.filter(|(_, file)| !file.is_empty()) {
             match SecretFormat::NonEmpty.read(file) {
-                Err(why) => add(&["send", &index, key], format!("is unusable: {why}")),
+                Err(why) => f.warn(&["send", &index, key], format!("is unusable: {why}")),
                 Ok(url) if key == "webhook_file" && !is_web_address(&url) => {
-                    add(&["send", &index, key], "holds no address; write https://HOST/PATH into it".to_owned());
+                    f.warn(&["send", &index, key], "holds no address; write https://HOST/PATH into it");
                 }
                 Ok(_) => {}
             }
@@ -437,8 +438,8 @@ mod tests {
             (format!("{mail}server = 'smtp+plain://h'\nuser = 'u'\npassword_file = 'p'"), "server"),
         ];
         for (text, expected) in cases {
-            let mut wrong = String::new();
-            check(&[send(&text)], Path::new(""), |path, _| wrong.push_str(path[2]));
+            let wrong =
+                Findings::settings_of(|f| drop(check(&[send(&text)], Path::new(""), f))).concat().replace("send.", "");
             assert_eq!(wrong, expected, "{text}");
         }
     }
@@ -447,9 +448,7 @@ mod tests {
     fn missing_programs_files_and_names_cause_warnings() {
         let sends =
             [send("command = ['/no/such/ring']"), send("command = ['sh']"), send("token_file = '/no/such/token'")];
-        let mut problems = Vec::new();
-        warnings(&sends, |path, _| problems.push(path.join(".")));
-        assert_eq!(problems, ["send.0.command", "send.2.token_file"]);
+        assert_eq!(Findings::settings_of(|f| warn(&sends, f)), ["send.command", "send.token_file"]);
         assert!(unknown("m", &sends).is_some() && unknown("n", &sends).is_none());
     }
 

@@ -9,11 +9,12 @@ use std::path::Path;
 
 use serde_json::{Map, Value};
 
-use crate::config::alarms::{self, RawAlarm};
+use crate::config::alarms::RawAlarm;
 use crate::config::error::{self, ConfigError};
-use crate::config::locator::Locator;
+use crate::config::findings::Findings;
+use crate::config::parse::SettingsFile;
 use crate::config::raw::RawNode;
-use crate::config::{fusion, parse, text};
+use crate::config::{fusion, text};
 use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::rules::{ALARM, ByName, Table};
 use sensorctl_core::time::Wall;
@@ -60,29 +61,21 @@ pub fn is_rules_file(path: &Path) -> bool {
 /// [`ConfigError`] names the line and what is wrong.
 pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     check_size(text.len(), file)?;
-    let at = Locator::new(text, file);
-    let mut found = Vec::new();
-    let mut add = |path: &[&str], why: String| found.push(format!("{}: {} {why}", at.place(path), alarms::name(path)));
-    let mut written: toml::Table = parse::parse(text, &at)?;
-    let scopes = take_regions(&mut written, &mut add);
-    let raw: RawNode = match error::typed(written) {
-        Ok(raw) => raw,
-        Err((path, why)) => {
-            add(&path.iter().map(String::as_str).collect::<Vec<_>>(), format!("is refused: {}", error::words(&why)));
-            RawNode::default()
-        }
-    };
-    let (rules, _) = fusion::check(&raw, |path, why| add(&[&["fusion"], path].concat(), why));
+    let settings = SettingsFile::of_text(text, file);
+    let (mut written, mut f) = settings.parse::<toml::Table>()?;
+    let scopes = take_regions(&mut written, &mut f);
+    let raw: RawNode = error::typed(written).unwrap_or_else(|(path, why)| {
+        f.add(&path.iter().map(String::as_str).collect::<Vec<_>>(), format!("is refused: {}", error::words(&why)));
+        RawNode::default()
+    });
+    let (rules, _) = fusion::check(&raw.fusion, "", &[], &mut f);
     let tables = tables(&raw, scopes);
-    check_alarms(&raw, &tables, &mut add);
-    ConfigError::from_findings(found)?;
+    check_alarms(&raw, &tables, &mut f);
+    f.finish()?;
     check_size(render(&tables).len(), file)?;
-    let warning = |(path, why): (Vec<String>, String)| {
-        format!("{}: fusion.{why}", at.place(&[vec!["fusion".into()], path].concat()))
-    };
-    // The inputs of a derived value may be groups in the gateways' files, which only a gateway can tell.
-    let warnings = fusion::warnings(&raw, &rules).into_iter().filter(|(path, _)| path[0] != "derived");
-    Ok(RulesFile { tables, doubts: warnings.map(warning).collect(), complete_at: saved::complete_at(text) })
+    // The inputs of a derived value are not checked: they may be groups in the gateways' files.
+    fusion::warn(&raw.fusion, &rules, &mut f);
+    Ok(RulesFile { tables, doubts: f.finish()?, complete_at: saved::complete_at(text) })
 }
 
 fn check_size(bytes: usize, file: &str) -> Result<(), ConfigError> {
@@ -105,13 +98,13 @@ pub(crate) fn are_large(tables: &[Table]) -> bool {
 type Scopes = Vec<(String, Vec<BTreeSet<RegionId>>)>;
 
 /// Removes `regions` from all tables, and everything but rules from the file.
-fn take_regions(written: &mut toml::Table, add: &mut impl FnMut(&[&str], String)) -> Scopes {
+fn take_regions(written: &mut toml::Table, f: &mut Findings<'_>) -> Scopes {
     const LOCAL: &str = "is not a rule that a cluster agrees on; leave it in the file of each gateway that needs it";
     let mut scopes = Scopes::new();
     let mut take = |path: &[&str], list: &mut toml::Value| {
         let is_rule = path == [ALARM] || path.len() == 2;
         let Some(list) = list.as_array_mut().filter(|list| is_rule && list.iter().all(toml::Value::is_table)) else {
-            add(path, LOCAL.to_owned());
+            f.add(path, LOCAL);
             return false;
         };
         let tables = list.iter_mut().filter_map(toml::Value::as_table_mut).enumerate();
@@ -121,7 +114,7 @@ fn take_regions(written: &mut toml::Table, add: &mut impl FnMut(&[&str], String)
             let names = regions.as_array().and_then(|names| names.iter().map(name).collect::<Option<BTreeSet<_>>>());
             names.filter(|names| !names.is_empty()).unwrap_or_else(|| {
                 let why = "must be a list of names of regions; without it a rule applies in all";
-                add(&[path, &[&index.to_string(), REGIONS]].concat(), why.to_owned());
+                f.add(&[path, &[&index.to_string(), REGIONS]].concat(), why);
                 BTreeSet::new()
             })
         });
@@ -153,19 +146,19 @@ fn tables(raw: &RawNode, mut scopes: Scopes) -> Vec<Table> {
     scopes.into_iter().flat_map(of_kind).collect()
 }
 
-fn check_alarms(raw: &RawNode, tables: &[Table], add: &mut impl FnMut(&[&str], String)) {
+fn check_alarms(raw: &RawNode, tables: &[Table], f: &mut Findings<'_>) {
     if raw.alarm.len() > ALARMS_MAX {
-        return add(&[ALARM], format!("appears {} times; at most {ALARMS_MAX} are allowed", raw.alarm.len()));
+        return f.add(&[ALARM], format!("appears {} times; at most {ALARMS_MAX} are allowed", raw.alarm.len()));
     }
     let tables: Vec<&Table> = tables.iter().filter(|table| table.kind == ALARM).collect();
     let by_name = ByName::new(tables.iter().copied());
     for (at, (alarm, table)) in raw.alarm.iter().zip(&tables).enumerate() {
         let overlaps = |other: &Table| table.regions.is_empty() || table.regions.iter().any(|it| other.applies_in(it));
         if let Err(error) = alarm.rule().check() {
-            add(&[ALARM, &at.to_string(), error.key], error.why);
+            f.add(&[ALARM, &at.to_string(), error.key], error.why);
         } else if by_name.find(table, overlaps).is_some_and(|(other, _)| other < at) {
             let why = "is used by another alarm in the same region; give each a name of its own, or other regions";
-            add(&[ALARM, &at.to_string(), "name"], why.to_owned());
+            f.add(&[ALARM, &at.to_string(), "name"], why);
         }
     }
 }

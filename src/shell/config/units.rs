@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::config::raw::RawNode;
+use crate::config::findings::Findings;
 use sensorctl_core::id::Channel;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
@@ -42,11 +42,11 @@ impl UnitRules {
     }
 }
 
-/// Validates the rules. Errors go to `add` with the key's path.
-pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> UnitRules {
+/// Validates the rules.
+pub(super) fn check(units: &[RawUnitRule], f: &mut Findings<'_>) -> UnitRules {
     let mut rules = Vec::new();
-    for (index, rule) in raw.units.iter().enumerate() {
-        let mut add = |key, why| add(&["units", &index.to_string(), key], why);
+    for (index, rule) in units.iter().enumerate() {
+        let mut add = |key, why: String| f.add(&["units", &index.to_string(), key], why);
         if (rule.unit.trim().is_empty() && !rule.replace) || rule.unit.len() > UNIT_BYTES_MAX {
             add("unit", format!("must have 1 to {UNIT_BYTES_MAX} bytes; write \"°C\", for instance"));
         }
@@ -69,11 +69,14 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> Unit
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::raw::RawNode;
     use sensorctl_core::time::Wall;
 
     fn checked(text: &str) -> (UnitRules, Vec<String>) {
-        let mut found = Vec::new();
-        (check(&toml::from_str(text).unwrap(), |path, _| found.push(path.join("."))), found)
+        let units = toml::from_str::<RawNode>(text).unwrap().units;
+        let mut rules = UnitRules::default();
+        let found = Findings::settings_of(|f| rules = check(&units, f));
+        (rules, found)
     }
 
     #[test]
@@ -105,6 +108,6 @@ mod tests {
     #[test]
     fn mistakes_are_named_by_their_keys() {
         let (_, found) = checked("units = [{ unit = 'V' }, { channels = ['gw-1:t'] }]");
-        assert_eq!(found, ["units.0.channels", "units.1.unit", "units.1.channels"]);
+        assert_eq!(found, ["units.channels", "units.unit", "units.channels"]);
     }
 }

@@ -1,0 +1,69 @@
+//! Collects the errors and warnings of a file, each with its line and the name of its setting.
+
+use std::fmt::Display;
+
+use crate::config::error::ConfigError;
+use crate::config::locator::Locator;
+
+/// What the checks of a file have found. A path has table names, keys and list indexes: `["send", "0", "webhook"]`.
+pub(super) struct Findings<'a> {
+    at: Locator<'a>,
+    errors: Vec<String>,
+    /// Settings that are valid but probably unintended.
+    warnings: Vec<String>,
+    /// The names of the sources, in the order of the file.
+    pub source_names: Vec<String>,
+}
+
+impl<'a> Findings<'a> {
+    pub(super) fn new(at: Locator<'a>) -> Self {
+        Self { errors: Vec::new(), warnings: at.hidden(), source_names: Vec::new(), at }
+    }
+
+    /// Adds an error. `why` follows the name of the setting.
+    pub(super) fn add(&mut self, path: &[&str], why: impl Display) {
+        self.errors.push(format!("{}: {} {why}", self.at.place(path), self.name(path)));
+    }
+
+    /// Adds a warning. `why` follows the name of the setting.
+    pub(super) fn warn(&mut self, path: &[&str], why: impl Display) {
+        self.warn_at(path, format!("{} {why}", self.name(path)));
+    }
+
+    /// Adds a warning that names its setting itself.
+    pub(super) fn warn_at(&mut self, path: &[&str], text: impl Display) {
+        self.warnings.push(format!("{}: {text}", self.at.place(path)));
+    }
+
+    /// Takes the warnings found so far.
+    ///
+    /// # Errors
+    /// If there are errors. The warnings follow them, since they may explain them.
+    pub(super) fn finish(&mut self) -> Result<Vec<String>, ConfigError> {
+        let warnings = std::mem::take(&mut self.warnings);
+        if self.errors.is_empty() { Ok(warnings) } else { Err(ConfigError::of(self.errors.drain(..).chain(warnings))) }
+    }
+
+    /// A setting's name without list indexes: `alarm.above`, or `sources.path of cellar`.
+    fn name(&self, path: &[&str]) -> String {
+        match path {
+            ["sources", index, key, ..] => {
+                let source = index.parse().ok().and_then(|index: usize| self.source_names.get(index));
+                format!("sources.{key} of {}", source.map_or(*index, String::as_str))
+            }
+            // The name of a region may be a number.
+            ["cluster", ..] => path.join("."),
+            _ => path.iter().copied().filter(|step| step.parse::<usize>().is_err()).collect::<Vec<_>>().join("."),
+        }
+    }
+}
+
+#[cfg(test)]
+impl Findings<'_> {
+    /// The names of the settings for which `check` reports errors, and then warnings.
+    pub(super) fn settings_of(check: impl FnOnce(&mut Findings<'_>)) -> Vec<String> {
+        let mut f = Findings::new(Locator::new("", ""));
+        check(&mut f);
+        f.errors.iter().chain(&f.warnings).map(|text| text.split(' ').nth(1).unwrap().to_owned()).collect()
+    }
+}
