@@ -9,9 +9,8 @@ use std::path::Path;
 
 /// The configuration of a cluster on this machine, as it is now.
 pub(crate) fn config_of(cluster: &LocalCluster) -> Result<ClusterConfig, CliError> {
-    let config = ClusterConfig::parse(&cluster.config, &format!("cluster {}", cluster.name));
-    let config = config.map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
-    Ok(ClusterConfig { folder: cluster.folder.clone(), ..config })
+    ClusterConfig::parse_in(&cluster.config, &format!("cluster {}", cluster.name), &cluster.folder)
+        .map_err(|error| CliError::new(Kind::Config, error.to_string()))
 }
 
 /// Addresses and folder of the gateway at index `i`.

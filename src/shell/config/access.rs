@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::path_settings::{PathKind, PathSetting};
 use crate::config::token::{RawToken, TokenSource};
 use sensorctl_core::roster::Role;
 
@@ -27,6 +28,14 @@ impl Default for RawAccess {
             certificate: String::new(),
             embed_in: Vec::new(),
         }
+    }
+}
+
+impl RawAccess {
+    pub(super) fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        let mut settings = vec![PathSetting::new("certificate", PathKind::Input, &mut self.certificate)];
+        settings.extend(self.token.file().map(|file| PathSetting::new("token", PathKind::Input, file)));
+        settings
     }
 }
 

@@ -16,7 +16,6 @@ use crate::config::mqtt::{self, MqttConfig};
 use crate::config::node::{IN_MEMORY, NodeConfig};
 use crate::config::raw::RawUplink;
 use crate::config::raw::{RawLogFormat, RawNode};
-use crate::config::sources::SourceConfig;
 use crate::config::token::TokenSource;
 use crate::config::{address, alarms, fusion, level, outputs, paths, receivers, units};
 use crate::tls::certificate;
@@ -72,7 +71,9 @@ pub(super) fn node(
     let public_url = receivers::public_url(&raw.node.public_url);
     let public_url = public_url.map_err(|why| f.add(&["node", "public_url"], why)).ok().flatten();
     api_hosts.extend(public_url.as_ref().and_then(|url| Pattern::new(&Pattern::escape(url.domain()?)).ok()));
-    let access = access(&raw, folder, &mut f);
+    // `raw` stays as it was written, for `config show` and to find changes.
+    let mut resolved = raw.clone().resolved(folder);
+    let access = access(&resolved, &mut f);
     let gossip = gossip(&raw, &mut f);
     let liveness = liveness(&raw, &mut f);
     let consensus = consensus(&raw, &mut f);
@@ -101,17 +102,17 @@ pub(super) fn node(
     }
     let log_level = level::filter(&raw.log.level).map_err(|why| f.add(&["log", "level"], why)).unwrap_or_default();
     let data_dir = data_dir(&raw.node.data_dir, data_base, &mut f);
-    let (mqtt, sources) = mqtt_and_sources(&raw, folder, &mut f);
+    let mqtt = mqtt_and_sources(&mut resolved, folder, &mut f);
     let (rules, fusion) = fusion::check(&raw.fusion, &raw.node.id, &raw.sources, &mut f);
     fusion::warn(&raw.fusion, &rules, &mut f);
     fusion::warn_of_inputs(&raw.fusion, &rules, &mut f);
     let alarms = alarms::check(&raw.alarm, &mut f);
-    let folder = folder.unwrap_or(Path::new(""));
-    let sends = receivers::check(&raw.send, folder, &mut f);
-    receivers::warn(&sends, &mut f);
+    receivers::check(&resolved.send, &mut f);
+    receivers::warn(&resolved.send, &mut f);
     let regions: Vec<&str> = raw.cluster.voters.keys().chain([&raw.node.region]).map(String::as_str).collect();
-    alarms::warn(&raw.alarm, &sends, &raw.fusion, &regions, &mut f);
-    let outputs = outputs::check(&raw.outputs, raw.history.keep, folder, &mut f);
+    alarms::warn(&raw.alarm, &raw.send, &raw.fusion, &regions, &mut f);
+    outputs::check(&mut resolved.outputs, raw.history.keep, &mut f);
+    named_files(&mut resolved, folder, &mut f);
     let units = units::check(&raw.units, &mut f);
     let doubts = f.finish()?;
 
@@ -160,10 +161,10 @@ pub(super) fn node(
             RawLogFormat::Json => LogFormat::Json,
         },
         fusion,
-        sends,
+        sends: resolved.send,
         mqtt,
-        outputs,
-        sources,
+        outputs: resolved.outputs,
+        sources: resolved.sources,
         units,
         doubts,
         explicit: ExplicitSettings::default(),
@@ -296,19 +297,17 @@ fn api_hosts(raw: &RawNode, f: &mut Findings<'_>) -> Vec<Pattern> {
     patterns
 }
 
-fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_>) -> AccessConfig {
+fn access(raw: &RawNode, f: &mut Findings<'_>) -> AccessConfig {
     let a = &raw.access;
     if a.anyone.contains(&Role::Admin) {
         let why = "has \"admin\": whoever reaches the API of a closed cluster can change it";
         f.warn(&["access", "anyone"], why);
     }
-    let certificate = (!a.certificate.is_empty()).then(|| {
-        let path = paths::of_source(&a.certificate, folder.unwrap_or(Path::new("")))?;
-        certificate::read(&path).map(|_| path)
-    });
-    let certificate = certificate.transpose().map_err(|why| f.add(&["access", "certificate"], why)).unwrap_or_default();
-    let token = TokenSource::of(&a.token, folder.unwrap_or(Path::new("")));
-    let token = token.map_err(|why| f.add(&["access", "token"], why)).unwrap_or_default();
+    let certificate = (!a.certificate.is_empty()).then(|| PathBuf::from(&a.certificate));
+    if let Some(Err(why)) = certificate.as_deref().map(certificate::read) {
+        f.add(&["access", "certificate"], why);
+    }
+    let token = TokenSource::of(&a.token);
     // A token that was already used may stay in place, even if malformed.
     if let Some(Err(why)) = token.as_ref().filter(|token| matches!(token, TokenSource::Text(_))).map(TokenSource::read)
     {
@@ -439,30 +438,33 @@ fn uplink(raw: &RawNode, f: &mut Findings<'_>) -> UplinkParams {
 
 /// Checks `[mqtt]`, and the sources, which may use its broker.
 pub(super) fn mqtt_and_sources(
-    raw: &RawNode,
+    resolved: &mut RawNode,
     folder: Option<&Path>,
     f: &mut Findings<'_>,
-) -> (Option<MqttConfig>, Vec<SourceConfig>) {
-    let mqtt = mqtt::check(&raw.mqtt, &raw.cluster.name, folder.unwrap_or(Path::new("")), f);
-    f.source_names = raw.sources.iter().map(|source| source.name().to_owned()).collect();
+) -> Option<MqttConfig> {
+    let mqtt = mqtt::check(&resolved.mqtt, &resolved.cluster.name, f);
+    f.source_names = resolved.sources.iter().map(|source| source.name().to_owned()).collect();
     let mut names = BTreeSet::new();
-    let mut sources = raw.sources.clone();
-    for (index, source) in sources.iter_mut().enumerate() {
+    for (index, source) in resolved.sources.iter_mut().enumerate() {
         let index = index.to_string();
         let mut add = |key, why: String| f.add(&["sources", &index, key], why);
         if !names.insert(source.name().to_owned()) {
             add("name", "is used by another source; give each a name of its own".to_owned());
         }
         source.findings().into_iter().for_each(|(key, why)| add(key, why));
-        source.meet(mqtt.as_ref().map(|mqtt| &mqtt.broker), folder.unwrap_or(Path::new("")), &mut add);
-        let Some(folder) = folder else { continue };
-        if let Err((key, why)) = source.settle(folder) {
-            add(key, why);
-            continue;
-        }
-        for (key, why) in source.warnings(folder) {
+        source.prepare(mqtt.as_ref().map(|mqtt| &mqtt.broker), &mut add);
+        for (key, why) in folder.map(|folder| source.warnings(folder)).unwrap_or_default() {
             f.warn(&["sources", &index, key], why);
         }
     }
-    (mqtt, sources)
+    mqtt
+}
+
+/// Checks every setting that names a file or a program.
+pub(super) fn named_files(resolved: &mut RawNode, folder: Option<&Path>, f: &mut Findings<'_>) {
+    for setting in resolved.paths() {
+        if let Err(why) = setting.check(folder.is_some()) {
+            f.add(&setting.location(), why);
+        }
+    }
 }

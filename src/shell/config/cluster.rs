@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use crate::config::duration::Span;
-use crate::config::error::ConfigError;
+use crate::config::error::{ConfigError, typed};
 use crate::config::findings::Findings;
 use crate::config::locator::Locator;
 use crate::config::parse::{self, SettingsFile};
 use crate::config::raw::RawNode;
 use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
-use crate::config::{address, check, outputs};
+use crate::config::{address, check};
 use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams, crowd_factor};
 
 /// Generated clusters with more nodes than this count as large for one machine.
@@ -43,7 +43,7 @@ pub struct ClusterConfig {
     pub defaults: Table,
     /// Its nodes.
     pub nodes: Vec<ClusterNode>,
-    /// The cluster file's directory: the fallback for source files that are not in the working directory.
+    /// The cluster file's directory: the base of the files that its settings name.
     #[serde(skip)]
     pub folder: PathBuf,
 }
@@ -111,7 +111,16 @@ impl ClusterConfig {
     /// # Errors
     /// See [`ClusterConfig::load`].
     pub fn parse(text: &str, file: &str) -> Result<Self, ConfigError> {
-        Self::read(&SettingsFile::of_text(text, file), PathBuf::new()).map(|(config, _)| config)
+        Self::parse_in(text, file, Path::new(""))
+    }
+
+    /// Like `parse`, for the stored settings of a cluster whose file was in `folder`.
+    ///
+    /// # Errors
+    /// See [`ClusterConfig::load`].
+    #[doc(hidden)]
+    pub fn parse_in(text: &str, file: &str, folder: &Path) -> Result<Self, ConfigError> {
+        Self::read(&SettingsFile::of_text(text, file), folder.to_owned()).map(|(config, _)| config)
     }
 
     fn read(file: &SettingsFile<'_>, folder: PathBuf) -> Result<(Self, Vec<String>), ConfigError> {
@@ -127,15 +136,14 @@ impl ClusterConfig {
         if config.nodes.is_empty() {
             return Err(file.error("a cluster needs nodes: write [[nodes]] with an id each"));
         }
-        let warnings = config.check(&at)?;
+        let warnings = config.check(&at, file.folder.is_some())?;
         Ok((config, warnings))
     }
 
-    /// Validates every node's configuration as it would be written, and returns the warnings.
-    fn check(&self, at: &Locator<'_>) -> Result<Vec<String>, ConfigError> {
+    /// Validates every node's configuration as it would be written, and returns the warnings. The files of sources are
+    /// looked up only if it `has_file`.
+    fn check(&self, at: &Locator<'_>, has_file: bool) -> Result<Vec<String>, ConfigError> {
         let mut warnings = at.hidden();
-        // Look up source files only if the configuration came from a file.
-        let has_file = !self.folder.as_os_str().is_empty();
         let mut reported = BTreeSet::new();
         let common = Self { nodes: Vec::new(), ..self.clone() };
         // Validate each node alone first, so that its errors are not also reported for nodes that refer to it.
@@ -268,17 +276,7 @@ impl ClusterConfig {
             let sources = Value::try_from(&node.sources).expect("the value serializes to TOML");
             table.insert("sources".into(), sources);
         }
-        if let Some(Value::Array(sources)) = table.get_mut("sources") {
-            sources.iter_mut().for_each(|source| settle(source, &self.folder));
-        }
-        for array in ["outputs", "send"] {
-            if let Some(Value::Array(tables)) = table.get_mut(array) {
-                tables.iter_mut().for_each(|settings| outputs::settle(settings, &self.folder));
-            }
-        }
-        if let Some(mqtt) = table.get_mut("mqtt") {
-            outputs::settle(mqtt, &self.folder);
-        }
+        resolve_paths(&mut table, &self.folder);
         toml::to_string_pretty(&table).expect("tables are TOML")
     }
 
@@ -362,14 +360,23 @@ fn plain(addr: &str) -> String {
     address::plain(addr).unwrap_or_else(|_| addr.to_owned())
 }
 
-/// Expands a source's files to full paths if they are in `folder`. The source is validated later.
-fn settle(source: &mut Value, folder: &Path) {
-    let Ok(read) = source.clone().try_into::<SourceConfig>() else { return };
-    let settled = read.settled(folder);
-    if settled != read {
-        *source = Value::try_from(settled).expect("the value serializes to TOML");
+/// Writes the paths that a node's settings mean in `folder`, since its own file is elsewhere. They are validated later.
+fn resolve_paths(table: &mut Table, folder: &Path) {
+    let Ok(mut raw) = typed::<RawNode>(table.clone()) else { return };
+    for mut setting in raw.paths() {
+        setting.resolve(folder);
+        setting.make_absolute();
+        let location = setting.location();
+        let written = table.get_mut(location[0]).and_then(|section| {
+            location[1..].iter().try_fold(section, |value, step| match value {
+                Value::Array(list) => list.get_mut(step.parse::<usize>().ok()?),
+                table => table.get_mut(step),
+            })
+        });
+        if let Some(written) = written {
+            *written = setting.text.as_str().into();
+        }
     }
-    outputs::settle(source, folder);
 }
 
 /// Merges the sections of `over` into `base`.

@@ -83,8 +83,10 @@ fn sources_of(file: &SettingsFile<'_>) -> Result<(Vec<SourceConfig>, Vec<String>
     if raw.sources.is_empty() {
         return Err(file.error("there are no [[sources]] in it"));
     }
-    let (_, sources) = check::mqtt_and_sources(&raw, file.folder, &mut f);
-    Ok((sources, f.finish()?))
+    let mut resolved = RawNode { mqtt: raw.mqtt, sources: raw.sources, ..RawNode::default() }.resolved(file.folder);
+    check::mqtt_and_sources(&mut resolved, file.folder, &mut f);
+    check::named_files(&mut resolved, file.folder, &mut f);
+    Ok((resolved.sources, f.finish()?))
 }
 
 /// Reads a file's alarms, and its fusion rules if it has any. No other settings are required.
@@ -95,7 +97,9 @@ pub fn alarms(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError>
     let file = SettingsFile::read(path)?;
     let (raw, mut f) = file.parse::<RawNode>()?;
     let rules = alarms::check(&raw.alarm, &mut f);
-    receivers::check(&raw.send, file.folder.unwrap_or(Path::new("")), &mut f);
+    let mut resolved = RawNode { send: raw.send, ..RawNode::default() }.resolved(file.folder);
+    receivers::check(&resolved.send, &mut f);
+    check::named_files(&mut resolved, file.folder, &mut f);
     let fused = file.has("fusion").then(|| fusion::check(&raw.fusion, &raw.node.id, &raw.sources, &mut f).0);
     f.finish()?;
     if rules.is_empty() {

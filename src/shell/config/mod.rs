@@ -34,6 +34,7 @@ mod level;
 mod node;
 mod overrides;
 mod parse;
+mod path_settings;
 mod origin;
 mod locator;
 mod text;

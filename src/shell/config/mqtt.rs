@@ -1,13 +1,13 @@
 //! `[mqtt]`: the broker that receives all estimates.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::address;
 use crate::config::credentials::Credentials;
 use crate::config::findings::Findings;
-use crate::config::{address, paths};
-use crate::tls::ca_file;
+use crate::config::path_settings::{self, PathSetting};
 use sensorctl_core::pattern::Pattern;
 
 /// The ports of MQTT without TLS and with it.
@@ -42,6 +42,12 @@ impl Default for RawMqtt {
     }
 }
 
+impl RawMqtt {
+    pub(super) fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        path_settings::of_credentials(&mut self.password_file, None, &mut self.ca_file)
+    }
+}
+
 /// An MQTT broker and its credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
@@ -73,7 +79,7 @@ pub struct MqttConfig {
 }
 
 /// Checks the section of a gateway in the cluster of this name. `None` if no broker is named.
-pub(super) fn check(mqtt: &RawMqtt, cluster: &str, folder: &Path, f: &mut Findings<'_>) -> Option<MqttConfig> {
+pub(super) fn check(mqtt: &RawMqtt, cluster: &str, f: &mut Findings<'_>) -> Option<MqttConfig> {
     let mut add = |key, why: String| f.add(&["mqtt", key], why);
     let sensors = match mqtt.sensors.as_str() {
         "" => None,
@@ -93,7 +99,7 @@ pub(super) fn check(mqtt: &RawMqtt, cluster: &str, folder: &Path, f: &mut Findin
     }
     let discovery = (!mqtt.discovery.is_empty()).then(|| mqtt.discovery.clone());
     let RawMqtt { server, user, password_file, ca_file, .. } = mqtt;
-    let broker = broker(server, Credentials { user, password_file, ca_file, ..Credentials::default() }, folder, add)?;
+    let broker = broker(server, Credentials { user, password_file, ca_file, ..Credentials::default() }, add)?;
     Some(MqttConfig { broker, prefix, discovery, sensors })
 }
 
@@ -101,7 +107,6 @@ pub(super) fn check(mqtt: &RawMqtt, cluster: &str, folder: &Path, f: &mut Findin
 pub(super) fn broker(
     server: &str,
     credentials: Credentials<'_>,
-    folder: &Path,
     mut add: impl FnMut(&'static str, String),
 ) -> Option<Broker> {
     let Credentials { user, password_file, ca_file, .. } = credentials;
@@ -116,27 +121,13 @@ pub(super) fn broker(
     if let Some((key, why)) = credentials.check_user() {
         add(key, why);
     }
-    let mut file = |key: &'static str, text: &str| match paths::of_source(text, folder) {
-        _ if text.is_empty() => None,
-        Ok(path) if path.is_file() => Some(path),
-        Ok(path) => {
-            add(key, format!("names {}, and there is no such file", path.display()));
-            None
-        }
-        Err(why) => {
-            add(key, why);
-            None
-        }
-    };
-    let password_file = file("password_file", password_file);
-    let ca_file = file("ca_file", ca_file);
     let (host, port, tls) = self::server(server).map_err(|error| add("server", error.to_string())).ok()?;
     if let Some((key, why)) = credentials.check_tls(tls, "server", "mqtts") {
         add(key, why);
-    } else if let Some(Err(error)) = ca_file.as_deref().map(ca_file::read) {
-        add("ca_file", error.to_string());
     }
-    Some(Broker { host, port, tls, user: (!user.is_empty()).then(|| user.to_owned()), password_file, ca_file })
+    let file = |text: &str| (!text.is_empty()).then(|| PathBuf::from(text));
+    let user = (!user.is_empty()).then(|| user.to_owned());
+    Some(Broker { host, port, tls, user, password_file: file(password_file), ca_file: file(ca_file) })
 }
 
 /// Why a broker's address is invalid. The message follows the name of the setting.

@@ -1,17 +1,15 @@
 //! `[[outputs]]`: external databases and servers that receive every estimate.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
-use toml::Value;
 
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::files::Destination;
 use crate::config::findings::Findings;
-use crate::config::{paths, proxy};
-use crate::tls::ca_file;
+use crate::config::path_settings::{self, PathKind, PathSetting};
+use crate::config::proxy;
 use sensorctl_core::pattern::Pattern;
 
 /// One output. After validation, all its paths are resolved.
@@ -65,6 +63,13 @@ impl OutputConfig {
     pub(crate) fn credentials(&self) -> Credentials<'_> {
         let Self { user, password_file, token_file, ca_file, .. } = self;
         Credentials { user, password_file, token_file, ca_file, format: SecretFormat::Trimmed }
+    }
+
+    pub(super) fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        let mut settings =
+            path_settings::of_credentials(&mut self.password_file, Some(&mut self.token_file), &mut self.ca_file);
+        settings.push(PathSetting::new("credentials_file", PathKind::Secret, &mut self.credentials_file));
+        settings
     }
 
     /// This configuration without the proxy's credentials.
@@ -146,16 +151,10 @@ impl OutputKind {
 /// URL parameters that carry credentials in InfluxDB and elsewhere.
 const SECRETS: [&str; 6] = ["u", "p", "user", "password", "token", "access_token"];
 
-/// Validates all outputs, resolving file paths against `folder`.
-pub(super) fn check(
-    outputs: &[OutputConfig],
-    has_history: bool,
-    folder: &Path,
-    f: &mut Findings<'_>,
-) -> Vec<OutputConfig> {
+/// Validates all outputs.
+pub(super) fn check(outputs: &mut [OutputConfig], has_history: bool, f: &mut Findings<'_>) {
     let mut seen = BTreeSet::new();
     let mut names = BTreeSet::from([MQTT_NAME.to_owned()]);
-    let mut outputs = outputs.to_vec();
     for (index, output) in outputs.iter_mut().enumerate() {
         let index = index.to_string();
         let mut add = |key: &str, why: String| f.add(&["outputs", &index, key], why);
@@ -209,28 +208,7 @@ pub(super) fn check(
         if let Some((key, why)) = output.credentials().check_tls(is_secure, "url", secure) {
             add(key, why);
         }
-        let files = [
-            ("password_file", &mut output.password_file),
-            ("token_file", &mut output.token_file),
-            ("ca_file", &mut output.ca_file),
-            ("credentials_file", &mut output.credentials_file),
-        ];
-        for (key, file) in files.into_iter().filter(|(_, file)| !file.is_empty()) {
-            match paths::of_source(file, folder) {
-                Ok(path) if !path.is_file() => add(key, format!("names {}, and there is no such file", path.display())),
-                Ok(path) => {
-                    if let Some(Err(why)) =
-                        (key == "ca_file").then(|| ca_file::read(&path).map_err(|error| error.to_string()))
-                    {
-                        add(key, why);
-                    }
-                    *file = path.display().to_string();
-                }
-                Err(why) => add(key, why),
-            }
-        }
     }
-    outputs
 }
 
 /// Validates settings specific to some output kinds, and resolves paths. Errors go to `add` with the setting's name.
@@ -273,23 +251,6 @@ fn check_destination(output: &mut OutputConfig, has_history: bool, mut add: impl
             output.url = path.display().to_string();
         }
         Ok(Destination::S3 { .. }) => {}
-    }
-}
-
-/// Expands the files of a source, output or receiver to full paths if they exist in the working directory or in `folder`.
-pub(super) fn settle(settings: &mut Value, folder: &Path) {
-    let files =
-        settings.as_table_mut().into_iter().flatten().flat_map(|(key, value)| match (key.rsplit('_').next(), value) {
-            (Some("files"), Value::Table(files)) => files.iter_mut().map(|(_, file)| file).collect(),
-            (Some("file"), file) => vec![file],
-            _ => Vec::new(),
-        });
-    for file in files.filter(|file| file.as_str() != Some("")) {
-        let Value::String(file) = file else { continue };
-        let found = paths::of_source(file, folder).ok().filter(|path| path.is_file());
-        if let Some(path) = found.and_then(|path| std::path::absolute(path).ok()) {
-            *file = path.display().to_string();
-        }
     }
 }
 
@@ -361,16 +322,6 @@ mod tests {
         let outputs =
             read("url = 'http://a'\n[[outputs]]\nkind = 'influx'\nurl = 'http://b'\nname = 'influx'").unwrap();
         assert_eq!(names(&outputs), ["influx-2", "influx"]);
-    }
-
-    #[test]
-    fn paths_are_relative_to_the_cluster_file() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("influx.password"), "secret").unwrap();
-        let mut output: Value = toml::from_str("password_file = \"influx.password\"\ntoken_file = \"none\"").unwrap();
-        settle(&mut output, dir.path());
-        assert_eq!(output["password_file"].as_str(), dir.path().join("influx.password").to_str());
-        assert_eq!(output["token_file"].as_str(), Some("none"));
     }
 
     #[test]

@@ -9,13 +9,16 @@ use std::path::{Path, PathBuf};
 /// # Errors
 /// If it names somebody else's home, or a variable that is not set.
 pub fn expand(text: &str) -> Result<PathBuf, String> {
+    expand_here(text).map_err(|error| error.to_string())
+}
+
+fn expand_here(text: &str) -> Result<PathBuf, ExpandError> {
     expand_with(text, std::env::home_dir(), |name| std::env::var(name).ok().filter(|value| !value.is_empty()))
-        .map_err(|error| error.to_string())
 }
 
 /// Why a path cannot be expanded. The message follows the name of the setting.
 #[derive(Debug, PartialEq, thiserror::Error)]
-enum ExpandError {
+pub(super) enum ExpandError {
     #[error("is {text:?}, but no home directory is known; write the whole path")]
     NoHome { text: String },
     #[error("is {text:?}; only a shell knows {first}: write the whole path")]
@@ -57,15 +60,12 @@ fn name_of_variable(part: &str) -> Option<&str> {
 }
 
 /// Resolves a path relative to `folder`.
-///
-/// # Errors
-/// See [`expand`].
-pub(super) fn resolve(text: &str, folder: &Path) -> Result<PathBuf, String> {
+pub(super) fn resolve(text: &str, folder: &Path) -> Result<PathBuf, ExpandError> {
     let plain = folder.join(text);
     if plain.exists() {
         return Ok(plain);
     }
-    expand(text).map(|path| folder.join(path))
+    expand_here(text).map(|path| folder.join(path))
 }
 
 /// Where the file or program of a source is: in the working directory, or else beside the file that names it.
@@ -73,6 +73,11 @@ pub(super) fn resolve(text: &str, folder: &Path) -> Result<PathBuf, String> {
 /// # Errors
 /// See [`expand`].
 pub fn of_source(text: &str, folder: &Path) -> Result<PathBuf, String> {
+    find(text, folder).map_err(|error| error.to_string())
+}
+
+/// [`of_source`], with a typed error.
+pub(super) fn find(text: &str, folder: &Path) -> Result<PathBuf, ExpandError> {
     let here = resolve(text, Path::new(""))?;
     let beside = folder.join(&here);
     // A service starts in `/`, an unlikely place for readings, so expect a missing file beside the configuration.
@@ -86,7 +91,7 @@ pub fn of_source(text: &str, folder: &Path) -> Result<PathBuf, String> {
 /// See [`expand`].
 pub fn given(path: PathBuf) -> Result<PathBuf, String> {
     match path.to_str() {
-        Some(text) => resolve(text, Path::new("")),
+        Some(text) => resolve(text, Path::new("")).map_err(|error| error.to_string()),
         None => Ok(path),
     }
 }

@@ -1,6 +1,7 @@
 //! The schema and defaults of a node's file. `configs/node.toml` documents every field.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +11,10 @@ use crate::config::duration::{SignedSpan, Span};
 use crate::config::fusion::RawFusion;
 use crate::config::mqtt::RawMqtt;
 use crate::config::outputs::OutputConfig;
+use crate::config::path_settings::PathSetting;
 use crate::config::receivers::SendConfig;
 use crate::config::sources::SourceConfig;
+use crate::config::units::RawUnitRule;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::document::PROTOCOL_VERSION;
 use sensorctl_core::params::{
@@ -52,7 +55,7 @@ pub struct RawNode {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<SourceConfig>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub units: Vec<super::units::RawUnitRule>,
+    pub units: Vec<RawUnitRule>,
 }
 
 impl RawNode {
@@ -61,9 +64,33 @@ impl RawNode {
     pub fn parse(text: &str) -> Result<Self, toml::de::Error> {
         crate::config::error::typed(text.parse()?).map_err(|(_, why)| serde::de::Error::custom(why))
     }
-}
 
-impl RawNode {
+    /// Every setting that names a file or a program, except the data directory.
+    pub(super) fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        let mut all = Vec::new();
+        let mut add = |table: &[&str], settings: Vec<_>| {
+            all.extend(settings.into_iter().map(|setting| PathSetting::within(setting, table)));
+        };
+        add(&["access"], self.access.paths());
+        add(&["mqtt"], self.mqtt.paths());
+        for (index, source) in self.sources.iter_mut().enumerate() {
+            add(&["sources", &index.to_string()], source.paths());
+        }
+        for (index, send) in self.send.iter_mut().enumerate() {
+            add(&["send", &index.to_string()], send.paths());
+        }
+        for (index, output) in self.outputs.iter_mut().enumerate() {
+            add(&["outputs", &index.to_string()], output.paths());
+        }
+        all
+    }
+
+    /// The same settings with the paths that they mean in a file in `folder`.
+    pub(super) fn resolved(mut self, folder: Option<&Path>) -> Self {
+        self.paths().iter_mut().for_each(|setting| setting.resolve(folder.unwrap_or(Path::new(""))));
+        self
+    }
+
     /// Serializes the configuration as TOML.
     pub fn to_toml(&self) -> String {
         toml::to_string_pretty(self).expect("the value serializes to TOML")

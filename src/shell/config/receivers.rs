@@ -1,7 +1,6 @@
 //! `[[send]]`: who is notified of alarms, and how.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::Duration;
 
 use lettre::message::Mailbox;
@@ -14,9 +13,9 @@ use crate::config::duration::Span;
 use crate::config::error::did_you_mean;
 use crate::config::findings::Findings;
 use crate::config::hours::{Hours, first_gap};
-use crate::config::{paths, proxy};
+use crate::config::path_settings::{self, PathKind, PathSetting};
+use crate::config::proxy;
 use crate::formats::body_template;
-use crate::tls::ca_file;
 use sensorctl_core::alarm::rule::NAME_BYTES_MAX;
 
 /// What `config show` prints in place of a secret.
@@ -127,6 +126,20 @@ impl SendConfig {
         Credentials { user, password_file, token_file, ca_file, format: SecretFormat::NonEmpty }
     }
 
+    pub(super) fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        let secret = |key, file| PathSetting::new(key, PathKind::ReceiverSecret, file);
+        let mut settings = vec![
+            PathSetting::new("ca_file", PathKind::Authorities, &mut self.ca_file),
+            secret("webhook_file", &mut self.webhook_file),
+            secret("token_file", &mut self.token_file),
+            secret("password_file", &mut self.password_file),
+        ];
+        settings.extend(self.header_files.iter_mut().map(|(name, file)| secret("header_files", file).item(name)));
+        let program = self.command.first_mut();
+        settings.extend(program.map(|name| PathSetting::new("command", PathKind::ReceiverProgram, name).item(0)));
+        settings
+    }
+
     /// The hours in which the receiver gets new alarms; `None` if it always does.
     pub(crate) fn active_hours(&self) -> Option<Hours> {
         let is_limited = !self.hours.is_empty() || !self.days.is_empty();
@@ -212,11 +225,10 @@ pub(super) fn public_url(text: &str) -> Result<Option<Url>, String> {
     }
 }
 
-/// Validates all receivers, resolving file paths against `folder`.
-pub(super) fn check(sends: &[SendConfig], folder: &Path, f: &mut Findings<'_>) -> Vec<SendConfig> {
+/// Validates all receivers.
+pub(super) fn check(sends: &[SendConfig], f: &mut Findings<'_>) {
     let mut names = BTreeSet::new();
-    let mut sends = sends.to_vec();
-    for (index, send) in sends.iter_mut().enumerate() {
+    for (index, send) in sends.iter().enumerate() {
         let index = index.to_string();
         let mut add = |key: &str, why: &str| f.add(&["send", &index, key], why);
         match send.name.trim() {
@@ -256,9 +268,7 @@ pub(super) fn check(sends: &[SendConfig], folder: &Path, f: &mut Findings<'_>) -
         if !(TIMEOUT_MIN..=TIMEOUT_MAX).contains(&send.attempt_timeout()) {
             add("timeout", &format!("must be between {} and {}", Span(TIMEOUT_MIN), Span(TIMEOUT_MAX)));
         }
-        find_files(send, folder, &mut add);
     }
-    sends
 }
 
 fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
@@ -335,36 +345,15 @@ fn check_mail(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
     }
 }
 
-/// Resolves a receiver's file paths.
-fn find_files(send: &mut SendConfig, folder: &Path, add: &mut impl FnMut(&str, &str)) {
-    let single = [
-        ("ca_file", &mut send.ca_file),
-        ("webhook_file", &mut send.webhook_file),
-        ("token_file", &mut send.token_file),
-        ("password_file", &mut send.password_file),
-    ];
-    let of_headers = send.header_files.values_mut().map(|file| ("header_files", file));
-    for (key, file) in single.into_iter().chain(of_headers).filter(|(_, file)| !file.is_empty()) {
-        let found = if key == "ca_file" { paths::of_source(file, folder) } else { paths::resolve(file, folder) };
-        match found.and_then(|path| {
-            if key == "ca_file" {
-                ca_file::read(&path).map_err(|error| error.to_string()).map(|_| path)
-            } else {
-                Ok(path)
-            }
-        }) {
-            Ok(path) => *file = path.display().to_string(),
-            Err(why) => add(key, &why),
-        }
-    }
-}
-
 /// Warns of missing programs and files of validated receivers. The gateway still starts.
 pub(super) fn warn(sends: &[SendConfig], f: &mut Findings<'_>) {
     for (index, send) in sends.iter().enumerate() {
         let index = index.to_string();
-        if let Some(program) = send.command.first().filter(|program| !is_installed(program)) {
-            f.warn(&["send", &index, "command"], format!("begins with {program:?}, and there is no such program"));
+        if let Some(program) = send.command.first().filter(|name| path_settings::program(name).is_none()) {
+            f.warn(
+                &["send", &index, "command"],
+                format!("begins with {program:?}, and there is no such program, or it is not executable"),
+            );
         }
         let single = [
             ("webhook_file", &send.webhook_file),
@@ -382,12 +371,6 @@ pub(super) fn warn(sends: &[SendConfig], f: &mut Findings<'_>) {
             }
         }
     }
-}
-
-fn is_installed(program: &str) -> bool {
-    let folders = if program.contains('/') { None } else { std::env::var_os("PATH") };
-    let mut folders = folders.iter().flat_map(std::env::split_paths);
-    folders.any(|folder| folder.join(program).is_file()) || Path::new(program).is_file()
 }
 
 /// Why an alarm that names this receiver may reach nobody.
@@ -438,8 +421,7 @@ mod tests {
             (format!("{mail}server = 'smtp+plain://h'\nuser = 'u'\npassword_file = 'p'"), "server"),
         ];
         for (text, expected) in cases {
-            let wrong =
-                Findings::settings_of(|f| drop(check(&[send(&text)], Path::new(""), f))).concat().replace("send.", "");
+            let wrong = Findings::settings_of(|f| check(&[send(&text)], f)).concat().replace("send.", "");
             assert_eq!(wrong, expected, "{text}");
         }
     }

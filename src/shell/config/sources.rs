@@ -20,7 +20,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::config::mqtt::Broker;
-use crate::config::paths;
+use crate::config::path_settings::PathSetting;
 use modbus::ModbusSource;
 use opcua::OpcuaSource;
 use scrape::ScrapeSource;
@@ -128,20 +128,20 @@ impl SourceConfig {
         self.source().defaults()
     }
 
-    /// See [`Source::meet`].
-    pub(super) fn meet(
-        &mut self,
-        default_broker: Option<&Broker>,
-        folder: &Path,
-        add: &mut dyn FnMut(&'static str, String),
-    ) {
-        self.source_mut().meet(default_broker, folder, add);
-        if let Err(why) = self.load_profiles(folder) {
+    /// All its settings that name a file or a program.
+    pub(super) fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        self.source_mut().paths()
+    }
+
+    /// Finds its broker and reads its profiles, once its paths are resolved. Errors go to the callback.
+    pub(super) fn prepare(&mut self, default_broker: Option<&Broker>, add: &mut dyn FnMut(&'static str, String)) {
+        self.source_mut().choose_broker(default_broker, add);
+        if let Err(why) = self.load_profiles() {
             add("profiles", why.to_string());
         }
     }
 
-    fn load_profiles(&mut self, folder: &Path) -> Result<(), profiles::LoadError> {
+    fn load_profiles(&mut self) -> Result<(), profiles::LoadError> {
         match self {
             Self::Mqtt(MqttSource { profiles, .. })
             | Self::MqttListener(MqttListenerSource { profiles, .. })
@@ -149,7 +149,7 @@ impl SourceConfig {
             | Self::Http(HttpSource { profiles, .. })
             | Self::Modbus(ModbusSource { profiles, .. })
             | Self::Iio(IioSource { profiles, .. })
-            | Self::W1(W1Source { profiles, .. }) => profiles.load(folder),
+            | Self::W1(W1Source { profiles, .. }) => profiles.load(),
             _ => Ok(()),
         }
     }
@@ -179,36 +179,12 @@ impl SourceConfig {
         self.source().doubts(folder)
     }
 
-    /// Expands its file to the full path, if the file is in `folder` and not in the working directory.
-    ///
-    /// # Errors
-    /// The setting and what is wrong with it.
-    pub(super) fn settle(&mut self, folder: &Path) -> Result<(), (&'static str, String)> {
-        let is_command = matches!(self, Self::Exec(_));
-        let Some((key, text)) = self.source_mut().place().filter(|(_, text)| !text.is_empty()) else {
-            return Ok(());
-        };
-        let path = if is_command && !text.contains('/') {
-            // A program without a slash is looked up in `PATH` first, and then beside the configuration file.
-            match Path::new(".").join(folder).join(&text) {
-                beside if lines::program(text).is_none() && beside.is_file() => beside,
-                _ => return Ok(()),
-            }
-        } else {
-            paths::of_source(text, folder).map_err(|why| (key, why))?
-        };
-        if let Some(path) = path.to_str() {
-            path.clone_into(text);
-        }
-        Ok(())
-    }
-
-    /// A copy with its file expanded to the full path, if the file is in `folder` and not in the working directory.
+    /// A copy with its files expanded to full paths, if they are in `folder` and not in the working directory.
     pub fn settled(&self, folder: &Path) -> Self {
         let mut settled = self.clone();
+        settled.paths().iter_mut().for_each(|setting| setting.resolve(folder));
         // Errors are reported when the node's file is validated.
-        let _ = settled.settle(folder);
-        let _ = settled.load_profiles(folder);
+        let _ = settled.load_profiles();
         settled
     }
 }

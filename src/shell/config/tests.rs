@@ -411,6 +411,85 @@ fn a_cluster_finds_the_passwords_of_its_brokers_beside_its_own_file() {
     assert_eq!(source.broker.as_ref().unwrap().password_file, Some(own));
 }
 
+/// Settings that name every kind of file, as a gateway's file has them.
+const WITH_FILES: &str = r#"
+[access]
+token = "join"
+[[send]]
+name = "hook"
+webhook_file = "hook"
+header_files = { x-key = "later" }
+[[send]]
+name = "script"
+command = ["./notify", "./notify"]
+[[send]]
+name = "bare"
+command = ["notify"]
+[[outputs]]
+kind = "influx"
+url = "http://127.0.0.1:9"
+token_file = "secret"
+[[sources]]
+kind = "exec"
+command = ["./notify"]
+"#;
+
+/// A folder with the files of [`WITH_FILES`], except `later`.
+fn folder_with_files() -> tempfile::TempDir {
+    use std::os::unix::fs::PermissionsExt;
+    let folder = tempfile::tempdir().unwrap();
+    for name in ["join", "hook", "secret", "notify"] {
+        let path = folder.path().join(name);
+        std::fs::write(&path, "http://127.0.0.1:9/ring").unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    folder
+}
+
+fn assert_files_are_in(folder: &Path, config: &NodeConfig) {
+    let SourceConfig::Exec(exec) = &config.sources[0] else { panic!("{:?}", config.sources) };
+    let [hook, script, bare] = &config.sends[..] else { panic!("{:?}", config.sends) };
+    for (found, name) in [
+        (&hook.webhook_file, "hook"),
+        (&hook.header_files["x-key"], "later"),
+        (&script.command[0], "notify"),
+        (&bare.command[0], "notify"),
+        (&config.outputs[0].token_file, "secret"),
+        (&exec.command[0], "notify"),
+    ] {
+        assert_eq!(Path::new(found), folder.join(name));
+    }
+    assert_eq!(script.command[1], "./notify", "arguments stay as they are");
+    assert_eq!(config.access.token, Some(TokenSource::File(folder.join("join"))));
+    let [warning] = &config.doubts[..] else { panic!("{:?}", config.doubts) };
+    assert!(warning.contains("send.header_files is unusable"), "{warning}");
+}
+
+#[test]
+fn a_gateway_finds_every_file_and_program_beside_its_own_file() {
+    let folder = folder_with_files();
+    let path = folder.path().join("node.toml");
+    std::fs::write(&path, WITH_FILES).unwrap();
+    let config = NodeConfig::load(&path, &Overrides::default()).unwrap();
+    assert_files_are_in(folder.path(), &config);
+    assert!(config.to_toml().contains("webhook_file = \"hook\""), "what was given is shown as it is");
+}
+
+#[test]
+fn the_gateways_of_a_cluster_find_every_file_and_program_beside_its_file() {
+    let (folder, elsewhere) = (folder_with_files(), tempfile::tempdir().unwrap());
+    let defaults = WITH_FILES.replace("\n[[", "\n[[defaults.").replace("[access]", "[defaults.access]");
+    let path = folder.path().join("lab.toml");
+    std::fs::write(&path, format!("name = \"lab\"{defaults}[[nodes]]\nid = \"gw-1\"\n")).unwrap();
+    let loaded = ClusterConfig::load(&path).unwrap();
+    let stored = ClusterConfig::parse_in(&loaded.to_toml(), "cluster lab", &loaded.folder).unwrap();
+    for cluster in [loaded, stored] {
+        let path = elsewhere.path().join("node.toml");
+        std::fs::write(&path, cluster.node_toml(0, Path::new("data"))).unwrap();
+        assert_files_are_in(folder.path(), &NodeConfig::load(&path, &Overrides::default()).unwrap());
+    }
+}
+
 #[test]
 fn invisible_characters_are_reported() {
     let message = error("[node]\n\u{a0}id = \"gw-1\"\n");

@@ -3,12 +3,11 @@
 //! Invariant: what is written about a configuration, such as `config show`, errors and logs, never has the text of a token.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::config::credentials::SecretFormat;
-use crate::config::paths;
 use sensorctl_runtime::access::{Kind, Token};
 
 /// What `sensorctl token gateway` prints before a token.
@@ -25,6 +24,11 @@ impl RawToken {
     /// True if there is no token.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The setting's text, if it names a file.
+    pub(super) fn file(&mut self) -> Option<&mut String> {
+        (!is_token(&self.0)).then_some(&mut self.0)
     }
 }
 
@@ -50,15 +54,12 @@ pub enum TokenSource {
 }
 
 impl TokenSource {
-    /// Parses the setting, resolving relative paths with `folder`; `None` if it is empty.
-    ///
-    /// # Errors
-    /// If the path cannot be resolved.
-    pub(super) fn of(raw: &RawToken, folder: &Path) -> Result<Option<Self>, String> {
+    /// Parses the setting; `None` if it is empty.
+    pub(super) fn of(raw: &RawToken) -> Option<Self> {
         match raw.0.as_str() {
-            "" => Ok(None),
-            text if is_token(text) => Ok(Some(Self::Text(text.to_owned()))),
-            path => Ok(Some(Self::File(paths::of_source(path, folder)?))),
+            "" => None,
+            text if is_token(text) => Some(Self::Text(text.to_owned())),
+            path => Some(Self::File(path.into())),
         }
     }
 
@@ -132,12 +133,13 @@ mod tests {
     #[test]
     fn a_token_is_found_in_the_setting_and_in_a_file_also_with_the_command_before_it() {
         let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("gateways.token");
         let created = token(Kind::Gateway);
-        let read = |text: &str| TokenSource::of(&RawToken(text.to_owned()), dir.path()).unwrap().unwrap().read();
+        let read = |text: &str| TokenSource::of(&RawToken(text.to_owned())).unwrap().read();
         for text in [created.clone(), format!("{COMMAND}{created}\n"), created.to_uppercase()] {
             assert_eq!(read(&text).unwrap().to_string(), created);
-            std::fs::write(dir.path().join("gateways.token"), text).unwrap();
-            assert_eq!(read("gateways.token").unwrap().to_string(), created);
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(read(file.to_str().unwrap()).unwrap().to_string(), created);
         }
         assert!(read("nowhere.token").unwrap_err().contains("nowhere.token cannot be read"));
         assert!(read(&created[..50]).unwrap_err().contains("copy the whole line"));
@@ -156,7 +158,7 @@ mod tests {
         ] {
             assert_eq!(masked(text), expected);
         }
-        let source = TokenSource::of(&RawToken("sctl_abc".to_owned()), Path::new(""));
-        assert_eq!(format!("{source:?} {:?}", RawToken("sctl_abc".to_owned())), "Ok(Some(Text)) \"sctl_…\"");
+        let source = TokenSource::of(&RawToken("sctl_abc".to_owned()));
+        assert_eq!(format!("{source:?} {:?}", RawToken("sctl_abc".to_owned())), "Some(Text) \"sctl_…\"");
     }
 }

@@ -1,7 +1,5 @@
 //! Devices that serve JSON over HTTP, and the settings common to all sources that fetch a page.
 
-use std::path::Path;
-
 use serde::{Deserialize, Serialize};
 
 use super::profiles::ProfileFiles;
@@ -9,10 +7,8 @@ use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
-use crate::config::mqtt::Broker;
-use crate::config::paths;
+use crate::config::path_settings::{self, PathSetting};
 use crate::formats::topics::Pick;
-use crate::tls::ca_file;
 
 source_settings! {
     /// A JSON endpoint and the values to extract from it.
@@ -76,8 +72,11 @@ impl Source for HttpSource {
         ]
     }
 
-    fn meet(&mut self, _default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-        find_files([&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        let mut settings =
+            path_settings::of_credentials(&mut self.password_file, Some(&mut self.token_file), &mut self.ca_file);
+        settings.extend(self.profiles.paths());
+        settings
     }
 
     fn channels(&self) -> Vec<(String, String)> {
@@ -109,22 +108,5 @@ impl WebSettings<'_> {
     pub(super) fn login(&self) -> Finding {
         let has_tls = self.url.parse().is_ok_and(|url: reqwest::Url| url.scheme() == "https");
         self.credentials.check_login().or(self.credentials.check_tls(has_tls, "url", "https"))
-    }
-}
-
-/// Resolves `ca_file`, `password_file` and `token_file` to full paths. Errors go to `add`.
-pub(super) fn find_files(files: [&mut String; 3], folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-    for (key, text) in
-        ["ca_file", "password_file", "token_file"].into_iter().zip(files).filter(|(_, text)| !text.is_empty())
-    {
-        let found = paths::of_source(text, folder).and_then(|path| match key {
-            "ca_file" => ca_file::read(&path).map_err(|error| error.to_string()).map(|_| path),
-            _ if path.is_file() => Ok(path),
-            _ => Err(format!("names {}, and there is no such file", path.display())),
-        });
-        match found {
-            Ok(path) => *text = path.display().to_string(),
-            Err(why) => add(key, why),
-        }
     }
 }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
 use crate::config::duration::Span;
+use crate::config::path_settings::{PathKind, PathSetting, program};
 use crate::config::text;
 use sensorctl_core::id::Channel;
 
@@ -50,6 +51,10 @@ impl Source for ExecSource {
 
     fn place(&mut self) -> Option<(&'static str, &mut String)> {
         self.command.first_mut().map(|program| ("command", program))
+    }
+
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        self.place().map(|(key, name)| PathSetting::new(key, PathKind::Program, name).item(0)).into_iter().collect()
     }
 
     fn doubts(&self, folder: &Path) -> Vec<Setting> {
@@ -224,17 +229,4 @@ fn command_warnings(command: &[String], folder: &Path) -> Option<String> {
             })
         })
     }
-}
-
-/// The path of the executable with this name.
-pub(super) fn program(name: &str) -> Option<PathBuf> {
-    use std::os::unix::fs::PermissionsExt;
-    let can_start = |path: &PathBuf| {
-        std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
-    };
-    if name.contains('/') {
-        return Some(PathBuf::from(name)).filter(can_start);
-    }
-    let folders = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&folders).map(|folder| folder.join(name)).find(can_start)
 }

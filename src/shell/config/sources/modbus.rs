@@ -11,6 +11,7 @@ use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout};
 use crate::config::address;
 use crate::config::duration::Span;
+use crate::config::path_settings::{PathKind, PathSetting};
 use crate::formats::registers::{Order, Table, Type};
 use sensorctl_core::reading::UNIT_BYTES_MAX;
 
@@ -246,6 +247,10 @@ impl Source for ModbusSource {
 
     fn place(&mut self) -> Option<(&'static str, &mut String)> {
         Some(("serial", &mut self.serial))
+    }
+
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        self.profiles.paths().chain([PathSetting::new("serial", PathKind::Input, &mut self.serial)]).collect()
     }
 
     fn doubts(&self, _folder: &Path) -> Vec<Setting> {

@@ -1,7 +1,5 @@
 //! Devices that publish by MQTT: to a broker, or to the gateway itself.
 
-use std::path::Path;
-
 use serde::{Deserialize, Serialize};
 
 use super::profiles::ProfileFiles;
@@ -10,6 +8,7 @@ use super::source::{Finding, ReadingDefaults, Source, interval, listen, picked_c
 use crate::config::credentials::Credentials;
 use crate::config::duration::Span;
 use crate::config::mqtt::{self, Broker};
+use crate::config::path_settings::{self, PathSetting};
 use crate::formats::topics::Pick;
 
 source_settings! {
@@ -52,10 +51,16 @@ impl Source for MqttSource {
         vec![topics(&self.topics), picks(&self.pick), self.interval.and_then(interval)]
     }
 
-    fn meet(&mut self, default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        let mut settings = path_settings::of_credentials(&mut self.password_file, None, &mut self.ca_file);
+        settings.extend(self.profiles.paths());
+        settings
+    }
+
+    fn choose_broker(&mut self, default_broker: Option<&Broker>, add: &mut dyn FnMut(&'static str, String)) {
         let Self { server, user, password_file, ca_file, .. } = &*self;
         let credentials = Credentials { user, password_file, ca_file, ..Credentials::default() };
-        let own = mqtt::broker(server, credentials, folder, &mut *add);
+        let own = mqtt::broker(server, credentials, &mut *add);
         self.broker = own.or_else(|| default_broker.cloned());
         if self.broker.is_none() && self.server.is_empty() {
             add("server", "is missing; name the broker here, or in [mqtt]".to_owned());
@@ -91,6 +96,10 @@ impl Source for MqttListenerSource {
 
     fn listens(&self) -> bool {
         true
+    }
+
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        self.profiles.paths().collect()
     }
 
     fn findings(&self) -> Vec<Finding> {

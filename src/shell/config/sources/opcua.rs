@@ -1,7 +1,6 @@
 //! Settings of an OPC UA server.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
@@ -10,8 +9,7 @@ use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, channel, interval};
 use crate::config::credentials::Credentials;
 use crate::config::duration::Span;
-use crate::config::mqtt::Broker;
-use crate::config::paths;
+use crate::config::path_settings::{PathKind, PathSetting};
 
 /// The URL scheme and default port of OPC UA.
 const SCHEME: &str = "opc.tcp://";
@@ -111,15 +109,8 @@ impl Source for OpcuaSource {
         ]
     }
 
-    fn meet(&mut self, _default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-        if self.password_file.is_empty() {
-            return;
-        }
-        match paths::of_source(&self.password_file, folder) {
-            Ok(path) if path.is_file() => self.password_file = path.display().to_string(),
-            Ok(path) => add("password_file", format!("names {}, and there is no such file", path.display())),
-            Err(why) => add("password_file", why),
-        }
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        vec![PathSetting::new("password_file", PathKind::Secret, &mut self.password_file)]
     }
 
     fn channels(&self) -> Vec<(String, String)> {

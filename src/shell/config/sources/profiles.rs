@@ -5,7 +5,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::config::error::ConfigError;
-use crate::config::{paths, text};
+use crate::config::path_settings::{PathKind, PathSetting};
+use crate::config::text;
 use crate::formats::profile::Profiles;
 use crate::formats::profile_examples::AddProfileError;
 
@@ -22,9 +23,6 @@ pub struct ProfileFiles {
 /// Why a profile file is not loaded. The message follows the name of the setting.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
-    /// The error of [`paths::of_source`].
-    #[error("{0}")]
-    Path(String),
     #[error("cannot be read: {0}")]
     Unreadable(ConfigError),
     #[error("names {file}: {error}")]
@@ -36,15 +34,19 @@ impl ProfileFiles {
         self.files.is_empty()
     }
 
-    /// Reads the files and resolves their paths.
-    pub(super) fn load(&mut self, folder: &Path) -> Result<(), LoadError> {
+    pub(super) fn paths(&mut self) -> impl Iterator<Item = PathSetting<'_>> {
+        let files = self.files.iter_mut().enumerate();
+        files.map(|(index, file)| PathSetting::new("profiles", PathKind::Input, file).item(index))
+    }
+
+    /// Reads the files, once their paths are resolved.
+    pub(super) fn load(&mut self) -> Result<(), LoadError> {
         self.loaded = Profiles::default();
-        for file in &mut self.files {
-            let path = paths::of_source(file, folder).map_err(LoadError::Path)?;
-            let text = text::read(&path).map_err(LoadError::Unreadable)?;
+        for file in &self.files {
+            let path = Path::new(file);
+            let text = text::read(path).map_err(LoadError::Unreadable)?;
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             self.loaded.add(&name, &text).map_err(|error| LoadError::Refused { file: file.clone(), error })?;
-            *file = path.display().to_string();
         }
         Ok(())
     }

@@ -1,16 +1,14 @@
 //! Exporters that are made for Prometheus.
 
-use std::path::Path;
-
 use glob::Pattern;
 use serde::{Deserialize, Serialize};
 
-use super::http::{self, WebSettings};
+use super::http::WebSettings;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, interval, prefix};
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
-use crate::config::mqtt::Broker;
+use crate::config::path_settings::{self, PathSetting};
 
 source_settings! {
     /// An exporter, and the metrics to scrape from it.
@@ -59,7 +57,7 @@ impl Source for ScrapeSource {
         vec![interval(self.interval), web.url("http://HOST:PORT/metrics"), metrics, prefix(&self.prefix), web.login()]
     }
 
-    fn meet(&mut self, _default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
-        http::find_files([&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        path_settings::of_credentials(&mut self.password_file, Some(&mut self.token_file), &mut self.ca_file)
     }
 }

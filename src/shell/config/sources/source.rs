@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::config::duration::Span;
 use crate::config::mqtt::Broker;
+use crate::config::path_settings::{PathKind, PathSetting};
 use crate::formats::topics::Pick;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
@@ -29,13 +30,31 @@ pub trait Source {
         None
     }
 
+    /// All its settings that name a file or a program.
+    #[doc(hidden)]
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        self.place().map(|(key, text)| PathSetting::new(key, PathKind::Input, text)).into_iter().collect()
+    }
+
     /// Files and programs of the source that are missing or unusable. They may appear later.
     fn doubts(&self, _folder: &Path) -> Vec<Setting> {
         Vec::new()
     }
 
     /// Resolves its dependencies: the default broker, and files in `folder`. Errors go to the callback.
-    fn meet(&mut self, _default_broker: Option<&Broker>, _folder: &Path, _add: &mut dyn FnMut(&'static str, String)) {}
+    fn meet(&mut self, default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
+        for mut setting in self.paths() {
+            setting.resolve(folder);
+            if let Err(why) = setting.check(true) {
+                add(setting.key, why.to_string());
+            }
+        }
+        self.choose_broker(default_broker, add);
+    }
+
+    /// Takes its own broker, or else the default one. Errors go to the callback.
+    #[doc(hidden)]
+    fn choose_broker(&mut self, _default_broker: Option<&Broker>, _add: &mut dyn FnMut(&'static str, String)) {}
 
     /// Whether its sensors push at their own pace, so that it is unknown whether all have reported.
     fn listens(&self) -> bool {

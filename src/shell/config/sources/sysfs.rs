@@ -8,6 +8,7 @@ use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Setting, Source, interval};
 use crate::config::duration::Span;
+use crate::config::path_settings::{PathKind, PathSetting};
 
 /// Declares the settings of a bus source. `$folder` lists the bus's devices in sysfs, and `$advice` tells the user what
 /// to do if there are none.
@@ -45,8 +46,8 @@ macro_rules! bus {
                 vec![interval(self.interval)]
             }
 
-            fn place(&mut self) -> Option<(&'static str, &mut String)> {
-                Some(("root", &mut self.root))
+            fn paths(&mut self) -> Vec<PathSetting<'_>> {
+                self.profiles.paths().chain([PathSetting::new("root", PathKind::Input, &mut self.root)]).collect()
             }
 
             fn doubts(&self, _folder: &Path) -> Vec<Setting> {

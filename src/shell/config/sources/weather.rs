@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, listen, prefix};
+use crate::config::path_settings::PathSetting;
 
 source_settings! {
     /// A port on which the gateway accepts uploads from weather stations.
@@ -25,6 +26,10 @@ impl Source for WeatherSource {
 
     fn listens(&self) -> bool {
         true
+    }
+
+    fn paths(&mut self) -> Vec<PathSetting<'_>> {
+        self.profiles.paths().collect()
     }
 
     fn findings(&self) -> Vec<Finding> {

@@ -4,7 +4,7 @@ use crate::client::DEFAULT_API;
 use crate::client::home::LocalCluster;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::local::process;
+use crate::local::{files, process};
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::cluster::start::StartArgs;
@@ -18,7 +18,7 @@ pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterCon
     }
     let known = cx.home.cluster(&requested.name)?;
     if known.made_from == requested.to_toml() {
-        Ok(ClusterConfig { folder: requested.folder, ..parse(&known.config, &format!("cluster {}", known.name))? })
+        files::config_of(&LocalCluster { folder: requested.folder, ..known })
     } else {
         Ok(requested)
     }
@@ -31,8 +31,7 @@ fn requested_config(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, Cli
         (None, _) if args.demo => parse(include_str!("../../../configs/demo.toml"), "configs/demo.toml")?,
         (None, _) if args.nodes.or(args.regions).is_some() => shape(args.nodes, args.regions),
         (None, Some(name)) if !args.flat && cx.home.clusters().contains(name) => {
-            let known = cx.home.cluster(name)?;
-            ClusterConfig { folder: known.folder, ..parse(&known.config, &format!("cluster {name}"))? }
+            files::config_of(&cx.home.cluster(name)?)?
         }
         (None, _) => parse(include_str!("../../../configs/flat-3.toml"), "configs/flat-3.toml")?,
     };
