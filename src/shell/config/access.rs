@@ -2,32 +2,19 @@
 
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-
+use crate::config::declare::settings;
 use crate::config::path_settings::{PathKind, PathSetting};
 use crate::config::token::{RawToken, TokenSource};
 use sensorctl_core::roster::Role;
 
-/// The `[access]` section before validation.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawAccess {
-    pub token: RawToken,
-    pub local: Vec<Role>,
-    pub anyone: Vec<Role>,
-    pub certificate: String,
-    pub embed_in: Vec<String>,
-}
-
-impl Default for RawAccess {
-    fn default() -> Self {
-        Self {
-            token: RawToken::default(),
-            local: vec![Role::Read, Role::Write, Role::Admin],
-            anyone: Vec::new(),
-            certificate: String::new(),
-            embed_in: Vec::new(),
-        }
+settings! {
+    /// The `[access]` section before validation.
+    pub struct RawAccess {
+        pub token: RawToken = RawToken::default(),
+        pub local: Vec<Role> = vec![Role::Read, Role::Write, Role::Admin],
+        pub anyone: Vec<Role> = Vec::new(),
+        pub certificate: String = String::new(),
+        pub embed_in: Vec<String> = Vec::new(),
     }
 }
 

@@ -3,51 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use glob::Pattern;
 
 use crate::config::access::{AccessConfig, is_origin};
-use crate::config::duration::Span;
+use crate::config::declare::Ranges;
 use crate::config::error::ConfigError;
 use crate::config::findings::Findings;
 use crate::config::joined::ExplicitSettings;
 use crate::config::mqtt::{self, MqttConfig};
 use crate::config::node::{IN_MEMORY, NodeConfig};
-use crate::config::raw::RawUplink;
-use crate::config::raw::{RawLogFormat, RawNode};
+use crate::config::raw::{RawLogFormat, RawNode, RawUplink};
 use crate::config::token::TokenSource;
 use crate::config::{address, alarms, fusion, level, outputs, paths, receivers, units};
 use crate::tls::certificate;
-use sensorctl_core::archive::THINNED_AFTER;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::{
-    AlarmParams, ConsensusParams, GossipParams, LivenessParams, Params, UplinkParams, election_spread,
-};
+use sensorctl_core::params::{AlarmParams, Params};
 use sensorctl_core::roster::Role;
 use sensorctl_core::spelling::check_label;
 use sensorctl_runtime::telemetry::LogFormat;
-
-impl Findings<'_> {
-    fn duration(&mut self, section: &str, key: &str, value: Span, min: Duration, max: Duration) -> Duration {
-        if value.0 < min || value.0 > max {
-            self.add(&[section, key], format!("is {value}; it must be between {} and {}", Span(min), Span(max)));
-        }
-        value.0
-    }
-
-    fn count(&mut self, section: &str, key: &str, value: u64, min: u64, max: u64) -> usize {
-        if value < min || value > max {
-            self.add(&[section, key], format!("is {value}; it must be between {min} and {max}"));
-        }
-        value as usize
-    }
-}
-
-const MS: Duration = Duration::from_millis(1);
-const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3600);
-const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Checks everything and reports all findings at once.
 ///
@@ -74,22 +48,12 @@ pub(super) fn node(
     // `raw` stays as it was written, for `config show` and to find changes.
     let mut resolved = raw.clone().resolved(folder);
     let access = access(&resolved, &mut f);
-    let gossip = gossip(&raw, &mut f);
-    let liveness = liveness(&raw, &mut f);
-    let consensus = consensus(&raw, &mut f);
-    let top = top(&raw, &mut f);
-    let uplink = uplink(&raw, &mut f);
-    let clock_skew_max = f.duration("state", "clock_skew_max", raw.state.clock_skew_max, 100 * MS, HOUR);
-    let retain = f.duration("state", "retain", raw.state.retain, 10 * SECOND, 365 * DAY);
-    let store_interval = f.duration("state", "store_interval", raw.state.store_interval, 10 * MS, HOUR);
-    let frame_bytes_max = f.count("state", "frame_bytes_max", raw.state.frame_bytes_max, 3 << 20, 64 << 20);
-    if gossip.flush_bytes * 4 > frame_bytes_max {
-        f.add(
-            &["gossip", "flush_bytes"],
-            format!("is {}; keep it below a quarter of state.frame_bytes_max", gossip.flush_bytes),
-        );
-    }
-    let history_bytes_max = f.count("history", "size_max", raw.history.size_max, 16 << 20, 1 << 44) as u64;
+    raw.state.check_ranges("state", &mut f);
+    raw.history.check_ranges("history", &mut f);
+    raw.gossip.check(&raw.state, &mut f);
+    raw.liveness.check(&mut f);
+    raw.consensus.check(&mut f);
+    raw.hierarchy.check(&mut f);
     let [lowest, highest] = raw.node.protocol;
     if lowest == 0 || lowest > highest {
         f.add(
@@ -119,23 +83,13 @@ pub(super) fn node(
     let id = id.expect("checked above");
     let region = region.expect("checked above");
     let advertise = if raw.node.advertise.is_empty() { &raw.node.listen } else { &raw.node.advertise };
-    let params = Params {
+    let mut params = Params {
         region_label,
         api: (!raw.node.api.is_empty()).then(|| reached(&raw.node.api, advertise).into()),
         bootstrap: raw.cluster.bootstrap.iter().map(|addr| addr.as_str().into()).collect(),
         initial_voters: voters,
-        scope: raw.state.scope,
-        clock_skew_max,
-        retain,
-        store_interval,
-        frame_bytes_max,
-        gossip,
-        liveness,
-        consensus,
         fusion: rules,
         estimates: raw.fusion.in_checkpoints,
-        top,
-        uplink,
         versions: (lowest, highest),
         alarms: AlarmParams {
             rules: alarms.iter().map(|rule| rule.rule().clone()).collect(),
@@ -144,6 +98,12 @@ pub(super) fn node(
         software: crate::version::get().to_owned(),
         ..Params::new(&raw.cluster.name, id, region, advertise.as_str().into())
     };
+    raw.state.apply(&mut params);
+    raw.gossip.apply(&mut params.gossip);
+    raw.liveness.apply(&mut params.liveness);
+    raw.consensus.apply(&mut params.consensus);
+    raw.hierarchy.apply(&mut params);
+    params.uplink.metered = raw.node.uplink == RawUplink::Metered;
     let offset = raw.node.clock_offset.0.as_millis();
     Ok(NodeConfig {
         params,
@@ -153,7 +113,7 @@ pub(super) fn node(
         public_url: public_url.map(String::from),
         access,
         data_dir,
-        history_bytes_max: raw.history.keep.then_some(history_bytes_max),
+        history_bytes_max: raw.history.keep.then_some(raw.history.size_max),
         clock_offset_ms: i64::try_from(offset).unwrap_or(i64::MAX),
         log_level,
         log_format: match raw.log.format {
@@ -327,113 +287,6 @@ fn access(raw: &RawNode, f: &mut Findings<'_>) -> AccessConfig {
     let anyone = a.anyone.clone();
     let embed_in = a.embed_in.clone();
     AccessConfig { token, local, anyone, certificate, embed_in, file_with_secrets: None }
-}
-
-fn gossip(raw: &RawNode, f: &mut Findings<'_>) -> GossipParams {
-    let s = "gossip";
-    let g = &raw.gossip;
-    let params = GossipParams {
-        overlay_degree: f.count(s, "overlay_degree", g.overlay_degree, 2, 64),
-        cross_links: f.count(s, "cross_links", g.cross_links, 1, 32),
-        push_delay: f.duration(s, "push_delay", g.push_delay, Duration::ZERO, SECOND),
-        flush_bytes: f.count(s, "flush_bytes", g.flush_bytes, 4096, 16 << 20),
-        repair_interval: f.duration(s, "repair_interval", g.repair_interval, 10 * MS, HOUR),
-        settle_after: f.duration(s, "settle_after", g.settle_after, Duration::ZERO, HOUR),
-        sketch_symbols_max: f.count(s, "sketch_symbols_max", g.sketch_symbols_max, 64, 1 << 20),
-        redial_min: f.duration(s, "redial_min", g.redial_min, MS, HOUR),
-        redial_max: f.duration(s, "redial_max", g.redial_max, MS, HOUR),
-        swap_interval: f.duration(s, "swap_interval", g.swap_interval, 1000 * MS, 24 * HOUR),
-    };
-    if params.redial_max < params.redial_min {
-        f.add(&[s, "redial_max"], "is below gossip.redial_min");
-    }
-    params
-}
-
-fn liveness(raw: &RawNode, f: &mut Findings<'_>) -> LivenessParams {
-    let s = "liveness";
-    let l = &raw.liveness;
-    let params = LivenessParams {
-        keepalive_interval: f.duration(s, "keepalive_interval", l.keepalive_interval, 10 * MS, HOUR),
-        silence_max: f.duration(s, "silence_max", l.silence_max, 50 * MS, HOUR),
-        suspicion_timeout: f.duration(s, "suspicion_timeout", l.suspicion_timeout, 50 * MS, HOUR),
-    };
-    if params.silence_max < 2 * params.keepalive_interval {
-        let why = format!("is {}; keep it at twice liveness.keepalive_interval or more", l.silence_max);
-        f.add(&[s, "silence_max"], why);
-    }
-    params
-}
-
-fn consensus(raw: &RawNode, f: &mut Findings<'_>) -> ConsensusParams {
-    let s = "consensus";
-    let c = &raw.consensus;
-    let params = ConsensusParams {
-        election_spread: ConsensusParams::default().election_spread,
-        heartbeat_interval: f.duration(s, "heartbeat_interval", c.heartbeat_interval, 5 * MS, 60 * SECOND),
-        election_timeout: f.duration(s, "election_timeout", c.election_timeout, 25 * MS, 600 * SECOND),
-        checkpoint_interval: f.duration(s, "checkpoint_interval", c.checkpoint_interval, 50 * MS, DAY),
-        checkpoint_wait: f.duration(s, "checkpoint_wait", c.checkpoint_wait, 50 * MS, DAY),
-        voters_max: f.count(s, "voters_max", c.voters_max, 1, 15),
-        voter_replace_after: f.duration(s, "voter_replace_after", c.voter_replace_after, SECOND, 365 * DAY),
-        bodies_kept: f.count(s, "bodies_kept", c.bodies_kept, 1, 100_000),
-        documents_kept: f.duration(s, "documents_kept", c.documents_kept, THINNED_AFTER, 36_500 * DAY),
-    };
-    if params.election_timeout < 5 * params.heartbeat_interval {
-        let timeout = c.election_timeout;
-        let heartbeat = c.heartbeat_interval;
-        f.add(
-            &[s, "election_timeout"],
-            format!("is {timeout}; keep it at five times consensus.heartbeat_interval ({heartbeat}) or more"),
-        );
-    }
-    params
-}
-
-fn top(raw: &RawNode, f: &mut Findings<'_>) -> ConsensusParams {
-    let s = "hierarchy";
-    let h = &raw.hierarchy;
-    let least = h.election_timeout;
-    let most = h.election_timeout_max;
-    let params = ConsensusParams {
-        heartbeat_interval: f.duration(s, "heartbeat_interval", h.heartbeat_interval, 10 * MS, 60 * SECOND),
-        election_timeout: f.duration(s, "election_timeout", least, 50 * MS, 600 * SECOND),
-        election_spread: 0,
-        checkpoint_interval: f.duration(s, "checkpoint_interval", h.checkpoint_interval, 50 * MS, DAY),
-        ..ConsensusParams::top()
-    };
-    if params.election_timeout < 5 * params.heartbeat_interval {
-        let why = format!(
-            "is {least}; keep it at five times hierarchy.heartbeat_interval ({}) or more",
-            h.heartbeat_interval
-        );
-        f.add(&[s, "election_timeout"], why);
-    }
-    if most.0 < least.0 + least.0 / 10 || most.0 > 4 * least.0 {
-        let why = format!("is {most}; it must be between 1.1 and 4 times hierarchy.election_timeout ({least})");
-        f.add(&[s, "election_timeout_max"], why);
-        return params;
-    }
-    ConsensusParams { election_spread: election_spread(least.0, most.0), ..params }
-}
-
-fn uplink(raw: &RawNode, f: &mut Findings<'_>) -> UplinkParams {
-    let s = "hierarchy";
-    let h = &raw.hierarchy;
-    let params = UplinkParams {
-        // The transport ends a link that is silent for 30 s.
-        keepalive_interval: f.duration(s, "keepalive_interval", h.keepalive_interval, 10 * MS, 25 * SECOND),
-        silence_max: f.duration(s, "silence_max", h.silence_max, 50 * MS, HOUR),
-        metered: raw.node.uplink == RawUplink::Metered,
-        ..UplinkParams::default()
-    };
-    if params.silence_max < 2 * params.keepalive_interval {
-        f.add(
-            &[s, "silence_max"],
-            format!("is {}; keep it at twice hierarchy.keepalive_interval or more", h.silence_max),
-        );
-    }
-    params
 }
 
 /// Checks `[mqtt]`, and the sources, which may use its broker.

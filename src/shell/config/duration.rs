@@ -26,6 +26,10 @@ impl Span {
     pub const fn secs(secs: u64) -> Self {
         Self(Duration::from_secs(secs))
     }
+
+    pub(super) const fn days(days: u64) -> Self {
+        Self::secs(days * 24 * 3600)
+    }
 }
 
 impl fmt::Display for Span {

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
+use crate::config::declare::{Ranges, outside, settings};
 use crate::config::duration::Span;
 use crate::config::findings::Findings;
 use crate::config::sources::SourceConfig;
@@ -13,54 +12,30 @@ use sensorctl_core::fusion::params::{Edition, FusionParams, GroupRule, Rules, Se
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::id::{Channel, NodeId};
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawFusion {
-    pub ttl: Span,
-    /// For programs that fill in this type. The setting of a file is in `set_walk`.
-    #[serde(skip)]
-    pub walk: f64,
-    #[doc(hidden)]
-    #[serde(rename = "walk", skip_serializing_if = "Option::is_none")]
-    pub set_walk: Option<f64>,
-    pub coverage: f64,
-    pub method: Method,
-    pub exclude: Vec<String>,
-    pub in_checkpoints: bool,
-    pub diagnose: bool,
-    pub drift_after: Span,
-    pub battery_quantity: String,
-    pub battery_min: f64,
-    pub smoothing: f64,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub group: Vec<GroupRule>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub sensor: Vec<SensorRule>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub derived: Vec<DerivedRule>,
-}
-
-impl Default for RawFusion {
-    fn default() -> Self {
-        let p = FusionParams::default();
-        let c = FusionConfig::default();
-        Self {
-            ttl: Span::millis(p.ttl_ms),
-            walk: p.walk,
-            set_walk: None,
-            coverage: p.coverage,
-            method: p.method,
-            exclude: p.exclude,
-            in_checkpoints: true,
-            diagnose: c.diagnose,
-            drift_after: Span(c.drift_after),
-            battery_quantity: c.battery_quantity,
-            battery_min: c.battery_min,
-            smoothing: c.smoothing,
-            group: Vec::new(),
-            sensor: Vec::new(),
-            derived: Vec::new(),
-        }
+settings! {
+    pub struct RawFusion {
+        pub ttl: Span = Span::millis(FusionParams::default().ttl_ms); within Span::millis(10)..=Span::days(365),
+        /// For programs that fill in this type. The setting of a file is in `set_walk`.
+        #[serde(skip)]
+        pub walk: f64 = FusionParams::default().walk,
+        #[doc(hidden)]
+        #[serde(rename = "walk", skip_serializing_if = "Option::is_none")]
+        pub set_walk: Option<f64> = None,
+        pub coverage: f64 = FusionParams::default().coverage,
+        pub method: Method = FusionParams::default().method,
+        pub exclude: Vec<String> = FusionParams::default().exclude,
+        pub in_checkpoints: bool = true,
+        pub diagnose: bool = FusionConfig::default().diagnose,
+        pub drift_after: Span = Span(FusionConfig::default().drift_after); within Span::secs(1)..=Span::days(365),
+        pub battery_quantity: String = FusionConfig::default().battery_quantity,
+        pub battery_min: f64 = FusionConfig::default().battery_min,
+        pub smoothing: f64 = FusionConfig::default().smoothing; within 0.0..=1000.0,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub group: Vec<GroupRule> = Vec::new(),
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub sensor: Vec<SensorRule> = Vec::new(),
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub derived: Vec<DerivedRule> = Vec::new(),
     }
 }
 
@@ -71,22 +46,13 @@ pub(super) fn check(
     sources: &[SourceConfig],
     f: &mut Findings<'_>,
 ) -> (Rules, FusionConfig) {
-    for (key, span, min) in [("ttl", r.ttl, 10), ("drift_after", r.drift_after, 1000)] {
-        let least = Duration::from_millis(min);
-        let most = Duration::from_secs(365 * 24 * 3600);
-        if span.0 < least || span.0 > most {
-            f.add(&["fusion", key], format!("is {span}; it must be between {} and {}", Span(least), Span(most)));
-        }
-    }
+    r.check_ranges("fusion", f);
     let walk = r.set_walk.unwrap_or(r.walk);
-    for (key, value, max) in
-        [("walk", walk, 1000.0), ("coverage", r.coverage, 1000.0), ("smoothing", r.smoothing, 1000.0)]
-    {
-        let positive = key != "coverage" || value > 0.0;
-        if !(0.0..=max).contains(&value) || !positive {
-            let range = if key == "coverage" { "above 0 and at most" } else { "between 0 and" };
-            f.add(&["fusion", key], format!("is {value}; it must be {range} {max}"));
-        }
+    if let Some((key, why)) = outside("walk", &walk, 0.0..=1000.0) {
+        f.add(&["fusion", key], why);
+    }
+    if !(r.coverage > 0.0 && r.coverage <= 1000.0) {
+        f.add(&["fusion", "coverage"], format!("is {}; it must be above 0 and at most 1000", r.coverage));
     }
     if !r.battery_min.is_finite() || r.battery_min < 0.0 {
         f.add(&["fusion", "battery_min"], format!("is {}; it must not be negative", r.battery_min));

@@ -18,12 +18,14 @@ pub mod receivers;
 #[doc(hidden)]
 pub mod rules;
 pub mod sources;
+pub mod tuning;
 pub mod units;
 pub mod joined;
 
 mod access;
 mod check;
 pub(crate) mod credentials;
+mod declare;
 mod duration;
 mod error;
 mod findings;

@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-
 use crate::config::address;
 use crate::config::credentials::Credentials;
+use crate::config::declare::settings;
 use crate::config::findings::Findings;
 use crate::config::path_settings::{self, PathSetting};
 use sensorctl_core::pattern::Pattern;
@@ -15,30 +14,16 @@ const PORTS: [u16; 2] = [1883, 8883];
 /// Maximum length of the topic prefix.
 const PREFIX_BYTES_MAX: usize = 200;
 
-/// The `[mqtt]` section before validation.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RawMqtt {
-    pub server: String,
-    pub user: String,
-    pub password_file: String,
-    pub ca_file: String,
-    pub sensors: String,
-    pub prefix: String,
-    pub discovery: String,
-}
-
-impl Default for RawMqtt {
-    fn default() -> Self {
-        Self {
-            server: String::new(),
-            user: String::new(),
-            password_file: String::new(),
-            ca_file: String::new(),
-            sensors: String::new(),
-            prefix: String::new(),
-            discovery: "homeassistant".into(),
-        }
+settings! {
+    /// The `[mqtt]` section before validation.
+    pub struct RawMqtt {
+        pub server: String = String::new(),
+        pub user: String = String::new(),
+        pub password_file: String = String::new(),
+        pub ca_file: String = String::new(),
+        pub sensors: String = String::new(),
+        pub prefix: String = String::new(),
+        pub discovery: String = "homeassistant".into(),
     }
 }
 

@@ -72,6 +72,19 @@ fn values_out_of_range_and_contradictions_are_all_reported_at_once() {
 }
 
 #[test]
+fn the_largest_values_are_refused_without_overflow() {
+    for (section, key, value) in [
+        ("gossip", "flush_bytes", "9223372036854775807"),
+        ("consensus", "heartbeat_interval", "\"2562047788015215h\""),
+        ("hierarchy", "election_timeout", "\"2562047788015215h\""),
+    ] {
+        let found = error(&format!("{MINIMAL}[{section}]\n{key} = {value}\n"));
+        assert!(found.starts_with(&format!("node.toml:6: {section}.{key} is ")), "{found}");
+        assert!(found.contains("it must be between"), "{found}");
+    }
+}
+
+#[test]
 fn a_node_that_cannot_discover_peers_is_refused() {
     assert!(error("").contains("cluster.voters must list the cluster's initial voters"));
     assert!(error("[cluster.voters]\nmain = [\"gw-1\", \"gw-2\"]\n").contains("cluster.bootstrap is empty"));

@@ -54,10 +54,8 @@ pub mod config {
     }
     pub mod raw {
         pub use crate::config::fusion::RawFusion;
-        pub use crate::config::raw::{
-            RawCluster, RawConsensus, RawGossip, RawHierarchy, RawHistory, RawIdentity, RawLiveness, RawLog,
-            RawLogFormat, RawNode, RawState,
-        };
+        pub use crate::config::raw::{RawCluster, RawIdentity, RawLog, RawLogFormat, RawNode};
+        pub use crate::config::tuning::{RawConsensus, RawGossip, RawHierarchy, RawHistory, RawLiveness, RawState};
     }
     pub mod sources {
         pub use crate::config::load::sources as load;

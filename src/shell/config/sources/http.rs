@@ -1,7 +1,5 @@
 //! Devices that serve JSON over HTTP, and the settings common to all sources that fetch a page.
 
-use serde::{Deserialize, Serialize};
-
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};

@@ -10,6 +10,7 @@ use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout};
 use crate::config::address;
+use crate::config::declare::settings;
 use crate::config::duration::Span;
 use crate::config::path_settings::{PathKind, PathSetting};
 use crate::formats::registers::{Order, Table, Type};
@@ -81,63 +82,43 @@ pub enum Parity {
     Odd,
 }
 
-/// A value to read from a device. One of the first four fields gives its address.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Register {
-    /// Address of a read-only input register.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub input: Option<u32>,
-    /// Address of a writable holding register.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub holding: Option<u32>,
-    /// Address of a coil, a writable bit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub coil: Option<u32>,
-    /// Address of a discrete input, a read-only bit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub discrete: Option<u32>,
-    /// The channel that it feeds.
-    pub channel: String,
-    /// Its unit.
-    pub unit: String,
-    /// Its data type.
-    #[serde(rename = "type")]
-    pub kind: Type,
-    /// The byte order.
-    pub order: Order,
-    /// The factor applied to the raw value.
-    pub scale: f64,
-    /// The offset added after scaling.
-    pub offset: f64,
-    /// The device's sentinel for a missing value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub none: Option<f64>,
-    /// The single bit to use as the value; bit 0 is the least significant.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub bit: Option<u8>,
-    /// The register of the same table that holds a power of ten by which the number is multiplied too.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub scale_register: Option<u16>,
-}
-
-impl Default for Register {
-    fn default() -> Self {
-        Self {
-            input: None,
-            holding: None,
-            coil: None,
-            discrete: None,
-            channel: String::new(),
-            unit: String::new(),
-            kind: Type::default(),
-            order: Order::default(),
-            scale: 1.0,
-            offset: 0.0,
-            none: None,
-            bit: None,
-            scale_register: None,
-        }
+settings! {
+    /// A value to read from a device. One of the first four fields gives its address.
+    pub struct Register {
+        /// Address of a read-only input register.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub input: Option<u32> = None,
+        /// Address of a writable holding register.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub holding: Option<u32> = None,
+        /// Address of a coil, a writable bit.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub coil: Option<u32> = None,
+        /// Address of a discrete input, a read-only bit.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub discrete: Option<u32> = None,
+        /// The channel that it feeds.
+        pub channel: String = String::new(),
+        /// Its unit.
+        pub unit: String = String::new(),
+        /// Its data type.
+        #[serde(rename = "type")]
+        pub kind: Type = Type::default(),
+        /// The byte order.
+        pub order: Order = Order::default(),
+        /// The factor applied to the raw value.
+        pub scale: f64 = 1.0,
+        /// The offset added after scaling.
+        pub offset: f64 = 0.0,
+        /// The device's sentinel for a missing value.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub none: Option<f64> = None,
+        /// The single bit to use as the value; bit 0 is the least significant.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub bit: Option<u8> = None,
+        /// The register of the same table that holds a power of ten by which the number is multiplied too.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub scale_register: Option<u16> = None,
     }
 }
 

@@ -1,7 +1,5 @@
 //! Devices that publish by MQTT: to a broker, or to the gateway itself.
 
-use serde::{Deserialize, Serialize};
-
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, interval, listen, picked_channels, picks};

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use reqwest::Url;
-use serde::{Deserialize, Serialize};
-
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, channel, interval};
 use crate::config::credentials::Credentials;
+use crate::config::declare::settings;
 use crate::config::duration::Span;
 use crate::config::path_settings::{PathKind, PathSetting};
+use reqwest::Url;
 
 /// The URL scheme and default port of OPC UA.
 const SCHEME: &str = "opc.tcp://";
@@ -34,25 +33,19 @@ source_settings! {
     }
 }
 
-/// A numeric variable on a server.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Variable {
-    /// Its NodeId, as in `ns=2;s=Boiler.Temp`.
-    pub node: String,
-    /// The channel that it feeds.
-    pub channel: String,
-    /// Its unit, if the server does not know it.
-    pub unit: String,
-    /// The factor applied to the raw value.
-    pub scale: f64,
-    /// The offset added after scaling.
-    pub offset: f64,
-}
-
-impl Default for Variable {
-    fn default() -> Self {
-        Self { node: String::new(), channel: String::new(), unit: String::new(), scale: 1.0, offset: 0.0 }
+settings! {
+    /// A numeric variable on a server.
+    pub struct Variable {
+        /// Its NodeId, as in `ns=2;s=Boiler.Temp`.
+        pub node: String = String::new(),
+        /// The channel that it feeds.
+        pub channel: String = String::new(),
+        /// Its unit, if the server does not know it.
+        pub unit: String = String::new(),
+        /// The factor applied to the raw value.
+        pub scale: f64 = 1.0,
+        /// The offset added after scaling.
+        pub offset: f64 = 0.0,
     }
 }
 

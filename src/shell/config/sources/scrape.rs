@@ -1,14 +1,12 @@
 //! Exporters that are made for Prometheus.
 
-use glob::Pattern;
-use serde::{Deserialize, Serialize};
-
 use super::http::WebSettings;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, interval, prefix};
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
 use crate::config::path_settings::{self, PathSetting};
+use glob::Pattern;
 
 source_settings! {
     /// An exporter, and the metrics to scrape from it.

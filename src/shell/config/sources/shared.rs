@@ -54,16 +54,10 @@ macro_rules! source_settings {
         [$(#[$doc:meta])* pub struct $settings:ident]
         [$($(#[$attr:meta])* pub $field:ident: $type:ty = $default:expr,)*]
     ) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-        #[serde(default, deny_unknown_fields)]
-        pub struct $settings {
-            $($(#[$attr])* pub $field: $type,)*
-        }
-
-        impl Default for $settings {
-            fn default() -> Self {
-                Self { $($field: $default,)* }
+        $crate::config::declare::settings! {
+            $(#[$doc])*
+            pub struct $settings {
+                $($(#[$attr])* pub $field: $type = $default,)*
             }
         }
     };

@@ -1,7 +1,5 @@
 //! Weather stations that upload to the gateway.
 
-use serde::{Deserialize, Serialize};
-
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
 use super::source::{Finding, ReadingDefaults, Source, listen, prefix};
