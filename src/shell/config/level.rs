@@ -15,17 +15,16 @@ const LEVELS: &[(&str, &[&str])] = &[
 /// Crates of this program that log. A filter may name a crate, or a prefix of its name, without a level.
 const CRATES: &[&str] = &["sensorctl", "hyper_util"];
 
+/// A filter that is invalid, or names neither a level nor a log target, which would silence everything.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error(
+    "is {0:?}; write error, warn, info, debug, trace or off, or add modules, as in \"info,sensorctl::shell=debug\""
+)]
+pub(super) struct InvalidFilter(String);
+
 /// The tracing filter that `text` means.
-///
-/// # Errors
-/// If the filter is invalid, or names neither a level nor a log target, which would silence everything.
-pub(super) fn filter(text: &str) -> Result<String, String> {
-    let wrong = || {
-        format!(
-            "is {text:?}; write error, warn, info, debug, trace or off, or add modules, as in \
-             \"info,sensorctl::shell=debug\""
-        )
-    };
+pub(super) fn filter(text: &str) -> Result<String, InvalidFilter> {
+    let wrong = || InvalidFilter(text.to_owned());
     let filter = if text.contains('[') {
         // The fields of a span may hold commas of their own.
         text.to_owned()
@@ -81,7 +80,7 @@ mod tests {
     #[test]
     fn an_unknown_level_that_would_disable_logging_is_refused() {
         for text in ["verbose", "wran", "info;debug", "sensorctl=loud"] {
-            let message = filter(text).unwrap_err();
+            let message = filter(text).unwrap_err().to_string();
             assert!(message.contains(text) && message.contains("error, warn, info"), "{message}");
         }
     }

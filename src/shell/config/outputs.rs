@@ -165,7 +165,7 @@ pub(super) fn check(outputs: &mut [OutputConfig], has_history: bool, f: &mut Fin
             add("name", "is used by another output or by [mqtt]; choose another".to_owned());
         }
         if let Err(why) = proxy::check(&output.proxy) {
-            add("proxy", why);
+            add("proxy", why.to_string());
         } else if !output.proxy.is_empty() && output.kind == OutputKind::Nats {
             add("proxy", "is for HTTP, which NATS does not use; remove it".to_owned());
         }

@@ -2,16 +2,14 @@
 
 use reqwest::Url;
 
+#[derive(Debug, thiserror::Error)]
+#[error("is not a proxy address; write http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT")]
+pub(super) struct InvalidProxy;
+
 /// Checks the address of a proxy. An empty one means none.
-///
-/// # Errors
-/// A description of the accepted form.
-pub(crate) fn check(proxy: &str) -> Result<(), String> {
+pub(super) fn check(proxy: &str) -> Result<(), InvalidProxy> {
     let is_valid = |url: Url| url.scheme() == "http" && url.has_host() && url.path() == "/";
-    if proxy.is_empty() || proxy.parse().is_ok_and(is_valid) {
-        return Ok(());
-    }
-    Err("is not a proxy address; write http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT".to_owned())
+    if proxy.is_empty() || proxy.parse().is_ok_and(is_valid) { Ok(()) } else { Err(InvalidProxy) }
 }
 
 /// The address without its user and password.

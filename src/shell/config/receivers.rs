@@ -211,17 +211,19 @@ pub(crate) fn is_web_address(text: &str) -> bool {
     text.parse().is_ok_and(|url: Url| matches!(url.scheme(), "http" | "https") && url.has_host())
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("must be like https://sensors.example.org, without login or query, in at most {PUBLIC_URL_BYTES_MAX} bytes")]
+pub(super) struct InvalidPublicUrl;
+
 /// Reads `node.public_url`, for the links in notifications. The result ends with a slash.
-pub(super) fn public_url(text: &str) -> Result<Option<Url>, String> {
+pub(super) fn public_url(text: &str) -> Result<Option<Url>, InvalidPublicUrl> {
     if text.is_empty() {
         return Ok(None);
     }
     let is_plain = is_web_address(text) && !text.contains(['?', '#', '@', '&']);
     match format!("{}/", text.trim_end_matches('/')).parse::<Url>() {
         Ok(url) if is_plain && url.as_str().len() <= PUBLIC_URL_BYTES_MAX => Ok(Some(url)),
-        _ => Err(format!(
-            "must be like https://sensors.example.org, without login or query, in at most {PUBLIC_URL_BYTES_MAX} bytes"
-        )),
+        _ => Err(InvalidPublicUrl),
     }
 }
 
@@ -304,7 +306,7 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
     }
     for (key, body) in [("body", &send.body), ("body_resolved", &send.body_resolved)] {
         if let Err(why) = body_template::check(body) {
-            add(key, &why);
+            add(key, &why.to_string());
         }
         if body_template::has_token(body) && send.token_file.is_empty() {
             add(key, "has {{token}}, which needs a token_file");
@@ -320,7 +322,7 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
         add("send_resolved", "would leave alerts firing in Alertmanager; set it on the receivers there");
     }
     if let Err(why) = proxy::check(&send.proxy) {
-        add("proxy", &why);
+        add("proxy", &why.to_string());
     }
     if send.heartbeat.is_some_and(|every| !(HEARTBEAT_MIN..=HEARTBEAT_MAX).contains(&every.0)) {
         add("heartbeat", &format!("must be between {} and {}", Span(HEARTBEAT_MIN), Span(HEARTBEAT_MAX)));

@@ -24,14 +24,18 @@ fn parts(template: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     })
 }
 
+/// A field that no message has. The message follows the name of the setting.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("has {{{{{field}}}}}; the fields are {}", FIELDS.replace(' ', ", "))]
+pub(crate) struct UnknownField {
+    field: String,
+}
+
 /// Checks that a template uses only known fields.
-///
-/// # Errors
-/// The first unknown field, and the list of valid fields.
-pub(crate) fn check(template: &str) -> Result<(), String> {
+pub(crate) fn check(template: &str) -> Result<(), UnknownField> {
     let unknown =
         parts(template).filter_map(|(_, field)| field).find(|field| !FIELDS.split(' ').any(|it| it == *field));
-    unknown.map_or(Ok(()), |field| Err(format!("has {{{{{field}}}}}; the fields are {}", FIELDS.replace(' ', ", "))))
+    unknown.map_or(Ok(()), |field| Err(UnknownField { field: field.to_owned() }))
 }
 
 /// Whether a template has the token in it.
