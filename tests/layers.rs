@@ -104,9 +104,9 @@ fn imports_of_runtime_shell_and_command_line_point_down_only() {
 
 #[test]
 fn modules_never_import_each_other_in_a_cycle() {
-    let shell = ["api", "connect", "formats", "http/auth", "http/routes", "outputs", "sensors", "status"];
     let others =
         ["values", "fusion", "core", "core/node", "sim", "lab", "cli/client", "cli/local", "cli/print", "cli/verbs"];
+    let shell = ["api", "config", "connect", "formats", "http/auth", "http/routes", "outputs", "sensors", "status"];
     for folder in shell.map(|folder| format!("shell/{folder}")).iter().map(String::as_str).chain(others) {
         let cycles = in_cycles(imports(folder));
         assert!(cycles.is_empty(), "{folder}: {cycles:#?}");

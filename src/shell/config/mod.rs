@@ -1,46 +1,49 @@
 //! Configuration: TOML is validated into a [`NodeConfig`] once, at startup, and trusted afterwards.
 //!
-//! [`raw`] has the file schema and defaults, [`mod@check`] the validation, and [`cluster`] local clusters. Precedence:
-//! flag, environment, file, default.
+//! Precedence: flag, environment, file, default. A module imports only those listed before it.
 
+// Values as people write them.
 pub mod address;
-pub mod alarms;
-pub mod cluster;
-pub mod files;
-#[doc(hidden)]
-pub mod load;
-pub mod mqtt;
-pub mod outputs;
+pub(crate) mod credentials;
+mod duration;
+pub(crate) mod hours;
+mod level;
 pub mod paths;
-pub mod raw;
+mod path_settings;
+pub mod files;
+mod proxy;
+mod token;
+// Errors with their lines.
+mod error;
+mod text;
+mod locator;
+mod findings;
+// The sections of a file, each with its defaults and checks.
+mod declare;
+mod access;
+pub mod tuning;
+pub mod mqtt;
+pub mod sources;
+pub mod fusion;
 #[doc(hidden)]
 pub mod receivers;
+pub mod alarms;
+pub mod outputs;
+pub mod units;
+// A gateway's file as a whole.
+pub mod raw;
+mod parse;
+mod overrides;
+pub mod joined;
+mod origin;
+mod node;
+mod check;
+#[doc(hidden)]
+pub mod load;
+// Other files.
+pub mod cluster;
 #[doc(hidden)]
 pub mod rules;
-pub mod sources;
-pub mod tuning;
-pub mod units;
-pub mod joined;
-
-mod access;
-mod check;
-pub(crate) mod credentials;
-mod declare;
-mod duration;
-mod error;
-mod findings;
-pub mod fusion;
-pub(crate) mod hours;
-mod proxy;
-mod level;
-mod node;
-mod overrides;
-mod parse;
-mod path_settings;
-mod origin;
-mod locator;
-mod text;
-mod token;
 
 use std::path::Path;
 
