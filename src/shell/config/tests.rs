@@ -176,6 +176,14 @@ fn the_shipped_clusters_are_valid_and_what_is_generated_by_default() {
 }
 
 #[test]
+fn no_shipped_cluster_lacks_a_file() {
+    let configs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs");
+    for file in ["demo.toml", "flat-3.toml", "lab-replay.toml", "regions-3x3.toml"] {
+        assert_eq!(check(&configs.join(file)), Ok((ConfigKind::Cluster, Vec::new())), "{file}");
+    }
+}
+
+#[test]
 fn a_cluster_says_which_of_its_nodes_is_wrong() {
     let text = "name = \"lab\"\n[defaults.consensus]\nvoters_max = 0\n[[nodes]]\nid = \"gw-1\"\n";
     let error = ClusterConfig::parse(text, "lab.toml").unwrap_err().to_string();
