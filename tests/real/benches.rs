@@ -1,7 +1,7 @@
 //! The benchmarks run and report consistent figures. No test asserts a speed.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -239,19 +239,10 @@ fn fusing_is_measured_on_simulated_sensors_whose_truth_is_known() {
     assert!(html.contains("<svg") && !html.contains("http://") && !html.contains("https://"), "it needs nothing else");
 }
 
-/// The recorded office: next to the checkout, or where SENSORCTL_DATA says.
-fn data() -> Option<PathBuf> {
-    let default_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/data");
-    let from_env = std::env::var_os("SENSORCTL_DATA").map(PathBuf::from);
-    from_env.into_iter().chain([default_dir]).find(|dir| dir.join("intel-lab-nodes.csv").is_file())
-}
-
 #[test]
+#[ignore = "reads the Intel Lab Data in the folder that SENSORCTL_DATA names"]
 fn a_recorded_office_is_fused_and_sunlit_sensors_are_not_marked_faulty() {
-    let Some(data) = data() else {
-        eprintln!("SKIPPED: no recording in ../shared/data, and SENSORCTL_DATA names none");
-        return;
-    };
+    let data = PathBuf::from(std::env::var_os("SENSORCTL_DATA").expect("SENSORCTL_DATA names a folder"));
     let c = Cluster::prepare();
     let file = |name: &str| data.join(name).display().to_string();
     let (recording, positions) = (file("intel-lab-2004-03-04-05.csv.gz"), file("intel-lab-nodes.csv"));

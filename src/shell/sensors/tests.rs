@@ -511,14 +511,10 @@ async fn a_recording_that_is_not_there_is_an_error_in_status() {
 }
 
 #[test]
+#[ignore = "reads the Intel Lab Data in the folder that SENSORCTL_DATA names"]
 fn a_real_recording_is_read() {
-    let folder = std::env::var_os("SENSORCTL_DATA").map(PathBuf::from);
-    let folder = folder.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data"));
+    let folder = PathBuf::from(std::env::var_os("SENSORCTL_DATA").expect("SENSORCTL_DATA names a folder"));
     let path = folder.join("intel-lab-2004-03-04-05.csv.gz");
-    if !path.exists() {
-        eprintln!("SKIPPED: {} is not there", path.display());
-        return;
-    }
     let (good, bad) = rows(&path, &ReplaySource::default());
     assert_eq!((good.len(), bad.len()), (1000, 0));
     assert_eq!(good[0].channel.as_str(), "mote-43/temperature");
