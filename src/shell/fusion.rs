@@ -10,13 +10,12 @@ use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::regions::Regions;
-use sensorctl_core::fusion::diagnosis::Peers;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate, Status, Subject};
 use sensorctl_core::fusion::groups::{GroupKey, Groups, is_meant};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::fusion::smooth::Smoother;
-use sensorctl_core::id::{Channel, RegionId};
+use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::{Entry, Key};
@@ -31,8 +30,6 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval for draining changes between queries.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
-/// Sensors that an estimate must use to serve as a reference for one of them.
-const PEERS_MIN: u64 = 3;
 
 /// An estimate for display, optionally with contributions or smoothing.
 #[derive(Clone, Debug)]
@@ -77,7 +74,7 @@ impl EstimateFilter {
 /// Maintains groups of the newest readings while they are being queried. Cheap to clone.
 #[derive(Clone)]
 pub struct Fuser {
-    node: NodeHandle,
+    pub(crate) node: NodeHandle,
     smoothing: f64,
     state: Arc<AsyncMutex<Option<Subscribed>>>,
 }
@@ -161,31 +158,6 @@ impl Fuser {
             groups.of(sensor).iter().any(|(key, region)| wanted.takes(&key.subject(Some(region), None)))
         };
         Ok(groups.sensors().map(|(sensor, _)| sensor).filter(|sensor| is_wanted(sensor)).cloned().collect())
-    }
-
-    /// For each of these local sensors that has enough peers, their estimates in its unit: one per group.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if the node has stopped.
-    pub async fn peers_of(&self, sensors: &[(Channel, Option<String>)]) -> Result<Vec<Option<Peers>>, AskError> {
-        let mut state = self.state.lock().await;
-        let now = self.catch_up(&mut state).await?;
-        let groups = &state.as_ref().expect("the state was just updated").groups;
-        let node = &self.node.params().node;
-        let mut estimated: BTreeMap<&GroupKey, Estimate> = BTreeMap::new();
-        let peers = sensors.iter().map(|(channel, unit)| {
-            let memberships = groups.of(&Sensor { node: node.clone(), channel: channel.clone() });
-            // A rule's group is stronger evidence of being peers than a shared name.
-            let is_derived = |key: &GroupKey| key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
-            memberships.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
-                let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
-                // Two accepted sensors suffice, so that a faulty sensor in a group of three is compared with the other
-                // two.
-                let is_enough = estimate.status == Status::Ok && estimate.n >= PEERS_MIN && estimate.used >= 2;
-                if is_enough { Peers::of(estimate, unit.as_deref()) } else { None }
-            })
-        });
-        Ok(peers.collect())
     }
 
     /// Calls `inspect` with the groups and the node's wall time.

@@ -12,5 +12,4 @@ pub mod opcua;
 pub mod parquet;
 pub mod remote_write;
 pub mod s3;
-pub mod tls;
 pub mod web;

@@ -1,5 +1,6 @@
 //! Released functions and types whose successors have another signature.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,16 +15,22 @@ use crate::connect::http;
 use crate::connect::login::Login;
 use crate::connect::s3::Bucket;
 use crate::connect::web::Target;
+use crate::fusion::Fuser;
 use crate::status::health::Health;
 use crate::text::chain;
 use crate::tls::ca_file;
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::effect::StopReason;
+use sensorctl_core::fusion::diagnosis::Peers;
+use sensorctl_core::fusion::estimate::{Estimate, Status};
+use sensorctl_core::fusion::groups::GroupKey;
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::Channel;
 use sensorctl_core::params::Params;
 use sensorctl_runtime::access::Keyring;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::history::History;
-use sensorctl_runtime::runner::{self, NodeHandle, Observer, StopError};
+use sensorctl_runtime::runner::{self, AskError, NodeHandle, Observer, StopError};
 use sensorctl_runtime::storage::Opened;
 use sensorctl_runtime::transport::Listener;
 
@@ -103,5 +110,36 @@ impl Health {
     /// Another name for [`Health::publish`].
     pub async fn tell(self) {
         self.publish().await;
+    }
+}
+
+/// Sensors that an estimate must use to serve as a reference for one of them.
+const PEERS_MIN: u64 = 3;
+
+impl Fuser {
+    /// For each of these local sensors that has enough peers, their estimates in its unit: one per group.
+    ///
+    /// # Errors
+    /// [`AskError::Stopped`] if the node has stopped.
+    pub async fn peers_of(&self, sensors: &[(Channel, Option<String>)]) -> Result<Vec<Option<Peers>>, AskError> {
+        let node = &self.node.params().node;
+        self.with_groups(|groups, now| {
+            let mut estimated: BTreeMap<&GroupKey, Estimate> = BTreeMap::new();
+            let peers = sensors.iter().map(|(channel, unit)| {
+                let memberships = groups.of(&Sensor { node: node.clone(), channel: channel.clone() });
+                // A rule's group is stronger evidence of being peers than a shared name.
+                let is_derived =
+                    |key: &GroupKey| key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
+                memberships.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
+                    let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
+                    // Two accepted sensors suffice, so that a faulty sensor in a group of three is compared with the other
+                    // two.
+                    let is_enough = estimate.status == Status::Ok && estimate.n >= PEERS_MIN && estimate.used >= 2;
+                    if is_enough { Peers::of(estimate, unit.as_deref()) } else { None }
+                })
+            });
+            peers.collect()
+        })
+        .await
     }
 }

@@ -3,6 +3,7 @@
 //! When a listed item moves or is renamed, change its line here. New items are not added.
 
 mod adapters;
+mod connect_adapters;
 
 pub mod access {
     pub use sensorctl_runtime::access::{Identity, IdentityError, Keyring, Kind, Secret, Token, TokenError};
@@ -103,11 +104,12 @@ pub mod connect {
         pub use crate::connect::s3::Bucket;
     }
     pub mod tls {
-        pub use crate::connect::tls::secure;
         pub use crate::released::adapters::hinted;
+        pub use crate::released::connect_adapters::secure;
     }
     pub mod web {
-        pub use crate::connect::web::{Answer, Target, ask};
+        pub use crate::connect::web::Target;
+        pub use crate::released::connect_adapters::{Answer, ask};
     }
 }
 
