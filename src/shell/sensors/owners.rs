@@ -13,7 +13,7 @@ struct Owner {
     /// The source's name, while the source runs.
     source: Weak<String>,
     /// The `device` of its readings.
-    sensor: Option<Arc<str>>,
+    reading_device: Option<Arc<str>>,
     /// The sensor's key within the source.
     key: Option<Arc<str>>,
 }
@@ -31,14 +31,18 @@ impl Claims {
     }
 
     /// Takes a channel, unless another source feeds it from another sensor.
-    pub(super) fn claim(&self, channel: &Channel, sensor: Option<&Arc<str>>, key: Option<&Arc<str>>) -> bool {
+    pub(super) fn claim(&self, channel: &Channel, reading_device: Option<&Arc<str>>, key: Option<&Arc<str>>) -> bool {
         let mut owners = self.owners.0.lock().expect("the lock is not poisoned");
         match owners.get(channel) {
-            Some(owner) if self.is_other(owner) => owner.sensor.as_ref() == sensor,
+            Some(owner) if self.is_other(owner) => owner.reading_device.as_ref() == reading_device,
             _ => {
                 owners.insert(
                     channel.clone(),
-                    Owner { source: Arc::downgrade(&self.source), sensor: sensor.cloned(), key: key.cloned() },
+                    Owner {
+                        source: Arc::downgrade(&self.source),
+                        reading_device: reading_device.cloned(),
+                        key: key.cloned(),
+                    },
                 );
                 true
             }

@@ -3,7 +3,7 @@
 //! | a message | effect |
 //! |---|---|
 //! | has a known sensor | it keeps its channel |
-//! | has a new sensor whose name is taken, or one whose position in a list has changed | its channel gets a digest |
+//! | has a new sensor whose name is taken, or one whose position in a list has changed | its channel gets a digest: see `naming` |
 //! | copies a sensor that has another channel | it is skipped |
 //! | has no number for a sensor, or lacks one that the device always lists | that sensor is bad, once |
 //!
@@ -51,15 +51,17 @@ pub(super) struct TrackedSensor {
     /// The channel that the sensor would have without a name collision.
     named: Option<Channel>,
     /// See [`Measured::key`].
-    sensor: Option<Arc<str>>,
+    #[serde(rename = "sensor")]
+    key: Option<Arc<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     entry_id: Option<Arc<str>>,
     /// The profile that has made that key. Absent in the files of released versions.
     profile: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     shape: Vec<u64>,
-    /// The `device` of its readings.
-    vote: Option<Arc<str>>,
+    /// The `device` of its readings: sensors with the same one count once in an estimate.
+    #[serde(rename = "vote")]
+    reading_device: Option<Arc<str>>,
     unit: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quantity: Option<Arc<str>>,
@@ -91,7 +93,7 @@ impl TrackedSensor {
     pub(super) fn label(&self, reading: Reading) -> Reading {
         Reading {
             unit: self.unit.clone(),
-            device: self.vote.clone(),
+            device: self.reading_device.clone(),
             quantity: self.quantity.clone(),
             interval_s: self.interval_s,
             machine: self.machine,
@@ -133,7 +135,7 @@ impl Tracker {
     pub(super) fn restore(mut known: BTreeMap<Channel, TrackedSensor>, claims: Claims, now: Wall) -> Self {
         for (channel, known) in &mut known {
             known.times.heard = Wall::from_millis(now.as_millis().saturating_sub(1));
-            claims.claim(channel, known.vote.as_ref(), known.sensor.as_ref());
+            claims.claim(channel, known.reading_device.as_ref(), known.key.as_ref());
         }
         Self { known, claims, is_changed: false }
     }
@@ -172,7 +174,7 @@ impl Tracker {
             known.unit.clone_from(&reading.unit);
             self.is_changed = true;
         }
-        known.vote.clone_from(&reading.device);
+        known.reading_device.clone_from(&reading.device);
         known.quantity.clone_from(&reading.quantity);
         known.interval_s = reading.interval_s;
         known.machine = reading.machine;
@@ -195,7 +197,7 @@ impl Tracker {
     /// The readings of a message that has arrived `now`, and bad ones for what it lacks.
     pub(super) fn take(&mut self, message: &mut Decoded, now: Wall) -> Readings {
         if message.is_copy && !message.is_picked {
-            let is_read = |value: &Measured| self.fed().any(|(_, known)| known.vote == value.reading.device);
+            let is_read = |value: &Measured| self.fed().any(|(_, known)| known.reading_device == value.reading.device);
             message.skip("another topic has it too", |value| self.get(&value.channel).is_none() && is_read(value));
         }
         let values = std::mem::take(&mut message.values);
@@ -253,7 +255,7 @@ impl Tracker {
         known.is_relayed = message.is_relayed;
         known.profile = Some(message.profile.clone());
         known.named = Some(named);
-        known.sensor = Some(key);
+        known.key = Some(key);
         known.shape = shape;
         known.is_listed = is_listed;
         known.came_with = is_listed.then_some(unlisted);

@@ -1,4 +1,14 @@
 //! Finds the channel of a value among those that its source, and the other sources, already have.
+//!
+//! An entry of a list that has an id keeps its channel. For any other value these steps apply in order. `beside` adds a
+//! digest to a name.
+//!
+//! | if | the digest is of |
+//! |---|---|
+//! | another sensor of this source has the name, or had it before the source was renamed | the sensor's key |
+//! | the channel is that of a position in a list, and the list has changed | the key and the list's shape |
+//! | the channel is new to this source, and another source feeds it from another sensor | the source's name and the key |
+//! | that channel, too, is of a position in a list that has changed | the list's shape |
 
 use super::{TrackedSensor, Tracker, is_within};
 use crate::formats::names::beside;
@@ -21,7 +31,7 @@ impl Tracker {
             return channel.clone();
         }
         let mut channel = value.channel.clone();
-        if let Some(owner) = self.known.get(&channel).filter(|owner| owner.sensor.as_ref() != Some(&value.key)) {
+        if let Some(owner) = self.known.get(&channel).filter(|owner| owner.key.as_ref() != Some(&value.key)) {
             let other = beside(&channel, &value.key);
             // A new profile may know the same sensor by another key.
             let is_renamed = owner.profile.as_ref() != Some(&message.profile) && owner.device == message.topic;
@@ -57,5 +67,5 @@ impl Tracker {
 /// Whether a value has the position of a known one, in a list that has changed.
 pub(super) fn has_moved(known: &TrackedSensor, value: &Measured) -> bool {
     let are_positions = !known.shape.is_empty() && !value.shape.is_empty();
-    are_positions && known.shape != value.shape && known.sensor.as_ref() == Some(&value.key)
+    are_positions && known.shape != value.shape && known.key.as_ref() == Some(&value.key)
 }
