@@ -104,18 +104,12 @@ impl Fuser {
     }
 
     /// The wanted estimates as of now, in order of quantity, unit and group.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if the node has stopped.
     pub async fn estimates(&self, wanted: &EstimateFilter, explained: bool) -> Result<Vec<EstimateView>, AskError> {
         let takes = |(key, region): &(GroupKey, Option<RegionId>)| wanted.takes(&key.subject(region.as_ref(), None));
         self.chosen(|_, subjects| subjects.retain(takes), explained).await
     }
 
     /// The estimates of the subjects that `choose` selects.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if the node has stopped.
     pub async fn chosen(
         &self,
         choose: impl FnOnce(&Groups, &mut Vec<(GroupKey, Option<RegionId>)>),
@@ -147,9 +141,6 @@ impl Fuser {
     }
 
     /// The sensors of the wanted estimates.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if the node has stopped.
     pub async fn sensors(&self, wanted: &EstimateFilter) -> Result<BTreeSet<Sensor>, AskError> {
         let mut state = self.state.lock().await;
         self.catch_up(&mut state).await?;

@@ -124,9 +124,6 @@ pub struct Gateway {
 
 impl Gateway {
     /// Takes the ports, opens the store, and starts everything, alone or as one of many in a `process`.
-    ///
-    /// # Errors
-    /// [`StartError`] says what to do.
     pub async fn start(config: NodeConfig, process: Option<&SharedProcess>) -> Result<Self, StartError> {
         Self::start_in(config, process.map_or(Host::OwnProcess, Host::Shared)).await
     }

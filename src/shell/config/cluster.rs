@@ -91,9 +91,6 @@ fn yes() -> bool {
 
 impl ClusterConfig {
     /// Reads and checks a cluster's file.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names file, line, what is wrong and what was probably meant.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         Self::load_with_warnings(path).map(|(config, _)| config)
     }
@@ -107,17 +104,11 @@ impl ClusterConfig {
     }
 
     /// Checks a cluster's configuration; `file` names it in errors.
-    ///
-    /// # Errors
-    /// See [`ClusterConfig::load`].
     pub fn parse(text: &str, file: &str) -> Result<Self, ConfigError> {
         Self::parse_in(text, file, Path::new(""))
     }
 
     /// Like `parse`, for the stored settings of a cluster whose file was in `folder`.
-    ///
-    /// # Errors
-    /// See [`ClusterConfig::load`].
     #[doc(hidden)]
     pub fn parse_in(text: &str, file: &str, folder: &Path) -> Result<Self, ConfigError> {
         Self::read(&SettingsFile::of_text(text, file), folder.to_owned()).map(|(config, _)| config)

@@ -17,9 +17,6 @@ use sensorctl_core::fusion::params::Rules;
 
 impl NodeConfig {
     /// Reads and checks a node's file.
-    ///
-    /// # Errors
-    /// [`ConfigError`] names file, line, what is wrong and what was probably meant.
     pub fn load(path: &Path, overrides: &Overrides) -> Result<Self, ConfigError> {
         let file = SettingsFile::read(path)?;
         // Paths from flags and the environment are relative to the working directory.
@@ -41,9 +38,6 @@ impl NodeConfig {
     }
 
     /// Checks a node's configuration; `file` names it in errors.
-    ///
-    /// # Errors
-    /// See [`NodeConfig::load`].
     pub fn parse(text: &str, file: &str, overrides: &Overrides) -> Result<Self, ConfigError> {
         let file = SettingsFile::of_text(text, file);
         let (raw, f) = file.parse()?;
@@ -59,17 +53,11 @@ impl Origin {
 }
 
 /// Reads a file's sources and their warnings. No other settings are required.
-///
-/// # Errors
-/// [`ConfigError`] names file, line and what is wrong.
 pub fn sources(path: &Path) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
     sources_of(&SettingsFile::read(path)?)
 }
 
 /// Like [`sources`], with `toml` as the future content of the file at `path`.
-///
-/// # Errors
-/// See [`sources`].
 #[doc(hidden)]
 pub fn parse_sources(toml: &str, path: &Path) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigError> {
     sources_of(&SettingsFile::at(path, toml.to_owned()))
@@ -90,9 +78,6 @@ fn sources_of(file: &SettingsFile<'_>) -> Result<(Vec<SourceConfig>, Vec<String>
 }
 
 /// Reads a file's alarms, and its fusion rules if it has any. No other settings are required.
-///
-/// # Errors
-/// [`ConfigError`] names file, line and what is wrong.
 pub fn alarms(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError> {
     let file = SettingsFile::read(path)?;
     let (raw, mut f) = file.parse::<RawNode>()?;
@@ -109,9 +94,6 @@ pub fn alarms(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError>
 }
 
 /// Reads a file's unit rules. No other settings are required.
-///
-/// # Errors
-/// [`ConfigError`] names file, line and what is wrong.
 pub fn units(path: &Path) -> Result<UnitRules, ConfigError> {
     let file = SettingsFile::read(path)?;
     let (raw, mut f) = file.parse::<RawNode>()?;

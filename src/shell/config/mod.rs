@@ -69,9 +69,6 @@ pub enum ConfigKind {
 }
 
 /// Validates a file, and returns its kind and warnings.
-///
-/// # Errors
-/// See [`NodeConfig::load`].
 pub fn check(path: &Path) -> Result<(ConfigKind, Vec<String>), ConfigError> {
     if parse::SettingsFile::read(path)?.is_cluster() {
         Ok((ConfigKind::Cluster, ClusterConfig::load_with_warnings(path)?.1))

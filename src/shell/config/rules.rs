@@ -38,9 +38,6 @@ pub struct RulesFile {
 }
 
 /// Reads and checks a file of rules.
-///
-/// # Errors
-/// [`ConfigError`] names file, line and what is wrong.
 pub fn load(path: &Path) -> Result<RulesFile, ConfigError> {
     parse(&read(path)?, &path.display().to_string())
 }
@@ -56,9 +53,6 @@ pub fn is_rules_file(path: &Path) -> bool {
 }
 
 /// Checks a text of rules, which messages call `file`.
-///
-/// # Errors
-/// [`ConfigError`] names the line and what is wrong.
 pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     check_size(text.len(), file)?;
     let settings = SettingsFile::of_text(text, file);

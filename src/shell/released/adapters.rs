@@ -118,9 +118,6 @@ const PEERS_MIN: u64 = 3;
 
 impl Fuser {
     /// For each of these local sensors that has enough peers, their estimates in its unit: one per group.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if the node has stopped.
     pub async fn peers_of(&self, sensors: &[(Channel, Option<String>)]) -> Result<Vec<Option<Peers>>, AskError> {
         let node = &self.node.params().node;
         self.with_groups(|groups, now| {

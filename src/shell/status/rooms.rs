@@ -21,9 +21,6 @@ use sensorctl_runtime::runner::AskError;
 const DIGITS: i32 = 2;
 
 /// All estimates worth showing.
-///
-/// # Errors
-/// [`AskError::Stopped`] if the node has stopped.
 pub async fn all(fuser: &Fuser) -> Result<Vec<EstimateView>, AskError> {
     Ok(worthy(fuser.estimates_of(candidates, true).await?, false))
 }
