@@ -101,14 +101,14 @@ impl<R: Read> Read for LimitLines<R> {
         let read = self.input.read(bytes)?;
         // Some programs end lines with a carriage return alone.
         let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
-        for part in bytes[..read].split_inclusive(is_end) {
-            let ends = part.last().is_some_and(is_end);
-            self.length += part.len() - usize::from(ends);
+        // A line that begins and ends within one chunk is short enough.
+        for chunk in bytes[..read].chunks(LINE_BYTES_MAX) {
+            self.length += chunk.iter().position(is_end).unwrap_or(chunk.len());
             if self.length > LINE_BYTES_MAX {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, too_long()));
             }
-            if ends {
-                self.length = 0;
+            if let Some(last) = chunk.iter().rposition(is_end) {
+                self.length = chunk.len() - last - 1;
             }
         }
         Ok(read)

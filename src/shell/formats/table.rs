@@ -82,8 +82,7 @@ impl Cells<'_> {
             line.split(|byte| *byte == self.layout.delimiter).count() >= self.layout.width
                 && line.iter().any(u8::is_ascii_digit)
         };
-        self.record.as_slice().iter().any(is_end)
-            && self.record.iter().any(|cell| cell.split(is_end).skip(1).any(is_row))
+        has_line_breaks(self.record) && self.record.iter().any(|cell| cell.split(is_end).skip(1).any(is_row))
     }
 
     /// Whether no cell has a text.
@@ -178,7 +177,7 @@ impl LineEnd {
 
     /// The line on which the last record began. The reader reports only where it stopped: after a `\n` or a `\r`.
     fn line<R: Read>(self, csv: &csv::Reader<R>, record: &ByteRecord, rows: usize) -> u64 {
-        let inside = record.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
+        let inside = line_feeds(record);
         match self {
             Self::Lf => csv.position().line() - inside - 1,
             Self::CrLf => csv.position().line() - inside,
@@ -292,7 +291,7 @@ impl Table {
             csv.get_mut().set_limit(ROW_BYTES_MAX);
             match csv.read_byte_record(&mut record) {
                 Ok(_) if csv.get_ref().limit() == 0 => {
-                    let inside = record.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
+                    let inside = line_feeds(&record);
                     let line = if layout.end == LineEnd::Cr { rows as u64 + 1 } else { csv.position().line() - inside };
                     return Err(TableError::EndlessRow { line });
                 }
@@ -398,6 +397,14 @@ fn open(path: &Path) -> io::Result<impl Read> {
 
 fn reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
     ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(input)
+}
+
+fn has_line_breaks(record: &ByteRecord) -> bool {
+    memchr::memchr2(b'\r', b'\n', record.as_slice()).is_some()
+}
+
+fn line_feeds(record: &ByteRecord) -> u64 {
+    memchr::memchr_iter(b'\n', record.as_slice()).count() as u64
 }
 
 fn texts(record: &ByteRecord) -> Vec<String> {

@@ -41,8 +41,8 @@ pub(super) struct Fall {
 #[derive(Default)]
 struct Pauses {
     last_ms: Option<i64>,
-    /// The latest pauses in milliseconds, the newest last.
-    recent: Vec<u64>,
+    /// The latest pauses in milliseconds, the newest last. Zero until there were so many.
+    recent: [u64; PAUSES_IN_A_ROW],
     /// The longest pause that several in a row have reached.
     longest_ms: u64,
 }
@@ -88,11 +88,9 @@ impl Pauses {
         if pause == 0 {
             return;
         }
-        self.recent.push(pause);
-        if self.recent.len() == PAUSES_IN_A_ROW {
-            self.longest_ms = self.longest_ms.max(self.recent.iter().copied().min().unwrap_or(0));
-            self.recent.remove(0);
-        }
+        let [_, second, third] = self.recent;
+        self.recent = [second, third, pause];
+        self.longest_ms = self.longest_ms.max(second.min(third).min(pause));
     }
 
     fn interval_s(&self) -> Option<u32> {

@@ -180,3 +180,17 @@ fn a_quote_that_is_not_closed_ends_the_reading_after_a_mebibyte() {
         assert!(why.starts_with("line 3: the row does not end within 1 MiB"), "{why}");
     }
 }
+
+#[test]
+fn names_that_differ_only_in_blanks_are_one_sensor() {
+    let table = "time,sensor,value\n1700000000,a,1\n1700000000,b,2\n1700000001, a ,3\n1700000001,\"b\",4\n";
+    assert_eq!(checked(table, &[]).unwrap(), ["a 1", "b 2", "a 3", "b 4"]);
+}
+
+#[test]
+fn a_column_without_a_header_is_reported_however_late_it_begins() {
+    let rows: String = (0..2000).map(|row| format!("{},1.5\n", 1_700_000_000 + row)).collect();
+    let (_file, source) = opened(&format!("time,a\n{rows}1700002000,1.5,door open\n"), &[]);
+    let reasons: Vec<String> = source.unwrap().left_out().into_iter().map(|column| column.why).collect();
+    assert_eq!(reasons, ["it has no header"]);
+}

@@ -19,12 +19,13 @@ use crate::formats::table::{Table, TableError};
 use crate::formats::times::{Dates, Order};
 use crate::formats::{columns, times};
 use sensorctl_core::id::Channel;
+use sensorctl_core::lookup::Lookup;
 use sensorctl_core::reading::{self, Quality};
 use sensorctl_core::time::Wall;
 
 use cell::{Content, DecimalMarks};
 use header::{Header, Kind};
-use rows::{Device, Field, UnreadableCause, has_digit, time_text};
+use rows::{Device, Field, RawCells, UnreadableCause, has_digit, time_text};
 use series::Series;
 
 #[doc(hidden)]
@@ -131,8 +132,11 @@ pub struct Logger {
     /// Columns that have cells and no header.
     unnamed: BTreeSet<usize>,
     names: Names,
-    /// Devices, keyed by the identifying names in a row.
-    devices: BTreeMap<String, Device>,
+    devices: Vec<Device>,
+    /// The index of each device, by the identifying names in a row.
+    device_names: BTreeMap<String, usize>,
+    /// The same, by each way in which the file writes these names.
+    spellings: Lookup<RawCells, usize>,
     /// The column or sensor of each channel.
     origins: BTreeMap<Channel, String>,
 }
@@ -272,7 +276,9 @@ impl Logger {
             marks: Vec::new(),
             unnamed: BTreeSet::new(),
             names: Names::default(),
-            devices: BTreeMap::new(),
+            devices: Vec::new(),
+            device_names: BTreeMap::new(),
+            spellings: Lookup::default(),
             origins: BTreeMap::new(),
         };
         logger.learn()?;
@@ -288,7 +294,7 @@ impl Logger {
     }
 
     fn series(&self) -> impl Iterator<Item = &Series> {
-        self.devices.values().flat_map(|device| &device.series)
+        self.device_names.values().flat_map(|index| &self.devices[*index].series)
     }
 
     /// Learns how dates and decimals are written.
@@ -307,6 +313,12 @@ impl Logger {
         };
         self.has_day_numbers = !self.settings.times.is_empty() || columns.times.iter().any(is_date);
         self.table.rows(|_, cells| {
+            let is_unnamed = |i: &usize| names.get(*i).is_none_or(String::is_empty);
+            let shows_marks = |value: &columns::Value| marks[value.column].may_learn_from(cells.bytes(value.column));
+            let is_known = rows > LEARNED_ROWS && !dates.is_needed() && !columns.values.iter().any(shows_marks);
+            if is_known && !(1..cells.width()).any(|i| is_unnamed(&i)) {
+                return true;
+            }
             let text = time_text(columns, &cells);
             if !has_digit(&text) {
                 return true;
@@ -332,7 +344,7 @@ impl Logger {
                 }
             }
             // The first column often counts the rows.
-            let unnamed = (1..cells.width()).filter(|i| names.get(*i).is_none_or(String::is_empty));
+            let unnamed = (1..cells.width()).filter(is_unnamed);
             self.unnamed.extend(unnamed.filter(|i| !columns.times.contains(i) && !cells.text(*i).is_empty()));
             true
         })?;

@@ -25,6 +25,32 @@ pub(super) struct Device {
     pub series: Vec<Series>,
 }
 
+/// What a pass knows of the previous row.
+#[derive(Default)]
+struct Cursor {
+    /// Whether any row so far had a time.
+    has_data: bool,
+    time: RawCells,
+    /// What `time` means.
+    moment: Option<Moment>,
+    time_before: RawCells,
+    names: RawCells,
+}
+
+/// Some cells of a row as the file has them. Comparing these is much faster than decoding them.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct RawCells(Vec<u8>);
+
+impl RawCells {
+    fn set(&mut self, cells: &Cells<'_>, columns: impl Iterator<Item = usize>) {
+        self.0.clear();
+        for cell in columns.map(|column| cells.bytes(column)) {
+            self.0.extend_from_slice(&cell.len().to_ne_bytes());
+            self.0.extend_from_slice(cell);
+        }
+    }
+}
+
 /// An item parsed from a row.
 pub(super) enum Field<'a> {
     /// A cell of a column of values.
@@ -97,11 +123,13 @@ pub enum RowError {
 impl Logger {
     /// Visits all cells of all rows, until `each` returns false.
     pub(super) fn fields(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), LoggerError> {
-        self.devices.values_mut().for_each(|device| device.passes = Passes::default());
-        let mut has_data = false;
+        for device in &mut self.devices {
+            device.passes = Passes::default();
+        }
+        let mut cursor = Cursor::default();
         let mut fatal = None;
         self.table.clone().rows(|line, cells| {
-            let outcome = self.row(line, &cells, &mut has_data, &mut each);
+            let outcome = self.row(line, &cells, &mut cursor, &mut each);
             outcome.unwrap_or_else(|why| {
                 fatal = Some(LoggerError::Row { line, why });
                 false
@@ -118,30 +146,35 @@ impl Logger {
         &mut self,
         line: u64,
         cells: &Cells<'_>,
-        has_data: &mut bool,
+        cursor: &mut Cursor,
         each: &mut impl FnMut(Field<'_>) -> bool,
     ) -> Result<bool, RowError> {
         let broken = |cause| Field::Broken(UnreadableRow { line, cause });
         if cells.has_open_quote() {
             return Err(RowError::UnclosedQuote);
         }
-        let text = time_text(&self.header.columns, cells);
-        let moment = if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };
-        let Some(moment) = moment else {
-            return Ok(self.is_heading(cells, &text, *has_data)?
-                || each(broken(UnreadableCause::NoTime { text: text.to_string() })));
+        let Some(moment) = self.moment(cells, cursor) else {
+            let text = time_text(&self.header.columns, cells).into_owned();
+            return Ok(
+                self.is_heading(cells, &text, cursor.has_data)? || each(broken(UnreadableCause::NoTime { text }))
+            );
         };
-        *has_data = true;
-        let names: Vec<Cow<'_, str>> = self.header.columns.keys.iter().map(|key| cells.text(key.column)).collect();
-        let key = names.join("\n");
-        if !self.devices.contains_key(&key) {
-            if let Err(why) = self.check_names(&names) {
-                return Ok(each(broken(UnreadableCause::SensorName(why))));
+        cursor.has_data = true;
+        cursor.names.set(cells, self.header.columns.keys.iter().map(|key| key.column));
+        let index = match self.spellings.get(&cursor.names) {
+            Some(index) => *index,
+            None => {
+                let names: Vec<Cow<'_, str>> =
+                    self.header.columns.keys.iter().map(|key| cells.text(key.column)).collect();
+                if let Err(why) = self.check_names(&names) {
+                    return Ok(each(broken(UnreadableCause::SensorName(why))));
+                }
+                let index = self.device_named(&names, cells)?;
+                self.spellings.insert(cursor.names.clone(), index);
+                index
             }
-            let device = self.device(&key, &names, cells)?;
-            self.devices.insert(key.clone(), device);
-        }
-        let device = self.devices.get_mut(&key).expect("the device was inserted above");
+        };
+        let device = &mut self.devices[index];
         for (column, first) in self.header.identifiers.iter().zip(&device.identifiers) {
             let name = &self.header.names[*column];
             let here = cells.text(*column);
@@ -164,7 +197,8 @@ impl Logger {
             }
         };
         if time_ms < 0 {
-            return Ok(each(broken(UnreadableCause::BeforeEpoch { text: text.to_string() })));
+            let text = time_text(&self.header.columns, cells).into_owned();
+            return Ok(each(broken(UnreadableCause::BeforeEpoch { text })));
         }
         let content = |column: usize| match cells.check_decimals(column) {
             Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why.to_string()),
@@ -189,7 +223,7 @@ impl Logger {
             return Ok(each(reading.map(row).map_or_else(broken, Field::ExportRow)));
         }
         let columns = &self.header.columns;
-        let unit = columns.unit.map(|column| cells.text(column).into_owned()).filter(|unit| !unit.is_empty());
+        let unit = columns.unit.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
         let quality = &columns.quality.map(|column| cells.text(column)).unwrap_or_default();
         Ok(columns.values.iter().zip(&mut device.series).all(|(value, series)| {
             let own = value.unit_column.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
@@ -198,6 +232,18 @@ impl Logger {
             let content = point.unwrap_or_else(|| content(value.column));
             each(Field::Cell { line, time_ms, series, unit, content, quality })
         }))
+    }
+
+    /// The time of a row. It is parsed once for neighbouring rows that share it.
+    fn moment(&self, cells: &Cells<'_>, cursor: &mut Cursor) -> Option<Moment> {
+        std::mem::swap(&mut cursor.time, &mut cursor.time_before);
+        cursor.time.set(cells, self.header.columns.times.iter().copied());
+        if cursor.time != cursor.time_before {
+            let text = time_text(&self.header.columns, cells);
+            cursor.moment =
+                if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };
+        }
+        cursor.moment
     }
 
     /// Whether a row without a time has no readings: it is empty, a remark, or a part of the header.
@@ -237,6 +283,18 @@ impl Logger {
             _ if values[0].name.is_empty() && names.iter().all(|name| name.is_empty()) => Err(SensorNameError::Missing),
             _ => Ok(()),
         }
+    }
+
+    /// The index of the device with these names, which is added if it is new.
+    fn device_named(&mut self, names: &[Cow<'_, str>], cells: &Cells<'_>) -> Result<usize, RowError> {
+        let key = names.join("\n");
+        if let Some(index) = self.device_names.get(&key) {
+            return Ok(*index);
+        }
+        let device = self.device(&key, names, cells)?;
+        self.device_names.insert(key, self.devices.len());
+        self.devices.push(device);
+        Ok(self.devices.len() - 1)
     }
 
     /// The channels of rows with these names.
