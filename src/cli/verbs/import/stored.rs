@@ -11,7 +11,7 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::get::history::{Pages, PastArgs};
 use crate::verbs::import::overlap::Overlap;
-use crate::verbs::import::undo::Imported;
+use crate::verbs::import::undo::{Comparison, Imported};
 
 /// Maximum channels that are read and listed individually.
 const CHANNELS_MAX: usize = 20;
@@ -59,12 +59,14 @@ pub(super) async fn confirm(
         let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since);
         while let Some(page) = pages.next().await? {
             for row in page.rows {
-                if imported.replaces(&row) {
-                    *counts.entry(row.channel).or_default() += 1;
-                } else if let Some(index) = imported.index_of(&row)
-                    && earlier.as_ref().is_none_or(|earlier| earlier.contains(&row.channel, index))
-                {
-                    overlap.add(row.channel, index);
+                match imported.compare(&row) {
+                    Comparison::Different => *counts.entry(row.channel).or_default() += 1,
+                    Comparison::Same { index }
+                        if earlier.as_ref().is_none_or(|it| it.contains(&row.channel, index)) =>
+                    {
+                        overlap.add(row.channel, index);
+                    }
+                    Comparison::Same { .. } | Comparison::Absent | Comparison::Rollup => {}
                 }
             }
         }

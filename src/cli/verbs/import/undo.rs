@@ -14,11 +14,25 @@ use crate::verbs::import::DISK_TIMEOUT;
 use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::plan::Plan;
 use crate::verbs::import::source::Source;
+use sensorctl_core::id::Channel;
+use sensorctl_core::lookup::Lookup;
 use sensorctl_shell::api::model::{HistoryRow, StreamReply};
 use sensorctl_shell::formats::logger::LoggerError;
 
 /// The times and values of a table, sorted, for each channel.
 pub(super) struct Imported(BTreeMap<String, Vec<(i64, Option<u64>)>>);
+
+/// How a stored row relates to a table.
+pub(super) enum Comparison {
+    /// The table has this reading, at this position among the rows of its channel.
+    Same { index: usize },
+    /// The table has another value for its time.
+    Different,
+    /// The table has nothing for its channel and time.
+    Absent,
+    /// It is a rollup of one of the table's channels, whose readings can no longer be compared.
+    Rollup,
+}
 
 impl Imported {
     /// Reads the `wanted` channels.
@@ -26,40 +40,45 @@ impl Imported {
     /// # Errors
     /// If the file cannot be read.
     pub(super) fn of(source: &mut Source, wanted: impl Fn(&str) -> bool) -> Result<Self, LoggerError> {
-        let mut channels = BTreeMap::<String, Vec<_>>::new();
+        // `None` for a channel that is not wanted.
+        let mut channels = Lookup::<Channel, Option<Vec<_>>>::default();
         source.read(|row| {
-            if let Ok(row) = row
-                && wanted(&row.channel.written())
-            {
-                channels.entry(row.channel.to_string()).or_default().push((row.time_ms, bits(row.reading.value)));
+            let Ok(row) = row else { return true };
+            let index = channels.position(&row.channel).unwrap_or_else(|| {
+                channels.insert(row.channel.clone(), wanted(&row.channel.written()).then(Vec::new));
+                channels.count() - 1
+            });
+            if let Some(rows) = channels.value_at(index) {
+                rows.push((row.time_ms, bits(row.reading.value)));
             }
             true
         })?;
-        for rows in channels.values_mut() {
-            rows.sort_unstable();
-            rows.dedup();
+        let mut sorted = BTreeMap::new();
+        for index in 0..channels.count() {
+            if let Some(mut rows) = channels.value_at(index).take() {
+                rows.sort_unstable();
+                rows.dedup();
+                sorted.insert(channels.items()[index].0.to_string(), rows);
+            }
         }
-        Ok(Self(channels))
+        Ok(Self(sorted))
     }
 
     pub(super) fn channels(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
-    /// True if the table has another value for the time of this reading.
-    pub(super) fn replaces(&self, row: &HistoryRow) -> bool {
-        let (Some(rows), Some(time_ms)) = (self.0.get(&row.channel), correct::millis(row)) else { return false };
-        rows.binary_search_by_key(&time_ms, |(time_ms, _)| *time_ms).is_ok() && !self.has(row)
-    }
-
-    fn has(&self, row: &HistoryRow) -> bool {
-        // A rollup's readings can no longer be compared. Selecting the rollup aborts the correction.
-        (row.count.is_some() && self.0.contains_key(&row.channel)) || self.index_of(row).is_some()
-    }
-
-    /// The position of this reading among the table's rows of its channel.
-    pub(super) fn index_of(&self, row: &HistoryRow) -> Option<usize> {
-        self.0.get(&row.channel)?.binary_search(&(correct::millis(row)?, bits(row.value))).ok()
+    /// What the table has for the channel and time of a stored reading.
+    pub(super) fn compare(&self, row: &HistoryRow) -> Comparison {
+        let Some(rows) = self.0.get(&row.channel) else { return Comparison::Absent };
+        // A table has one value for a channel and time, since conflicts are refused or skipped.
+        let index = correct::millis(row).and_then(|time_ms| rows.binary_search_by_key(&time_ms, |row| row.0).ok());
+        match index {
+            Some(index) if rows[index].1 == bits(row.value) => Comparison::Same { index },
+            _ if row.count.is_some() => Comparison::Rollup,
+            Some(_) => Comparison::Different,
+            None => Comparison::Absent,
+        }
     }
 
     /// The table's time range, with an exclusive end.
@@ -98,8 +117,11 @@ pub(super) async fn run(
     if overlap.count() > 0 {
         print_note(&format!("{} readings stay, since they were stored before this file was imported", overlap.count()));
     }
-    let is_added = |row: &HistoryRow| {
-        imported.has(row) && !imported.index_of(row).is_some_and(|index| overlap.contains(&row.channel, index))
+    let is_added = |row: &HistoryRow| match imported.compare(row) {
+        Comparison::Same { index } => !overlap.contains(&row.channel, index),
+        // Selecting a rollup aborts the correction.
+        Comparison::Rollup => true,
+        Comparison::Different | Comparison::Absent => false,
     };
     let selection = Selection { pattern: &pattern, since, until: Some(until), is_selected: &is_added };
     let what = format!("undid the import of {}", file.file_name().unwrap_or_default().display());
