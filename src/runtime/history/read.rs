@@ -37,17 +37,27 @@ struct EarliestSamples {
     count: usize,
     /// Exclusive end of the collected samples.
     to: Wall,
+    /// No collected sample is later than this.
+    latest: Wall,
 }
 
 impl EarliestSamples {
     fn add(&mut self, chain: &NodeId, position: Place, source: Source, mut samples: Vec<Sample>) {
         samples.truncate(samples.partition_point(|sample| sample.time < self.to));
-        if !samples.is_empty() {
+        if let Some(last) = samples.last() {
+            self.latest = self.latest.max(last.time);
             self.len += samples.len();
             self.parts.push(((source.0 == *chain, position), source, samples));
         }
         if self.len / 2 > self.count {
             self.cut();
+        }
+    }
+
+    /// Ends the search at this time if enough samples were found, and all of them are earlier.
+    fn end_if_enough_before(&mut self, time: Wall) {
+        if self.len > self.count && self.latest < time {
+            self.to = self.to.min(time);
         }
     }
 
@@ -169,9 +179,10 @@ impl History {
         wanted: SeriesFilter<'_>,
         count: usize,
     ) -> (Series, Wall) {
-        let mut found = EarliestSamples { parts: Vec::new(), len: 0, count, to };
+        let mut found = EarliestSamples { parts: Vec::new(), len: 0, count, to, latest: from };
         blocks.sort_by_key(|entry| entry.from);
         for entry in blocks {
+            found.end_if_enough_before(entry.from);
             if entry.from >= found.to {
                 break;
             }

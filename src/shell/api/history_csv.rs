@@ -60,6 +60,11 @@ pub fn write_in(rows: &[HistoryRow], zone: Option<&TimeZone>, into: &mut Vec<u8>
 
 /// Escapes text for a cell. Control characters are spelled out, and formula-like text gets a leading apostrophe.
 fn cell(text: &str) -> Cow<'_, str> {
+    // Most cells are empty, or a name or a time that needs no further look.
+    let is_printable = |byte: &u8| (b' '..=b'~').contains(byte);
+    if text.as_bytes().first().is_none_or(u8::is_ascii_alphanumeric) && text.as_bytes().iter().all(is_printable) {
+        return text.into();
+    }
     let is_control = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}');
     let written = |c: char| if is_control(c) { c.escape_default().to_string() } else { c.to_string() };
     let text: Cow<'_, str> = if text.contains(is_control) { text.chars().map(written).collect() } else { text.into() };

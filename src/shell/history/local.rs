@@ -8,12 +8,13 @@ mod summaries;
 use std::collections::BTreeMap;
 
 use crate::api::model::HistoryRow;
+use crate::api::rfc3339;
 use crate::history::rows::{reading_row, stored_row};
 use crate::spans::Spans;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::pattern::Pattern;
-use sensorctl_core::series::{self, Due, Kind, Profile, Row, Series, Source, Span, Table};
+use sensorctl_core::series::{self, Due, Kind, Profile, Row, Sample, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::history::{History, SeriesFilter, SummaryQuery, Unsealed};
 
@@ -204,17 +205,24 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
         let Some(lacking) = request.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
         let part;
         (part, at) = reader.finest(from, request.until, lacking.min(PART_RECORDS));
-        let samples = part.samples;
-        // Rows take five times the memory of samples, so convert only the samples that the page needs.
-        let mut times: Vec<Wall> = samples.values().flatten().map(|sample| sample.time).collect();
-        at = if times.len() > lacking + 1 { later(*times.select_nth_unstable(lacking).1, 1) } else { at };
-        for (source, samples) in samples {
-            let region = region(&source.0);
-            for mut sample in samples.into_iter().filter(|sample| sample.time < at) {
+        // Rows take five times the memory of samples, so convert only the samples that the page needs, and convert them
+        // in order, which leaves nothing to move when the page is sorted.
+        let mut found = in_order_of_time(&part.samples);
+        if found.len() > lacking + 1 {
+            at = later(found[lacking].1.time, 1);
+        }
+        found.truncate(found.partition_point(|(_, sample)| sample.time < at));
+        let sources: Vec<_> = part.samples.keys().map(|source| (source, region(&source.0))).collect();
+        rows.reserve(found.len());
+        for same_time in found.chunk_by(|a, b| a.1.time == b.1.time) {
+            let time = rfc3339(same_time[0].1.time);
+            for (index, sample) in same_time {
+                let (source, region) = &sources[*index];
+                let mut row = reading_row(source, region, time.clone(), sample);
                 if sample.is_struck() && !request.has_struck_values {
-                    sample.value = None;
+                    row.value = None;
                 }
-                rows.push((sample.time, reading_row(&source, &region, &sample)));
+                rows.push((sample.time, row));
             }
         }
         for (table, kind) in part.rows {
@@ -230,6 +238,16 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
         }
     }
     (rows, None)
+}
+
+/// All samples, each with the index of its source.
+fn in_order_of_time(series: &Series) -> Vec<(usize, &Sample)> {
+    let mut all = Vec::with_capacity(series.values().map(Vec::len).sum());
+    for (index, samples) in series.values().enumerate() {
+        all.extend(samples.iter().map(|sample| (index, sample)));
+    }
+    all.sort_by_key(|(_, sample)| sample.time);
+    all
 }
 
 impl Part {

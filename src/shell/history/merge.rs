@@ -38,7 +38,11 @@ pub(crate) fn merge(
         }
     }
     let end = next.unwrap_or(request.until);
-    let mut rows: Rows = pages.into_iter().flat_map(|(rows, _)| rows).collect();
+    let mut rows = Rows::new();
+    for (mut page, _) in pages {
+        // Rows are large, and there is often only one page.
+        if rows.is_empty() { rows = page } else { rows.append(&mut page) }
+    }
     rows.retain(|(time, _)| next.is_none_or(|next| *time < next));
     if request.every.is_some() {
         keep_best(&mut rows, |_| ());

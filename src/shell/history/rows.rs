@@ -17,13 +17,14 @@ const OUTSIDE_ONE_IN: u64 = 10;
 /// A span that cuts a rollup is marked if that is longer than one part in this many of the span.
 const CUT_ONE_IN: u64 = 100;
 
-fn blank((node, channel): &Source, region: &str, time: Wall) -> HistoryRow {
-    let node = node.to_string();
-    let channel = channel.to_string();
-    HistoryRow { time: rfc3339(time), node, region: region.to_owned(), channel, ..HistoryRow::default() }
+fn blank((node, channel): &Source, region: &str, time: String) -> HistoryRow {
+    let node = node.as_str().to_owned();
+    let channel = channel.written().into_owned();
+    HistoryRow { time, node, region: region.to_owned(), channel, ..HistoryRow::default() }
 }
 
-pub(super) fn reading_row(source: &Source, region: &str, sample: &Sample) -> HistoryRow {
+/// The row of a sample, whose time is already formatted.
+pub(super) fn reading_row(source: &Source, region: &str, time: String, sample: &Sample) -> HistoryRow {
     HistoryRow {
         value: sample.value,
         unit: sample.unit.as_deref().map(str::to_owned),
@@ -34,7 +35,7 @@ pub(super) fn reading_row(source: &Source, region: &str, sample: &Sample) -> His
         struck: sample.is_struck().then_some(1),
         interval_s: sample.declared.interval_s,
         kind: sample.declared.kind,
-        ..blank(source, region, sample.time)
+        ..blank(source, region, time)
     }
 }
 
@@ -112,7 +113,7 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
         excluded: Some(row.missing),
         struck: (tally.struck > 0).then_some(tally.struck),
         interval_s: detail.declared.interval_s,
-        ..blank(source, region, row.from)
+        ..blank(source, region, rfc3339(row.from))
     };
     if let Some(values) = &row.values {
         // The mark comes first, as in the note of a reading.

@@ -159,7 +159,11 @@ pub(super) enum JsonOrCsv<A> {
 impl<A: serde::Serialize> axum::response::IntoResponse for JsonOrCsv<A> {
     fn into_response(self) -> Response {
         match self {
-            Self::Json(answer) => Json(answer).into_response(),
+            Self::Json(answer) => {
+                // These answers have megabytes, and a vector takes small writes faster than the buffer of `Json`.
+                let body = serde_json::to_vec(&answer).expect("an answer is JSON");
+                ([(axum::http::header::CONTENT_TYPE, "application/json")], body).into_response()
+            }
             Self::Csv(body) => ([(axum::http::header::CONTENT_TYPE, "text/csv; charset=utf-8")], body).into_response(),
         }
     }
