@@ -228,7 +228,8 @@ fn take_residual(bits: &mut Reader, parameter: u32) -> u64 {
 /// The greatest common divisor of the differences from the first number; 0 if there are none.
 fn common_step(numbers: &[i64]) -> u64 {
     let mut common = 0;
-    for number in numbers {
+    // Most columns are constant.
+    for number in numbers.iter().skip_while(|number| **number == numbers[0]) {
         let distance = number.wrapping_sub(numbers[0]).unsigned_abs();
         if common == 0 || distance % common != 0 {
             common = greatest_common_divisor(common, distance);

@@ -88,11 +88,13 @@ impl Detail {
     }
 
     /// The numbers that follow the tallies, where released versions do not look.
+    #[inline]
     fn extension(&self) -> [u64; 5] {
         let [interval, kind] = self.declared.to_numbers();
         [interval, kind, self.ttl_ms, self.gap_minutes, self.tally.map_or(0, |tally| tally.struck)]
     }
 
+    #[inline]
     fn extend(&mut self, [interval, kind, ttl_ms, gap_minutes, struck]: [u64; 5]) {
         self.declared = Declared::from_numbers([interval, kind]);
         self.ttl_ms = ttl_ms;
@@ -131,13 +133,17 @@ pub(super) fn split(payload: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Appends the details to the payload of these rows, if all have some.
 pub(super) fn append(table: &Table, rows: &mut Vec<u8>) {
-    let of = |rows: &Vec<Row>| rows.iter().map(|row| Some((row.from, row.detail?))).collect::<Option<Vec<_>>>();
-    let Some(details) = table.iter().map(|(source, rows)| Some((source.clone(), of(rows)?))).collect() else { return };
+    if table.values().flatten().any(|row| row.detail.is_none()) {
+        return;
+    }
+    let of = |rows: &Vec<Row>| rows.iter().map(|row| (row.from, row.detail.unwrap_or_default())).collect();
+    let details = table.iter().map(|(source, rows)| (source.clone(), of(rows))).collect();
     let length = rows.len() as u32;
-    rows.extend([&payload::pack(&details)[..], &length.to_le_bytes(), MARK].concat());
+    rows.extend([&payload::pack::<(Wall, Detail)>(&details)[..], &length.to_le_bytes(), MARK].concat());
 }
 
 impl Dated for (Wall, Detail) {
+    #[inline]
     fn time(&self) -> Wall {
         self.0
     }
@@ -147,6 +153,7 @@ impl Dated for (Wall, Detail) {
 impl Record for (Wall, Detail) {
     const KIND: u8 = 2;
 
+    #[inline]
     fn label(&self) -> Label<&str> {
         Label {
             unit: (self.1.extension() != [0; 5]).then_some("x"),
@@ -157,6 +164,7 @@ impl Record for (Wall, Detail) {
         }
     }
 
+    #[inline]
     fn blank(time: Wall, label: &Label<SmolStr>) -> Self {
         (
             time,
@@ -187,9 +195,10 @@ impl Record for (Wall, Detail) {
             numbers::put(&[all.iter().map(|(_, it)| value(it)).collect()], bits);
         }
         if all.iter().any(|(_, it)| it.tally.is_some()) {
-            Tally::put(all.iter().filter_map(|(_, it)| it.tally).collect(), bits);
+            Tally::put(all.iter().filter_map(|(_, it)| it.tally.as_ref()), bits);
         }
-        let extensions: Vec<_> = all.iter().map(|(_, it)| it.extension()).filter(|it| *it != [0; 5]).collect();
+        let mut extensions = Vec::with_capacity(all.len());
+        extensions.extend(all.iter().map(|(_, it)| it.extension()).filter(|it| *it != [0; 5]));
         for field in 0..5 {
             column::put(&extensions.iter().map(|it| it[field] as i64).collect::<Vec<_>>(), bits);
         }

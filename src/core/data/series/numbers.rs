@@ -21,20 +21,18 @@ pub(super) fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
     if columns[0].is_empty() {
         return;
     }
-    let decimals = places(columns.iter().flatten());
-    bits.put(decimals.map_or(BITS, |decimals| decimals as u64), 4);
-    let integers = |column: &Vec<f64>| -> Vec<i64> {
-        match decimals {
-            Some(decimals) => column.iter().filter_map(|number| scaled_integer(*number, decimals)).collect(),
-            None => column.iter().map(|number| ordered(number.to_bits() as i64)).collect(),
-        }
-    };
-    let first = integers(&columns[0]);
-    put_integers(&first, bits);
-    for column in &columns[1..] {
-        let mut distances = integers(column);
-        distances.iter_mut().zip(&first).for_each(|(number, first)| *number = number.wrapping_sub(*first));
-        put_integers(&distances, bits);
+    // Nothing is written for a constant column but its first number.
+    let is_constant = |column: &Vec<f64>| column.iter().all(|number| number.to_bits() == column[0].to_bits());
+    let count = if columns.iter().all(is_constant) { 1 } else { columns[0].len() };
+    let numbers = columns.each_ref().map(|column| &column[..count]).concat();
+    let (form, mut integers) = scaled(&numbers)
+        .unwrap_or_else(|| (BITS, numbers.iter().map(|number| ordered(number.to_bits() as i64)).collect()));
+    bits.put(form, 4);
+    let (first, others) = integers.split_at_mut(count);
+    put_integers(first, bits);
+    for distances in others.chunks_mut(count) {
+        distances.iter_mut().zip(&*first).for_each(|(number, first)| *number = number.wrapping_sub(*first));
+        put_integers(distances, bits);
     }
 }
 
@@ -92,6 +90,18 @@ fn take_integers(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesErro
     ranks.map(|rank| at(rank).ok_or(SeriesError::Malformed("a rank"))).collect()
 }
 
+/// The [`places`] of these numbers, and the numbers as integers of that scale.
+fn scaled(numbers: &[f64]) -> Option<(u64, Vec<i64>)> {
+    let mut integers = Vec::with_capacity(numbers.len());
+    // Too few places show at one of the first numbers, so the attempts before the last are short.
+    let decimals = (0..POWERS_OF_TEN.len()).find(|decimals| {
+        integers.clear();
+        integers.extend(numbers.iter().map_while(|number| scaled_integer(*number, *decimals)));
+        integers.len() == numbers.len()
+    })?;
+    Some((decimals as u64, integers))
+}
+
 /// The fewest decimal places with which all numbers can be written, if they can.
 pub(super) fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Option<usize> {
     // Extra decimal places are lossless while the scaled number stays below `INTEGER_MAX`.
@@ -103,6 +113,7 @@ pub(super) fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Opti
 }
 
 /// The number times 10^`decimals`, if that is an integer and round-trips exactly.
+#[inline]
 fn scaled_integer(number: f64, decimals: usize) -> Option<i64> {
     let moved = number * POWERS_OF_TEN[decimals];
     let integer = (moved + 0.5f64.copysign(moved)) as i64;
@@ -119,7 +130,7 @@ pub(super) fn rounded(number: f64, decimals: usize) -> Option<f64> {
 
 /// The distinct integers in order, each input's rank among them, and their count; `None` if that cannot be shorter.
 fn ranked(integers: &[i64]) -> Option<(Column, Column, usize)> {
-    if integers.len() < 4 {
+    if integers.len() < 4 || integers.iter().all(|integer| *integer == integers[0]) {
         return None;
     }
     let mut different = integers.to_vec();

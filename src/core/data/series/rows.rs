@@ -203,6 +203,7 @@ fn rounded(mut row: Row, span: Span, profile: Profile) -> Row {
 }
 
 impl Dated for Row {
+    #[inline]
     fn time(&self) -> Wall {
         self.from
     }
@@ -211,6 +212,7 @@ impl Dated for Row {
 impl Record for Row {
     const KIND: u8 = 1;
 
+    #[inline]
     fn label(&self) -> Label<&str> {
         let values = self.values.as_ref();
         Label {
@@ -222,6 +224,7 @@ impl Record for Row {
         }
     }
 
+    #[inline]
     fn blank(from: Wall, label: &Label<SmolStr>) -> Self {
         let sigma = label.has_sigma.then_some(0.0);
         let unit = label.unit.clone();

@@ -59,6 +59,7 @@ impl Sample {
 }
 
 impl From<&Reading> for Sample {
+    #[inline]
     fn from(reading: &Reading) -> Self {
         let text = |text: &Option<String>| text.as_deref().map(SmolStr::new);
         Self {
@@ -74,6 +75,7 @@ impl From<&Reading> for Sample {
 }
 
 impl Dated for Sample {
+    #[inline]
     fn time(&self) -> Wall {
         self.time
     }
@@ -82,6 +84,7 @@ impl Dated for Sample {
 impl Record for Sample {
     const KIND: u8 = 0;
 
+    #[inline]
     fn label(&self) -> Label<&str> {
         Label {
             unit: self.unit.as_deref(),
@@ -92,6 +95,7 @@ impl Record for Sample {
         }
     }
 
+    #[inline]
     fn blank(time: Wall, label: &Label<SmolStr>) -> Self {
         Self {
             time,
@@ -104,10 +108,12 @@ impl Record for Sample {
         }
     }
 
+    #[inline]
     fn declared(&self) -> Declared {
         self.declared
     }
 
+    #[inline]
     fn declare(&mut self, declared: Declared) {
         self.declared = declared;
     }

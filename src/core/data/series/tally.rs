@@ -60,12 +60,12 @@ impl Tally {
 
     /// Writes a column of flags, and then the columns of the few tallies that are not empty. Two columns are zeros,
     /// and only there because released versions read them.
-    pub(super) fn put(mut all: Vec<Self>, bits: &mut Writer) {
+    pub(super) fn put<'a>(all: impl Iterator<Item = &'a Self> + Clone, bits: &mut Writer) {
         let flags = |it: &Self| {
             i64::from(*it != Self::default()) | i64::from(it.doubted.is_some()) << 1 | i64::from(it.sum.is_some()) << 2
         };
-        column::put(&all.iter().map(flags).collect::<Vec<_>>(), bits);
-        all.retain(|it| *it != Self::default());
+        column::put(&all.clone().map(flags).collect::<Vec<_>>(), bits);
+        let mut all: Vec<Self> = all.filter(|it| **it != Self::default()).copied().collect();
         if all.is_empty() {
             return;
         }
