@@ -65,11 +65,11 @@ const SHELL: Layers = &[
 
 const HTTP: Layers = &[
     &["chart_cache", "compress", "error", "shutdown"],
-    &["budget"],
+    &["budget", "extract"],
     &["auth", "body", "signature"],
     &["openapi", "stream_limit", "tls"],
     &["state"],
-    &["admission", "page", "remote", "removals"],
+    &["admission", "ask", "page", "remote", "removals"],
     &["history", "relay"],
     &["router"],
     &["routes"],

@@ -34,8 +34,8 @@ impl Failure {
         }
     }
 
-    pub(super) fn bad_request(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad_request", message)
+    pub(super) fn bad_request(why: impl ToString) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "bad_request", why.to_string())
     }
 
     pub(super) fn not_found(message: impl Into<String>) -> Self {

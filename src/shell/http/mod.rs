@@ -11,11 +11,13 @@ pub mod service;
 pub mod shutdown;
 pub mod state;
 
+mod ask;
 mod body;
 mod budget;
 mod chart_cache;
 mod compress;
 mod error;
+mod extract;
 mod openapi;
 mod relay;
 mod history;

@@ -47,7 +47,7 @@ pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<
             return Err(wrong());
         }
         let (name, rest) = rest.split_at(rest.find('/').ok_or_else(wrong)?);
-        let node = NodeId::new(name).map_err(|error| Failure::bad_request(error.to_string()))?;
+        let node = NodeId::new(name).map_err(Failure::bad_request)?;
         via = via.or_else(|| (node != *me).then(|| Via { node, path: rest.to_owned() }));
         path = rest;
     }

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{DefaultBodyLimit, Query, State};
+use axum::extract::{DefaultBodyLimit, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse, Response};
@@ -18,6 +18,7 @@ use hyper_util::service::TowerToHyperService;
 
 use crate::api::model::PutReply;
 use crate::http::auth::access::Connection;
+use crate::http::extract::Query;
 use crate::http::routes::{self, influx, readings};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
@@ -82,7 +83,8 @@ impl ApiService {
         let bytes = body::bytes_of(&self.api.budget, self.post_role, &head.headers, body)
             .await
             .map_err(IntoResponse::into_response)?;
-        let query = head.uri.query().map_or_else(|| Ok(Query::default()), |_| Query::try_from_uri(&head.uri));
+        let query = head.uri.query().map_or_else(|| Ok(Query(Default::default())), |_| Query::of(&head.uri));
+        let query = query.map_err(IntoResponse::into_response)?;
         let is_long = bytes.len() > AT_ONCE_BYTES_MAX;
         let push = readings::push(State(self.api.clone()), query, JsonBytes::from(bytes));
         let answer = if is_long { Box::pin(offload(push)).await } else { push.await };

@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use axum::Json;
 use axum::body::{Body, Bytes};
-use axum::extract::{Extension, FromRequest, Path, Query, Request, State};
+use axum::extract::{Extension, FromRequest, Path, Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Response, Sse};
 use schemars::JsonSchema;
@@ -12,6 +12,7 @@ use schemars::generate::SchemaGenerator;
 use serde_json::{Value, json};
 
 use crate::http::error::Failure;
+use crate::http::extract::{JsonBody, Query};
 
 /// The OpenAPI description of a route, under construction.
 pub(super) struct Operation<'a> {
@@ -87,7 +88,7 @@ impl<Q: JsonSchema> Extractor for Query<Q> {
     }
 }
 
-impl<B: JsonSchema> Extractor for Json<B> {
+impl<B: JsonSchema> Extractor for JsonBody<B> {
     fn describe(operation: &mut Operation<'_>) {
         let schema = operation.request_schemas.subschema_for::<B>();
         operation.body = Some(json!({ "required": true, "content": { "application/json": { "schema": schema } } }));
@@ -136,7 +137,7 @@ impl<B, S: Send + Sync> FromRequest<S> for JsonBytes<B> {
 
 impl<B: JsonSchema> Extractor for JsonBytes<B> {
     fn describe(operation: &mut Operation<'_>) {
-        <Json<B> as Extractor>::describe(operation);
+        JsonBody::<B>::describe(operation);
     }
 }
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
 use axum::{Extension, Json};
 use serde_json::Value;
 
 use crate::api::model::{AccessState, CallerRow, KeyRow, WantedAccess, WantedAdmin};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
+use crate::http::extract::JsonBody;
 use crate::http::routes::commands::run;
 use crate::http::routes::tokens::note;
 use crate::http::state::Api;
@@ -54,10 +54,8 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
 pub(super) async fn set(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    wanted: Result<Json<WantedAccess>, JsonRejection>,
+    JsonBody(WantedAccess { links_closed, api_closed }): JsonBody<WantedAccess>,
 ) -> Result<Json<Value>, Failure> {
-    let Json(WantedAccess { links_closed, api_closed }) =
-        wanted.map_err(|error| Failure::bad_request(error.body_text()))?;
     // Audit notes can be written only while links are closed.
     let action = Action::Closing(api.keyring.roster().closings().len());
     if !links_closed && !api_closed && api.keyring.is_closed() {
@@ -74,9 +72,8 @@ pub(super) async fn set(
 pub(super) async fn set_admin(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    wanted: Result<Json<WantedAdmin>, JsonRejection>,
+    JsonBody(wanted): JsonBody<WantedAdmin>,
 ) -> Result<Json<Value>, Failure> {
-    let Json(wanted) = wanted.map_err(|error| Failure::bad_request(error.body_text()))?;
     let (token, grant) = api.keyring.roster().admin_note(wanted.admin_closed);
     note(&api, &caller, Action::Added(token)).await?;
     run(&api, Command::Grant { token, grant }, TIMEOUT).await

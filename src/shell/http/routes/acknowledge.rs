@@ -96,7 +96,7 @@ async fn acknowledge(api: &Api, alarm: &LinkedAlarm) -> bool {
         body: Bytes::new(),
         role: Role::Write,
     };
-    let here = alarms::seen(State(api.clone()), Path(id)).await.into_response();
+    let here = alarms::acknowledge(api, &id).await.into_response();
     relay::to_leader(api, request, here).await.status().is_success()
 }
 

@@ -1,12 +1,10 @@
 //! What alarms watch: resolves the names in their rules, and lists the sensors, rooms, gateways or regions that match.
 
-use axum::Json;
-use axum::extract::{Query, State};
-use axum::http::Uri;
 use serde_json::{Map, Value};
 
 use crate::api::effective_rules::Watched;
 use crate::api::model::{EstimateRow, ReadingRow};
+use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::routes::{fuse, readings};
 use crate::http::state::Api;
@@ -31,13 +29,10 @@ pub(super) struct Subjects {
 
 impl Subjects {
     pub(super) async fn of(api: &Api) -> Result<Self, Failure> {
-        let all = Uri::from_static("/");
-        let (readings, estimates) = tokio::join!(
-            readings::list(State(api.clone()), Query::try_from_uri(&all)),
-            fuse::fuse(State(api.clone()), Query::try_from_uri(&all))
-        );
-        let (Json(readings), Json(estimates)) = (readings?, estimates?);
-        Ok(Self { readings: readings.readings, estimates: estimates.estimates, view: api.node.view().await? })
+        let all = EstimateFilter::default();
+        let (readings, estimates) =
+            tokio::join!(readings::latest(api, readings::parse_pattern(None)?, false), fuse::latest(api, &all, false));
+        Ok(Self { readings: readings?.readings, estimates: estimates?.estimates, view: api.node.view().await? })
     }
 
     /// Replaces a word or a label in these alarms by the pattern or room that it stands for. Returns a note for each.

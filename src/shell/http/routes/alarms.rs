@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, State};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,8 +12,8 @@ use crate::api::alarms::{AlarmList, AlarmRow, ToldRow, id_of, number_of};
 use crate::api::rfc3339;
 use crate::api::rules::SilenceRow;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote::{self, regions};
-use crate::http::routes::checkpoints::redirect;
 use crate::http::routes::commands;
 use crate::http::state::Api;
 use sensorctl_core::alarm::judge::{Alarm, Delivery, HANDLE_BIT, State as Ring};
@@ -39,9 +38,13 @@ pub(super) struct AlarmsQuery {
 
 pub(super) async fn list(
     State(api): State<Api>,
-    query: Result<Query<AlarmsQuery>, QueryRejection>,
+    Query(AlarmsQuery { here }): Query<AlarmsQuery>,
 ) -> Result<Json<AlarmList>, Failure> {
-    let Query(AlarmsQuery { here }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    current(&api, here).await.map(Json)
+}
+
+/// With `here`, only the alarms of this region as this gateway knows them.
+async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
     let view = api.node.view().await?;
     let region = api.node.params().region.clone();
     let is_alone = view.regions.len() < 2;
@@ -67,9 +70,9 @@ pub(super) async fn list(
     if !here {
         // Only the leader has a region's current values. Without one, this gateway's own state is shown.
         let leader = leader_of(&view, &region).filter(|leader| !unconfirmed && *leader != api.node.params().node);
-        let own = async { remote::json::<AlarmList>(&api, leader.as_ref()?, HERE, TIMEOUT).await.ok() };
-        let others = regions::others(&api).await?;
-        let others = regions::ask_since::<AlarmList>(&api, others, regions::PRESENT, TIMEOUT, |_| HERE.to_owned());
+        let own = async { remote::json::<AlarmList>(api, leader.as_ref()?, HERE, TIMEOUT).await.ok() };
+        let others = regions::others(api).await?;
+        let others = regions::ask_since::<AlarmList>(api, others, regions::PRESENT, TIMEOUT, |_| HERE.to_owned());
         let (own, others) = tokio::join!(own, others);
         if let Some(own) = own {
             list.alarms = own.alarms;
@@ -90,7 +93,7 @@ pub(super) async fn list(
         }
     }
     list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));
-    Ok(Json(list))
+    Ok(list)
 }
 
 /// A region's alarms, from its leader or else from any of its gateways. `None` if none responds.
@@ -102,7 +105,7 @@ pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<AlarmList>
         return Some(list);
     }
     if *region == me.region {
-        return Some(list(State(api.clone()), Ok(Query(AlarmsQuery { here: true }))).await.ok()?.0);
+        return current(api, true).await.ok();
     }
     let other = regions::others(api).await.ok()?.into_iter().find(|other| other.id == *region)?;
     Some(other.json(api, HERE, TIMEOUT).await.ok()?.1)
@@ -155,20 +158,24 @@ fn silence_row(silence: &Silence) -> SilenceRow {
     SilenceRow { id, alarm, about, region, from, until, comment, by }
 }
 
-/// Acknowledges the alarm `NUMBER` of this region, or `REGION:NUMBER`.
 pub(super) async fn seen(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {
-    let (region, number) = id.rsplit_once(':').map_or((None, id.as_str()), |(region, number)| (Some(region), number));
+    acknowledge(&api, &id).await
+}
+
+/// Acknowledges the alarm `NUMBER` of this region, or `REGION:NUMBER`.
+pub(super) async fn acknowledge(api: &Api, id: &str) -> Result<Json<Value>, Failure> {
+    let (region, number) = id.rsplit_once(':').map_or((None, id), |(region, number)| (Some(region), number));
     let wrong = || Failure::bad_request(format!("{id:?} is not an alarm; write its number, as in `sensorctl alarms`"));
     let number = number_of(number).ok_or_else(wrong)?;
     if let Some(region) = region.filter(|region| *region != api.node.params().region.as_str()) {
         let region = commands::parse_region(region)?;
-        if of_lost_region(&api, &region).await.is_some() {
-            return commands::run(&api, Command::SeeAlarmOfLostRegion { region, number }, TIMEOUT).await;
+        if of_lost_region(api, &region).await.is_some() {
+            return commands::run(api, Command::SeeAlarmOfLostRegion { region, number }, TIMEOUT).await;
         }
-        let gateway = of_region(&api, &region).await.and_then(|list| NodeId::new(&list.answered_by).ok());
+        let gateway = of_region(api, &region).await.and_then(|list| NodeId::new(&list.answered_by).ok());
         let gateway = gateway.or(leader_of(&api.node.view().await?, &region));
         let gateway = gateway.ok_or_else(|| Failure::not_found(format!("no leader is known for region {region}")))?;
-        return Err(redirect(&api, gateway).await?);
+        return Err(api.redirect(&gateway).await);
     }
-    commands::run(&api, Command::SeeAlarm { number }, TIMEOUT).await
+    commands::run(api, Command::SeeAlarm { number }, TIMEOUT).await
 }

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, State};
 use axum::http::{Method, StatusCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -12,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::api::baselines::{BaselineRow, Baselines, DiagnosisRow};
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote;
 use crate::http::routes::compat;
 use crate::http::state::Api;
@@ -35,11 +35,10 @@ pub(super) struct BaselinesQuery {
 
 pub(super) async fn list(
     State(api): State<Api>,
-    query: Result<Query<BaselinesQuery>, QueryRejection>,
+    Query(query): Query<BaselinesQuery>,
 ) -> Result<Json<Baselines>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    let node = query.node.as_deref().map(NodeId::new).transpose().map_err(bad_name)?;
-    let wanted = query.channel.as_deref().map(Channel::new).transpose().map_err(bad_name)?;
+    let node = query.node.as_deref().map(NodeId::new).transpose().map_err(Failure::bad_request)?;
+    let wanted = query.channel.as_deref().map(Channel::new).transpose().map_err(Failure::bad_request)?;
     if let Some(other) = node.filter(|node| *node != api.node.params().node) {
         let only = query.channel.map(|channel| format!("?channel={}", encode(&channel))).unwrap_or_default();
         return Ok(Json(remote::json(&api, &other, &format!("/v1/baselines{only}"), TIMEOUT).await?));
@@ -95,10 +94,7 @@ async fn reset_on_its_gateway(api: &Api, key: &Key) -> Result<(), Failure> {
 
 /// Reads `NODE:CHANNEL`.
 pub(super) fn parse_sensor(text: &str) -> Result<Key, Failure> {
-    let (node, channel) = text.split_once(':').ok_or_else(|| bad_name("write the sensor as NODE:CHANNEL"))?;
-    Ok(Key::new(NodeId::new(node).map_err(bad_name)?, Channel::new(channel).map_err(bad_name)?))
-}
-
-fn bad_name(why: impl ToString) -> Failure {
-    Failure::bad_request(why.to_string())
+    let (node, channel) =
+        text.split_once(':').ok_or_else(|| Failure::bad_request("write the sensor as NODE:CHANNEL"))?;
+    Ok(Key::new(NodeId::new(node).map_err(Failure::bad_request)?, Channel::new(channel).map_err(Failure::bad_request)?))
 }

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
@@ -16,6 +15,7 @@ use serde::Deserialize;
 
 use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, Tails};
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote;
 use crate::http::state::Api;
 use sensorctl_core::coverage::held;
@@ -76,9 +76,8 @@ pub(super) struct HeadersQuery {
 pub(super) async fn headers(
     State(api): State<Api>,
     Path((node, store)): Path<(String, String)>,
-    query: Result<Query<HeadersQuery>, QueryRejection>,
+    Query(HeadersQuery { after, limit, here }): Query<HeadersQuery>,
 ) -> Result<Json<BlockHeaders>, Failure> {
-    let Query(HeadersQuery { after, limit, here }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let chain = chain(&node, &store)?;
     let limit = limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let mut holders = holders(&api, &chain, here).await?;
@@ -113,9 +112,8 @@ pub(super) struct PayloadQuery {
 pub(super) async fn payload(
     State(api): State<Api>,
     Path((node, store, number)): Path<(String, String, String)>,
-    query: Result<Query<PayloadQuery>, QueryRejection>,
+    Query(PayloadQuery { here }): Query<PayloadQuery>,
 ) -> Result<Response, Failure> {
-    let Query(PayloadQuery { here }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let chain = chain(&node, &store)?;
     let number: u64 = number.parse().map_err(|_| Failure::bad_request(format!("{number:?} is not a block number")))?;
     let mut holders = holders(&api, &chain, here).await?;
@@ -194,7 +192,7 @@ async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Fa
 }
 
 fn chain(node: &str, store: &str) -> Result<Voter, Failure> {
-    let node = NodeId::new(node).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let node = NodeId::new(node).map_err(Failure::bad_request)?;
     let store: StoreId = store.parse().map_err(|_| Failure::bad_request(format!("{store:?} is not a store id")))?;
     Ok(Voter { node, store })
 }

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, State};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -15,6 +14,7 @@ use crate::api::model::ReadingRow;
 use crate::api::rfc3339;
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote;
 use crate::http::routes::baselines::parse_sensor;
 use crate::http::routes::readings;
@@ -38,9 +38,8 @@ pub(super) struct CalibrationsQuery {
 
 pub(super) async fn list(
     State(api): State<Api>,
-    query: Result<Query<CalibrationsQuery>, QueryRejection>,
+    Query(query): Query<CalibrationsQuery>,
 ) -> Result<Json<Calibrations>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let calibrations = matching(&api, query.pattern.as_deref(), false).await?;
     Ok(Json(Calibrations { schema: "sensorctl/calibrations/v1".to_owned(), calibrations }))
 }
@@ -91,13 +90,12 @@ pub(super) async fn own(api: &Api) -> Vec<CalibrationRow> {
 
 /// With `here`, other regions are not asked.
 async fn matching(api: &Api, pattern: Option<&str>, here: bool) -> Result<Vec<CalibrationRow>, Failure> {
-    readings::parse_pattern(pattern)?;
+    let pattern = readings::parse_pattern(pattern)?;
     let rules = api.node.rules().get();
     if !rules.params().sensors.iter().any(SensorRule::has_record) {
         return Ok(Vec::new());
     }
-    let query = serde_json::from_value(serde_json::json!({ "pattern": pattern, "here": here }));
-    let Json(latest) = readings::list(State(api.clone()), Ok(Query(query.expect("the fields match the type")))).await?;
+    let latest = readings::latest(api, pattern, here).await?;
     let now = api.node.inspect(|_, now| now.wall).await?;
     let contradicting = contradicting(api, &rules).await?;
     Ok(latest.readings.into_iter().filter_map(|reading| row(&rules, reading, &contradicting, now)).collect())

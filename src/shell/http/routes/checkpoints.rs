@@ -1,9 +1,7 @@
 //! `/v1/checkpoints…` and `/v1/documents/{hash}`: the ledgers of the region and of the top level.
 
-use std::time::Duration;
-
 use axum::Json;
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
@@ -12,10 +10,11 @@ use serde::Deserialize;
 use crate::api::hash_or_index;
 use crate::api::model::{CheckpointRow, Checkpoints, Latest, ReadingRow};
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::routes::rows::checkpoint_row;
 use crate::http::state::Api;
 use crate::status::readings::reading_row;
-use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::body::Body;
@@ -26,8 +25,6 @@ use sensorctl_runtime::storage::{ReadError, hash_prefix};
 /// Default and maximum number of rows per response.
 const LIMIT: u64 = 20;
 const LIMIT_MAX: u64 = 10_000;
-/// How long a linearizable read may wait for a quorum.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Api {
     /// The group whose ledger is asked for: `top`, or the node's own region, which is also the default.
@@ -51,7 +48,7 @@ impl Api {
             return Ok(());
         }
         match self.node.view().await?.top.and_then(|top| top.leader) {
-            Some(leader) => Err(redirect(self, leader).await?),
+            Some(leader) => Err(self.redirect(&leader).await),
             None => Err(RefusedCommand::NoLeader.into()),
         }
     }
@@ -83,11 +80,7 @@ pub(super) struct ListQuery {
     group: Option<String>,
 }
 
-pub(super) async fn list(
-    State(api): State<Api>,
-    query: Result<Query<ListQuery>, axum::extract::rejection::QueryRejection>,
-) -> Result<Json<Checkpoints>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(super) async fn list(State(api): State<Api>, Query(query): Query<ListQuery>) -> Result<Json<Checkpoints>, Failure> {
     let schema = "sensorctl/checkpoint-ls/v1".to_owned();
     let storage = api.node.storage();
     let group = api.group(query.group.as_deref())?;
@@ -114,34 +107,14 @@ pub(super) struct LatestQuery {
 
 pub(super) async fn latest(
     State(api): State<Api>,
-    query: Result<Query<LatestQuery>, axum::extract::rejection::QueryRejection>,
+    Query(LatestQuery { linearizable, group }): Query<LatestQuery>,
 ) -> Result<Json<Latest>, Failure> {
-    let Query(LatestQuery { linearizable, group }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let group = api.group(group.as_deref())?;
-    let top = group == GroupId::Top;
-    let latest = match api.node.ask(Command::Latest { linearizable, top }, READ_TIMEOUT).await? {
-        Reply::Latest { latest } => latest,
-        Reply::Redirect { leader } => return Err(redirect(&api, leader).await?),
-        Reply::Refused { why } => return Err(why.into()),
-        Reply::Put { .. } | Reply::Admitted(_) | Reply::Probed { .. } | Reply::Done => {
-            unreachable!("latest is answered by latest, a redirect or a refusal")
-        }
-    };
-    let checkpoint = match latest {
-        // Right after a commit, the document may still be on its way into the ledger's table.
-        Some(position) => Some(api.row(&group, position)?),
-        None => None,
-    };
+    let latest = api.latest(linearizable, group == GroupId::Top).await?;
+    // Right after a commit, the document may still be on its way into the ledger's table.
+    let checkpoint = latest.map(|position| api.row(&group, position)).transpose()?;
     let node = api.node.params().node.to_string();
     Ok(Json(Latest { schema: "sensorctl/checkpoint-latest/v1".into(), node, linearizable, checkpoint }))
-}
-
-/// Sends the client to the leader.
-pub(super) async fn redirect(api: &Api, leader: sensorctl_core::id::NodeId) -> Result<Failure, Failure> {
-    let view = api.node.view().await?;
-    let member = view.members.iter().find(|member| member.node == leader);
-    let address = member.and_then(|member| member.api.as_ref()).map(ToString::to_string);
-    Ok(Failure::redirect(leader.as_str(), address))
 }
 
 /// The group to whose ledger an index belongs.
@@ -154,9 +127,8 @@ pub(super) struct GroupQuery {
 pub(super) async fn document_at(
     State(api): State<Api>,
     Path(index): Path<String>,
-    query: Result<Query<GroupQuery>, axum::extract::rejection::QueryRejection>,
+    Query(query): Query<GroupQuery>,
 ) -> Result<Response, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let group = api.group(query.group.as_deref())?;
     api.hold(&group).await?;
     Ok(document_bytes(&find(&api, &group, &index)?.1))
@@ -181,7 +153,7 @@ pub(super) async fn rules(State(api): State<Api>, Path(hash): Path<String>) -> R
 }
 
 fn parse_hash(text: &str) -> Result<Hash, Failure> {
-    text.parse().map_err(|error: sensorctl_core::id::NameError| Failure::bad_request(error.to_string()))
+    text.parse().map_err(Failure::bad_request)
 }
 
 /// The exact bytes, whose SHA-256 is the checkpoint's identity.

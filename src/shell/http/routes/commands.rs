@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -11,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::config::did_you_mean;
 use crate::http::error::Failure;
+use crate::http::extract::JsonBody;
 use crate::http::routes::baselines;
-use crate::http::routes::checkpoints::redirect;
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::id::{Channel, NodeId, RegionId};
@@ -30,16 +29,16 @@ pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> 
     let Some((node, channel)) = what.split_once(':') else {
         return run(&api, Command::Forget { node: parse(&what)? }, FORGET_TIMEOUT).await;
     };
-    let channel = Channel::new(channel).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let channel = Channel::new(channel).map_err(Failure::bad_request)?;
     let key = Key::new(parse(node)?, channel);
     match api.node.ask(Command::ForgetChannel { key: key.clone() }, FORGET_TIMEOUT).await? {
         Reply::Refused { why: why @ RefusedCommand::UnknownChannel(_) } => {
             Err(Failure::from(why).adding(&nearest(&api, key).await?))
         }
         reply => {
-            let answer = answer(&api, reply).await?;
+            api.accepted(reply).await?;
             baselines::forget(&api, &key).await;
-            Ok(answer)
+            Ok(done())
         }
     }
 }
@@ -78,9 +77,8 @@ pub(super) struct AddRegion {
 pub(super) async fn add_region(
     State(api): State<Api>,
     Path(region): Path<String>,
-    body: Result<Json<AddRegion>, JsonRejection>,
+    JsonBody(AddRegion { voters }): JsonBody<AddRegion>,
 ) -> Result<Json<Value>, Failure> {
-    let Json(AddRegion { voters }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
     let voters = voters.iter().map(|voter| parse(voter)).collect::<Result<_, _>>()?;
     run(&api, Command::AddRegion { region: parse_region(&region)?, voters }, VOTERS_TIMEOUT).await
 }
@@ -90,7 +88,7 @@ pub(super) async fn remove_region(State(api): State<Api>, Path(region): Path<Str
 }
 
 pub(super) fn parse_region(name: &str) -> Result<RegionId, Failure> {
-    RegionId::new(name).map_err(|error| Failure::bad_request(error.to_string()))
+    RegionId::new(name).map_err(Failure::bad_request)
 }
 
 pub(super) async fn leave(State(api): State<Api>) -> Json<Value> {
@@ -100,24 +98,20 @@ pub(super) async fn leave(State(api): State<Api>) -> Json<Value> {
     } else {
         api.node.leave().await;
     }
-    Json(json!({ "ok": true }))
+    done()
 }
 
 pub(super) fn parse(name: &str) -> Result<NodeId, Failure> {
-    NodeId::new(name).map_err(|error| Failure::bad_request(error.to_string()))
+    NodeId::new(name).map_err(Failure::bad_request)
 }
 
+/// Carries out a command, and answers that it is done.
 pub(super) async fn run(api: &Api, command: Command, timeout: Duration) -> Result<Json<Value>, Failure> {
-    answer(api, api.node.ask(command, timeout).await?).await
+    api.run(command, timeout).await?;
+    Ok(done())
 }
 
-async fn answer(api: &Api, reply: Reply) -> Result<Json<Value>, Failure> {
-    match reply {
-        Reply::Done => Ok(Json(json!({ "ok": true }))),
-        Reply::Redirect { leader } => Err(redirect(api, leader).await?),
-        Reply::Refused { why } => Err(why.into()),
-        Reply::Put { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Probed { .. } => {
-            unreachable!("an operator's command is done or refused")
-        }
-    }
+/// The answer to a command that has no result.
+pub(super) fn done() -> Json<Value> {
+    Json(json!({ "ok": true }))
 }

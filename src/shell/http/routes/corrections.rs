@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::extract::rejection::JsonRejection;
 use axum::{Extension, Json};
 
 use crate::api::corrections::{Corrected, Correction, CorrectionRecord};
 use crate::formats::json::PushReading;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
+use crate::http::extract::JsonBody;
 use crate::http::remote::info_of;
 use crate::http::state::Api;
 use sensorctl_core::coverage::{Holders, held};
-use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::event::{Command, RefusedCommand};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::node::Node;
 use sensorctl_core::series::Sample;
@@ -33,10 +33,8 @@ const DURATION_MS_MAX: u64 = 24 * 3_600_000;
 pub(super) async fn correct(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    body: Result<Json<Correction>, JsonRejection>,
+    JsonBody(Correction { what, id, strike, write, declared, gone }): JsonBody<Correction>,
 ) -> Result<Json<Corrected>, Failure> {
-    let Json(Correction { what, id, strike, write, declared, gone }) =
-        body.map_err(|error| Failure::bad_request(error.body_text()))?;
     let now = api.node.clock().now().wall;
     let id = id.unwrap_or(now.as_millis());
     if what.is_empty() || what.len() > WHAT_BYTES_MAX {
@@ -59,7 +57,7 @@ pub(super) async fn correct(
     let struck = if gone.is_some() { Sample::struck_for_good } else { Sample::struck };
     let mut samples = BTreeMap::<Channel, Vec<Sample>>::new();
     for (channel, times) in strike {
-        let channel = Channel::new(&channel).map_err(|error| Failure::bad_request(error.to_string()))?;
+        let channel = Channel::new(&channel).map_err(Failure::bad_request)?;
         let past = times
             .into_iter()
             .map(Wall::from_millis)
@@ -82,9 +80,7 @@ pub(super) async fn correct(
         Some(node) => Command::CorrectGone { node, samples },
         None => Command::Correct { samples },
     };
-    if let Reply::Refused { why } = api.node.ask(command, TIMEOUT).await? {
-        return Err(why.into());
-    }
+    api.run(command, TIMEOUT).await?;
     if let Some(gone) = gone {
         let late =
             |_| Failure::busy(format!("the gateways that hold the history of {gone} have not stored the correction"));
@@ -94,7 +90,7 @@ pub(super) async fn correct(
 }
 
 async fn of_this_region(api: &Api, name: &str) -> Result<NodeId, Failure> {
-    let gone = NodeId::new(name).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let gone = NodeId::new(name).map_err(Failure::bad_request)?;
     let check = move |node: &Node, _| match info_of(node, &gone).filter(|info| info.region != node.params().region) {
         Some(info) => Err(Failure::bad_request(format!("{gone} is of region {}: ask a gateway there", info.region))),
         None => Ok(gone),

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
-use axum::http::Uri;
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::effective_rules::{EffectiveRule, EffectiveRules, GroupMember, GroupMembers, ReceiverStatus};
 use crate::config::rules::keys_of;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::routes::alarm_subjects::Subjects;
 use crate::http::routes::readings;
 use crate::http::state::Api;
@@ -24,7 +23,6 @@ use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::ledger::rules::{ALARM, GROUP, RuleSet, Table};
 use sensorctl_core::ledger::rules_report::RulesReport;
 use sensorctl_core::node::Node;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system;
 use sensorctl_core::view::{Liveness, View};
@@ -41,9 +39,8 @@ pub(super) struct RulesQuery {
 
 pub(super) async fn list(
     State(api): State<Api>,
-    query: Result<Query<RulesQuery>, QueryRejection>,
+    Query(query): Query<RulesQuery>,
 ) -> Result<Json<EffectiveRules>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let (set, view, mut configs) =
         api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now), alarm_configs(node))).await?;
     let receivers = configs.iter().flat_map(|(gateway, config)| receivers(&view, gateway, config)).collect();
@@ -121,16 +118,13 @@ pub(super) struct MembersQuery {
 
 pub(super) async fn members(
     State(api): State<Api>,
-    query: Result<Query<MembersQuery>, QueryRejection>,
+    Query(query): Query<MembersQuery>,
 ) -> Result<Json<GroupMembers>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let mut rules = api.node.rules().get();
     if let Some(channels) = &query.channels {
         rules = Arc::new(trial_group(&rules, channels, &query.nodes)?);
     }
-    let uri = format!("/?pattern={}", encode(query.pattern.as_deref().unwrap_or("**")));
-    let uri: Uri = uri.parse().map_err(|_| Failure::bad_request("the pattern is too long"))?;
-    let Json(latest) = readings::list(State(api.clone()), Query::try_from_uri(&uri)).await?;
+    let latest = readings::latest(&api, readings::parse_pattern(query.pattern.as_deref())?, false).await?;
     let stated = api.node.inspect(|node, _| {
         let stating = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("quantity"));
         let quantities = stating.filter_map(|(key, entry)| Some((key.to_key(), entry.value.reading()?.quantity?)));

@@ -1,13 +1,13 @@
 //! `GET /v1/events`: what happened in the cluster, as the gateway that answers saw it.
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::events::{Event, EventList};
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
 use sensorctl_core::time::Wall;
@@ -34,9 +34,8 @@ pub(super) struct EventsQuery {
 
 pub(super) async fn events(
     State(api): State<Api>,
-    query: Result<Query<EventsQuery>, QueryRejection>,
+    Query(query): Query<EventsQuery>,
 ) -> Result<Json<EventList>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let now = api.node.clock().now().wall;
     api.audit.catch_up(&api.keyring.roster(), now);
     let time = |name: &str, text: Option<String>| -> Result<Option<Wall>, Failure> {

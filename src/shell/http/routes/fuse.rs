@@ -5,8 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{IntoResponse as _, Sse};
 use futures_util::{StreamExt as _, stream};
@@ -17,6 +16,7 @@ use crate::api::model::{ContributionRow, EstimateRow, Estimates, FromRow, Reject
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote::{self, regions};
 use crate::http::routes::checkpoints;
 use crate::http::routes::watch::Live;
@@ -47,28 +47,32 @@ pub(super) struct FuseQuery {
     explain: bool,
 }
 
-pub(super) async fn fuse(
-    State(api): State<Api>,
-    query: Result<Query<FuseQuery>, QueryRejection>,
-) -> Result<Json<Estimates>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(super) async fn fuse(State(api): State<Api>, Query(query): Query<FuseQuery>) -> Result<Json<Estimates>, Failure> {
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
-    let schema = "sensorctl/fuse/v1".to_owned();
-    if let Some(at) = &query.at {
-        let (index, taken_at, fused) = at_checkpoint(&api, at, &wanted, query.explain)?;
-        let estimates = fused.into_iter().map(|fused| labelled(&api, fused, taken_at)).collect();
-        return Ok(Json(Estimates { schema, at: Some(index), time: rfc3339(taken_at), estimates, silent: Vec::new() }));
-    }
-    let fused = api.fuser.estimates(&wanted, query.explain).await?;
+    let Some(at) = &query.at else { return latest(&api, &wanted, query.explain).await.map(Json) };
+    let (index, taken_at, fused) = at_checkpoint(&api, at, &wanted, query.explain)?;
+    let estimates = fused.into_iter().map(|fused| labelled(&api, fused, taken_at)).collect();
+    Ok(Json(Estimates {
+        schema: "sensorctl/fuse/v1".into(),
+        at: Some(index),
+        time: rfc3339(taken_at),
+        estimates,
+        silent: Vec::new(),
+    }))
+}
+
+/// The estimates from the latest readings of all regions.
+pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<Estimates, Failure> {
+    let fused = api.fuser.estimates(wanted, explain).await?;
     let now = api.node.inspect(|_, now| now.wall).await?;
-    let mut estimates: Vec<_> = fused.into_iter().map(|fused| labelled(&api, fused, now)).collect();
-    let mut others = regions::others(&api).await?;
-    others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
+    let mut estimates: Vec<_> = fused.into_iter().map(|fused| labelled(api, fused, now)).collect();
+    let mut others = regions::others(api).await?;
+    others.retain(|region| region.keeps_readings && is_wanted(wanted, &region.id));
     let mut silent = Vec::new();
     if !others.is_empty() {
-        let path = |region: &RegionId| format!("/v1/fuse?{}&explain={}", of_region(&wanted, region), query.explain);
+        let path = |region: &RegionId| format!("/v1/fuse?{}&explain={}", of_region(wanted, region), explain);
         for (region, answer) in
-            regions::ask_since::<Estimates>(&api, others, regions::PRESENT, regions::TIMEOUT, path).await
+            regions::ask_since::<Estimates>(api, others, regions::PRESENT, regions::TIMEOUT, path).await
         {
             match answer {
                 Ok((_, theirs)) => {
@@ -81,8 +85,8 @@ pub(super) async fn fuse(
         // Estimates across regions need the readings of all, which no gateway has. The global checkpoint has these estimates.
         estimates.retain(|row| row.region.is_some());
         if wanted.region.is_none() {
-            match newest_global(&api).await? {
-                Ok(newest) => estimates.extend(across_regions(&api, newest.as_ref(), &wanted, now)),
+            match newest_global(api).await? {
+                Ok(newest) => estimates.extend(across_regions(api, newest.as_ref(), wanted, now)),
                 Err(leader) => silent.push(leader.to_string()),
             }
         }
@@ -90,7 +94,7 @@ pub(super) async fn fuse(
             (&a.quantity, &a.unit, &a.group, &a.region).cmp(&(&b.quantity, &b.unit, &b.group, &b.region))
         });
     }
-    Ok(Json(Estimates { schema, at: None, time: rfc3339(now), estimates, silent }))
+    Ok(Estimates { schema: "sensorctl/fuse/v1".into(), at: None, time: rfc3339(now), estimates, silent })
 }
 
 pub(super) fn is_wanted(wanted: &EstimateFilter, region: &RegionId) -> bool {
@@ -264,11 +268,7 @@ pub(super) struct WatchQuery {
 
 /// Events: `estimate` with a row as data, first for all estimates and then for those that have changed; `unreachable` with
 /// the name of a region whose estimates are missing.
-pub(super) async fn watch(
-    State(api): State<Api>,
-    query: Result<Query<WatchQuery>, QueryRejection>,
-) -> Result<Live, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery>) -> Result<Live, Failure> {
     let interval = query.interval_ms.unwrap_or(INTERVAL_MS);
     if !INTERVALS_MS.contains(&interval) {
         return Err(Failure::bad_request(format!("interval_ms is {interval}; it must be between 50 and 3600000")));

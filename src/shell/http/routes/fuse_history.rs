@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -20,6 +19,7 @@ use crate::fusion::{EstimateFilter, EstimateView};
 use crate::history::Record;
 use crate::history::replay::Replay;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::history::replay::load;
 use crate::http::remote::regions;
 use crate::http::routes::fuse::{is_wanted, of_region, row};
@@ -57,14 +57,13 @@ pub(super) struct BandQuery {
 
 pub(super) async fn band(
     State(api): State<Api>,
-    query: Result<Query<BandQuery>, QueryRejection>,
+    Query(query): Query<BandQuery>,
 ) -> Result<Json<PastEstimates>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let (since, until) = times(query.since, query.until, present(&api).await?)?;
     let length = until.millis_after(since).max(0) as u64;
     let default_step = format!("{}ms", round_interval(length / TIMES));
     let spans = Spans::parse(query.every.as_deref().unwrap_or(&default_step), query.tz.as_deref())
-        .map_err(|error| Failure::bad_request(error.to_string()))?;
+        .map_err(Failure::bad_request)?;
     let every = spans.millis();
     if length / every > TIMES_MAX {
         let message = format!("`every` is too short: it would give more than {TIMES_MAX} estimates");

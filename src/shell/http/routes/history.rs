@@ -6,8 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::{StreamExt as _, stream};
@@ -20,6 +19,7 @@ use crate::api::model::HistoryPage;
 use crate::config::Span;
 use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::history::page;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::signature::JsonOrCsv;
@@ -55,10 +55,9 @@ pub(super) struct HistoryQuery {
 
 pub(super) async fn history(
     State(api): State<Api>,
-    query: Result<Query<HistoryQuery>, QueryRejection>,
+    Query(query): Query<HistoryQuery>,
     headers: HeaderMap,
 ) -> Result<JsonOrCsv<HistoryPage>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let is_csv = match query.format.as_deref() {
         None => headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/csv")),
         Some(format @ ("json" | "csv")) => format == "csv",
@@ -125,7 +124,7 @@ pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> 
 
 /// The aggregation spans, if any.
 pub(super) fn every(text: Option<&str>, zone: Option<&str>) -> Result<Option<Spans>, Failure> {
-    text.map(|every| Spans::parse(every, zone)).transpose().map_err(|error| Failure::bad_request(error.to_string()))
+    text.map(|every| Spans::parse(every, zone)).transpose().map_err(Failure::bad_request)
 }
 
 /// Parses a time: a duration before now, or a date with time and zone.

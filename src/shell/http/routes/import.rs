@@ -20,8 +20,7 @@ pub(super) async fn import(
     State(api): State<Api>,
     JsonBytes { bytes, .. }: JsonBytes<ImportBatch>,
 ) -> Result<Json<ImportReply>, Failure> {
-    let (templates, readings) =
-        ImportBatch::read(&bytes, present(&api).await?).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let (templates, readings) = ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)?;
     let taken = readings.len() as u64;
     let mut kind_by_rule = Vec::new();
     if taken == 0 {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::body::{Bytes, to_bytes};
-use axum::extract::{Query, Request, State};
+use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HeaderName};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
@@ -23,10 +23,12 @@ use serde_json::{Value, json};
 use crate::api::model::ApiErrorBody;
 use crate::formats::json::BATCH_MAX;
 use crate::formats::line_protocol::{Lines, Precision};
+use crate::http::ask::stamps;
 use crate::http::budget::Budget;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::state::Api;
-use sensorctl_core::event::{Ack, Reply};
+use sensorctl_core::event::Ack;
 use sensorctl_runtime::runner::answer;
 
 /// The emulated InfluxDB version, which clients query.
@@ -69,9 +71,7 @@ pub(crate) async fn write(
             break;
         }
         api.intake.assign_times(&mut readings, now).await;
-        if let Reply::Refused { why } = answer(api.intake.put(readings, Ack::Memory).await?, TIMEOUT).await? {
-            return Err(why.into());
-        }
+        stamps(answer(api.intake.put(readings, Ack::Memory).await?, TIMEOUT).await?)?;
         is_any_accepted = true;
     }
     match lines.refused_count {

@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use axum::extract::rejection::{JsonRejection, QueryRejection};
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::SET_COOKIE;
 use axum::response::{IntoResponse, Response};
@@ -19,7 +18,7 @@ use crate::api::model::Invitation;
 use crate::http::auth::access::Caller;
 use crate::http::auth::session::{LINK_VALID, LINKS_MAX, Permission, cookie_of};
 use crate::http::error::Failure;
-use crate::http::routes::commands::run;
+use crate::http::extract::{JsonBody, Query};
 use crate::http::routes::tokens::free_name;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
@@ -47,11 +46,7 @@ pub(super) struct LinkQuery {
 }
 
 /// Makes a link. In an open cluster it is the page's address: nobody has to log in there.
-pub(super) async fn make(
-    State(api): State<Api>,
-    query: Result<Query<LinkQuery>, QueryRejection>,
-) -> Result<Json<Invitation>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(super) async fn make(State(api): State<Api>, Query(query): Query<LinkQuery>) -> Result<Json<Invitation>, Failure> {
     let permission = if query.acknowledge { Permission::Acknowledge } else { Permission::Read };
     let link_reply = |path, until_ms| {
         let api = api.node.params().api.as_ref().map(ToString::to_string);
@@ -73,12 +68,12 @@ pub(super) async fn make(
 pub(super) async fn enter(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    opened: Result<Json<Opened>, JsonRejection>,
+    opened: Result<JsonBody<Opened>, Failure>,
 ) -> Result<Response, Failure> {
     let another = "on a gateway, `sensorctl web --share` makes another";
     let opened = opened.map_err(|_| Failure::bad_request("this link is incomplete: copy the whole line").hint(another));
     let now = api.node.clock().now();
-    let Json(Opened { secret }) = opened?;
+    let JsonBody(Opened { secret }) = opened?;
     if !caller.is_secured() {
         let why = "a browser keeps a session only over HTTPS";
         return Err(Failure::new(StatusCode::FORBIDDEN, "forbidden", why).hint("open the link as it was printed"));
@@ -96,13 +91,13 @@ pub(super) async fn enter(
         Permission::Read => "browser",
         Permission::Acknowledge => {
             let (note, grant) = Roster::acknowledge_note(&token.id());
-            let _ = run(&api, Command::Grant { token: note, grant }, TIMEOUT).await?;
+            api.run(Command::Grant { token: note, grant }, TIMEOUT).await?;
             "browser-ack"
         }
     };
     let name = free_name(&api.keyring.roster(), stem, now.wall);
     let grant = Grant::Client { name, role: Role::Read, until: Some(now.wall + SESSION_VALID) };
-    let _ = run(&api, Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
+    api.run(Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
     let name = cookie_of(&api.node.params().cluster);
     let age = SESSION_VALID.as_secs();
     let cookie = format!("{name}={token}; Max-Age={age}; Path=/; Secure; HttpOnly; SameSite=Strict");

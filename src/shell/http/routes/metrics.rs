@@ -1,7 +1,6 @@
 //! `/metrics`: readings, estimates, faults, alarms and counters for Prometheus.
 
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
@@ -9,6 +8,7 @@ use serde::Deserialize;
 
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::state::Api;
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;
@@ -32,11 +32,7 @@ enum Whose {
     None,
 }
 
-pub(super) async fn metrics(
-    State(api): State<Api>,
-    query: Result<Query<MetricsQuery>, QueryRejection>,
-) -> Result<Response, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(super) async fn metrics(State(api): State<Api>, Query(query): Query<MetricsQuery>) -> Result<Response, Failure> {
     api.intake.drop_gone().await;
     let stored = api.node.inspect(move |node, _| stored_readings(node, query.readings)).await?;
     let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;

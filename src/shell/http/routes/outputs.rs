@@ -1,12 +1,12 @@
 //! `/v1/outputs`: lists the outputs of this gateway, tests one, and sends a time span again.
 
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 
 use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::http::error::Failure;
+use crate::http::extract::JsonBody;
 use crate::http::state::Api;
 use crate::outputs::{OutputHandle, ResendError};
 
@@ -23,14 +23,13 @@ pub(super) async fn test(State(api): State<Api>, Path(name): Path<String>) -> Re
 pub(super) async fn resend(
     State(api): State<Api>,
     Path(name): Path<String>,
-    body: Result<Json<ResendRequest>, JsonRejection>,
+    JsonBody(request): JsonBody<ResendRequest>,
 ) -> Result<Json<Resend>, Failure> {
-    let Json(request) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
     if request.from_ms >= request.to_ms {
         return Err(Failure::bad_request("from_ms must be before to_ms"));
     }
     find(&api, &name)?.resend(&request).map(Json).map_err(|error| match error {
-        ResendError::NoHistory => Failure::bad_request(error.to_string()),
+        ResendError::NoHistory => Failure::bad_request(error),
         ResendError::NotReady | ResendError::Busy => Failure::new(StatusCode::CONFLICT, "conflict", error.to_string()),
     })
 }

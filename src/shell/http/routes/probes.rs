@@ -4,17 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::{JsonRejection, QueryRejection};
-use axum::extract::{Query, State};
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::probes::{ProbeArrival, ProbeRequest, ProbeResult, ProbeTarget, ProbeTargets, TargetState};
 use crate::http::error::Failure;
+use crate::http::extract::{JsonBody, Query};
 use crate::http::remote::{info_of, regions};
 use crate::http::routes::commands::parse;
 use crate::http::state::Api;
-use sensorctl_core::event::{Command, Reply};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::message::probe::Arrival;
 use sensorctl_core::node::Node;
@@ -23,9 +22,6 @@ use sensorctl_core::state::entry::Scope;
 use sensorctl_core::system::Feature;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::Liveness;
-
-/// Time that a busy node may take beyond the probe's timeout.
-const MARGIN: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -37,23 +33,15 @@ pub(super) struct TargetsQuery {
 
 pub(super) async fn send(
     State(api): State<Api>,
-    body: Result<Json<ProbeRequest>, JsonRejection>,
+    JsonBody(ProbeRequest { wait_for, timeout_ms }): JsonBody<ProbeRequest>,
 ) -> Result<Json<ProbeResult>, Failure> {
-    let Json(ProbeRequest { wait_for, timeout_ms }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
     let timeout = Duration::from_millis(timeout_ms);
     if timeout.is_zero() || timeout > TIMEOUT_MAX {
         let why = format!("timeout_ms is {timeout_ms}, and must be between 1 and {}", TIMEOUT_MAX.as_millis());
         return Err(Failure::bad_request(why));
     }
     let mut silent = wait_for.iter().map(|name| parse(name)).collect::<Result<BTreeSet<NodeId>, _>>()?;
-    let awaited = silent.iter().cloned().collect();
-    let arrivals = match api.node.ask(Command::Probe { timeout, awaited }, timeout + MARGIN).await? {
-        Reply::Probed { arrivals } => arrivals,
-        Reply::Refused { why } => return Err(why.into()),
-        Reply::Put { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Done | Reply::Redirect { .. } => {
-            unreachable!("a probe is answered or refused")
-        }
-    };
+    let arrivals = api.probe(silent.iter().cloned().collect(), timeout).await?;
     for arrival in &arrivals {
         silent.remove(&arrival.node);
     }
@@ -73,9 +61,8 @@ fn row(Arrival { node, region, from, round_trip_us, after_us, error_us, repaired
 
 pub(super) async fn targets(
     State(api): State<Api>,
-    query: Result<Query<TargetsQuery>, QueryRejection>,
+    Query(TargetsQuery { local }): Query<TargetsQuery>,
 ) -> Result<Json<ProbeTargets>, Failure> {
-    let Query(TargetsQuery { local }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let params = api.node.params();
     let (known, closed, has_regions) =
         api.node.inspect(|node, now| (known_to(node, now), node.roster().is_closed(), node.top().is_some())).await?;

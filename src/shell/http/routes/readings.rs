@@ -3,21 +3,22 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::model::{Forwarded, PutReply, Readings};
+use crate::api::model::{Forwarded, PutReply, ReadingRow, Readings};
 use crate::formats::json::{PushReading, parse_batch};
+use crate::http::ask::stamps;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote::regions;
 use crate::http::routes::checkpoints;
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::status::readings::matching;
-use sensorctl_core::event::{Ack, Reply};
+use sensorctl_core::event::Ack;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::pattern::Pattern;
@@ -38,30 +39,26 @@ pub(crate) struct ListQuery {
     here: bool,
 }
 
-pub(crate) async fn list(
-    State(api): State<Api>,
-    query: Result<Query<ListQuery>, QueryRejection>,
-) -> Result<Json<Readings>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(crate) async fn list(State(api): State<Api>, Query(query): Query<ListQuery>) -> Result<Json<Readings>, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
-    let schema = "sensorctl/get/v1".to_owned();
-    let answered_by = api.node.params().node.to_string();
-    if let Some(as_of) = query.as_of {
-        let (index, readings) = checkpoints::readings_at(&api, &as_of, &pattern)?;
-        let forwarded = Vec::new();
-        return Ok(Json(Readings { schema, answered_by, as_of: Some(index.get()), readings, forwarded }));
-    }
+    let Some(as_of) = query.as_of else { return latest(&api, pattern, query.here).await.map(Json) };
+    let (index, readings) = checkpoints::readings_at(&api, &as_of, &pattern)?;
+    Ok(Json(Readings { as_of: Some(index.get()), ..answer_with(&api, readings) }))
+}
+
+/// The latest readings that match. With `here`, other regions are not asked.
+pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Readings, Failure> {
     let wanted_pattern = pattern.clone();
     let mut readings = api.node.inspect(move |node, now| matching(node, &wanted_pattern, now.wall)).await?;
     let mut forwarded = Vec::new();
-    if !query.here {
-        let mut others = regions::matching(&api, Some(&pattern)).await?;
+    if !here {
+        let mut others = regions::matching(api, Some(&pattern)).await?;
         others.retain(|region| region.keeps_readings);
         let path = |region: &RegionId| {
             format!("/v1/readings?pattern={}&here=true", encode(&pattern.for_region(region.as_str())))
         };
         for (region, answer) in
-            regions::ask_since::<Readings>(&api, others, regions::PRESENT, regions::TIMEOUT, path).await
+            regions::ask_since::<Readings>(api, others, regions::PRESENT, regions::TIMEOUT, path).await
         {
             let mut how =
                 Forwarded { region: region.to_string(), node: None, readings: 0, newest_age_ms: None, error: None };
@@ -81,11 +78,16 @@ pub(crate) async fn list(
             readings.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
         }
     }
-    Ok(Json(Readings { schema, answered_by, as_of: None, readings, forwarded }))
+    Ok(Readings { forwarded, ..answer_with(api, readings) })
+}
+
+fn answer_with(api: &Api, readings: Vec<ReadingRow>) -> Readings {
+    let answered_by = api.node.params().node.to_string();
+    Readings { schema: "sensorctl/get/v1".into(), answered_by, as_of: None, readings, forwarded: Vec::new() }
 }
 
 pub(crate) fn parse_pattern(text: Option<&str>) -> Result<Pattern, Failure> {
-    Pattern::parse(text.unwrap_or("**")).map_err(|error| Failure::bad_request(error.to_string()))
+    Pattern::parse(text.unwrap_or("**")).map_err(Failure::bad_request)
 }
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -106,26 +108,21 @@ pub(crate) enum Batch {
 
 pub(crate) async fn push(
     State(api): State<Api>,
-    query: Result<Query<PushQuery>, QueryRejection>,
+    Query(query): Query<PushQuery>,
     JsonBytes { bytes, .. }: JsonBytes<Batch>,
 ) -> Result<Json<PutReply>, Failure> {
     let Acknowledged { ack, text, timeout } = acknowledged(query)?;
     let now = api.node.clock().now().wall;
-    let mut readings = parse_batch(&bytes, now).map_err(|error| Failure::bad_request(error.to_string()))?;
+    let mut readings = parse_batch(&bytes, now).map_err(Failure::bad_request)?;
     api.intake.assign_times(&mut readings, now).await;
     let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
-    match reply.map_err(|error| unconfirmed(error, &api.node.params().node, ack))? {
-        Reply::Put { stamps } => Ok(Json(PutReply {
-            schema: "sensorctl/put/v1".into(),
-            node: api.node.params().node.to_string(),
-            stamps: stamps.into_iter().map(stamp_text).collect(),
-            ack: text,
-        })),
-        Reply::Refused { why } => Err(why.into()),
-        Reply::Redirect { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Probed { .. } | Reply::Done => {
-            unreachable!("a put is answered by stamps or refused")
-        }
-    }
+    let stamps = stamps(reply.map_err(|error| unconfirmed(error, &api.node.params().node, ack))?)?;
+    Ok(Json(PutReply {
+        schema: "sensorctl/put/v1".into(),
+        node: api.node.params().node.to_string(),
+        stamps: stamps.into_iter().map(stamp_text).collect(),
+        ack: text,
+    }))
 }
 
 /// The same as `to_string`, which takes several times as long.
@@ -162,16 +159,15 @@ pub(crate) struct Acknowledged {
 ///
 /// # Errors
 /// What is wrong with the query.
-pub(crate) fn acknowledged(query: Result<Query<PushQuery>, QueryRejection>) -> Result<Acknowledged, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(crate) fn acknowledged(query: PushQuery) -> Result<Acknowledged, Failure> {
     let text = query.ack.unwrap_or_else(|| "memory".to_owned());
-    let ack = parse_ack(&text).map_err(Failure::bad_request)?;
+    let ack = parse_ack(&text)?;
     let timeout = Duration::from_millis(query.timeout_ms.unwrap_or(ACK_TIMEOUT_MS).min(ACK_TIMEOUT_MAX_MS));
     Ok(Acknowledged { ack, text, timeout })
 }
 
 /// Reads `memory`, `disk`, `mirrored`, `peers=K` or `checkpoint`.
-fn parse_ack(text: &str) -> Result<Ack, String> {
+fn parse_ack(text: &str) -> Result<Ack, Failure> {
     match text {
         "memory" => Ok(Ack::Memory),
         "disk" => Ok(Ack::Disk),
@@ -179,7 +175,9 @@ fn parse_ack(text: &str) -> Result<Ack, String> {
         "checkpoint" => Ok(Ack::Checkpoint),
         other => match other.strip_prefix("peers=").map(str::parse::<u32>) {
             Some(Ok(peers)) => Ok(Ack::Peers(peers)),
-            _ => Err(format!("ack {other:?} is not one of memory, disk, mirrored, peers=K, checkpoint")),
+            _ => Err(Failure::bad_request(format!(
+                "ack {other:?} is not one of memory, disk, mirrored, peers=K, checkpoint"
+            ))),
         },
     }
 }
@@ -190,8 +188,8 @@ mod tests {
 
     #[test]
     fn acks_are_read() {
-        assert_eq!(parse_ack("peers=2"), Ok(Ack::Peers(2)));
-        assert_eq!(parse_ack("checkpoint"), Ok(Ack::Checkpoint));
-        assert!(parse_ack("peers=").unwrap_err().contains("peers=K"));
+        assert_eq!(parse_ack("peers=2").unwrap(), Ack::Peers(2));
+        assert_eq!(parse_ack("checkpoint").unwrap(), Ack::Checkpoint);
+        assert!(format!("{:?}", parse_ack("peers=").unwrap_err()).contains("peers=K"));
     }
 }

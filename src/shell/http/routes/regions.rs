@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::api::fleet::RegionSettings;
 use crate::http::error::Failure;
-use crate::http::routes::commands::{parse_region, run};
+use crate::http::extract::JsonBody;
+use crate::http::routes::commands::{done, parse_region, run};
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand};
 use sensorctl_core::roster::Setting;
@@ -21,9 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn set(
     State(api): State<Api>,
     Path(region): Path<String>,
-    body: Result<Json<RegionSettings>, JsonRejection>,
+    JsonBody(RegionSettings { votes, closed, copy }): JsonBody<RegionSettings>,
 ) -> Result<Json<Value>, Failure> {
-    let Json(RegionSettings { votes, closed, copy }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
     let id = parse_region(&region)?;
     let view = api.node.view().await?;
     let roster = api.keyring.roster();
@@ -51,7 +50,7 @@ pub(super) async fn set(
             write(&api, setting, is_on).await?;
         }
     }
-    Ok(Json(json!({ "ok": true })))
+    Ok(done())
 }
 
 /// Puts a setting on the roster.
@@ -61,7 +60,7 @@ pub(super) async fn write(api: &Api, setting: Setting<'_>, is_on: bool) -> Resul
         return Ok(());
     }
     let (token, grant) = roster.setting_note(setting, is_on);
-    run(api, Command::Grant { token, grant }, TIMEOUT).await.map(drop)
+    api.run(Command::Grant { token, grant }, TIMEOUT).await
 }
 
 pub(super) async fn recover(State(api): State<Api>, Path(region): Path<String>) -> Result<Json<Value>, Failure> {

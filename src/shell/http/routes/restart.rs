@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::http::error::Failure;
-use crate::http::routes::commands::run;
+use crate::http::extract::Query;
+use crate::http::routes::commands::{done, run};
 use crate::http::routes::config::check_file;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
@@ -32,8 +32,12 @@ pub(super) struct RestartQuery {
 
 /// Responds once the gateway holds the restart lease.
 pub(super) async fn turn(State(api): State<Api>) -> Result<Json<Value>, Failure> {
-    check_file(&api).await?;
-    run(&api, Command::TakeTurn, TURN_TIMEOUT).await
+    take_turn(&api).await
+}
+
+async fn take_turn(api: &Api) -> Result<Json<Value>, Failure> {
+    check_file(api).await?;
+    run(api, Command::TakeTurn, TURN_TIMEOUT).await
 }
 
 /// Responds once this gateway has recorded that no gateway will roll back to the previous version.
@@ -44,18 +48,17 @@ pub(super) async fn finish_upgrade(State(api): State<Api>) -> Result<Json<Value>
 /// The exiting process responds. Later connections reach the new process.
 pub(super) async fn restart(
     State(api): State<Api>,
-    query: Result<Query<RestartQuery>, QueryRejection>,
+    Query(RestartQuery { in_turn }): Query<RestartQuery>,
 ) -> Result<Json<Value>, Failure> {
-    let Query(RestartQuery { in_turn }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let me = &api.node.params().node;
     if api.door.program.is_none() {
         let why = format!("{me} runs in one process with others and cannot restart alone");
         return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
     }
     if in_turn {
-        let _ = turn(State(api.clone())).await?;
+        let _ = take_turn(&api).await?;
     }
     check_file(&api).await?;
     api.door.request_restart();
-    Ok(Json(json!({ "ok": true })))
+    Ok(done())
 }

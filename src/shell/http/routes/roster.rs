@@ -1,8 +1,7 @@
 //! `GET /v1/roster`: the gateways of a closed cluster, with their keys, and the roster for backups.
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -11,6 +10,7 @@ use crate::api::fleet::RosterBackup;
 use crate::api::model::{GatewayKey, GatewayKeys};
 use crate::api::rfc3339;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::state::Api;
 use sensorctl_core::roster::{Grant, Line};
 
@@ -49,9 +49,8 @@ pub(super) struct BackupQuery {
 /// The whole roster. It has the hashes of tokens, and no token itself.
 pub(super) async fn backup(
     State(api): State<Api>,
-    query: Result<Query<BackupQuery>, QueryRejection>,
+    Query(query): Query<BackupQuery>,
 ) -> Result<Json<RosterBackup>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let (params, roster) = (api.node.params(), api.keyring.roster());
     let has_sites = roster.members().values().flatten().any(|region| **region != params.region);
     let is_hub = has_sites && params.initial_voters.contains_key(&params.region);

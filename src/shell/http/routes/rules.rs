@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use axum::extract::rejection::{JsonRejection, QueryRejection};
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -16,6 +15,7 @@ use crate::config::did_you_mean;
 use crate::config::rules::{self, saved};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
+use crate::http::extract::{JsonBody, Query};
 use crate::http::routes::alarm_subjects::Subjects;
 use crate::http::routes::compat;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
@@ -40,11 +40,7 @@ pub(super) struct ShowQuery {
     brief: bool,
 }
 
-pub(super) async fn show(
-    State(api): State<Api>,
-    query: Result<Query<ShowQuery>, QueryRejection>,
-) -> Result<Json<AgreedRules>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>) -> Result<Json<AgreedRules>, Failure> {
     let (set, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
     let history = set.history.iter().rev().cloned();
     let history = history.map(|it| RuleChange { number: it.number, time: rfc3339(it.at), by: it.by, what: it.what });
@@ -64,16 +60,14 @@ pub(super) async fn show(
 pub(super) async fn replace(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    query: Result<Query<ActorQuery>, QueryRejection>,
-    body: Result<Json<ReplaceRules>, JsonRejection>,
+    Query(query): Query<ActorQuery>,
+    JsonBody(wanted): JsonBody<ReplaceRules>,
 ) -> Result<Json<RulesApplied>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    let Json(wanted) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
     apply(&api, &Change::begin(&api, &caller, query).await?, wanted).await.map(Json)
 }
 
 async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<RulesApplied, Failure> {
-    let parse = |text: &str, name| rules::parse(text, name).map_err(|error| Failure::bad_request(error.to_string()));
+    let parse = |text: &str, name| rules::parse(text, name).map_err(Failure::bad_request);
     let mut file = parse(&wanted.text, "rules")?;
     let base = &change.base.tables;
     let resolved = resolve_names(api, base, &mut file.tables).await?;
@@ -186,12 +180,9 @@ async fn check_regions(api: &Api, tables: &[Table]) -> Result<(), Failure> {
 pub(super) async fn edit(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    query: Result<Query<ActorQuery>, QueryRejection>,
-    body: Result<Json<EditRule>, JsonRejection>,
+    Query(query): Query<ActorQuery>,
+    JsonBody(EditRule { table: kind, keys, more, create, remove }): JsonBody<EditRule>,
 ) -> Result<Json<RulesApplied>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    let Json(EditRule { table: kind, keys, more, create, remove }) =
-        body.map_err(|error| Failure::bad_request(error.body_text()))?;
     if ![GROUP, SENSOR, ALARM].contains(&kind.as_str()) {
         return Err(Failure::bad_request(format!("`table` is {kind:?}; it must be {GROUP}, {SENSOR} or {ALARM}")));
     }
@@ -255,9 +246,8 @@ async fn in_effect(api: &Api, wanted: &Table) -> Result<Option<Map<String, Value
 pub(super) async fn undo(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    query: Result<Query<ActorQuery>, QueryRejection>,
+    Query(query): Query<ActorQuery>,
 ) -> Result<Json<RulesApplied>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let change = Change::begin(&api, &caller, query).await?;
     let next = change.base.undo(change.at, change.by.clone()).ok_or_else(|| {
         Failure::new(StatusCode::CONFLICT, "refused", "the history has no change left to undo")

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use axum::extract::rejection::{JsonRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, State};
 use axum::http::Method;
 use axum::{Extension, Json};
 use jiff::Timestamp;
@@ -13,6 +12,7 @@ use crate::api::rules::{NewSilence, RulesApplied};
 use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
+use crate::http::extract::{JsonBody, Query};
 use crate::http::routes::commands::parse_region;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::state::Api;
@@ -28,11 +28,9 @@ const AHEAD_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 pub(super) async fn begin(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    query: Result<Query<ActorQuery>, QueryRejection>,
-    body: Result<Json<NewSilence>, JsonRejection>,
+    Query(query): Query<ActorQuery>,
+    JsonBody(wanted): JsonBody<NewSilence>,
 ) -> Result<Json<RulesApplied>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
-    let Json(wanted) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
     let change = Change::begin(&api, &caller, query).await?;
     let silence = silence(&wanted, &change)?;
     check_names(&api, &silence, &change).await?;
@@ -60,7 +58,7 @@ fn silence(wanted: &NewSilence, change: &Change<'_>) -> Result<Silence, Failure>
     let region = region.as_deref().map(parse_region).transpose()?;
     let silence =
         Silence { id: change.base.number + 1, alarm, about, region, from, until, comment, by: change.by.clone() };
-    silence.check().map_err(|error| Failure::bad_request(error.to_string()))?;
+    silence.check().map_err(Failure::bad_request)?;
     Ok(silence)
 }
 
@@ -85,9 +83,8 @@ pub(super) async fn end(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    query: Result<Query<ActorQuery>, QueryRejection>,
+    Query(query): Query<ActorQuery>,
 ) -> Result<Json<RulesApplied>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let change = Change::begin(&api, &caller, query).await?;
     let silence = change.base.silences.iter().find(|silence| silence.id.to_string() == id && change.at < silence.until);
     let missing = || Failure::not_found(format!("there is no silence {id:?}")).hint("`sensorctl alarms` lists them");

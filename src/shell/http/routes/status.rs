@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -17,6 +16,7 @@ use crate::api::rfc3339;
 use crate::api::uplink::UplinkStatus;
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote;
 use crate::http::routes::fuse::labelled;
 use crate::http::routes::{calibrations, disk};
@@ -44,11 +44,7 @@ pub(super) struct StatusQuery {
     rejected: bool,
 }
 
-pub(super) async fn status(
-    State(api): State<Api>,
-    query: Result<Query<StatusQuery>, QueryRejection>,
-) -> Result<Json<Status>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQuery>) -> Result<Json<Status>, Failure> {
     api.intake.drop_gone().await;
     let (view, now) = api.node.inspect(|node, now| (members::view(node, now), now)).await?;
     let roster = api.keyring.roster();

@@ -7,8 +7,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream, Bytes};
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
@@ -17,9 +16,11 @@ use crate::api::model::{RefusedLines, StreamReply};
 use crate::formats::Readings;
 use crate::formats::json::{BATCH_MAX, read_line};
 use crate::formats::lines::{Line, Lines};
+use crate::http::ask::stamps;
 use crate::http::auth::revocation::Revoked;
 use crate::http::body::discard;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::routes::readings::{Acknowledged, PushQuery, acknowledged};
 use crate::http::state::Api;
 use sensorctl_core::event::{Ack, RefusedCommand, Reply};
@@ -37,7 +38,7 @@ const WAITING_MAX: usize = 256;
 /// Takes each line as soon as it is whole. The answer has a JSON line for each refusal, sent at once, and one at the end.
 pub(super) async fn push(
     State(api): State<Api>,
-    query: Result<Query<PushQuery>, QueryRejection>,
+    Query(query): Query<PushQuery>,
     body: Body,
 ) -> Result<Response, Failure> {
     let Acknowledged { ack, text, timeout } = acknowledged(query)?;
@@ -177,14 +178,9 @@ impl StreamIngest {
     }
 
     fn on_answer(&mut self, (lines, count, answer): BatchOutcome) {
-        match answer {
-            Ok(Reply::Put { .. }) => self.taken += count,
-            Ok(Reply::Refused { why }) => self.refuse_many(lines, count, why.to_string()),
-            Ok(
-                Reply::Redirect { .. } | Reply::Latest { .. } | Reply::Admitted(_) | Reply::Probed { .. } | Reply::Done,
-            ) => {
-                unreachable!("a put is answered by stamps or refused")
-            }
+        match answer.map(stamps) {
+            Ok(Ok(_)) => self.taken += count,
+            Ok(Err(why)) => self.refuse_many(lines, count, why.to_string()),
             Err(error) => self.refuse_many(lines, count, error.to_string()),
         }
     }

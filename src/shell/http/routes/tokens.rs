@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -13,6 +12,7 @@ use crate::api::rfc3339;
 use crate::events::{token_name, token_role};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
+use crate::http::extract::JsonBody;
 use crate::http::routes::commands::{parse, parse_region, run};
 use crate::http::routes::regions;
 use crate::http::state::Api;
@@ -37,9 +37,8 @@ const CLIENT_VALID_MS_MAX: u64 = 100 * VALID_MS_MAX;
 pub(super) async fn make(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
-    wanted: Result<Json<WantedToken>, JsonRejection>,
+    JsonBody(wanted): JsonBody<WantedToken>,
 ) -> Result<Json<MadeToken>, Failure> {
-    let Json(wanted) = wanted.map_err(|error| Failure::bad_request(error.body_text()))?;
     let params = api.node.params();
     let now = api.node.clock().now().wall;
     let key = api.keyring.key();
@@ -56,7 +55,7 @@ pub(super) async fn make(
         None => {
             let valid = wanted.valid_ms.unwrap_or(VALID_MS);
             if valid > VALID_MS_MAX {
-                return Err(Failure::bad_request("a token for gateways is valid for a year at most".to_owned()));
+                return Err(Failure::bad_request("a token for gateways is valid for a year at most"));
             }
             if wanted.metered && wanted.region.is_none() {
                 return Err(Failure::bad_request("a metered uplink applies to a whole region: name one with `region`"));
@@ -95,7 +94,7 @@ pub(super) async fn make(
         _ => None,
     };
     note(&api, &caller, Action::Added(token.id())).await?;
-    let _ = run(&api, Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
+    api.run(Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
     Ok(Json(MadeToken {
         schema: "sensorctl/token/v1".into(),
         token: token.to_string(),
@@ -199,7 +198,7 @@ async fn revoke(api: &Api, caller: &Caller, subjects: Vec<Hash>) -> Result<Json<
 /// Records the actor on the roster.
 pub(super) async fn note(api: &Api, caller: &Caller, action: Action) -> Result<(), Failure> {
     let (token, grant) = action.note(&caller.actor());
-    run(api, Command::Grant { token, grant }, TIMEOUT).await.map(drop)
+    api.run(Command::Grant { token, grant }, TIMEOUT).await
 }
 
 /// The valid tokens, with their ids and names.

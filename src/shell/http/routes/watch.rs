@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::extract::{Query, State};
+use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response, Sse};
 use futures_util::{FutureExt, Stream, StreamExt as _, stream};
@@ -13,6 +13,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::remote::regions;
 use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::rows::RowWriter;
@@ -50,11 +51,7 @@ pub(super) struct WatchQuery {
 
 /// Events: `reading` with a row as data; `missed` with a number when the watcher was too slow: ask again then; `unreachable`
 /// with the name of a region whose readings are missing from now on.
-pub(super) async fn watch(
-    State(api): State<Api>,
-    query: Result<Query<WatchQuery>, axum::extract::rejection::QueryRejection>,
-) -> Result<Live, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery>) -> Result<Live, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
     // Subscribe first, so that a concurrent change is sent twice rather than missed.
     let wanted = pattern.clone();

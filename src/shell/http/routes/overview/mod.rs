@@ -11,8 +11,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -23,6 +22,7 @@ use crate::config::Span;
 use crate::events::standing;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
 use crate::status::reasons;
@@ -64,9 +64,8 @@ pub(super) struct OverviewQuery {
 
 pub(super) async fn overview(
     State(api): State<Api>,
-    query: Result<Query<OverviewQuery>, QueryRejection>,
+    Query(query): Query<OverviewQuery>,
 ) -> Result<Json<Overview>, Failure> {
-    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let span = span(query.span.as_deref())?;
     let inspect = |node: &Node, now| (status::members::view(node, now), sensors(node), node.history().is_some(), now);
     let (mut view, sensors, has_history, now) = api.node.inspect(inspect).await?;

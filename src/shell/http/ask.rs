@@ -1,0 +1,70 @@
+//! Commands to this gateway's node, each with the type of its reply. A refusal or a redirect becomes a [`Failure`].
+
+use std::time::Duration;
+
+use crate::http::error::Failure;
+use crate::http::state::Api;
+use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::hard_state::Position;
+use sensorctl_core::hlc::Hlc;
+use sensorctl_core::id::NodeId;
+use sensorctl_core::message::probe::Arrival;
+
+/// Time that a busy node may take beyond a probe's timeout.
+const PROBE_MARGIN: Duration = Duration::from_secs(10);
+/// How long a linearizable read may wait for a quorum.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Api {
+    /// Carries out a command that has no result.
+    pub(super) async fn run(&self, command: Command, timeout: Duration) -> Result<(), Failure> {
+        self.ask(command, timeout).await.map(drop)
+    }
+
+    /// The newest committed checkpoint of the region, or of the `top` level.
+    pub(super) async fn latest(&self, linearizable: bool, top: bool) -> Result<Option<Position>, Failure> {
+        match self.ask(Command::Latest { linearizable, top }, READ_TIMEOUT).await? {
+            Reply::Latest { latest } => Ok(latest),
+            other => unreachable!("{other:?} is no checkpoint"),
+        }
+    }
+
+    /// Writes a probe, and waits until it has reached the `awaited` gateways.
+    pub(super) async fn probe(&self, awaited: Vec<NodeId>, timeout: Duration) -> Result<Vec<Arrival>, Failure> {
+        match self.ask(Command::Probe { timeout, awaited }, timeout + PROBE_MARGIN).await? {
+            Reply::Probed { arrivals } => Ok(arrivals),
+            other => unreachable!("{other:?} is no result of a probe"),
+        }
+    }
+
+    /// Sends the client to the leader.
+    pub(super) async fn redirect(&self, leader: &NodeId) -> Failure {
+        let address = match self.node.view().await {
+            Ok(view) => view.members.into_iter().find(|member| member.node == *leader).and_then(|member| member.api),
+            Err(error) => return error.into(),
+        };
+        Failure::redirect(leader.as_str(), address.map(|address| address.to_string()))
+    }
+
+    /// Fails if the reply is a refusal or a redirect.
+    pub(super) async fn accepted(&self, reply: Reply) -> Result<Reply, Failure> {
+        match reply {
+            Reply::Redirect { leader } => Err(self.redirect(&leader).await),
+            Reply::Refused { why } => Err(why.into()),
+            reply => Ok(reply),
+        }
+    }
+
+    async fn ask(&self, command: Command, timeout: Duration) -> Result<Reply, Failure> {
+        self.accepted(self.node.ask(command, timeout).await?).await
+    }
+}
+
+/// The stamps in the reply to a write of readings.
+pub(super) fn stamps(reply: Reply) -> Result<Vec<Hlc>, RefusedCommand> {
+    match reply {
+        Reply::Put { stamps } => Ok(stamps),
+        Reply::Refused { why } => Err(why),
+        other => unreachable!("{other:?} is no reply to a write"),
+    }
+}
