@@ -8,7 +8,8 @@ use clap_complete::engine::CompletionCandidate;
 use crate::client::Client;
 use crate::client::home::Home;
 use crate::signals::wait_for;
-use sensorctl_shell::api::model::{Readings, Status};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::request::Call;
 
 /// Request timeout. Short, because the user is waiting.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -18,7 +19,7 @@ pub fn gateways(current: &OsStr) -> Vec<CompletionCandidate> {
     let local = Home::find().and_then(|home| home.cluster(&home.selected_cluster(context().as_deref())?));
     let names = match local {
         Ok(cluster) => cluster.nodes.into_iter().map(|node| node.id).collect(),
-        Err(_) => ask::<Status>("/v1/status")
+        Err(_) => ask(&endpoints::STATUS)
             .map(|status| status.nodes.into_iter().map(|node| node.id).collect())
             .unwrap_or_default(),
     };
@@ -27,7 +28,7 @@ pub fn gateways(current: &OsStr) -> Vec<CompletionCandidate> {
 
 /// Names of channels that have a reading.
 pub fn channels(current: &OsStr) -> Vec<CompletionCandidate> {
-    let readings = ask::<Readings>("/v1/readings").map(|answer| answer.readings).unwrap_or_default();
+    let readings = ask(&endpoints::READINGS).map(|answer| answer.readings).unwrap_or_default();
     with_prefix(current, readings.into_iter().map(|reading| reading.channel).collect())
 }
 
@@ -42,12 +43,12 @@ fn context() -> Option<String> {
     std::env::var("SENSORCTL_CONTEXT").ok().filter(|name| !name.is_empty())
 }
 
-fn ask<T: serde::de::DeserializeOwned>(path: &str) -> Option<T> {
+fn ask<T: serde::de::DeserializeOwned>(call: &Call<T>) -> Option<T> {
     let node = std::env::var("SENSORCTL_NODE").ok().filter(|node| !node.is_empty());
     let client = Client::find(&Home::find().ok()?, node.as_deref(), context().as_deref()).ok()?;
     let mut answer = None;
     wait_for(async {
-        answer = tokio::time::timeout(TIMEOUT, client.get(path, TIMEOUT)).await.ok().and_then(Result::ok);
+        answer = tokio::time::timeout(TIMEOUT, client.get(call, TIMEOUT)).await.ok().and_then(Result::ok);
         Ok(())
     })
     .ok()?;

@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
-
 use crate::{Error, ErrorKind, Measurement, Reading};
 use sensorctl_cli::client::{self, Target};
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::model::{PutReply, Readings};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::config::address;
 
 /// How long a request may take. A gateway gives up a write after 10 s, and says what is missing.
@@ -59,7 +56,7 @@ impl Client {
     /// If the measurement is not allowed, or the gateway refuses or does not answer.
     pub async fn put(&self, measurement: &Measurement) -> Result<(), Error> {
         let body = measurement.to_json()?;
-        let reply = self.0.command::<PutReply>(Method::POST, "/v1/readings?ack=disk", Some(&body), TIMEOUT).await;
+        let reply = self.0.command(&endpoints::WRITE.with("ack", "disk").json(&body), TIMEOUT).await;
         reply.map(drop).map_err(Error::of_command)
     }
 
@@ -69,8 +66,8 @@ impl Client {
     /// If the pattern is wrong, or the gateway refuses or does not answer. Also if it had to ask another region and
     /// could not.
     pub async fn get(&self, pattern: &str) -> Result<Vec<Reading>, Error> {
-        let path = format!("/v1/readings?pattern={}", encode(pattern));
-        let answer: Readings = self.0.get(&path, TIMEOUT).await.map_err(Error::of_command)?;
+        let answer =
+            self.0.get(&endpoints::READINGS.with("pattern", pattern), TIMEOUT).await.map_err(Error::of_command)?;
         if let Some((region, why)) =
             answer.forwarded.iter().find_map(|forwarded| Some((&forwarded.region, forwarded.error.as_ref()?)))
         {

@@ -14,6 +14,7 @@ use crate::error::{CliError, Kind};
 use sensorctl_core::id::Hash;
 use sensorctl_runtime::access::{Kind as TokenKind, Token, owner};
 use sensorctl_shell::api::OWNER_DIR;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::GatewayKeys;
 use sensorctl_shell::tls::by_key;
 use std::ffi::OsStr;
@@ -107,7 +108,8 @@ impl Credentials {
     pub(super) async fn learn(&self, http: &reqwest::Client) -> bool {
         let ask = || async {
             for addr in self.addrs() {
-                let request = http.get(format!("https://{addr}/v1/roster")).bearer_auth(self.token()).timeout(TIMEOUT);
+                let url = format!("https://{addr}{}", endpoints::ROSTER.request.path);
+                let request = http.get(url).bearer_auth(self.token()).timeout(TIMEOUT);
                 let Ok(answer) = request.send().await.and_then(reqwest::Response::error_for_status) else { continue };
                 let Ok(answer) = answer.json::<GatewayKeys>().await else { continue };
                 let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
@@ -143,7 +145,7 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec
         return Err(CliError::usage("this token names no address").hint("write HOST:PORT of a gateway after it"));
     }
     let client = Client::with_credentials(Target { addrs: addrs.clone(), cluster: None }, credentials);
-    match client.get::<GatewayKeys>("/v1/roster", TIMEOUT).await {
+    match client.get(&endpoints::ROSTER, TIMEOUT).await {
         Ok(roster) => {
             for gateway in roster.gateways {
                 saved.keys.push(gateway.key);
@@ -192,7 +194,7 @@ pub(crate) fn read_token(path: &Path) -> Result<String, CliError> {
 mod tests {
     use super::*;
     use sensorctl_core::roster::Role;
-    use sensorctl_shell::api::model::NodeStatus;
+
     use sensorctl_shell::testing::closed;
 
     const SECONDS: Duration = Duration::from_secs(10);
@@ -210,11 +212,11 @@ mod tests {
             let saved = SavedToken { token: token.to_string(), keys: Vec::new() };
             Client::with_credentials(target(addr), Credentials::new(&saved).unwrap())
         };
-        client(&maker.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
-        let stranger = client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap_err();
+        client(&maker.addr).get(&endpoints::NODE, SECONDS).await.unwrap();
+        let stranger = client(&other.addr).get(&endpoints::NODE, SECONDS).await.unwrap_err();
         assert!(stranger.message.contains("no secret was sent to it"), "{}", stranger.message);
         maker.admit(other.keyring.key(), "gw-2");
-        client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
+        client(&other.addr).get(&endpoints::NODE, SECONDS).await.unwrap();
     }
 
     #[test]

@@ -11,7 +11,9 @@ use serde::de::DeserializeOwned;
 use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::system::is_loopback;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
+use sensorctl_shell::api::request::Call;
 
 /// How long a gateway may take to list the others.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,11 +46,11 @@ impl Client {
         &self,
         status: &Status,
         nodes: &[&NodeStatus],
-        path: &str,
+        call: &Call<T>,
         timeout: Duration,
     ) -> Vec<Result<T, CliError>> {
         let clients: Vec<Self> = nodes.iter().map(|node| self.of_gateway(status, node)).collect();
-        let one = |client: Self| async move { client.get(path, timeout).await };
+        let one = |client: Self| async move { client.get(call, timeout).await };
         stream::iter(clients).map(one).buffered(AT_ONCE).collect().await
     }
 
@@ -56,10 +58,7 @@ impl Client {
     pub async fn direct_addr(&self, status: &Status, node: &NodeStatus) -> Option<String> {
         let own = self.target.addrs.iter().filter(|addr| node.id == status.answered_by && !addr.contains('/'));
         for addr in own.chain(&node.api) {
-            if self
-                .get_from::<NodeStatus>(addr, "/v1/node", PROBE_TIMEOUT)
-                .await
-                .is_ok_and(|in_region| in_region.id == node.id)
+            if self.get_from(addr, &endpoints::NODE, PROBE_TIMEOUT).await.is_ok_and(|in_region| in_region.id == node.id)
             {
                 return Some(addr.clone());
             }
@@ -75,7 +74,7 @@ impl Client {
     pub(super) async fn look_up(&self, name: &str) -> Result<String, CliError> {
         let mut failure = CliError::unreachable("no gateway address is known");
         for addr in &self.target.addrs {
-            let status = match self.get_from::<Status>(addr, "/v1/status", LOOK_UP_TIMEOUT).await {
+            let status = match self.get_from(addr, &endpoints::STATUS, LOOK_UP_TIMEOUT).await {
                 Ok(status) => status,
                 Err(error) => {
                     failure = error;

@@ -11,10 +11,8 @@ use std::io;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use axum::body::Bytes;
-use reqwest::header::ACCEPT;
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
@@ -25,7 +23,9 @@ use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
 use crate::print::output::print_note;
 use sensorctl_shell::api::OWNER_PROOF;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::ApiError;
+use sensorctl_shell::api::request::{Call, Raw, Request};
 use sensorctl_shell::config::address;
 use sensorctl_shell::text::cause;
 use sensorctl_shell::tls::by_key;
@@ -175,16 +175,17 @@ impl Client {
         Self { target, only: None, ..self.clone() }
     }
 
-    fn request(&self, addr: &str, method: Method, path: &str) -> RequestBuilder {
+    fn request(&self, addr: &str, Request { method, path, body, .. }: &Request) -> RequestBuilder {
         if let Some(cluster) = self.announced.as_deref().filter(|_| method != Method::GET) {
             announce(cluster);
         }
-        match &self.credentials {
+        let request = match &self.credentials {
             Some(credentials) => {
-                self.http.request(method, format!("https://{addr}{path}")).bearer_auth(credentials.token())
+                self.http.request(method.clone(), format!("https://{addr}{path}")).bearer_auth(credentials.token())
             }
-            None => self.http.request(method, format!("http://{addr}{path}")),
-        }
+            None => self.http.request(method.clone(), format!("http://{addr}{path}")),
+        };
+        if body.is_empty() { request } else { request.header(CONTENT_TYPE, "application/json").body(body.clone()) }
     }
 
     /// Sends a request. If the gateway's key is unknown, first fetches it from the other gateways. If the gateway
@@ -200,14 +201,6 @@ impl Client {
             },
             (answer, _) => answer,
         }
-    }
-
-    /// Sends to the first address that answers.
-    ///
-    /// # Errors
-    /// If none answers (exit code 4), or the answer is an error.
-    pub async fn send(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
-        Ok(checked(self.reach(build).await?).await?)
     }
 
     /// The addresses to try: all, or that of the selected gateway.
@@ -246,99 +239,79 @@ impl Client {
         Err(CliError::unreachable(failures.join("\n")).hint(hint))
     }
 
-    /// Gets JSON; `None` from a gateway of an older version, which does not know the path.
+    async fn respond(&self, request: &Request, timeout: Duration) -> Result<Response, CliError> {
+        self.reach(|addr| self.request(addr, request).timeout(timeout)).await
+    }
+
+    /// Sends to the first address that answers. The methods below fail in the same way.
     ///
     /// # Errors
-    /// Like [`Client::get`].
-    pub async fn get_if_known<T: DeserializeOwned>(&self, path: &str, time: Duration) -> Result<Option<T>, CliError> {
-        let response = self.reach(|addr| self.request(addr, Method::GET, path).timeout(time)).await?;
-        if response.status() == StatusCode::NOT_FOUND {
-            Ok(None)
-        } else {
-            read(checked(response).await?).await.map(Some)
-        }
+    /// If none answers (exit code 4), or the answer is an error.
+    pub(crate) async fn send(&self, request: &Request, timeout: Duration) -> Result<Response, RequestError> {
+        checked(self.respond(request, timeout).await?).await
     }
 
     /// Gets JSON.
-    ///
-    /// # Errors
-    /// See [`Client::send`].
-    pub async fn get<T: DeserializeOwned>(&self, path: &str, timeout: Duration) -> Result<T, CliError> {
-        let response = self.send(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
-        read(response).await
+    pub async fn get<A: DeserializeOwned>(&self, call: &Call<A>, timeout: Duration) -> Result<A, CliError> {
+        read(self.send(&call.request, timeout).await?).await
+    }
+
+    /// Gets JSON; `None` from a gateway of an older version, which does not know the path.
+    pub async fn get_if_known<A: DeserializeOwned>(
+        &self,
+        call: &Call<A>,
+        timeout: Duration,
+    ) -> Result<Option<A>, CliError> {
+        let response = self.respond(&call.request, timeout).await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        read(checked(response).await?).await.map(Some)
     }
 
     /// Gets JSON from one address.
-    ///
-    /// # Errors
-    /// See [`Client::send`].
-    pub async fn get_from<T: DeserializeOwned>(
+    pub async fn get_from<A: DeserializeOwned>(
         &self,
         addr: &str,
-        path: &str,
+        call: &Call<A>,
         timeout: Duration,
-    ) -> Result<T, CliError> {
-        let response = self.try_at(addr, |addr| self.request(addr, Method::GET, path).timeout(timeout)).await;
+    ) -> Result<A, CliError> {
+        let response = self.try_at(addr, |addr| self.request(addr, &call.request).timeout(timeout)).await;
         read(checked(response.map_err(|error| CliError::unreachable(unreachable(addr, &error)))?).await?).await
     }
 
     /// Gets bytes.
-    ///
-    /// # Errors
-    /// See [`Client::send`].
-    pub(crate) async fn get_bytes(&self, path: &str, timeout: Duration) -> Result<Vec<u8>, CliError> {
-        let response = self.send(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
-        response.bytes().await.map(Vec::from).map_err(|error| CliError::unreachable(chain(&error)))
+    pub(crate) async fn get_bytes(&self, call: &Call<Raw>, timeout: Duration) -> Result<Vec<u8>, CliError> {
+        read_bytes(self.send(&call.request, timeout).await?).await
     }
 
     /// Gets bytes that are subject to retention; `None` if the gateway has deleted them.
-    ///
-    /// # Errors
-    /// See [`Client::send`].
-    pub(crate) async fn get_unless_pruned(&self, path: &str, timeout: Duration) -> Result<Option<Vec<u8>>, CliError> {
-        let response = self.reach(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
+    pub(crate) async fn get_unless_pruned(
+        &self,
+        call: &Call<Raw>,
+        timeout: Duration,
+    ) -> Result<Option<Vec<u8>>, CliError> {
+        let response = self.respond(&call.request, timeout).await?;
         if response.status() == StatusCode::GONE {
             return Ok(None);
         }
-        let bytes = checked(response).await?.bytes().await;
-        bytes.map(|bytes| Some(bytes.into())).map_err(|error| CliError::unreachable(chain(&error)))
+        read_bytes(checked(response).await?).await.map(Some)
     }
 
     /// Sends a command, following redirects to the leader.
-    ///
-    /// # Errors
-    /// See [`Client::send`].
-    pub async fn command<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<&(impl Serialize + Sync)>,
-        timeout: Duration,
-    ) -> Result<T, CliError> {
-        Ok(self.try_command(method, path, body, timeout).await?)
+    pub async fn command<A: DeserializeOwned>(&self, call: &Call<A>, timeout: Duration) -> Result<A, CliError> {
+        Ok(self.try_command(call, timeout).await?)
     }
 
     /// Like [`Client::command`], for callers that handle some refusals themselves.
-    ///
-    /// # Errors
-    /// The gateway's refusal, or why there is no answer.
-    pub(crate) async fn try_command<T: DeserializeOwned>(
+    pub(crate) async fn try_command<A: DeserializeOwned>(
         &self,
-        method: Method,
-        path: &str,
-        body: Option<&(impl Serialize + Sync)>,
+        call: &Call<A>,
         timeout: Duration,
-    ) -> Result<T, RequestError> {
-        let build = |addr: &str| {
-            let request = self.request(addr, method.clone(), path).timeout(timeout);
-            match body {
-                Some(body) => request.json(body),
-                None => request,
-            }
-        };
-        let response = match checked(self.reach(build).await?).await {
+    ) -> Result<A, RequestError> {
+        let response = match self.send(&call.request, timeout).await {
             Err(RequestError::Refused(ApiError { api: Some(leader), .. })) => {
-                checked(self.at(&leader).reach(build).await?).await
+                self.at(&leader).send(&call.request, timeout).await
             }
             other => other,
         };
@@ -346,61 +319,30 @@ impl Client {
     }
 
     /// The first response from any gateway, even if it is an error.
-    ///
-    /// # Errors
-    /// If none answers.
-    pub async fn ask(&self, path: &str) -> Result<Response, CliError> {
-        self.reach(|addr| self.request(addr, Method::GET, path)).await
+    pub async fn ask(&self, request: &Request) -> Result<Response, CliError> {
+        self.reach(|addr| self.request(addr, request)).await
     }
 
     /// The web page URL of the first gateway that responds; `None` if it requires a token or has no page.
-    ///
-    /// # Errors
-    /// If none answers.
     pub async fn page(&self) -> Result<Option<String>, CliError> {
         let page =
-            |addr: &str| self.request(addr, Method::GET, "/").header(ACCEPT, "text/html").timeout(CONNECT_TIMEOUT);
+            |addr: &str| self.request(addr, &Request::get("/")).header(ACCEPT, "text/html").timeout(CONNECT_TIMEOUT);
         let answer = self.reach(page).await?;
         let is_free = self.credentials.is_none() && answer.status().is_success();
         Ok(is_free.then(|| answer.url().authority().to_owned()))
     }
 
-    /// Opens the stream of changes at the first address that answers.
-    ///
-    /// # Errors
-    /// See [`Client::send`].
-    pub async fn stream(&self, path: &str) -> Result<Response, CliError> {
-        self.send(|addr| self.request(addr, Method::GET, path)).await
+    /// Opens a stream of changes.
+    pub async fn stream(&self, call: &Call<Raw>) -> Result<Response, CliError> {
+        Ok(checked(self.ask(&call.request).await?).await?)
     }
 
     /// A client pinned to the first address that responds, and that response.
-    ///
-    /// # Errors
-    /// See [`Client::send`].
     pub async fn pinned(&self) -> Result<(Self, Response), CliError> {
-        let answer = self.send(|addr| self.request(addr, Method::GET, "/livez").timeout(CONNECT_TIMEOUT)).await?;
-        let addr = format!("{}{}", answer.url().authority(), answer.url().path().trim_end_matches("/livez"));
+        let livez = endpoints::LIVEZ.request;
+        let answer = self.send(&livez, CONNECT_TIMEOUT).await?;
+        let addr = format!("{}{}", answer.url().authority(), answer.url().path().trim_end_matches(&*livez.path));
         Ok((self.at(&addr), answer))
-    }
-
-    /// Sends bytes.
-    ///
-    /// # Errors
-    /// See [`Client::send`].
-    pub async fn post(&self, path: &str, body: Vec<u8>, timeout: Duration) -> Result<Response, CliError> {
-        Ok(self.try_post(path, body, timeout).await?)
-    }
-
-    /// Like `post`, for callers that branch on the error kind.
-    pub(crate) async fn try_post(
-        &self,
-        path: &str,
-        body: Vec<u8>,
-        timeout: Duration,
-    ) -> Result<Response, RequestError> {
-        let body = Bytes::from(body);
-        checked(self.reach(|addr| self.request(addr, Method::POST, path).timeout(timeout).body(body.clone())).await?)
-            .await
     }
 }
 
@@ -414,22 +356,16 @@ fn unreachable(addr: &str, error: &reqwest::Error) -> String {
     if cause::<io::Error>(error).is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
         return format!("nobody listens on {addr}");
     }
-    format!("cannot query {addr}: {}", error.without_url_text())
-}
-
-/// What went wrong, without repeating the address.
-trait WithoutUrl {
-    fn without_url_text(&self) -> String;
-}
-
-impl WithoutUrl for reqwest::Error {
-    fn without_url_text(&self) -> String {
-        let mut cause: &dyn std::error::Error = self;
-        while let Some(deeper) = cause.source() {
-            cause = deeper;
-        }
-        cause.to_string()
+    // The innermost cause does not repeat the address.
+    let mut cause: &dyn std::error::Error = error;
+    while let Some(deeper) = cause.source() {
+        cause = deeper;
     }
+    format!("cannot query {addr}: {cause}")
+}
+
+async fn read_bytes(response: Response) -> Result<Vec<u8>, CliError> {
+    response.bytes().await.map(Vec::from).map_err(|error| CliError::unreachable(chain(&error)))
 }
 
 async fn read<T: DeserializeOwned>(response: Response) -> Result<T, CliError> {
@@ -465,7 +401,7 @@ mod tests {
             stream.write_all(answer.as_bytes()).await.unwrap();
         });
         let client = Client::new(Target { addrs: vec![addr], cluster: None });
-        let got = client.get_unless_pruned("/v1/checkpoints/7/body", Duration::from_secs(10)).await;
+        let got = client.get_unless_pruned(&endpoints::CHECKPOINT_BODY.at(7), Duration::from_secs(10)).await;
         server.await.unwrap();
         got
     }

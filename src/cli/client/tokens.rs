@@ -1,11 +1,10 @@
 //! Requests that make and list tokens.
 
-use reqwest::Method;
-
 use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::NodeId;
-use sensorctl_shell::api::model::{MadeToken, TokenRow, Tokens, WantedToken};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{MadeToken, TokenRow, WantedToken};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -18,7 +17,7 @@ pub(crate) async fn bound_to(client: &Client, name: &NodeId) -> Result<String, C
 
 /// Whether the cluster is closed to unknown gateways.
 pub async fn is_closed(client: &Client) -> Result<bool, CliError> {
-    let tokens: Option<Tokens> = client.get_if_known("/v1/tokens", TIMEOUT).await?;
+    let tokens = client.get_if_known(&endpoints::TOKENS, TIMEOUT).await?;
     Ok(tokens.is_some_and(|tokens| tokens.closed))
 }
 
@@ -27,11 +26,11 @@ pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
 }
 
 pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, CliError> {
-    client.command(Method::POST, "/v1/tokens", Some(wanted), TIMEOUT).await
+    client.command(&endpoints::MAKE_TOKEN.body(wanted), TIMEOUT).await
 }
 
 /// The valid tokens issued by this gateway.
 pub(crate) async fn made_by(client: &Client, gateway: &str) -> Result<Vec<TokenRow>, CliError> {
-    let listed: Option<Tokens> = client.get_if_known("/v1/tokens", TIMEOUT).await?;
+    let listed = client.get_if_known(&endpoints::TOKENS, TIMEOUT).await?;
     Ok(listed.into_iter().flat_map(|listed| listed.tokens).filter(|row| row.by == gateway).collect())
 }

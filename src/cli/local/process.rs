@@ -14,6 +14,7 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System}
 use crate::client::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_json};
 use crate::client::{Client, Target};
 use crate::error::CliError;
+use sensorctl_shell::api::endpoints;
 use std::process::Child;
 
 /// How long nodes may take to leave before they are killed.
@@ -185,7 +186,7 @@ pub async fn run_node(node: &LocalNode, set: &[String]) -> Result<Child, CliErro
                 let log = tail(&node.log_file(), 5);
                 return Err(CliError::failed(format!("{} ended with {status}; its log ends:\n{log}", node.id)));
             }
-            if client.get_bytes("/livez", Duration::from_secs(1)).await.is_ok() {
+            if client.get_bytes(&endpoints::LIVEZ, Duration::from_secs(1)).await.is_ok() {
                 return Ok(());
             }
         }

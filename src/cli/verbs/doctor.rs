@@ -13,7 +13,8 @@ use crate::open_files;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
-use sensorctl_shell::api::model::{AccessState, DiskUse, Estimates, HistoryUse, RegionStatus, Status, Tokens};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{DiskUse, Estimates, HistoryUse, RegionStatus, Status};
 use sensorctl_shell::status::reasons::FRAGILE_TOP;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -69,9 +70,9 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
                 findings.push(versions(&status));
                 let what = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
                 findings.push(Finding { warning: false, check: "cluster", ok: status.healthy, what });
-                findings.extend(client.get("/v1/fuse", TIMEOUT).await.ok().map(|found| sensors(&status, &found)));
+                findings.extend(client.get(&endpoints::FUSE, TIMEOUT).await.ok().map(|found| sensors(&status, &found)));
                 // Older gateways do not report this.
-                if let Ok(found) = client.get::<DiskUse>("/v1/disk", TIMEOUT).await {
+                if let Ok(found) = client.get(&endpoints::DISK, TIMEOUT).await {
                     findings.push(disk(&found));
                     findings.extend(
                         found.history.iter().flat_map(|it| [history(it)].into_iter().chain(copies(&status, it))),
@@ -118,11 +119,11 @@ fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
 /// Warnings about who may administer, files that all users can read, and tokens of removed gateways.
 async fn access(client: &Client, status: &Status) -> Vec<Finding> {
     let alive: Vec<_> = status.nodes.iter().filter(|node| node.is_alive()).collect();
-    let answers = client.ask_each::<AccessState>(status, &alive, "/v1/access", TIMEOUT).await;
+    let answers = client.ask_each(status, &alive, &endpoints::ACCESS, TIMEOUT).await;
     let states = || alive.iter().zip(&answers).filter_map(|(node, state)| Some((&node.id, state.as_ref().ok()?)));
     let open = states().filter(|(_, state)| state.local_admin).map(|(id, _)| id.clone());
     let files = states().flat_map(|(id, state)| state.public_files.iter().map(move |path| format!("{id}: {path}")));
-    let tokens = client.get::<Tokens>("/v1/tokens", TIMEOUT).await.into_iter().flat_map(|listed| listed.tokens);
+    let tokens = client.get(&endpoints::TOKENS, TIMEOUT).await.into_iter().flat_map(|listed| listed.tokens);
     let tokens = tokens.filter(|row| row.by_removed).map(|row| format!("{} of {}", row.name, row.by));
     let warning = |check, mut names: Vec<String>, what: &str, remedy: &str| {
         if names.len() > LISTED_MAX {

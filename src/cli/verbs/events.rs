@@ -1,5 +1,6 @@
 //! `sensorctl events`: what happened in the cluster, as one gateway saw it.
 
+use std::fmt::Display;
 use std::io::Write as _;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, Format, json_line, or_dash, printable, text, wide};
 use crate::print::{flat, output, time};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::events::{Event, EventList};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +33,7 @@ pub struct EventsArgs {
 
 pub async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
     let client = cx.client()?;
-    let mut list = ask(&client, &format!("from={}", args.since)).await?;
+    let mut list = ask(&client, "from", args.since).await?;
     list.events.reverse();
     if !args.watch {
         let rows = &list.events;
@@ -57,19 +59,19 @@ pub async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
 /// Fetches the events after this one. Event ids are per gateway, so another gateway is queried by time.
 async fn next(client: &Client, (node, id, time): &(String, Option<u64>, String)) -> Result<EventList, CliError> {
     if let Some(id) = id {
-        let list = ask(client, &format!("since={id}")).await?;
+        let list = ask(client, "since", id).await?;
         if list.answered_by == *node {
             return Ok(list);
         }
     }
-    let mut list = ask(client, &format!("from={time}")).await?;
+    let mut list = ask(client, "from", time).await?;
     list.events.retain(|event| event.time > *time);
     list.events.reverse();
     Ok(list)
 }
 
-async fn ask(client: &Client, question: &str) -> Result<EventList, CliError> {
-    client.get(&format!("/v1/events?{question}&limit={LIMIT}"), TIMEOUT).await
+async fn ask(client: &Client, name: &str, value: impl Display) -> Result<EventList, CliError> {
+    client.get(&endpoints::EVENTS.with(name, value).with("limit", LIMIT), TIMEOUT).await
 }
 
 const FIELDS: &[&str] = &["id", "time", "level", "kind", "region", "room", "gateway", "channel", "text", "alarm"];

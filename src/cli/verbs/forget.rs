@@ -5,7 +5,6 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use reqwest::Method;
 
 use crate::client::Client;
 use crate::complete;
@@ -13,9 +12,8 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::{calibrate, status};
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::calibrations::Calibrations;
-use sensorctl_shell::api::model::{ReadingRow, Readings};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::ReadingRow;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum channels forgotten concurrently.
@@ -33,8 +31,8 @@ pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let what = args.what;
     if is_pattern(&what) {
-        let path = format!("/v1/calibrations?pattern={}", encode(&what));
-        let records = client.get::<Calibrations>(&path, TIMEOUT).await.map(|found| found.calibrations);
+        let records =
+            client.get(&endpoints::CALIBRATIONS.with("pattern", &what), TIMEOUT).await.map(|found| found.calibrations);
         let count = forget_matching(&client, &what).await?;
         if count == 0 {
             return Err(
@@ -72,7 +70,7 @@ fn is_pattern(text: &str) -> bool {
 /// If a gateway refuses, or a region cannot be asked. Other channels may be forgotten by then.
 pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, CliError> {
     let status = status::ask(client).await?;
-    let found: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
+    let found = client.get(&endpoints::READINGS.with("pattern", pattern), TIMEOUT).await?;
     let key = |row: &ReadingRow| format!("{}:{}", row.node, row.channel);
     let mut rows: Vec<&ReadingRow> = found.readings.iter().filter(|row| !row.channel.starts_with('@')).collect();
     // A channel may have a wildcard in its name.
@@ -98,6 +96,5 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
 
 async fn forget(client: &Client, what: &str) -> Result<(), CliError> {
     // A `/` in a channel name is not a path separator.
-    let path = format!("/v1/forget/{}", encode(what).replace('/', "%2F"));
-    client.command::<serde_json::Value>(Method::POST, &path, None::<&()>, TIMEOUT).await.map(drop)
+    client.command(&endpoints::FORGET.at(what), TIMEOUT).await.map(drop)
 }

@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use sensorctl_runtime::file;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::{ConfigFile, RunningConfig};
 use sensorctl_shell::config::{NodeConfig, Overrides, RawNode};
 
@@ -32,7 +33,7 @@ pub(super) async fn find_gateway(
     let mut failure = CliError::failed("the gateway's file is not on this machine")
         .hint("run this on the gateway's machine, or name the file with --config");
     for client in clients {
-        match client.get::<RunningConfig>("/v1/config", API_TIMEOUT).await {
+        match client.get(&endpoints::CONFIG, API_TIMEOUT).await {
             Ok(RunningConfig { file: Some(file), .. }) => {
                 let path = PathBuf::from(&file.path);
                 let is_named =

@@ -6,7 +6,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use jiff::Timestamp;
-use reqwest::Method;
 use serde::Serialize;
 use serde_json::json;
 
@@ -16,12 +15,12 @@ use crate::error::{CliError, Kind};
 use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{output, time};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 use sensorctl_shell::api::outputs::{
     CheckpointGap, OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest,
 };
 
-const PATH: &str = "/v1/outputs";
 const TIMEOUT: Duration = Duration::from_secs(10);
 const TEST_TIMEOUT: Duration = Duration::from_secs(70);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -90,7 +89,7 @@ pub async fn run(cx: &Context, args: OutputsArgs) -> Result<(), CliError> {
 
 impl Survey {
     async fn of(client: &Client) -> Result<Self, CliError> {
-        let status: Status = client.get("/v1/status", TIMEOUT).await?;
+        let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
         let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
         let mut all = Self::default();
         for part in join_all(regions.into_iter().map(|region| Self::of_region(client, &status, region))).await {
@@ -104,13 +103,13 @@ impl Survey {
     async fn of_region(client: &Client, status: &Status, region: &str) -> Self {
         // Only a region's own gateways are sure to know its non-voters.
         let regional = client.of_region(status, region);
-        let theirs = regional.get::<Status>("/v1/status", TIMEOUT).await.ok().filter(|theirs| theirs.forwards);
+        let theirs = regional.get(&endpoints::STATUS, TIMEOUT).await.ok().filter(|theirs| theirs.forwards);
         let is_home = theirs.as_ref().is_none_or(|theirs| theirs.answered_by == status.answered_by);
         let client = if is_home { client } else { &regional };
         let status = theirs.as_ref().unwrap_or(status);
         let nodes: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region).collect();
         let mut survey = Self::default();
-        for (node, answer) in nodes.iter().zip(client.ask_each::<OutputList>(status, &nodes, PATH, TIMEOUT).await) {
+        for (node, answer) in nodes.iter().zip(client.ask_each(status, &nodes, &endpoints::OUTPUTS, TIMEOUT).await) {
             match answer {
                 Ok(list) => {
                     survey.outputs.extend(list.outputs.into_iter().map(|it| (client.of_gateway(status, node), it)))
@@ -137,7 +136,7 @@ fn list(cx: &Context, survey: &Survey) -> Result<(), CliError> {
         print_note("no gateway has an output; add [[outputs]] or [mqtt] to their files");
         return Ok(());
     }
-    let document = json!({ "schema": "sensorctl/outputs/v1", "outputs": rows, "silent": survey.silent });
+    let document = json!({ "schema": OutputList::SCHEMA, "outputs": rows, "silent": survey.silent });
     output::print(cx.format, &document, &rows, COLUMNS)?;
     if cx.format.is_for_people() {
         for row in &rows {
@@ -149,9 +148,8 @@ fn list(cx: &Context, survey: &Survey) -> Result<(), CliError> {
 }
 
 async fn test(cx: &Context, survey: &Survey, name: &str) -> Result<(), CliError> {
-    let path = format!("{PATH}/{name}/test");
     let test_on = async |(client, output): &(Client, OutputStatus)| {
-        let answer = client.command(Method::POST, &path, None::<&()>, TEST_TIMEOUT).await;
+        let answer = client.command(&endpoints::TEST_OUTPUT.at(name), TEST_TIMEOUT).await;
         answer.unwrap_or_else(|error| OutputTest { gateway: output.gateway.clone(), failed: Some(error.message) })
     };
     let tests = join_all(survey.named(name)?.into_iter().map(test_on)).await;
@@ -238,11 +236,10 @@ async fn continue_estimates(
 
 /// Makes one gateway resend a time span, and waits until it finishes.
 async fn resend_from(client: &Client, name: &str, request: &ResendRequest) -> Result<Resend, CliError> {
-    let mut resend: Resend =
-        client.command(Method::POST, &format!("{PATH}/{name}/resend"), Some(request), TIMEOUT).await?;
+    let mut resend = client.command(&endpoints::RESEND.at(name).body(request), TIMEOUT).await?;
     while !resend.done {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let list: OutputList = client.get(PATH, TIMEOUT).await?;
+        let list = client.get(&endpoints::OUTPUTS, TIMEOUT).await?;
         let current = list.outputs.into_iter().find(|output| output.name == name).and_then(|output| output.resend);
         resend = current
             .filter(|current| current.id == resend.id)

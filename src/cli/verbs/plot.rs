@@ -29,9 +29,9 @@ use crate::verbs::selection::{self, Selection, suggestions};
 use crate::verbs::watch::{Events, WatchEvent};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::pattern::Pattern;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::model::{CheckpointRow, Checkpoints, PastEstimate, ReadingRow, Readings};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{CheckpointRow, PastEstimate, ReadingRow};
 use sensorctl_shell::api::rfc3339;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -185,16 +185,15 @@ async fn history(
     selection: &Selection,
     lines: &mut Lines,
 ) -> Result<Missing, CliError> {
-    let pattern = encode(&selection.pattern);
+    let readings = endpoints::READINGS.with("pattern", &selection.pattern);
     let stored = stored_checkpoints(client, args.history).await?;
     for CheckpointRow { index, .. } in stored.iter().rev() {
-        let path = format!("/v1/readings?pattern={pattern}&as_of={index}");
         // Retention may drop a body between the listing and this request.
-        if let Ok(readings) = client.get::<Readings>(&path, TIMEOUT).await {
+        if let Ok(readings) = client.get(&readings.clone().with("as_of", index), TIMEOUT).await {
             readings.readings.iter().filter(|row| selection.includes_reading(row)).for_each(|row| add(lines, row));
         }
     }
-    let now: Readings = client.get(&format!("/v1/readings?pattern={pattern}"), TIMEOUT).await?;
+    let now = client.get(&readings, TIMEOUT).await?;
     let mut missing = Missing::new();
     // A region's checkpoints hold no readings of other regions. Their history covers the same time.
     let oldest = stored.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.parse::<Timestamp>().ok()?)));
@@ -225,14 +224,14 @@ const PAGE: u64 = 10_000;
 /// Up to `count` of the newest checkpoints whose readings are still kept, newest first.
 async fn stored_checkpoints(client: &Client, count: usize) -> Result<Vec<CheckpointRow>, CliError> {
     let mut retained = Vec::new();
-    let mut query_text = format!("limit={FIRST}");
+    let mut call = endpoints::CHECKPOINTS.with("limit", FIRST);
     while retained.len() < count {
-        let page: Checkpoints = client.get(&format!("/v1/checkpoints?{query_text}"), TIMEOUT).await?;
+        let page = client.get(&call, TIMEOUT).await?;
         retained.extend(page.checkpoints.iter().filter(|row| row.body_held && row.index > 0).cloned());
         match page.checkpoints.last().and_then(|oldest| oldest.index.checked_sub(1)) {
             // After a page without retained readings, older pages have none either.
             Some(next) if page.checkpoints.iter().any(|row| row.body_held) => {
-                query_text = format!("limit={PAGE}&to={next}")
+                call = endpoints::CHECKPOINTS.with("limit", PAGE).with("to", next)
             }
             _ => break,
         }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use reqwest::Method;
 use serde::Serialize;
 
 use crate::client::Client;
@@ -14,6 +13,7 @@ use crate::print::{fields, output};
 use crate::verbs::membership::join::until;
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::RegionSettings;
 use sensorctl_shell::api::model::{RegionStatus, Status};
 
@@ -95,10 +95,7 @@ pub async fn run(cx: &Context, args: RegionsArgs) -> Result<(), CliError> {
 }
 
 async fn set(client: &Client, region: &RegionId, settings: RegionSettings) -> Result<(), CliError> {
-    client
-        .command::<serde_json::Value>(Method::PATCH, &format!("/v1/regions/{region}"), Some(&settings), TIMEOUT)
-        .await
-        .map(drop)
+    client.command(&endpoints::SET_REGION.at(region).body(&settings), TIMEOUT).await.map(drop)
 }
 
 async fn set_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(), CliError> {
@@ -128,8 +125,7 @@ async fn until_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(
 }
 
 async fn recover(client: &Client, region: &RegionId) -> Result<(), CliError> {
-    let path = format!("/v1/regions/{region}/recover");
-    client.command::<serde_json::Value>(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    client.command(&endpoints::RECOVER_REGION.at(region), TIMEOUT).await?;
     until(client, TIMEOUT, |status| status.regions.iter().any(|it| it.id == region.as_str() && it.leader.is_some()))
         .await?;
     print_note(&format!("region {region} has a leader again; replace or remove its lost gateways"));

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Method;
 
 use crate::client::refusal::RequestError;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{self, print_note};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::Reloaded;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,7 +24,7 @@ pub(super) async fn run(cx: &Context, _: ReloadArgs) -> Result<(), CliError> {
     };
     let mut failure: Option<CliError> = None;
     for gateway in gateways {
-        match gateway.try_command(Method::POST, "/v1/reload", None::<&()>, TIMEOUT).await {
+        match gateway.try_command(&endpoints::RELOAD, TIMEOUT).await {
             Ok(reloaded) => print(cx, &reloaded)?,
             Err(error) => {
                 if let Some(earlier) = failure.replace(with_exit_code(error)) {

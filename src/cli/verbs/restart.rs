@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use reqwest::Method;
 
 use crate::complete;
 use crate::context::Context;
@@ -13,7 +12,7 @@ use crate::print::output::print_note;
 use crate::print::progress::Progress;
 use crate::verbs::reload::with_exit_code;
 use crate::verbs::wait::until_ready;
-use sensorctl_shell::api::model::NodeStatus;
+use sensorctl_shell::api::endpoints;
 
 /// In a large region many others may be queued first. The gateway refuses if no gateway gets the restart lease.
 pub const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -38,18 +37,18 @@ pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
             "name it: sensorctl restart NAME; on one machine, `sensorctl cluster restart --all` restarts all of them",
         ));
     }
-    let (path, timeout) =
-        if args.in_turn { ("/v1/restart?in_turn=true", TURN_TIMEOUT) } else { ("/v1/restart", TIMEOUT) };
+    let restart = endpoints::RESTART.with_some("in_turn", args.in_turn.then_some(true));
+    let timeout = if args.in_turn { TURN_TIMEOUT } else { TIMEOUT };
     let progress = Progress::new();
     progress.show(if args.in_turn { "waiting for its turn" } else { "waiting for the gateway" });
-    client.try_command::<serde_json::Value>(Method::POST, path, None::<&()>, timeout).await.map_err(with_exit_code)?;
+    client.try_command(&restart, timeout).await.map_err(with_exit_code)?;
     progress.show("waiting until it runs again");
     if let Some(missing) = until_ready(&client, READY_TIMEOUT).await {
         let why = format!("the gateway is not ready {} s after its restart: {missing}", READY_TIMEOUT.as_secs());
         return Err(CliError::unreachable(why).hint("see its log for details"));
     }
     drop(progress);
-    let own: NodeStatus = client.get("/v1/node", TIMEOUT).await?;
+    let own = client.get(&endpoints::NODE, TIMEOUT).await?;
     print_note(&format!("{} runs again, with sensorctl {}", own.id, own.version));
     Ok(())
 }

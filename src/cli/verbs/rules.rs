@@ -8,8 +8,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep};
 
@@ -21,13 +19,14 @@ use crate::print::{output, time};
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::fusion::params::GroupRule;
 use sensorctl_core::ledger::rules::{ALARM, GROUP, SENSOR, Table};
-use sensorctl_shell::api::effective_rules::{EffectiveRule, EffectiveRules, Watched};
+use sensorctl_shell::api::effective_rules::{EffectiveRule, Watched};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::request::Call;
 use sensorctl_shell::api::rules::{
     AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
 };
 use sensorctl_shell::config::rules::{self, saved};
 
-const PATH: &str = "/v1/rules";
 const TIMEOUT: Duration = Duration::from_secs(45);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout and poll interval for all running gateways to apply a change.
@@ -74,7 +73,7 @@ pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
         RulesVerb::History => history(cx).await,
         RulesVerb::Undo => {
             let client = cx.client()?;
-            let applied = client.command(Method::POST, "/v1/rules/undo", None::<&()>, TIMEOUT).await?;
+            let applied = client.command(&endpoints::UNDO_RULES, TIMEOUT).await?;
             print_differences(cx, &applied, LISTED_MAX)?;
             wait_until_in_use(&client, &applied).await
         }
@@ -95,7 +94,7 @@ pub(crate) async fn set_sensor_keys(
     let Some(keys) = tables.next() else { return Ok(()) };
     agreed_briefly(client).await?;
     let edit = EditRule { table: SENSOR.to_owned(), keys, more: tables.collect(), create: false, remove: false };
-    let applied = change(client, Method::PATCH, &edit).await?;
+    let applied = change(client, &endpoints::EDIT_RULE.body(&edit)).await?;
     wait_until_in_use(client, &applied).await
 }
 
@@ -111,16 +110,16 @@ pub(super) async fn agreed_group(client: &Client, name: &str) -> Result<Option<G
 /// Sets keys of a group, and waits until the running gateways use them.
 pub(super) async fn set_group_keys(client: &Client, keys: Map<String, Value>, create: bool) -> Result<(), CliError> {
     let edit = EditRule { table: GROUP.to_owned(), keys, more: Vec::new(), create, remove: false };
-    let applied = change(client, Method::PATCH, &edit).await?;
+    let applied = change(client, &endpoints::EDIT_RULE.body(&edit)).await?;
     wait_until_in_use(client, &applied).await
 }
 
 /// Sends an idempotent change, retrying through an election.
-async fn change(client: &Client, method: Method, body: &(impl Serialize + Sync)) -> Result<RulesApplied, CliError> {
+async fn change(client: &Client, call: &Call<RulesApplied>) -> Result<RulesApplied, CliError> {
     let no_leader = RefusedCommand::NoLeader.to_string();
     let end = Instant::now() + ELECTION_TIMEOUT;
     loop {
-        match client.command(method.clone(), PATH, Some(body), TIMEOUT).await {
+        match client.command(call, TIMEOUT).await {
             Err(error) if error.message == no_leader && Instant::now() < end => sleep(POLL_INTERVAL).await,
             outcome => return outcome,
         }
@@ -129,18 +128,18 @@ async fn change(client: &Client, method: Method, body: &(impl Serialize + Sync))
 
 /// The agreed rules as a gateway knows them.
 async fn agreed(client: &Client) -> Result<AgreedRules, CliError> {
-    get_agreed(client, PATH).await
+    get_agreed(client, &endpoints::RULES).await
 }
 
 /// Like [`agreed`]. Only an older gateway sends the text.
 async fn agreed_briefly(client: &Client) -> Result<AgreedRules, CliError> {
-    get_agreed(client, &format!("{PATH}?brief=true")).await
+    get_agreed(client, &endpoints::RULES.with("brief", true)).await
 }
 
-async fn get_agreed(client: &Client, path: &str) -> Result<AgreedRules, CliError> {
+async fn get_agreed(client: &Client, call: &Call<AgreedRules>) -> Result<AgreedRules, CliError> {
     let older =
         || CliError::failed("this gateway runs a version without agreed rules").hint("upgrade all gateways first");
-    client.get_if_known(path, TIMEOUT).await?.ok_or_else(older)
+    client.get_if_known(call, TIMEOUT).await?.ok_or_else(older)
 }
 
 async fn show(cx: &Context) -> Result<(), CliError> {
@@ -188,7 +187,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
     let applied = if args.prune || before.has_modes {
         let text = saved::render_file(&read.tables, read.complete_at);
         let mode = (!args.prune).then_some(ReplaceMode::Keep);
-        change(&client, Method::PUT, &ReplaceRules { text, base: None, dry_run, mode }).await?
+        change(&client, &endpoints::REPLACE_RULES.body(&ReplaceRules { text, base: None, dry_run, mode })).await?
     } else {
         compat::replace_keeping_saved(&client, &before, &read, dry_run).await?
     };
@@ -208,7 +207,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
 
 /// Prints what the changed alarms watch, and every alarm that watches nothing. The change is made even if that fails.
 async fn print_watched(client: &Client, applied: &RulesApplied) {
-    let Ok(rules) = client.get::<EffectiveRules>("/v1/rules/effective?watches=true", TIMEOUT).await else { return };
+    let Ok(rules) = client.get(&endpoints::EFFECTIVE_RULES.with("watches", true), TIMEOUT).await else { return };
     let changed: BTreeSet<&str> =
         applied.differences.iter().filter(|it| it.table == ALARM).map(|it| it.name.as_str()).collect();
     let mut warnings = Vec::new();

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 use serde::Serialize;
 
 use crate::client::Client;
@@ -13,6 +12,7 @@ use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, print_note, text};
 use crate::verbs::status;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess, WantedAdmin};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -70,7 +70,7 @@ const COLUMNS: &[Column<KeyRow>] = &[
 pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let status = status::ask(&client).await?;
-    let Some(now) = client.get_if_known::<AccessState>("/v1/access", TIMEOUT).await? else {
+    let Some(now) = client.get_if_known(&endpoints::ACCESS, TIMEOUT).await? else {
         return Err(too_old(&BTreeSet::from([status.answered_by])));
     };
     let wanted = match args.verb {
@@ -129,7 +129,7 @@ async fn gateways(
     let answered = status.nodes.iter().find(|node| node.id == status.answered_by);
     let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
     for region in regions.into_iter().filter(|region| answered.is_none_or(|node| node.region != *region)) {
-        let response: Result<AccessState, CliError> = client.of_region(status, region).get("/v1/access", TIMEOUT).await;
+        let response = client.of_region(status, region).get(&endpoints::ACCESS, TIMEOUT).await;
         let response = response.map_err(|error| {
             CliError::failed(format!("no gateway of {region} reports its members: {}", error.message))
                 .hint("upgrade the gateways there, or start one, and run this again")
@@ -150,7 +150,7 @@ fn too_old(keyless: &BTreeSet<String>) -> CliError {
 /// Who has used the API of any gateway without a token: the address, and how long ago.
 async fn callers(client: &Client, status: &Status) -> BTreeMap<String, u64> {
     let alive = status.nodes.iter().filter(|node| node.is_alive());
-    let answers = client.ask_each::<AccessState>(status, &alive.collect::<Vec<_>>(), "/v1/access", TIMEOUT).await;
+    let answers = client.ask_each(status, &alive.collect::<Vec<_>>(), &endpoints::ACCESS, TIMEOUT).await;
     let mut all: BTreeMap<String, u64> = BTreeMap::new();
     for caller in answers.into_iter().flatten().flat_map(|state| state.callers) {
         let last = all.entry(caller.addr).or_insert(caller.last_ms);
@@ -168,7 +168,7 @@ fn used_by(callers: &BTreeMap<String, u64>) -> CliError {
 
 /// Sets the access restrictions, and waits until all live gateways have received the change.
 async fn set(client: &Client, status: &Status, wanted: WantedAccess) -> Result<(), CliError> {
-    client.command::<serde_json::Value>(Method::PUT, "/v1/access", Some(&wanted), TIMEOUT).await?;
+    client.command(&endpoints::SET_ACCESS.body(&wanted), TIMEOUT).await?;
     wait_for_all(client, status, |now| (now.links_closed, now.api_closed) == (wanted.links_closed, wanted.api_closed))
         .await;
     Ok(())
@@ -182,7 +182,7 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
     }
     if now.admin_closed != admin_closed {
         let wanted = WantedAdmin { admin_closed };
-        client.command::<serde_json::Value>(Method::PUT, "/v1/access/admin", Some(&wanted), TIMEOUT).await?;
+        client.command(&endpoints::SET_ADMIN.body(&wanted), TIMEOUT).await?;
     }
     wait_for_all(client, status, |now| now.admin_closed == admin_closed).await;
     print_note(if admin_closed {
@@ -201,7 +201,7 @@ async fn wait_for_all(client: &Client, status: &Status, condition: impl Fn(&Acce
     let deadline = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
     while !missing.is_empty() && tokio::time::Instant::now() < deadline {
         let response = missing.iter().map(|(id, gateway)| async move {
-            let state = gateway.get::<AccessState>("/v1/access", TIMEOUT).await;
+            let state = gateway.get(&endpoints::ACCESS, TIMEOUT).await;
             state.is_ok_and(|state| condition(&state)).then_some(*id)
         });
         for id in futures_util::future::join_all(response).await.into_iter().flatten() {

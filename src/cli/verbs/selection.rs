@@ -9,9 +9,9 @@ use serde_json::{Map, Value};
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::effective_rules::{EffectiveRules, GroupMembers};
-use sensorctl_shell::api::model::{HistoryPage, ReadingRow, Readings};
+use sensorctl_shell::api::effective_rules::GroupMembers;
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{ReadingRow, Readings};
 pub(super) use sensorctl_shell::names::Selection;
 use sensorctl_shell::names::{Names, candidates};
 
@@ -38,7 +38,7 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
     if text.contains(':') || text.contains("**") {
         return Ok(None);
     }
-    let nearby: Readings = client.get(&format!("/v1/readings?pattern={}&here=true", encode(text)), TIMEOUT).await?;
+    let nearby = client.get(&endpoints::READINGS.with("pattern", text).with("here", true), TIMEOUT).await?;
     if !nearby.readings.is_empty() {
         return Ok(None);
     }
@@ -46,7 +46,7 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
     if text.contains('/') && !Names::new(groups.clone(), &[]).may_be_room(text) {
         return Ok(None);
     }
-    let Readings { readings, .. } = client.get("/v1/readings", TIMEOUT).await?;
+    let Readings { readings, .. } = client.get(&endpoints::READINGS, TIMEOUT).await?;
     let names = Names::new(groups, &readings);
     if names.is_literal(text) {
         return Ok(None);
@@ -66,8 +66,8 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
     }
     let Ok([mut only]) = <[Selection; 1]>::try_from(found) else { return Ok(None) };
     if let Some(rule) = only.rule_by_quantity() {
-        let path = format!("/v1/rules/members?pattern={}", encode(&only.pattern));
-        let GroupMembers { members, .. } = client.get(&path, TIMEOUT).await?;
+        let GroupMembers { members, .. } =
+            client.get(&endpoints::GROUP_MEMBERS.with("pattern", &only.pattern), TIMEOUT).await?;
         let members: BTreeSet<_> =
             members.into_iter().filter(|it| it.rule == rule).map(|it| (it.node, it.channel)).collect();
         only.others =
@@ -77,7 +77,7 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
 }
 
 async fn groups(client: &Client) -> Result<Vec<Map<String, Value>>, CliError> {
-    let rules: Option<EffectiveRules> = client.get_if_known("/v1/rules/effective", TIMEOUT).await?;
+    let rules = client.get_if_known(&endpoints::EFFECTIVE_RULES, TIMEOUT).await?;
     Ok(rules.into_iter().flat_map(|rules| rules.groups).map(|group| group.keys).collect())
 }
 
@@ -87,18 +87,18 @@ pub(super) async fn room(client: &Client, text: &str) -> Result<Option<String>, 
     if groups.is_empty() {
         return Ok(None);
     }
-    let Readings { readings, .. } = client.get("/v1/readings", TIMEOUT).await?;
+    let Readings { readings, .. } = client.get(&endpoints::READINGS, TIMEOUT).await?;
     Ok(Names::new(groups, &readings).room(text))
 }
 
 async fn has_history(client: &Client, pattern: &str, since: Timestamp) -> Result<bool, CliError> {
-    let path = format!("/v1/history?pattern={}&since={since}&limit=1", encode(pattern));
-    Ok(!client.get::<HistoryPage>(&path, TIMEOUT).await?.rows.is_empty())
+    let call = endpoints::HISTORY.with("pattern", pattern).with("since", since).with("limit", 1);
+    Ok(!client.get(&call, TIMEOUT).await?.rows.is_empty())
 }
 
 /// Suggestions to append to the message about a pattern without matches.
 pub(super) async fn suggestions(client: &Client, text: &str) -> String {
-    let Ok(Readings { readings, .. }) = client.get("/v1/readings", TIMEOUT).await else { return String::new() };
+    let Ok(Readings { readings, .. }) = client.get(&endpoints::READINGS, TIMEOUT).await else { return String::new() };
     let known = Names::new(groups(client).await.unwrap_or_default(), &readings);
     if readings.is_empty() || known.is_literal(text) {
         return String::new();

@@ -13,6 +13,7 @@ use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, printable, text, wide};
 use crate::print::{fields, output, skipped, time};
 use crate::verbs::calibrate;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, SourceStatus, Sources, Status};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +47,7 @@ pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
     if args.all {
         return all(cx, &client).await;
     }
-    let sources: Sources = client.get("/v1/sensors", TIMEOUT).await?;
+    let sources = client.get(&endpoints::SENSORS, TIMEOUT).await?;
     output::print_rows(cx.format, &sources, (fields::SOURCE, &sources.sources), |wide| {
         table(std::slice::from_ref(&sources), wide)
     })?;
@@ -57,7 +58,7 @@ pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
 }
 
 async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
-    let status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
     let mut gateways = Vec::new();
     let mut silent = Vec::new();
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| node.region.as_str());
@@ -90,14 +91,14 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
 async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool) -> (Vec<Sources>, Vec<String>) {
     // Where readings stay in their region, only its own gateways know its non-voters.
     let region_client = client.of_region(status, region);
-    let theirs: Option<Status> = if is_home { None } else { region_client.get("/v1/status", TIMEOUT).await.ok() };
+    let theirs: Option<Status> = if is_home { None } else { region_client.get(&endpoints::STATUS, TIMEOUT).await.ok() };
     let (client, status) =
         theirs.as_ref().filter(|theirs| theirs.forwards).map_or((client, status), |theirs| (&region_client, theirs));
     let nodes: Vec<&NodeStatus> =
         status.nodes.iter().filter(|node| node.region == region && !node.has_left()).collect();
     let mut gateways = Vec::new();
     let mut silent = Vec::new();
-    for (node, answer) in nodes.iter().zip(client.ask_each::<Sources>(status, &nodes, "/v1/sensors", TIMEOUT).await) {
+    for (node, answer) in nodes.iter().zip(client.ask_each(status, &nodes, &endpoints::SENSORS, TIMEOUT).await) {
         match answer {
             Ok(sources) if sources.node == node.id => gateways.push(sources),
             _ => silent.push(node.id.clone()),

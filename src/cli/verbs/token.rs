@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 
 use crate::client::Client;
 use crate::client::tokens::{made_by, make, wanted};
@@ -15,9 +14,9 @@ use crate::print::output::{Column, or_dash, print_note, text};
 use crate::print::{output, time};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::spelling::encode;
 use sensorctl_runtime::file;
-use sensorctl_shell::api::model::{TokenRow, Tokens, WantedToken};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{TokenRow, WantedToken};
 use sensorctl_shell::config::Span;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -125,14 +124,13 @@ pub async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
 
 /// Lists the tokens. Each gateway knows when they were last used there.
 async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
-    let mut listed: Tokens = client.get("/v1/tokens", TIMEOUT).await?;
+    let mut listed = client.get(&endpoints::TOKENS, TIMEOUT).await?;
     if listed.tokens.iter().any(|row| row.uses_left.is_none()) {
         let status = status::ask(client).await?;
         let others = status.nodes.iter().filter(|node| node.id != status.answered_by && !node.has_left());
         let (alive, mut silent): (Vec<_>, Vec<_>) = others.partition(|node| node.is_alive());
         let mut last = BTreeMap::new();
-        for (node, answer) in
-            alive.iter().zip(client.ask_each::<Tokens>(&status, &alive, "/v1/tokens", USES_TIMEOUT).await)
+        for (node, answer) in alive.iter().zip(client.ask_each(&status, &alive, &endpoints::TOKENS, USES_TIMEOUT).await)
         {
             let Ok(theirs) = answer.inspect_err(|_| silent.push(node)) else { continue };
             for row in theirs.tokens {
@@ -152,8 +150,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
 }
 
 async fn remove(client: &Client, name: &str) -> Result<(), CliError> {
-    let path = format!("/v1/tokens/{}", encode(name));
-    client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, TIMEOUT).await?;
+    client.command(&endpoints::REVOKE_TOKEN.at(name), TIMEOUT).await?;
     print_note(&format!("{name} is no longer valid"));
     Ok(())
 }

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use reqwest::Method;
 
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use sensorctl_shell::api::model::NodeStatus;
+use sensorctl_shell::api::endpoints;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -28,13 +27,13 @@ pub async fn run(cx: &Context, args: UpgradeArgs) -> Result<(), CliError> {
     let Verb::Finish = args.verb;
     let client = cx.client()?;
     // A gateway of 0.1.0 knows only its own layout, and reports success.
-    if let Ok(node) = client.get::<NodeStatus>("/v1/node", TIMEOUT).await
+    if let Ok(node) = client.get(&endpoints::NODE, TIMEOUT).await
         && node.version == "0.1.0"
     {
         return Err(CliError::failed(format!("{} still runs version 0.1.0", node.id))
             .hint("upgrade and restart all gateways, and try again"));
     }
-    client.command::<serde_json::Value>(Method::POST, "/v1/upgrade/finish", None::<&()>, TIMEOUT).await?;
+    client.command(&endpoints::FINISH_UPGRADE, TIMEOUT).await?;
     print_note(
         "the upgrade is finished: all gateways use the newest storage layout, including those that come back later",
     );

@@ -11,6 +11,7 @@ use crate::error::CliError;
 use crate::print::output;
 use crate::values::seconds;
 use crate::verbs::status;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::Status;
 
 #[derive(Args)]
@@ -80,7 +81,7 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
 
 /// Waits up to `limit` until the queried gateway accepts readings. Returns what is still missing, if anything.
 pub(crate) async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
-    until(limit, async || client.get_bytes("/readyz", RESPONSE_TIMEOUT).await.map(|_| None)).await
+    until(limit, async || client.get_bytes(&endpoints::READYZ, RESPONSE_TIMEOUT).await.map(|_| None)).await
 }
 
 /// Polls for up to `limit` until nothing is missing. Returns what is still missing, if anything.

@@ -16,8 +16,8 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Format, json_line, or_dash, print_note, printable, value_text};
 use crate::print::{flat, time};
 use crate::verbs::selection::{self, suggestions};
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::model::{ReadingRow, Readings};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::ReadingRow;
 
 /// Timeout for fetching the current readings.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -88,7 +88,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
 
 /// The readings stored on the gateway itself, the only ones that `watch` shows.
 async fn current_readings(client: &Client, pattern: &str) -> Result<Vec<ReadingRow>, CliError> {
-    let current: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
+    let current = client.get(&endpoints::READINGS.with("pattern", pattern), TIMEOUT).await?;
     Ok(current.readings)
 }
 
@@ -156,8 +156,8 @@ pub struct Events {
 impl Events {
     /// Subscribes.
     pub async fn open(client: &Client, pattern: &str, initial: bool) -> Result<Self, CliError> {
-        let path = format!("/v1/watch?pattern={}&initial={initial}", encode(pattern));
-        let response = client.stream(&path).await?;
+        let call = endpoints::WATCH.with("pattern", pattern).with("initial", initial);
+        let response = client.stream(&call).await?;
         Ok(Self { bytes: Box::pin(response.bytes_stream()), buffer: Vec::new() })
     }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use reqwest::Method;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -15,9 +14,9 @@ use sensorctl_cli::client::home::LocalNode;
 use sensorctl_cli::client::{Client, Target};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
-use sensorctl_core::spelling::encode;
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_shell::api::model::{CheckpointRow, Checkpoints, HistoryPage, Latest, PutReply, Readings};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{CheckpointRow, Readings};
 use sensorctl_shell::formats::json::PushReading;
 
 /// How long a client waits for an answer. After that it does not know whether the operation worked.
@@ -147,8 +146,9 @@ async fn history_values(client: &Client) -> Result<Vec<(String, String, u64)>, C
     let mut values = Vec::new();
     let mut next = Some("2020-01-01T00:00:00Z".to_owned());
     while let Some(since) = next {
-        let path = format!("/v1/history?pattern={}&since={since}&limit=100000", encode(&format!("*:{CHANNELS}*")));
-        let page: HistoryPage = client.get(&path, 12 * TIMEOUT).await?;
+        let call =
+            endpoints::HISTORY.with("pattern", format!("*:{CHANNELS}*")).with("since", since).with("limit", 100000);
+        let page = client.get(&call, 12 * TIMEOUT).await?;
         values.extend(page.rows.into_iter().filter_map(|row| Some((row.node, row.channel, row.value? as u64))));
         next = page.next;
     }
@@ -167,8 +167,7 @@ fn no_target() -> Target {
 
 /// The first value to write: one above all values that clients of earlier runs have left.
 pub(crate) async fn first_value(client: &Client) -> Result<u64, CliError> {
-    let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
-    let stored: Readings = client.get(&path, TIMEOUT).await?;
+    let stored = client.get(&endpoints::READINGS.with("pattern", format!("*:{CHANNELS}*")), TIMEOUT).await?;
     Ok(values(&stored).into_iter().map(|(_, _, value)| value + 1).max().unwrap_or(1))
 }
 
@@ -207,7 +206,7 @@ impl Worker {
     async fn write(mut self, node: LocalNode, ack: Level) {
         let channel = format!("{CHANNELS}{}", ack.ack().replace('=', "-"));
         let wait = TIMEOUT.saturating_sub(Duration::from_millis(500)).as_millis();
-        let path = format!("/v1/readings?ack={}&timeout_ms={wait}", encode(ack.ack()));
+        let call = endpoints::WRITE.with("ack", ack.ack()).with("timeout_ms", wait);
         for value in self.first.. {
             let reading = PushReading {
                 channel: channel.clone(),
@@ -223,7 +222,7 @@ impl Worker {
             let what = Action::Put { channel: channel.clone(), value, ack };
             // The record begins before the write: if this client is stopped meanwhile, the write may work all the same.
             let mut open = OpenOp::begin(&self.recorder, &node, what);
-            let sent = self.to(&node).command::<PutReply>(Method::POST, &path, Some(&reading), TIMEOUT).await;
+            let sent = self.to(&node).command(&call.clone().json(&reading), TIMEOUT).await;
             open.answered_us = sent.is_ok().then(machine_micros);
             drop(open);
             self.pause().await;
@@ -235,8 +234,9 @@ impl Worker {
         loop {
             let node = self.rng.pick(&nodes).expect("a cluster has nodes").clone();
             let invoked_us = machine_micros();
-            let path = "/v1/checkpoints/latest?linearizable=true";
-            if let Ok(latest) = self.to(&node).command::<Latest>(Method::GET, path, None::<&()>, TIMEOUT).await {
+            if let Ok(latest) =
+                self.to(&node).command(&endpoints::LATEST_CHECKPOINT.with("linearizable", true), TIMEOUT).await
+            {
                 let found = latest.checkpoint.as_ref().map(seen_checkpoint);
                 let index = found.as_ref().map(|position| position.index);
                 let answered_us = Some(machine_micros());
@@ -269,8 +269,7 @@ impl Worker {
 
     async fn ledger(&self, node: &LocalNode, limit: u64) -> Result<Vec<SeenCheckpoint>, CliError> {
         let invoked_us = machine_micros();
-        let path = format!("/v1/checkpoints?limit={limit}");
-        let response: Checkpoints = self.to(node).get(&path, TIMEOUT).await?;
+        let response = self.to(node).get(&endpoints::CHECKPOINTS.with("limit", limit), TIMEOUT).await?;
         let rows: Vec<SeenCheckpoint> = response.checkpoints.iter().map(seen_checkpoint).collect();
         let what = Action::Ledger { rows: rows.clone() };
         self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
@@ -279,8 +278,8 @@ impl Worker {
 
     async fn body(&self, node: &LocalNode, index: u64) -> Result<(), CliError> {
         let invoked_us = machine_micros();
-        let path = format!("/v1/readings?as_of={index}&pattern={}", encode(&format!("*:{CHANNELS}*")));
-        let response: Readings = self.to(node).get(&path, TIMEOUT).await?;
+        let call = endpoints::READINGS.with("as_of", index).with("pattern", format!("*:{CHANNELS}*"));
+        let response = self.to(node).get(&call, TIMEOUT).await?;
         let what = Action::Body { index, values: self.values(&response) };
         self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
         Ok(())
@@ -288,8 +287,8 @@ impl Worker {
 
     async fn read_latest_values(&self, node: &LocalNode) -> Result<(), CliError> {
         let invoked_us = machine_micros();
-        let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
-        let response: Readings = self.to(node).get(&path, TIMEOUT).await?;
+        let response =
+            self.to(node).get(&endpoints::READINGS.with("pattern", format!("*:{CHANNELS}*")), TIMEOUT).await?;
         let what = Action::Held { values: self.values(&response) };
         self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
         Ok(())
@@ -320,10 +319,13 @@ impl Drop for OpenOp<'_> {
 
 /// True if all gateways hold the same values of the clients' keys now.
 pub(super) async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
-    let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
     let mut seen: Option<BTreeMap<(String, String), u64>> = None;
     for node in nodes {
-        let Ok(stored) = client.get_from::<Readings>(&node.api, &path, TIMEOUT).await else { return false };
+        let Ok(stored) =
+            client.get_from(&node.api, &endpoints::READINGS.with("pattern", format!("*:{CHANNELS}*")), TIMEOUT).await
+        else {
+            return false;
+        };
         let stored = values(&stored).into_iter().map(|(node, channel, value)| ((node, channel), value)).collect();
         if seen.as_ref().is_some_and(|seen| *seen != stored) {
             return false;
@@ -336,7 +338,7 @@ pub(super) async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
 /// True if every gateway has this checkpoint or a newer one.
 pub(crate) async fn all_have_checkpoint(client: &Client, nodes: &[LocalNode], index: u64) -> bool {
     for node in nodes {
-        let response = client.get_from::<Checkpoints>(&node.api, "/v1/checkpoints?limit=1", TIMEOUT).await;
+        let response = client.get_from(&node.api, &endpoints::CHECKPOINTS.with("limit", 1), TIMEOUT).await;
         if !response.is_ok_and(|response| response.checkpoints.first().is_some_and(|row| row.index >= index)) {
             return false;
         }

@@ -33,6 +33,7 @@ use sensorctl_core::reading::NOTE_BYTES_MAX;
 use sensorctl_core::spelling::encode;
 use sensorctl_runtime::clock::{Clock, machine_micros};
 use sensorctl_runtime::task;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::Status;
 
 use drive::{Job, Live, RunResult};
@@ -289,7 +290,7 @@ fn check(args: &LoadArgs) -> Result<(), CliError> {
 /// Asks the cluster for its gateways, and makes a job of the arguments.
 async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
     let client = cx.client()?;
-    let status: Status = client.get("/v1/status", STATUS_TIMEOUT).await?;
+    let status = client.get(&endpoints::STATUS, STATUS_TIMEOUT).await?;
     // Proxying through another gateway would add that hop to the measurement.
     let alive: Vec<_> = status.nodes.iter().filter(|node| node.is_alive()).collect();
     let probes: Vec<_> = alive.iter().map(|node| client.direct_addr(&status, node)).collect();

@@ -82,3 +82,10 @@ impl ConfigFile {
         Some(Self { id: Identity::on_this_machine(&path).id().to_string(), path })
     }
 }
+
+/// The first voters of a region that is added.
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddRegion {
+    pub voters: Vec<String>,
+}

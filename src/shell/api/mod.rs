@@ -9,6 +9,8 @@ pub mod baselines;
 pub mod corrections;
 #[doc(hidden)]
 pub mod effective_rules;
+#[doc(hidden)]
+pub mod endpoints;
 pub mod events;
 #[doc(hidden)]
 pub mod fleet;
@@ -22,6 +24,8 @@ pub mod outputs;
 pub mod overview;
 #[doc(hidden)]
 pub mod probes;
+#[doc(hidden)]
+pub mod request;
 #[doc(hidden)]
 pub mod rules;
 #[doc(hidden)]

@@ -1,7 +1,8 @@
 //! `GET /v1/openapi.json`: the API as OpenAPI 3.1, for client generators.
 //!
-//! Request and response schemas come from each handler's types, and summaries from the list of routes.
+//! Request and response schemas come from each handler's types, and summaries from the table of endpoints.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use axum::http::Method;
@@ -19,7 +20,7 @@ const SCHEMAS: &str = "/components/schemas";
 /// A route, and the function that describes its handler's request and response.
 pub(super) struct Route {
     pub method: Method,
-    pub path: &'static str,
+    pub path: Cow<'static, str>,
     pub role: Option<Role>,
     pub summary: &'static str,
     pub describe: fn(&mut Operation<'_>),
@@ -46,7 +47,7 @@ pub(super) fn describe(routes: &[Route]) -> Value {
         let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
         let of_path = names
             .map(|(name, _)| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
-        let error = influx_error(route.path).unwrap_or_else(|| json!(error));
+        let error = influx_error(&route.path).unwrap_or_else(|| json!(error));
         let mut operation = json!({
             "operationId": name(&route.method, &path),
             "summary": route.summary,
@@ -107,12 +108,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_route_has_a_summary_and_every_schema_is_defined() {
+    fn every_endpoint_has_a_route_and_a_summary_and_every_schema_is_defined() {
         let described = describe(&crate::http::routes::all().into_listed());
         let operations = described["paths"].as_object().unwrap().iter().flat_map(|(path, of_path)| {
             of_path.as_object().unwrap().iter().map(move |(method, operation)| (format!("{method} {path}"), operation))
         });
         let operations: BTreeMap<String, &Value> = operations.collect();
+        assert_eq!(operations.len(), crate::api::endpoints::COUNT);
         for (name, operation) in &operations {
             assert_ne!(operation["summary"], "", "{name} has no summary");
         }

@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 
+use crate::api::request;
 use crate::http::error::{Failure, LEADER};
 use crate::http::remote;
 use crate::http::state::Api;
@@ -59,13 +60,13 @@ pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<
 }
 
 /// The response of the gateway named in the path, or of the leader that it redirects to.
-pub(super) async fn via(api: &Api, Via { node, path }: Via, head: &Parts, body: Bytes, role: Role) -> Response {
+pub(super) async fn via(api: &Api, Via { node, path }: Via, head: &Parts, body: Bytes, role: Option<Role>) -> Response {
     if body.len() > PART_BYTES_MAX {
         let why = format!("a request that is passed on to another gateway has at most {PART_BYTES_MAX} bytes");
         let hint = format!("send it to the API of {node} itself");
         return Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why).hint(hint).into_response();
     }
-    let request = remote::Request { method: head.method.clone(), path, body, role };
+    let request = request::Request { method: head.method.clone(), path: path.into(), body, role };
     match remote::send(api, &node, &request, TIMEOUT).await {
         Ok(response) => to_leader(api, request, response).await,
         Err(error) => Failure::from(error).into_response(),
@@ -73,7 +74,7 @@ pub(super) async fn via(api: &Api, Via { node, path }: Via, head: &Parts, body: 
 }
 
 /// Follows a redirect to the leader. If the leader is unreachable, the client gets the redirect.
-pub(super) async fn to_leader(api: &Api, request: remote::Request, mut response: Response) -> Response {
+pub(super) async fn to_leader(api: &Api, request: request::Request, mut response: Response) -> Response {
     for _ in 0..LEADERS_MAX {
         let leader = response.headers().get(LEADER).and_then(|name| NodeId::new(name.to_str().ok()?).ok());
         if request.body.len() > PART_BYTES_MAX {

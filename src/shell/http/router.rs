@@ -1,15 +1,17 @@
-//! Builds the router. Each route needs a role: a route without one cannot be written down.
+//! Builds the router. Each route has the role of its endpoint: a route without one cannot be written down.
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::{HeaderValue, Method};
+use axum::http::HeaderValue;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use futures_util::FutureExt as _;
 
+use crate::api::endpoints;
+use crate::api::request::{self, Endpoint};
 use crate::http::auth::access::Connection;
 use crate::http::auth::revocation::Admitted;
 use crate::http::openapi::Route;
@@ -17,12 +19,8 @@ use crate::http::relay::{self, Via};
 use crate::http::signature::Signature;
 use crate::http::state::Api;
 use crate::http::stream_limit::StreamLimit;
-use crate::http::{body, error, page, remote, stream_limit};
+use crate::http::{body, error, page, stream_limit};
 use sensorctl_core::roster::Role;
-
-/// The route that acknowledges an alarm. Browser sessions with the acknowledge permission may use it without the role
-/// that it otherwise requires.
-pub(super) const ACKNOWLEDGE: &str = "/v1/alarms/{id}/seen";
 
 /// Routes with the roles that they need. Only these become the API's router, and its description.
 #[derive(Default)]
@@ -30,7 +28,7 @@ pub(super) struct Routes(Vec<(Route, Streaming, MethodRouter<Api>)>);
 
 /// Which side of an exchange is a long-lived stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Streaming {
+pub(super) enum Streaming {
     Neither,
     Response,
     Request,
@@ -43,73 +41,30 @@ struct Guard {
     role: Option<Role>,
     streaming: Streaming,
     streams: StreamLimit,
+    /// Browser sessions with the acknowledge permission may use this route without its role.
     acknowledges: bool,
 }
 
 impl Routes {
-    /// A `GET` that needs no role. It may reveal only that the gateway is running, or the alarm of a signed link.
-    pub(super) fn open<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
-        self.add(Method::GET, path, None, Streaming::Neither, handler)
-    }
-
-    /// A `POST` by a client without a role, whose handler checks its secret.
-    pub(super) fn enter<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
-        self.add(Method::POST, path, None, Streaming::Neither, handler)
-    }
-
-    /// A `GET` for the role `read`.
-    pub(super) fn read<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
-        self.add(Method::GET, path, Some(Role::Read), Streaming::Neither, handler)
-    }
-
-    /// A `GET` for the role `read` whose answer may go on for days.
-    pub(super) fn watch<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
-        self.add(Method::GET, path, Some(Role::Read), Streaming::Response, handler)
-    }
-
-    /// A `POST` for the role `write`.
-    pub(super) fn write<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
-        self.add(Method::POST, path, Some(Role::Write), Streaming::Neither, handler)
-    }
-
-    /// A `POST` of readings whose body may go on for days.
-    pub(crate) fn write_stream<H: Handler<T, Api> + Signature<T>, T: 'static>(
-        self,
-        path: &'static str,
-        handler: H,
-    ) -> Self {
-        self.add(Method::POST, path, Some(Role::Write), Streaming::Request, handler)
-    }
-
-    /// A command for administrators.
-    pub(super) fn admin<H: Handler<T, Api> + Signature<T>, T: 'static>(
-        self,
-        method: Method,
-        path: &'static str,
-        handler: H,
-    ) -> Self {
-        self.add(method, path, Some(Role::Admin), Streaming::Neither, handler)
-    }
-
-    /// The handler gets no layer here: a layer on a handler is compiled once for each handler.
-    fn add<H: Handler<T, Api> + Signature<T>, T: 'static>(
-        mut self,
-        method: Method,
-        path: &'static str,
-        role: Option<Role>,
-        streaming: Streaming,
-        handler: H,
-    ) -> Self {
+    /// Adds the handler of an endpoint. Its types must be those of the endpoint.
+    pub(super) fn route<H, T: 'static>(mut self, endpoint: Endpoint<H::Body, H::Answer>, handler: H) -> Self
+    where
+        H: Handler<T, Api> + Signature<T>,
+    {
+        let Endpoint { request: request::Request { method, path, role, .. }, summary, .. } = endpoint;
         let filter = MethodFilter::try_from(method.clone()).expect("a method that axum routes");
-        let route = Route { method, path, role, summary: "", describe: H::describe };
-        self.0.push((route, streaming, on(filter, handler)));
+        // The handler gets no layer here: a layer on a handler is compiled once for each handler.
+        self.0.push((
+            Route { method, path, role, summary, describe: H::describe },
+            Streaming::Neither,
+            on(filter, handler),
+        ));
         self
     }
 
-    /// Describes the route that was added last, for OpenAPI and the manual's reference.
-    pub(super) fn summary(mut self, summary: &'static str) -> Self {
-        let (route, ..) = self.0.last_mut().expect("a summary follows its route");
-        route.summary = summary;
+    /// Lets the answer or the body of the route that was added last go on for days.
+    pub(super) fn streaming(mut self, side: Streaming) -> Self {
+        self.0.last_mut().expect("a route was added").1 = side;
         self
     }
 
@@ -128,7 +83,8 @@ impl Routes {
             )
         };
         let router = self.0.into_iter().fold(Router::new(), |router, (route, streaming, handler)| {
-            router.route(route.path, handler.route_layer(guard(route.role, streaming, route.path == ACKNOWLEDGE)))
+            let acknowledges = route.path == endpoints::ACKNOWLEDGE.request.path;
+            router.route(&route.path, handler.route_layer(guard(route.role, streaming, acknowledges)))
         });
         router
             .fallback(page::or_no_such_path.layer(guard(None, Streaming::Neither, false)))
@@ -182,7 +138,7 @@ async fn guard(
         Ok(bytes) => bytes,
         Err(failure) => return failure.into_response(),
     };
-    let role = role.unwrap_or(Role::Read);
+
     let request = Request::from_parts(head, Body::from(body.clone()));
     let answer = move |request: Request| {
         async move {
@@ -196,7 +152,7 @@ async fn guard(
             if connection.forwarded.is_none()
                 && let Some(path) = path
             {
-                relay::to_leader(&api, remote::Request { method, path, body, role }, response).await
+                relay::to_leader(&api, request::Request { method, path: path.into(), body, role }, response).await
             } else {
                 response
             }

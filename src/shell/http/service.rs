@@ -1,15 +1,15 @@
 //! Answers one request.
 //!
 //! `POST /v1/readings`, the most frequent request, bypasses the router, which clones its layers for each request: that costs
-//! several times what the readings cost. It passes the same access check, with the role that the list of routes gives it.
+//! several times what the readings cost. It passes the same access check, with the role of its endpoint.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, State};
+use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, middleware};
 use hyper::Request;
@@ -17,6 +17,7 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 
 use crate::api::model::PutReply;
+use crate::api::{endpoints, request};
 use crate::http::auth::access::Connection;
 use crate::http::extract::Query;
 use crate::http::routes::{self, influx, readings};
@@ -24,10 +25,7 @@ use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::http::{body, compress, relay};
 use crate::offload::offload;
-use sensorctl_core::roster::Role;
 
-/// The path that bypasses the router.
-const PATH: &str = "/v1/readings";
 /// Largest body that is parsed inline. Longer ones take a millisecond or more.
 const AT_ONCE_BYTES_MAX: usize = 64 * 1024;
 /// The usual sizes of a reply without its stamps, and of a stamp.
@@ -47,16 +45,13 @@ pub fn router(api: Api) -> Router {
 pub(super) struct ApiService {
     api: Api,
     router: TowerToHyperService<Router>,
-    /// The role that `POST` of [`PATH`] needs.
-    post_role: Option<Role>,
+    /// The request that bypasses the router.
+    write: request::Request,
 }
 
 impl ApiService {
     pub(super) fn new(api: Api) -> Self {
-        let post =
-            routes::all().into_listed().into_iter().find(|route| route.method == Method::POST && route.path == PATH);
-        let post_role = post.expect("the route is registered").role;
-        Self { router: TowerToHyperService::new(router(api.clone())), api, post_role }
+        Self { router: TowerToHyperService::new(router(api.clone())), api, write: endpoints::WRITE.request }
     }
 
     /// Answers a request.
@@ -66,7 +61,7 @@ impl ApiService {
         mut request: Request<Body>,
     ) -> Result<Response, Infallible> {
         self.api.node.metrics().count_http();
-        if request.method() == Method::POST && request.uri().path() == PATH {
+        if request.method() == self.write.method && request.uri().path() == self.write.path {
             return Ok(self.take(connection, request).await.unwrap_or_else(|refusal| *refusal));
         }
         if let Err(failure) = relay::take_prefixes(&self.api.node.params().node, &mut request) {
@@ -79,8 +74,8 @@ impl ApiService {
 
     async fn take(&self, connection: Connection, request: Request<Body>) -> Result<Response, Box<Response>> {
         let (head, body) = request.into_parts();
-        let (_, body) = self.api.authorize(connection, &head, self.post_role, body)?;
-        let bytes = body::bytes_of(&self.api.budget, self.post_role, &head.headers, body)
+        let (_, body) = self.api.authorize(connection, &head, self.write.role, body)?;
+        let bytes = body::bytes_of(&self.api.budget, self.write.role, &head.headers, body)
             .await
             .map_err(IntoResponse::into_response)?;
         let query = head.uri.query().map_or_else(|| Ok(Query(Default::default())), |_| Query::of(&head.uri));

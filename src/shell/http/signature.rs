@@ -6,11 +6,12 @@ use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::{Extension, FromRequest, Path, Request, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{Response, Sse};
+use axum::response::Response;
 use schemars::JsonSchema;
 use schemars::generate::SchemaGenerator;
 use serde_json::{Value, json};
 
+use crate::api::request::Raw;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
 
@@ -25,40 +26,55 @@ pub(super) struct Operation<'a> {
 
 /// A part of a request.
 pub(super) trait Extractor {
+    /// The body that it reads, as the table of endpoints names it.
+    type Body;
+
     /// Describes what clients send for this extractor; nothing if they do not supply it.
     fn describe(_told: &mut Operation<'_>) {}
 }
 
 /// An answer.
 pub(super) trait Responder {
+    /// Its type in the table of endpoints.
+    type Answer;
+
     fn describe(operation: &mut Operation<'_>);
 }
 
 /// A handler. `T` lists its extractors, as in axum's own trait.
 pub(super) trait Signature<T> {
+    type Body;
+    type Answer;
+
     fn describe(operation: &mut Operation<'_>);
 }
 
+/// Only a handler's last extractor can read the body.
 macro_rules! signature {
-    ($($request_schemas:ident),*) => {
-        impl<F, Fut, A, M, $($request_schemas),*> Signature<(M, $($request_schemas,)*)> for F
+    ($($extractor:ident),*; $last:ident) => {
+        impl<F, Fut, A, M, $($extractor,)* $last> Signature<(M, $($extractor,)* $last)> for F
         where
-            F: FnOnce($($request_schemas),*) -> Fut,
+            F: FnOnce($($extractor,)* $last) -> Fut,
             Fut: Future<Output = A>,
             A: Responder,
-            $($request_schemas: Extractor,)*
+            $($extractor: Extractor,)*
+            $last: Extractor,
         {
+            type Body = $last::Body;
+            type Answer = A::Answer;
+
             fn describe(operation: &mut Operation<'_>) {
-                $($request_schemas::describe(operation);)*
+                $($extractor::describe(operation);)*
+                $last::describe(operation);
                 A::describe(operation);
             }
         }
     };
 }
-signature!(T1);
-signature!(T1, T2);
-signature!(T1, T2, T3);
-signature!(T1, T2, T3, T4);
+signature!(; T1);
+signature!(T1; T2);
+signature!(T1, T2; T3);
+signature!(T1, T2, T3; T4);
 
 impl<F, Fut, A> Signature<((),)> for F
 where
@@ -66,18 +82,34 @@ where
     Fut: Future<Output = A>,
     A: Responder,
 {
+    type Body = ();
+    type Answer = A::Answer;
+
     fn describe(operation: &mut Operation<'_>) {
         A::describe(operation);
     }
 }
 
-impl<S> Extractor for State<S> {}
-impl<S> Extractor for Extension<S> {}
-impl Extractor for HeaderMap {}
+impl<S> Extractor for State<S> {
+    type Body = ();
+}
+
+impl<S> Extractor for Extension<S> {
+    type Body = ();
+}
+
+impl Extractor for HeaderMap {
+    type Body = ();
+}
+
 /// Path parameters are described by the route's path.
-impl<P> Extractor for Path<P> {}
+impl<P> Extractor for Path<P> {
+    type Body = ();
+}
 
 impl<Q: JsonSchema> Extractor for Query<Q> {
+    type Body = ();
+
     fn describe(operation: &mut Operation<'_>) {
         let schema = Q::json_schema(operation.request_schemas).to_value();
         let required = schema["required"].as_array().cloned().unwrap_or_default();
@@ -89,6 +121,8 @@ impl<Q: JsonSchema> Extractor for Query<Q> {
 }
 
 impl<B: JsonSchema> Extractor for JsonBody<B> {
+    type Body = B;
+
     fn describe(operation: &mut Operation<'_>) {
         let schema = operation.request_schemas.subschema_for::<B>();
         operation.body = Some(json!({ "required": true, "content": { "application/json": { "schema": schema } } }));
@@ -96,6 +130,8 @@ impl<B: JsonSchema> Extractor for JsonBody<B> {
 }
 
 impl Extractor for Bytes {
+    type Body = Raw;
+
     fn describe(operation: &mut Operation<'_>) {
         operation.body = Some(json!({ "required": true, "content": { "application/octet-stream": { "schema": {
             "type": "string", "format": "binary",
@@ -104,12 +140,16 @@ impl Extractor for Bytes {
 }
 
 impl Extractor for Body {
+    type Body = Raw;
+
     fn describe(operation: &mut Operation<'_>) {
         Bytes::describe(operation);
     }
 }
 
 impl<T: Extractor, E> Extractor for Result<T, E> {
+    type Body = T::Body;
+
     fn describe(operation: &mut Operation<'_>) {
         T::describe(operation);
     }
@@ -136,12 +176,16 @@ impl<B, S: Send + Sync> FromRequest<S> for JsonBytes<B> {
 }
 
 impl<B: JsonSchema> Extractor for JsonBytes<B> {
+    type Body = Raw;
+
     fn describe(operation: &mut Operation<'_>) {
         JsonBody::<B>::describe(operation);
     }
 }
 
 impl<A: JsonSchema> Responder for Json<A> {
+    type Answer = A;
+
     fn describe(operation: &mut Operation<'_>) {
         let mut schema = operation.response_schemas.subschema_for::<A>();
         // Write the match-all schema as `{}`: some client generators do not support `true`.
@@ -171,6 +215,8 @@ impl<A: serde::Serialize> axum::response::IntoResponse for JsonOrCsv<A> {
 }
 
 impl<A: JsonSchema> Responder for JsonOrCsv<A> {
+    type Answer = A;
+
     fn describe(operation: &mut Operation<'_>) {
         <Json<A> as Responder>::describe(operation);
         operation
@@ -180,13 +226,9 @@ impl<A: JsonSchema> Responder for JsonOrCsv<A> {
     }
 }
 
-impl<S> Responder for Sse<S> {
-    fn describe(operation: &mut Operation<'_>) {
-        operation.answer = Some(json!({ "description": "events", "content": { "text/event-stream": {} } }));
-    }
-}
-
 impl Responder for &'static str {
+    type Answer = Raw;
+
     fn describe(operation: &mut Operation<'_>) {
         operation.answer =
             Some(json!({ "description": "a word", "content": { "text/plain": { "schema": { "type": "string" } } } }));
@@ -194,14 +236,20 @@ impl Responder for &'static str {
 }
 
 impl Responder for StatusCode {
+    type Answer = Raw;
+
     fn describe(_: &mut Operation<'_>) {}
 }
 
 impl Responder for Response {
+    type Answer = Raw;
+
     fn describe(_: &mut Operation<'_>) {}
 }
 
 impl<A: Responder> Responder for Result<A, Failure> {
+    type Answer = A::Answer;
+
     fn describe(operation: &mut Operation<'_>) {
         A::describe(operation);
     }

@@ -179,7 +179,7 @@ impl Tasks {
         running.config.origin = new.origin;
         running.needs_restart.clone_from(&needs_restart);
         let node = self.wiring.node.params().node.to_string();
-        Ok(Reloaded { schema: "sensorctl/reload/v1".into(), node, applied, needs_restart, warnings: new.doubts })
+        Ok(Reloaded { schema: Reloaded::SCHEMA.into(), node, applied, needs_restart, warnings: new.doubts })
     }
 
     /// Sources whose settings are the same keep running.

@@ -9,7 +9,6 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use reqwest::Method;
 use toml::Table;
 
 use crate::client::Client;
@@ -20,6 +19,7 @@ use crate::values;
 use crate::verbs::alarms::receivers::send_test;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, file_error, find_gateway, render, replace};
 use crate::verbs::reload;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::Reloaded;
 use sensorctl_shell::config::{NodeConfig, Overrides};
 
@@ -152,7 +152,7 @@ async fn reload_and_test(client: &Client, name: &str, force: bool) -> Result<Str
 }
 
 async fn reload_gateway(client: &Client) -> Result<Reloaded, CliError> {
-    client.try_command(Method::POST, "/v1/reload", None::<&()>, API_TIMEOUT).await.map_err(reload::with_exit_code)
+    client.try_command(&endpoints::RELOAD, API_TIMEOUT).await.map_err(reload::with_exit_code)
 }
 
 fn read_secret(file: &Path) -> Result<String, CliError> {

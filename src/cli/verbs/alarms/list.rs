@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
-use reqwest::Method;
 
 use crate::client::Client;
 use crate::context::Context;
@@ -13,8 +12,8 @@ use crate::print::output::{Column, NONE, duration_ms, or_dash, print_note, text,
 use crate::print::{output, time};
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Ending, State};
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::alarms::{AlarmList, AlarmRow, ToldRow, number_of};
+use sensorctl_shell::api::alarms::{AlarmRow, ToldRow, number_of};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::rules::SilenceRow;
 use sensorctl_shell::config::did_you_mean;
 
@@ -28,7 +27,7 @@ pub(super) struct SeenArgs {
 }
 
 pub(super) async fn run(cx: &Context) -> Result<(), CliError> {
-    let list: AlarmList = cx.client()?.get("/v1/alarms", TIMEOUT).await?;
+    let list = cx.client()?.get(&endpoints::ALARMS, TIMEOUT).await?;
     let people = cx.format.is_for_people();
     if !people || !list.alarms.is_empty() {
         output::print(cx.format, &list, &list.alarms, COLUMNS)?;
@@ -71,7 +70,7 @@ pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
     if is_number(&args.id) {
         return acknowledge(&client, &args.id).await;
     }
-    let list: AlarmList = client.get("/v1/alarms", TIMEOUT).await?;
+    let list = client.get(&endpoints::ALARMS, TIMEOUT).await?;
     let ringing = || list.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
     let ids: Vec<&str> =
         ringing().filter(|alarm| alarm.name == args.id).filter_map(|alarm| alarm.id.as_deref()).collect();
@@ -103,8 +102,7 @@ pub(super) fn is_number(text: &str) -> bool {
 }
 
 async fn acknowledge(client: &Client, id: &str) -> Result<(), CliError> {
-    let path = format!("/v1/alarms/{}/seen", encode(id).replace('/', "%2F"));
-    let _: serde_json::Value = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    client.command(&endpoints::ACKNOWLEDGE.at(id), TIMEOUT).await?;
     print_note(&format!("no more notifications for alarm {id} until it resolves or its cause changes"));
     Ok(())
 }

@@ -27,7 +27,7 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::model::{Latest, Status};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::config::{self, Span, load};
 use sensorctl_shell::history::Record;
@@ -86,7 +86,7 @@ pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     let skipped: Vec<String> = gateways.iter().map(|rule| rule.rule().name.clone()).collect();
     let client = cx.client()?;
     // With several regions, a group that is missing from one region raises no alarm there.
-    let status: Status = client.get("/v1/status", TIMEOUT).await?;
+    let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
     let is_flat = status.regions.len() < 2;
     let rules: Vec<Checked> =
         rules.into_iter().map(|rule| if is_flat { rule } else { rule.among_regions(|_| false) }).collect();
@@ -255,9 +255,9 @@ fn show(cx: &Context, tried: &BacktestReport, last: &Span) -> Result<(), CliErro
 
 /// The fusion rules of the newest checkpoint.
 async fn agreed(client: &Client) -> Result<Rules, CliError> {
-    let latest: Latest = client.get("/v1/checkpoints/latest", TIMEOUT).await?;
+    let latest = client.get(&endpoints::LATEST_CHECKPOINT, TIMEOUT).await?;
     let Some(latest) = latest.checkpoint else { return Ok(Rules::default()) };
-    let bytes = client.get_bytes(&format!("/v1/checkpoints/{}", latest.index), TIMEOUT).await?;
+    let bytes = client.get_bytes(&endpoints::CHECKPOINT.at(latest.index), TIMEOUT).await?;
     let document = Document::parse(&String::from_utf8_lossy(&bytes))
         .map_err(|error| CliError::because("the newest checkpoint cannot be read", &error))?;
     let set = RuleSets::default().of(client, &document).await?;
@@ -269,8 +269,8 @@ async fn agreed(client: &Client) -> Result<Rules, CliError> {
 
 /// The readings of the newest checkpoint, if the gateway has them.
 async fn newest_readings(client: &Client) -> Option<BTreeMap<Sensor, Reading>> {
-    let latest: Latest = client.get("/v1/checkpoints/latest", TIMEOUT).await.ok()?;
-    let text = client.get_bytes(&format!("/v1/checkpoints/{}/body", latest.checkpoint?.index), TIMEOUT).await.ok()?;
+    let latest = client.get(&endpoints::LATEST_CHECKPOINT, TIMEOUT).await.ok()?;
+    let text = client.get_bytes(&endpoints::CHECKPOINT_BODY.at(latest.checkpoint?.index), TIMEOUT).await.ok()?;
     let entries = Body::of_text(&text).entries().ok()?.into_iter();
     Some(
         entries.filter_map(|it| Some((Sensor { node: it.origin, channel: it.channel }, it.value.reading()?))).collect(),

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Method;
 
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{self, Column, text};
-use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::rules::{ReceiverTest, ReceiverTests};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,8 +27,7 @@ pub(super) async fn test(cx: &Context, args: TestArgs) -> Result<(), CliError> {
 }
 
 pub(super) async fn send_test(client: &Client, name: &str) -> Result<ReceiverTests, CliError> {
-    let path = format!("/v1/receivers/{}/test", encode(name).replace('/', "%2F"));
-    client.command(Method::POST, &path, None::<&()>, TIMEOUT).await
+    client.command(&endpoints::TEST_RECEIVER.at(name), TIMEOUT).await
 }
 
 const COLUMNS: &[Column<ReceiverTest>] = &[

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
-use reqwest::Method;
 
 use crate::client::Client;
 use crate::context::Context;
@@ -14,7 +13,7 @@ use crate::print::time;
 use crate::verbs::alarms::list::is_number;
 use crate::verbs::selection;
 use sensorctl_core::spelling::written;
-use sensorctl_shell::api::alarms::AlarmList;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::rules::{NewSilence, RulesApplied};
 use sensorctl_shell::config::Span;
 
@@ -71,11 +70,11 @@ pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliErro
             "warning: --about takes names, so this does not silence the room {about:?}; write --about '{name}'"
         ));
     }
-    let applied: RulesApplied = match client.try_command(Method::POST, "/v1/silences", Some(&wanted), TIMEOUT).await {
+    let applied = match client.try_command(&endpoints::BEGIN_SILENCE.body(&wanted), TIMEOUT).await {
         // A rule with a numeric name takes precedence.
         Err(error) if error.is("not_found") && is_number(&wanted.alarm) => {
             let wanted = for_number(&client, wanted).await?;
-            client.command(Method::POST, "/v1/silences", Some(&wanted), TIMEOUT).await?
+            client.command(&endpoints::BEGIN_SILENCE.body(&wanted), TIMEOUT).await?
         }
         outcome => outcome?,
     };
@@ -85,7 +84,7 @@ pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliErro
 
 /// Narrows a silence to the rule, subject and region of the alarm whose number it has.
 async fn for_number(client: &Client, wanted: NewSilence) -> Result<NewSilence, CliError> {
-    let list: AlarmList = client.get("/v1/alarms", TIMEOUT).await?;
+    let list = client.get(&endpoints::ALARMS, TIMEOUT).await?;
     let Some(alarm) = list.alarms.into_iter().find(|alarm| alarm.id.as_ref() == Some(&wanted.alarm)) else {
         return Err(CliError::failed(format!("no alarm {} is listed", wanted.alarm)).hint("see `sensorctl alarms`"));
     };
@@ -100,13 +99,13 @@ pub(super) async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliErro
     let ids: Vec<u64> = match args.id.parse() {
         Ok(id) => vec![id],
         Err(_) => {
-            let list: AlarmList = client.get("/v1/alarms?here=true", TIMEOUT).await?;
+            let list = client.get(&endpoints::ALARMS.with("here", true), TIMEOUT).await?;
             list.silences.iter().filter(|silence| silence.alarm == args.id).map(|silence| silence.id).collect()
         }
     };
     let mut last = None;
     for id in &ids {
-        last = Some(client.command(Method::DELETE, &format!("/v1/silences/{id}"), None::<&()>, TIMEOUT).await?);
+        last = Some(client.command(&endpoints::END_SILENCE.at(id), TIMEOUT).await?);
     }
     let missing =
         || CliError::usage(format!("there is no silence of {:?}", args.id)).hint("`sensorctl alarms` lists them");

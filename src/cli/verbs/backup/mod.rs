@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Method;
 use serde::Serialize;
 
 use crate::backup_file::{HistoryWriter, read};
@@ -35,8 +34,9 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::RosterBackup;
-use sensorctl_shell::api::model::{BlockChains, Latest, Status};
+use sensorctl_shell::api::model::Status;
 
 const STAMP_LEAD_MAX: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -76,7 +76,7 @@ const COLUMNS: &[Column<BackupSummary>] = &[
 
 pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     let client = cx.client()?;
-    let latest: Latest = client.get("/v1/checkpoints/latest", TIMEOUT).await?;
+    let latest = client.get(&endpoints::LATEST_CHECKPOINT, TIMEOUT).await?;
     let latest = latest.checkpoint.filter(|latest| latest.index > 0);
     let Some(latest) = latest else {
         return Err(
@@ -84,9 +84,9 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
         );
     };
     // Only this gateway is sure to have both the document and its readings; others may lag.
-    let mut bytes = client.get_bytes(&format!("/v1/documents/{}", latest.hash), TIMEOUT).await?;
+    let mut bytes = client.get_bytes(&endpoints::DOCUMENT.at(&latest.hash), TIMEOUT).await?;
     bytes.push(b'\n');
-    bytes.extend(client.get_bytes(&format!("/v1/checkpoints/{}/body", latest.hash), TIMEOUT).await?);
+    bytes.extend(client.get_bytes(&endpoints::CHECKPOINT_BODY.at(&latest.hash), TIMEOUT).await?);
     let mut written = BackupSummary {
         schema: "sensorctl/backup/v1",
         file: args.file.display().to_string(),
@@ -181,7 +181,7 @@ impl<W: Write> Writer<W> {
         roster: Option<RosterBackup>,
         mut file: HistoryWriter<W>,
     ) -> Result<Self, CliError> {
-        let listed: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
+        let listed = client.get(&endpoints::CHAINS, TIMEOUT).await?;
         let stores = listed.chains.iter().map(|chain| chain.store);
         let previous = Previous::open(path, &Identity::new(checkpoint, roster.as_ref(), stores));
         if let Some(roster) = roster {
@@ -202,7 +202,7 @@ impl<W: Write> Writer<W> {
         writer.fetch(client).await?;
         writer.finish()?;
 
-        let status: Status = client.get("/v1/status", TIMEOUT).await?;
+        let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
         let mut others = self.previous.regions();
         if all {
             let staying = status.nodes.iter().filter(|node| !node.has_left()).map(|node| &node.region);
@@ -272,7 +272,7 @@ enum Absence {
 
 /// The roster, with the tokens' hashes if this client may have them.
 async fn roster(client: &Client) -> Result<Option<RosterBackup>, CliError> {
-    match client.try_command(Method::GET, "/v1/roster/backup?key=true", None::<&()>, TIMEOUT).await {
+    match client.try_command(&endpoints::ROSTER_BACKUP.with("key", true), TIMEOUT).await {
         Ok(roster) => Ok(Some(roster)),
         Err(error) if error.is("not_found") => {
             print_note(
@@ -282,7 +282,7 @@ async fn roster(client: &Client) -> Result<Option<RosterBackup>, CliError> {
             Ok(None)
         }
         Err(RequestError::Refused(_)) => {
-            let roster = client.get("/v1/roster/gateways", TIMEOUT).await?;
+            let roster = client.get(&endpoints::ROSTER_GATEWAYS, TIMEOUT).await?;
             print_note("only the role admin can back up tokens: after a restore from this file, make new ones");
             Ok(Some(roster))
         }

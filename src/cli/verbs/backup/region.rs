@@ -13,15 +13,15 @@ use crate::verbs::backup::previous::Copy;
 use crate::verbs::backup::unsealed::Unsealed;
 use crate::verbs::backup::{TIMEOUT, Writer};
 use crate::verbs::history::tails::tails;
-use crate::verbs::history::verify::{headers, path};
+use crate::verbs::history::verify::{headers, payload_of};
 use sensorctl_core::id::{Hash, NodeId, RegionId, Voter};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::history::lost::LOST_DISK_OF;
-use sensorctl_shell::api::model::{BlockChains, HistoryPage, Status};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{BlockChains, Status};
 use sensorctl_shell::api::rfc3339;
 
 pub(super) struct RegionWriter<'a, W> {
@@ -47,7 +47,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
 
     /// Writes the blocks that the region's gateways give. [`Self::finish`] must follow, also after an error.
     pub(super) async fn fetch(&mut self, client: &Client) -> Result<(), CliError> {
-        let status: Status = client.get("/v1/status", TIMEOUT).await?;
+        let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
         // Fetch the tails first, so that readings sealed meanwhile are duplicated rather than lost.
         let (tails, silent) = tails(client, &status).await?;
         self.tails = tails;
@@ -55,7 +55,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             let names = silent.join(", ");
             self.out.missing.push(format!("readings of the last hour: {names} do not answer, or run an older version"));
         }
-        let listed: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
+        let listed = client.get(&endpoints::CHAINS, TIMEOUT).await?;
         let mut unreachable = BTreeSet::new();
         for chain in &listed.chains {
             let newest = chain.number;
@@ -107,7 +107,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         let mut damaged = Vec::new();
         let mut absent = Vec::new();
         for header in headers {
-            match client.get_unless_pruned(&format!("{}/{}", path(chain), header.number), TIMEOUT).await {
+            match payload_of(client, chain, header.number).await {
                 Ok(Some(payload)) if header.holds(&payload) => self.write(header, Some(&payload), false)?,
                 Ok(Some(_)) => damaged.push(header),
                 Ok(None) => absent.push(header),
@@ -117,7 +117,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         }
         if !absent.is_empty() {
             // A damaged block is answered like a pruned one. Damage may have been found or repaired meanwhile.
-            let after: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
+            let after = client.get(&endpoints::CHAINS, TIMEOUT).await?;
             let all = listed.damaged.iter().chain(&after.damaged);
             let of_chain = all.filter(|it| it.node == chain.node.as_str() && it.store == chain.store.to_string());
             let numbers: BTreeSet<u64> = of_chain.map(|it| it.number).collect();
@@ -221,9 +221,13 @@ async fn missing_since(
     since: Wall,
     until: Wall,
 ) -> Result<BTreeMap<String, Wall>, CliError> {
-    let pattern = encode(&format!("{gateways}:**"));
-    let path = format!("/v1/history?pattern={pattern}&since={}&until={}&limit=1", rfc3339(since), rfc3339(until));
-    let Some(page) = client.get_if_known::<HistoryPage>(&path, TIMEOUT).await? else { return Ok(BTreeMap::new()) };
+    let pattern = format!("{gateways}:**");
+    let call = endpoints::HISTORY
+        .with("pattern", pattern)
+        .with("since", rfc3339(since))
+        .with("until", rfc3339(until))
+        .with("limit", 1);
+    let Some(page) = client.get_if_known(&call, TIMEOUT).await? else { return Ok(BTreeMap::new()) };
     let start = |name: &String| {
         let time: Timestamp = page.missing_since.get(name)?.parse().ok()?;
         Some(Wall::from_millis(time.as_millisecond().try_into().ok()?))

@@ -1,9 +1,8 @@
 //! Updates a sensor's baseline and records when it is moved, replaced, renamed or forgotten.
 
 use jiff::Timestamp;
-use reqwest::Method;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::client::Client;
 use crate::context::Context;
@@ -12,9 +11,8 @@ use crate::print::output::{self, print_note};
 use crate::verbs::calibrate::{CalibrateArgs, TIMEOUT, date_text, record_keys};
 use crate::verbs::rules;
 use sensorctl_core::fusion::calibration::{REPLACED, date};
-use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::calibrations::SensorRecords;
-use sensorctl_shell::api::model::Readings;
+use sensorctl_shell::api::endpoints;
 
 /// A sensor that was moved or replaced.
 #[derive(Serialize)]
@@ -48,7 +46,7 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
     }
     rules::set_sensor_keys(&client, ends.into_iter()).await?;
     for Changed { sensor, .. } in &rows {
-        let reset = client.command::<Value>(Method::DELETE, &path("baselines", sensor), None::<&()>, TIMEOUT).await;
+        let reset = client.command(&endpoints::RESET_BASELINE.at(sensor), TIMEOUT).await;
         reset.map_err(|error| {
             CliError::new(error.kind, format!("{sensor} keeps its baseline: {}", error.message))
                 .hint("run the command again once its gateway answers and is upgraded")
@@ -67,7 +65,7 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
 
 /// The sensors that match a pattern. A pattern without a wildcard must match exactly one.
 async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliError> {
-    let found: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
+    let found = client.get(&endpoints::READINGS.with("pattern", pattern), TIMEOUT).await?;
     let rows = found.readings.iter().filter(|row| !row.channel.starts_with('@'));
     let names: Vec<String> = rows.map(|row| format!("{}:{}", row.node, row.channel)).collect();
     if names.iter().any(|name| name == pattern) {
@@ -141,9 +139,5 @@ fn is_calibrated(known: &SensorRecords) -> bool {
 
 /// `None` from a gateway of an older version.
 async fn records(client: &Client, sensor: &str) -> Result<Option<SensorRecords>, CliError> {
-    client.get_if_known(&path("calibrations", sensor), TIMEOUT).await
-}
-
-fn path(route: &str, sensor: &str) -> String {
-    format!("/v1/{route}/{}", encode(sensor).replace('/', "%2F"))
+    client.get_if_known(&endpoints::SENSOR_RECORDS.at(sensor), TIMEOUT).await
 }

@@ -26,8 +26,8 @@ use sensorctl_core::fusion::calibration::fit::{Fitted, Model, Table, fit};
 use sensorctl_core::fusion::calibration::{KEYS, Record, date};
 use sensorctl_core::fusion::kind::{Kind, Measure};
 use sensorctl_core::fusion::params::SensorRule;
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::calibrations::{CalibrationRow, Calibrations};
+use sensorctl_shell::api::calibrations::CalibrationRow;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{EstimateRow, Estimates};
 use sensorctl_shell::config::Span;
 
@@ -108,7 +108,7 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
         let why = format!("{} has a reference instrument", args.group);
         return Err(CliError::usage(why).hint(format!("add --against {name}")));
     }
-    let before: Calibrations = client.get("/v1/calibrations", TIMEOUT).await?;
+    let before = client.get(&endpoints::CALIBRATIONS, TIMEOUT).await?;
     let mut report = Report {
         schema: "sensorctl/calibrate/v1",
         since: period.since.to_string(),
@@ -239,17 +239,13 @@ fn period(args: &CalibrateArgs) -> Result<Period, CliError> {
 
 /// The selected estimates, one per quantity and region, with their sensors.
 async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Estimates, CliError> {
-    let only = |name: &str, value: &Option<String>| value.as_ref().map(|value| format!("&{name}={}", encode(value)));
-    let [quantity, region] =
-        [only("quantity", &args.quantity), only("region", &args.region)].map(Option::unwrap_or_default);
-    let name = encode(&args.group);
-    let ask =
-        async |which: String| client.get::<Estimates>(&format!("/v1/fuse?explain=true&{which}{region}"), TIMEOUT).await;
+    let explained = || endpoints::FUSE.with("explain", true).with_some("region", args.region.as_ref());
     let is_of_channel = |row: &EstimateRow| row.region.as_ref() == Some(&row.group);
-    let mut answer = ask(format!("group={name}{quantity}")).await?;
+    let of_group = explained().with("group", &args.group).with_some("quantity", args.quantity.as_ref());
+    let mut answer = client.get(&of_group, TIMEOUT).await?;
     answer.estimates.retain(|row| !is_of_channel(row));
     if answer.estimates.is_empty() {
-        answer = ask(format!("quantity={name}")).await?;
+        answer = client.get(&explained().with("quantity", &args.group), TIMEOUT).await?;
         answer.estimates.retain(is_of_channel);
     }
     let found = &mut answer.estimates;

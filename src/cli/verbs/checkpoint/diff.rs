@@ -11,7 +11,8 @@ use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, number, or_dash, text, value_text};
 use crate::verbs::checkpoint::TIMEOUT;
-use sensorctl_shell::api::model::{ReadingRow, Readings};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::ReadingRow;
 
 #[derive(Args)]
 pub(super) struct DiffArgs {
@@ -51,7 +52,7 @@ pub(super) async fn run(cx: &Context, args: DiffArgs) -> Result<(), CliError> {
 }
 
 async fn readings(client: &Client, name: &str) -> Result<(u64, Named), CliError> {
-    let readings: Readings = client.get(&format!("/v1/readings?as_of={name}"), TIMEOUT).await?;
+    let readings = client.get(&endpoints::READINGS.with("as_of", name), TIMEOUT).await?;
     let index =
         readings.as_of.ok_or_else(|| CliError::failed("the node did not say which checkpoint it answered for"))?;
     let by_name = readings.readings.into_iter().map(|row| ((row.node.clone(), row.channel.clone()), row));

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::values;
 use crate::verbs::checkpoint::{Group, TIMEOUT, document};
+use sensorctl_shell::api::endpoints;
 
 #[derive(Args)]
 pub(super) struct ExportArgs {
@@ -27,7 +28,7 @@ pub(super) struct ExportArgs {
 pub(super) async fn run(cx: &Context, args: ExportArgs) -> Result<(), CliError> {
     let client = args.group.client(cx).await?;
     let bytes = if args.body {
-        client.get_bytes(&format!("/v1/checkpoints/{}/body", args.checkpoint), TIMEOUT).await?
+        client.get_bytes(&endpoints::CHECKPOINT_BODY.at(&args.checkpoint), TIMEOUT).await?
     } else {
         document(&client, &args.checkpoint, &args.group).await?.bytes().as_bytes().to_vec()
     };

@@ -7,7 +7,8 @@ use crate::error::CliError;
 use crate::print::output::{Column, number, or_dash, text, wide};
 use crate::print::{fields, output};
 use crate::verbs::checkpoint::{Group, TIMEOUT, taken_at};
-use sensorctl_shell::api::model::{CheckpointRow, Checkpoints};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::CheckpointRow;
 
 #[derive(Args)]
 pub(super) struct LsArgs {
@@ -22,9 +23,8 @@ pub(super) struct LsArgs {
 }
 
 pub(super) async fn run(cx: &Context, args: LsArgs) -> Result<(), CliError> {
-    let to = args.to.map(|to| format!("&to={to}")).unwrap_or_default();
-    let path = format!("/v1/checkpoints?limit={}{to}{}", args.limit, args.group.query('&'));
-    let found: Checkpoints = args.group.client(cx).await?.get(&path, TIMEOUT).await?;
+    let call = args.group.select(endpoints::CHECKPOINTS.with("limit", args.limit).with_some("to", args.to));
+    let found = args.group.client(cx).await?.get(&call, TIMEOUT).await?;
     let rows = &found.checkpoints;
     output::print_rows(cx.format, &found, (fields::CHECKPOINT, rows), |wide| output::table(COLUMNS, rows, wide))
 }

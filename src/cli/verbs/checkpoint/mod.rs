@@ -23,8 +23,9 @@ use crate::error::CliError;
 use crate::print::output::NONE;
 use crate::print::time;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::model::{Latest, Status};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::Status;
+use sensorctl_shell::api::request::Call;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -70,9 +71,9 @@ struct Group {
 }
 
 impl Group {
-    /// The `group` query parameter, prefixed with the separator `first`.
-    fn query(&self, first: char) -> String {
-        self.group.as_ref().map(|group| format!("{first}group={}", encode(group))).unwrap_or_default()
+    /// Directs a request to this ledger.
+    fn select<A>(&self, call: Call<A>) -> Call<A> {
+        call.with_some("group", self.group.as_ref())
     }
 
     /// A client for the nodes of the selected region.
@@ -80,7 +81,7 @@ impl Group {
         let client = cx.client()?;
         let Some(region) = self.group.as_deref().filter(|group| *group != "top") else { return Ok(client) };
         let region = region.strip_prefix("region:").unwrap_or(region);
-        let status: Status = client.get("/v1/status", TIMEOUT).await?;
+        let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
         client_for_region(&client, &status, region)
     }
 }
@@ -105,13 +106,13 @@ fn taken_at(index: u64, time: &str) -> String {
 async fn document(client: &Client, name: &str, group: &Group) -> Result<Document, CliError> {
     let latest = match name {
         "latest" => {
-            let found: Latest = client.get(&format!("/v1/checkpoints/latest{}", group.query('?')), TIMEOUT).await?;
+            let found = client.get(&group.select(endpoints::LATEST_CHECKPOINT), TIMEOUT).await?;
             found.checkpoint.map(|row| row.hash)
         }
         _ => None,
     };
     let name = latest.as_deref().unwrap_or(name);
-    let bytes = client.get_bytes(&format!("/v1/checkpoints/{name}{}", group.query('?')), TIMEOUT).await?;
+    let bytes = client.get_bytes(&group.select(endpoints::CHECKPOINT.at(name)), TIMEOUT).await?;
     let text = String::from_utf8(bytes).map_err(|error| CliError::because("the document is not text", &error))?;
     Document::parse(&text).map_err(|error| CliError::because("cannot parse the checkpoint document", &error))
 }

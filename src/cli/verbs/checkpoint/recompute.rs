@@ -10,6 +10,7 @@ use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
 use sensorctl_core::ledger::document::{Document, DocumentError, Header};
 use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::Status;
 
 /// Nodes to try per region: those that joined later never stored the readings.
@@ -90,7 +91,7 @@ impl Regions {
     ) -> Result<Result<Option<Vec<Summary>>, EstimateError>, CliError> {
         let status = match self.status.take() {
             Some(status) => status,
-            None => self.client.get("/v1/status", TIMEOUT).await?,
+            None => self.client.get(&endpoints::STATUS, TIMEOUT).await?,
         };
         let mut summaries = Vec::new();
         let mut outcome = Ok(());
@@ -169,10 +170,10 @@ impl Regions {
         for addr in region_client.target.addrs.iter().take(TRIES) {
             let node = region_client.at(addr);
             // Fetch the readings first: most documents are retained much longer.
-            let body = node.get_bytes(&format!("/v1/checkpoints/{}/body", index.get()), TIMEOUT).await;
+            let body = node.get_bytes(&endpoints::CHECKPOINT_BODY.at(index.get()), TIMEOUT).await;
             let stored = match body {
                 Ok(body) => {
-                    node.get_bytes(&format!("/v1/checkpoints/{}", index.get()), TIMEOUT).await.map(|doc| (doc, body))
+                    node.get_bytes(&endpoints::CHECKPOINT.at(index.get()), TIMEOUT).await.map(|doc| (doc, body))
                 }
                 Err(error) => Err(error),
             };

@@ -8,11 +8,12 @@ use crate::verbs::checkpoint::TIMEOUT;
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::ledger::rules::RuleSet;
+use sensorctl_shell::api::endpoints;
 
 /// The body of a checkpoint's rules. `None` if it names none, or the gateway no longer keeps it.
 pub(crate) async fn fetch_rules(client: &Client, document: &Document) -> Result<Option<Body>, CliError> {
     let Some(hash) = document.rules_body() else { return Ok(None) };
-    let text = client.get_unless_pruned(&format!("/v1/rules/sets/{hash}"), TIMEOUT).await?;
+    let text = client.get_unless_pruned(&endpoints::RULE_SET.at(hash), TIMEOUT).await?;
     match text.map(|text| Body::of_text(&text)) {
         Some(body) if body.hash() != hash => {
             Err(CliError::failed(format!("the rules {} hash to {}", hash.short(), body.hash().short())))

@@ -19,7 +19,8 @@ use sensorctl_core::fusion::document::verify_global;
 use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
 use sensorctl_core::ledger::document;
 use sensorctl_core::ledger::document::{Document, DocumentError};
-use sensorctl_shell::api::model::{CheckpointRow, Checkpoints};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::CheckpointRow;
 use sensorctl_shell::api::rfc3339;
 
 #[derive(Args)]
@@ -237,8 +238,8 @@ async fn walk(
     group: &Group,
 ) -> Result<Result<(), LedgerError>, CliError> {
     let client = group.client(cx).await?;
-    let query = group.query('&');
-    let newest: Checkpoints = client.get(&format!("/v1/checkpoints?limit=1{query}"), TIMEOUT).await?;
+    let list = || group.select(endpoints::CHECKPOINTS);
+    let newest = client.get(&list().with("limit", 1), TIMEOUT).await?;
     let Some(top) = newest.checkpoints.first().map(|row| row.index) else { return Ok(Ok(())) };
     let progress = Progress::new();
     let mut regions = Regions::new(&client);
@@ -249,8 +250,7 @@ async fn walk(
     let mut next = first;
     while next <= top {
         let to = (next + PAGE - 1).min(top);
-        let page: Checkpoints =
-            client.get(&format!("/v1/checkpoints?to={to}&limit={}{query}", to - next + 1), TIMEOUT).await?;
+        let page = client.get(&list().with("to", to).with("limit", to - next + 1), TIMEOUT).await?;
         for row in page.checkpoints.iter().rev() {
             if let Err(why) = check(&client, &mut regions, chain, row, bodies).await? {
                 return Ok(Err(why));
@@ -276,7 +276,7 @@ async fn check(
     bodies: bool,
 ) -> Result<Result<(), LedgerError>, CliError> {
     let row_index = row.index;
-    let bytes = client.get_bytes(&format!("/v1/documents/{}", row.hash), TIMEOUT).await?;
+    let bytes = client.get_bytes(&endpoints::DOCUMENT.at(&row.hash), TIMEOUT).await?;
     let found = Hash::of(&bytes);
     if found.to_string() != row.hash {
         return Ok(Err(LedgerError::WrongHash { index: row_index, found, listed: row.hash.clone() }));
@@ -300,7 +300,7 @@ async fn check(
     let stored = match (bodies && row.body_held, document.header().body) {
         // Each commit prunes the oldest readings, so these may have been deleted since the listing.
         (true, Some(body)) => {
-            let bytes = client.get_unless_pruned(&format!("/v1/checkpoints/{}/body", row.hash), TIMEOUT).await?;
+            let bytes = client.get_unless_pruned(&endpoints::CHECKPOINT_BODY.at(&row.hash), TIMEOUT).await?;
             bytes.map(|bytes| (body, bytes))
         }
         _ => None,

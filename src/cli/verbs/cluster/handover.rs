@@ -10,8 +10,9 @@ use crate::error::CliError;
 use sensorctl_core::id::StoreId;
 use sensorctl_core::keeping::TailPosition;
 use sensorctl_core::series;
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::model::{BlockChains, BlockHeaders, NodeStatus, Status, Tails};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{BlockHeaders, NodeStatus, Tails};
+use sensorctl_shell::api::request::Call;
 
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,14 +20,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// History that is not known to be on any remaining gateway.
 struct Unreplicated {
-    /// For the newest block of each chain, the path that asks a gateway for its own copy.
-    blocks: Vec<String>,
+    /// For the newest block of each chain, the request that asks a gateway for its own copy.
+    blocks: Vec<Call<BlockHeaders>>,
     segments: BTreeSet<(StoreId, TailPosition)>,
 }
 
 /// Returns at once if the gateway is offline or alone in its region, since waiting would save nothing.
 pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
-    let Ok(status) = client.get::<Status>("/v1/status", REQUEST_TIMEOUT).await else { return Ok(()) };
+    let Ok(status) = client.get(&endpoints::STATUS, REQUEST_TIMEOUT).await else { return Ok(()) };
     let alive = || status.nodes.iter().filter(|node| node.is_alive());
     let Some(node) = alive().find(|node| node.id == id) else { return Ok(()) };
     let remaining: Vec<_> = alive().filter(|other| other.region == node.region && other.id != id).collect();
@@ -59,16 +60,16 @@ impl Unreplicated {
     async fn stored_on(gateway: &Client, remaining: &[&NodeStatus]) -> Result<Self, CliError> {
         let is_at_risk = |origin: &str| remaining.iter().all(|node| node.id != origin);
         // Tails first, so that a segment that is sealed meanwhile is found in its block.
-        let mut tails: Tails = gateway.get("/v1/history/tails", REQUEST_TIMEOUT).await?;
+        let mut tails = gateway.get(&endpoints::TAILS, REQUEST_TIMEOUT).await?;
         tails.tails.retain(|tail| is_at_risk(tail.chain.node.as_str()));
-        let listed: BlockChains = gateway.get("/v1/history/blocks", REQUEST_TIMEOUT).await?;
+        let listed = gateway.get(&endpoints::CHAINS, REQUEST_TIMEOUT).await?;
         let mut blocks = Vec::new();
         for chain in listed.chains.iter().filter(|chain| is_at_risk(chain.node.as_str())) {
-            let origin = encode(chain.node.as_str());
+            let headers = endpoints::BLOCK_HEADERS.at(&chain.node).at(chain.store);
             let after = chain.number.saturating_sub(1);
-            let path = format!("/v1/history/blocks/{origin}/{}?after={after}&limit=1&here=true", chain.store);
-            if has_block(gateway, &path).await {
-                blocks.push(path);
+            let call = headers.with("after", after).with("limit", 1).with("here", true);
+            if has_block(gateway, &call).await {
+                blocks.push(call);
             }
         }
         Ok(Self { blocks, segments: segment_ids(&tails) })
@@ -77,23 +78,23 @@ impl Unreplicated {
     /// Removes the blocks and segments that `gateway` stores from this set.
     async fn subtract(&mut self, gateway: &Client) {
         if !self.segments.is_empty() {
-            match gateway.get_if_known("/v1/history/tails", REQUEST_TIMEOUT).await {
+            match gateway.get_if_known(&endpoints::TAILS, REQUEST_TIMEOUT).await {
                 Ok(Some(tails)) => self.segments = &self.segments - &segment_ids(&tails),
                 // An older version cannot list its copies.
                 Ok(None) => self.segments.clear(),
                 Err(_) => return,
             }
         }
-        for path in std::mem::take(&mut self.blocks) {
-            if !has_block(gateway, &path).await {
-                self.blocks.push(path);
+        for call in std::mem::take(&mut self.blocks) {
+            if !has_block(gateway, &call).await {
+                self.blocks.push(call);
             }
         }
     }
 }
 
-async fn has_block(gateway: &Client, path: &str) -> bool {
-    gateway.get::<BlockHeaders>(path, REQUEST_TIMEOUT).await.is_ok_and(|headers| !headers.blocks.is_empty())
+async fn has_block(gateway: &Client, call: &Call<BlockHeaders>) -> bool {
+    gateway.get(call, REQUEST_TIMEOUT).await.is_ok_and(|headers| !headers.blocks.is_empty())
 }
 
 /// Leaves out empty segments, and number 0, which stands for the samples that are in no segment yet.

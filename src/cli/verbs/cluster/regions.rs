@@ -4,11 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use reqwest::Method;
-use serde_json::json;
 
 use crate::client::home::{LocalCluster, LocalNode};
-use crate::client::refusal::RequestError;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
@@ -17,7 +14,9 @@ use crate::verbs::cluster::{ClusterName, nodes, remove};
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_shell::api::model::{Latest, Status};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::fleet::AddRegion;
+use sensorctl_shell::api::model::Status;
 
 /// How long a document of the top or of a region may take to be committed, elections included.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);
@@ -74,7 +73,7 @@ fn client(cluster: &LocalCluster) -> Result<Client, CliError> {
 
 pub(super) async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
     let client = any_client(cx, &args.named)?;
-    let _: serde_json::Value = client.command(Method::POST, "/v1/grow", None::<&()>, COMMIT_TIMEOUT).await?;
+    client.command(&endpoints::GROW, COMMIT_TIMEOUT).await?;
     eprintln!("the cluster has a top level; `sensorctl cluster add-region NAME` adds a region");
     Ok(())
 }
@@ -100,10 +99,9 @@ pub(super) async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliErro
         return Err(CliError::failed(format!("no gateway of region {region} runs"))
             .hint(format!("start its gateways first, with region = {region:?} in their files")));
     }
-    let voters: Vec<&String> = in_region.iter().take(if in_region.len() < 3 { 1 } else { 3 }).collect();
-    let body = json!({ "voters": voters });
-    let path = format!("/v1/regions/{region}");
-    if let Err(error) = client.command::<serde_json::Value>(Method::POST, &path, Some(&body), COMMIT_TIMEOUT).await
+    let voters = in_region.iter().take(if in_region.len() < 3 { 1 } else { 3 }).cloned().collect();
+    if let Err(error) =
+        client.command(&endpoints::ADD_REGION.at(region).body(&AddRegion { voters }), COMMIT_TIMEOUT).await
         && !is_added(&status::ask(&client).await?)
     {
         return Err(error);
@@ -124,9 +122,9 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
     if known.regions.iter().any(|known| known.id == region) {
         return Err(CliError::failed(format!("region {region} exists")));
     }
-    let latest: Latest = client.get("/v1/checkpoints/latest?group=top", COMMIT_TIMEOUT).await?;
+    let latest = client.get(&endpoints::LATEST_CHECKPOINT.with("group", "top"), COMMIT_TIMEOUT).await?;
     let Some(latest) = latest.checkpoint else { return Ok(()) };
-    let bytes = client.get_bytes(&format!("/v1/documents/{}", latest.hash), COMMIT_TIMEOUT).await?;
+    let bytes = client.get_bytes(&endpoints::DOCUMENT.at(&latest.hash), COMMIT_TIMEOUT).await?;
     let document = Document::parse(&String::from_utf8_lossy(&bytes));
     let document = document.map_err(|error| CliError::because("the newest global checkpoint", &error))?;
     if document.header().regions.keys().any(|old: &RegionId| old.as_str() == region) {
@@ -173,9 +171,8 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
 
 /// Retries until the region is removed: the top leader may belong to it, and then steps down.
 async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliError> {
-    let path = format!("/v1/regions/{region}");
-    let mut response: Result<serde_json::Value, RequestError> =
-        client.try_command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
+    let call = endpoints::REMOVE_REGION.at(region);
+    let mut response = client.try_command(&call, COMMIT_TIMEOUT).await;
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     for _ in 0..ATTEMPTS_MAX {
         match &response {
@@ -187,7 +184,7 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
         if !in_region {
             return Ok(());
         }
-        response = client.try_command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
+        response = client.try_command(&call, COMMIT_TIMEOUT).await;
     }
     Ok(response.map(|_| ())?)
 }
@@ -195,7 +192,7 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
 /// A region's gateways, including unresponsive ones. The queried gateway comes last, since it can reach no peer once
 /// its key is revoked.
 async fn gateways_of(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
-    let status: Status = client.get("/v1/status", COMMIT_TIMEOUT).await?;
+    let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await?;
     let is_listed = |id: &str| status.nodes.iter().any(|node| node.id == id && node.region == region && node.voter);
     let mut gateways = remove::roster(client).await?;
     gateways.retain(|gateway| gateway.region.as_deref() == Some(region) || is_listed(&gateway.id));

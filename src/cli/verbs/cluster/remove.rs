@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use reqwest::Method;
 
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::client::{Client, Target, tokens};
@@ -18,7 +17,8 @@ use crate::print::output::printable;
 use crate::verbs::cluster::nodes::must_run_as_processes;
 use crate::verbs::cluster::{ClusterName, handover};
 use crate::verbs::status;
-use sensorctl_shell::api::model::{GatewayKey, GatewayKeys, NodeStatus, Status};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{GatewayKey, Status};
 
 /// How long a change of voters may take.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);
@@ -70,7 +70,7 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
 /// Removes a gateway whose program this machine cannot stop.
 async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliError> {
     let id = args.node_id.as_str();
-    let status: Status = client.get("/v1/status", GONE_TIMEOUT).await?;
+    let status = client.get(&endpoints::STATUS, GONE_TIMEOUT).await?;
     let is_on_roster = roster(client).await?.iter().any(|gateway| gateway.id == id);
     if !is_on_roster && !status.nodes.iter().any(|node| node.id == id) {
         let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
@@ -81,7 +81,7 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
         && !tokens::is_closed(client).await?
         && client
             .of_gateway(&status, node)
-            .get::<NodeStatus>("/v1/node", ANSWER_TIMEOUT)
+            .get(&endpoints::NODE, ANSWER_TIMEOUT)
             .await
             .is_ok_and(|response| response.id == id)
     {
@@ -105,7 +105,7 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
 
 /// The gateways of a closed cluster; empty for an open cluster.
 pub(super) async fn roster(client: &Client) -> Result<Vec<GatewayKey>, CliError> {
-    let roster = client.get_if_known::<GatewayKeys>("/v1/roster", GONE_TIMEOUT).await?;
+    let roster = client.get_if_known(&endpoints::ROSTER, GONE_TIMEOUT).await?;
     Ok(roster.filter(|roster| roster.closed).map(|roster| roster.gateways).unwrap_or_default())
 }
 
@@ -157,8 +157,7 @@ fn client(cluster: &LocalCluster) -> Client {
 }
 
 async fn remove_voter(client: &Client, id: &str) -> Result<(), CliError> {
-    let path = format!("/v1/voters/{id}");
-    client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await.map(|_| ())
+    client.command(&endpoints::REMOVE_VOTER.at(id), VOTERS_TIMEOUT).await.map(|_| ())
 }
 
 /// Makes all gateways of a closed cluster disconnect this one and refuse it from now on.
@@ -166,11 +165,9 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
     if !tokens::is_closed(client).await? {
         return Ok(());
     }
-    let path = format!("/v1/gateways/{id}");
     // List the tokens first, since the responding gateway may be the one being removed.
     let issued = tokens::made_by(client, id).await?;
-    if let Err(error) =
-        client.try_command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await
+    if let Err(error) = client.try_command(&endpoints::REVOKE_GATEWAY.at(id), VOTERS_TIMEOUT).await
         && !error.is("not_found")
     {
         return Err(error.into());
@@ -187,13 +184,11 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
 
 /// Deletes the readings of a gateway that has stopped, once the others have noticed that it is gone.
 pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
-    let path = format!("/v1/forget/{id}");
     let forget = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
-            let response =
-                client.try_command::<serde_json::Value>(Method::POST, &path, None::<&()>, GONE_TIMEOUT).await;
+            let response = client.try_command(&endpoints::FORGET.at(id), GONE_TIMEOUT).await;
             match response {
                 // The queried gateway still considers it alive.
                 Err(error) if error.is("refused") => {}

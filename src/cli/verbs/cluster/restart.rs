@@ -18,7 +18,7 @@ use crate::verbs::cluster::ClusterName;
 use crate::verbs::node::overrides;
 use crate::verbs::status;
 use sensorctl_runtime::clock::Clock;
-use sensorctl_shell::api::fleet::RunningConfig;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::config::NodeConfig;
 use sensorctl_shell::preflight;
 
@@ -98,7 +98,7 @@ async fn check_file(cluster: &LocalCluster, node: &LocalNode, set: &[String]) ->
 async fn running_settings(cluster: &LocalCluster, node: &LocalNode) -> Option<toml::Table> {
     process::Processes::running(node)?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
-    let running: RunningConfig = client.get("/v1/config", SETTINGS_TIMEOUT).await.ok()?;
+    let running = client.get(&endpoints::CONFIG, SETTINGS_TIMEOUT).await.ok()?;
     running.toml.parse().ok()
 }
 

@@ -15,7 +15,7 @@ use crate::print::output;
 use crate::print::output::print_note;
 use crate::signals::wait_for;
 use crate::verbs::node::overrides;
-use sensorctl_shell::api::fleet::RunningConfig;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::config;
 use sensorctl_shell::config::{ConfigKind, NodeConfig, RawNode};
 
@@ -84,7 +84,7 @@ pub fn run(cx: &Context, args: ConfigArgs) -> Result<(), CliError> {
         ConfigVerb::Check { files } => check(cx, &files),
         ConfigVerb::Example(args) => example::run(args),
         ConfigVerb::Show { running: true, .. } => wait_for(async {
-            let running: RunningConfig = cx.client()?.get("/v1/config", TIMEOUT).await?;
+            let running = cx.client()?.get(&endpoints::CONFIG, TIMEOUT).await?;
             show(cx, &running.toml)
         }),
         ConfigVerb::Show { file, set, .. } => {

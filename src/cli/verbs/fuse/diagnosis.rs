@@ -7,8 +7,8 @@ use futures_util::{StreamExt as _, stream};
 
 use crate::client::Client;
 use crate::print::output::{print_note, two_digits};
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::baselines::{Baselines, DiagnosisRow};
+use sensorctl_shell::api::baselines::DiagnosisRow;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::Estimates;
 
 const TIMEOUT: Duration = Duration::from_secs(6);
@@ -20,7 +20,7 @@ pub(super) async fn add(client: &Client, estimates: &mut Estimates) {
     let mut parts: Vec<_> = estimates.estimates.iter_mut().flat_map(|row| &mut row.contributions).collect();
     let nodes: BTreeSet<String> = parts.iter().map(|part| part.node.clone()).collect();
     let ask = |node: String| async move {
-        let answer = client.get::<Baselines>(&format!("/v1/baselines?node={}", encode(&node)), TIMEOUT).await;
+        let answer = client.get(&endpoints::BASELINES.with("node", &node), TIMEOUT).await;
         (node, answer)
     };
     let mut answers = stream::iter(nodes).map(ask).buffered(AT_ONCE);

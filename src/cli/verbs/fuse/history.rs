@@ -12,6 +12,7 @@ use crate::print::output::{Column, Format, number, or_dash, print_note, text};
 use crate::print::time::Since;
 use crate::print::{fields, flat, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{PastEstimate, PastEstimates};
 
 /// Request timeout. Long periods are read from disk.
@@ -32,9 +33,9 @@ pub struct BandArgs {
 
 /// Fetches the estimates that `query` selects since a time.
 pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<PastEstimates, CliError> {
-    let until = args.until.map(|until| format!("&until={until}")).unwrap_or_default();
     let every = args.every.as_deref().map(|every| since.spans(every)).unwrap_or_default();
-    client.get(&format!("/v1/fuse/history?since={}{until}{every}&{query}", since.time), TIMEOUT).await
+    let call = endpoints::FUSE_HISTORY.with("since", since.time).with_some("until", args.until);
+    client.get(&call.with_encoded(&every).with_encoded(query), TIMEOUT).await
 }
 
 /// Prints the estimates since a time.

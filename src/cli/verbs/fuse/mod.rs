@@ -23,6 +23,7 @@ use crate::print::{fields, flat, output};
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::{Subject, is_automatic, is_single, replace_rejected};
 use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{ContributionRow, EstimateRow, Estimates};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -61,17 +62,17 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
             None => watch(cx, &client, &query).await,
         };
     }
-    let path = |subject: &Subject| format!("/v1/fuse?{}", query(&args, subject));
-    let mut estimates: Estimates = client.get(&path(&subject), TIMEOUT).await?;
+    let call = |subject: &Subject| endpoints::FUSE.with_encoded(&query(&args, subject));
+    let mut estimates = client.get(&call(&subject), TIMEOUT).await?;
     if estimates.estimates.is_empty() {
         let resolved = subject.resolve(&client).await?;
         if resolved != subject {
-            estimates = client.get(&path(&resolved), TIMEOUT).await?;
+            estimates = client.get(&call(&resolved), TIMEOUT).await?;
         }
     }
     if args.group.is_none() && estimates.estimates.iter().any(is_single) {
         let all = match subject.quantity {
-            Some(_) => client.get(&path(&Subject { quantity: None, group: None }), TIMEOUT).await?,
+            Some(_) => client.get(&call(&Subject { quantity: None, group: None }), TIMEOUT).await?,
             None => estimates.clone(),
         };
         replace_rejected(&mut estimates.estimates, &all.estimates);
@@ -204,7 +205,7 @@ const FIELDS: &[&str] = &[
 ];
 
 async fn watch(cx: &Context, client: &Client, query: &str) -> Result<(), CliError> {
-    let response = client.stream(&format!("/v1/fuse/watch?{query}")).await?;
+    let response = client.stream(&endpoints::FUSE_WATCH.with_encoded(query)).await?;
     if cx.format == Format::Csv {
         writeln!(stdout(), "{}", FIELDS.join(","))?;
     }

@@ -9,6 +9,7 @@ use crate::print::output::print_note;
 use crate::verbs::selection::{self, did_you_mean, similar};
 use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{EstimateRow, Estimates, RejectedRow};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,7 +32,7 @@ impl Subject {
     /// Resolves the subject. It is unchanged if it matches literally or is ambiguous.
     pub(crate) async fn resolve(&self, client: &Client) -> Result<Self, CliError> {
         let Some(word) = self.group.as_ref().or(self.quantity.as_ref()) else { return Ok(self.clone()) };
-        let Estimates { estimates, .. } = client.get("/v1/fuse", TIMEOUT).await?;
+        let Estimates { estimates, .. } = client.get(&endpoints::FUSE, TIMEOUT).await?;
         let has_quantity = |wanted: &str| estimates.iter().any(|row| is_meant(wanted, &row.quantity));
         // Regions and derived values are groups too.
         let is_group = estimates.iter().any(|row| row.group == *word);
@@ -56,7 +57,7 @@ impl Subject {
 
     /// Suggestions to append to the message about a subject without estimates.
     pub(crate) async fn suggestions(&self, client: &Client) -> Option<String> {
-        let Estimates { estimates, .. } = client.get("/v1/fuse", TIMEOUT).await.ok()?;
+        let Estimates { estimates, .. } = client.get(&endpoints::FUSE, TIMEOUT).await.ok()?;
         let names = estimates.iter().flat_map(|row| row.quantity.split('/').chain([&*row.quantity, &*row.group]));
         let names: BTreeSet<String> = names.map(str::to_owned).collect();
         let unknown = self.group.iter().chain(&self.quantity).find(|word| !names.contains(*word))?;

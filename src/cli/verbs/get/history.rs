@@ -15,9 +15,10 @@ use crate::print::time::Since;
 use crate::print::{output, time};
 use crate::verbs::get::json_document::JsonDocument;
 use crate::verbs::selection::{Selection, suggestions};
-use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::history_csv;
 use sensorctl_shell::api::model::{HistoryPage, HistoryRow};
+use sensorctl_shell::api::request::Call;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -38,7 +39,7 @@ pub struct PastArgs {
 /// A paginated history query.
 pub struct Pages<'a> {
     client: &'a Client,
-    question: String,
+    question: Call<HistoryPage>,
     next: Option<String>,
     /// Gateways whose readings could not be fetched.
     pub silent: Vec<String>,
@@ -52,10 +53,9 @@ pub struct Pages<'a> {
 impl<'a> Pages<'a> {
     /// Asks for readings since a time. Rows without readings, such as those of struck ones, are left out.
     pub fn new(client: &'a Client, pattern: &str, past: &PastArgs, since: Timestamp) -> Self {
-        let until = past.until.map(|until| format!("&until={until}")).unwrap_or_default();
         let every =
             past.every.as_deref().map(|every| past.begin.unwrap_or(since.into()).spans(every)).unwrap_or_default();
-        let question = format!("/v1/history?pattern={}{until}{every}", encode(pattern));
+        let question = endpoints::HISTORY.with("pattern", pattern).with_some("until", past.until).with_encoded(&every);
         Self {
             client,
             question,
@@ -78,7 +78,7 @@ impl<'a> Pages<'a> {
     /// If the gateway does not answer.
     pub async fn next(&mut self) -> Result<Option<HistoryPage>, CliError> {
         let Some(since) = self.next.take() else { return Ok(None) };
-        let mut page: HistoryPage = self.client.get(&format!("{}&since={since}", self.question), TIMEOUT).await?;
+        let mut page = self.client.get(&self.question.clone().with("since", since), TIMEOUT).await?;
         page.rows.retain(|row| self.has_all_rows || row.has_readings());
         self.next.clone_from(&page.next);
         self.silent.extend(page.silent.iter().filter(|node| !self.silent.contains(node)).cloned().collect::<Vec<_>>());
@@ -115,7 +115,7 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     let mut pages = Pages::new(client, &selection.pattern, past, since).with_all_rows();
     if has_struck_values {
-        pages.question.push_str("&struck=true");
+        pages.question = pages.question.with("struck", true);
     }
     let mut struck = 0;
     let mut json = JsonDocument::default();

@@ -17,7 +17,8 @@ use crate::print::output::{Column, duration_ms, number, or_dash, print_note, tex
 use crate::print::{fields, output, time};
 use crate::verbs::get::history::PastArgs;
 use crate::verbs::selection::{self, suggestions};
-use sensorctl_shell::api::model::{ReadingRow, Readings};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::ReadingRow;
 
 /// Maximum other regions listed with their reading counts.
 const REGIONS_LISTED: usize = 3;
@@ -56,13 +57,12 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         }
         return history::run(cx, &client, &selection, &args.past, since.time, args.struck).await;
     }
-    let as_of = args.as_of.map(|index| format!("&as_of={index}")).unwrap_or_default();
-    let path = |pattern: &str| format!("/v1/readings?pattern={}{as_of}", encode(pattern));
-    let mut readings: Readings = client.get(&path(&args.pattern), TIMEOUT).await?;
+    let call = |pattern: &str| endpoints::READINGS.with("pattern", pattern).with_some("as_of", args.as_of.as_ref());
+    let mut readings = client.get(&call(&args.pattern), TIMEOUT).await?;
     if readings.readings.is_empty() {
         let selection = selection::resolve(&client, &args.pattern, None).await?;
         if selection.pattern != args.pattern {
-            readings = client.get(&path(&selection.pattern), TIMEOUT).await?;
+            readings = client.get(&call(&selection.pattern), TIMEOUT).await?;
             readings.readings.retain(|row| selection.includes_reading(row));
         }
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
-use reqwest::Method;
 use serde::Serialize;
 
 use crate::client::Client;
@@ -18,8 +17,9 @@ use crate::print::{output, time};
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::Declared;
-use sensorctl_shell::api::corrections::{Corrected, Correction};
-use sensorctl_shell::api::model::{HistoryRow, Status, is_permanent_loss};
+use sensorctl_shell::api::corrections::Correction;
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{HistoryRow, is_permanent_loss};
 use sensorctl_shell::formats::json::PushReading;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -173,9 +173,8 @@ struct Corrector<'a> {
 impl Corrector<'_> {
     async fn send(&mut self, node: &str, part: Correction) -> Result<(), CliError> {
         let body = Correction { what: self.what.to_owned(), id: self.ids.get(node).copied(), ..part };
-        let via = if body.gone.is_some() { String::new() } else { format!("/via/{node}") };
-        let path = format!("{via}/v1/history/corrections");
-        let done = self.client.command::<Corrected>(Method::POST, &path, Some(&body), TIMEOUT).await;
+        let endpoint = if body.gone.is_some() { endpoints::CORRECT } else { endpoints::CORRECT.via(node) };
+        let done = self.client.command(&endpoint.body(&body), TIMEOUT).await;
         let done = done.map_err(|error| {
             let message = format!("cannot correct the readings of gateway {node}: {}", error.message);
             CliError { message, ..error }
@@ -186,7 +185,7 @@ impl Corrector<'_> {
 
     async fn strike(&mut self, mut rows: Vec<HistoryRow>) -> Result<(), CliError> {
         rows.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
-        let status: Status = self.client.get("/v1/status", TIMEOUT).await?;
+        let status = self.client.get(&endpoints::STATUS, TIMEOUT).await?;
         let find = |id: &str| status.nodes.iter().find(|node| node.id == id);
         for of_node in rows.chunk_by(|a, b| a.node == b.node) {
             let HistoryRow { node, region, .. } = &of_node[0];

@@ -7,8 +7,8 @@ use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::Voter;
 use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::model::{HistoryPage, Status, Tails};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::Status;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -19,8 +19,8 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
     let mut all = BTreeMap::<Voter, BTreeMap<_, _>>::new();
     let mut silent = Vec::new();
     for node in status.nodes.iter().filter(|node| Some(&node.region) == home) {
-        let via = if node.id == status.answered_by { String::new() } else { format!("/via/{}", node.id) };
-        match client.get::<Tails>(&format!("{via}/v1/history/tails"), TIMEOUT).await {
+        let call = if node.id == status.answered_by { endpoints::TAILS } else { endpoints::TAILS.via(&node.id) };
+        match client.get(&call, TIMEOUT).await {
             Ok(found) => {
                 for HistoryReturn { chain, pieces } in found.tails {
                     all.entry(chain).or_default().extend(pieces.into_iter().map(|segment| (segment.place, segment)));
@@ -44,8 +44,8 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
 
 /// The region's gateways whose newest readings may be on no reachable replica. Empty if the gateway keeps no history.
 pub(crate) async fn incomplete(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
-    let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{region}/*:**")));
-    Ok(client.get_if_known::<HistoryPage>(&path, TIMEOUT).await?.map(|page| page.silent).unwrap_or_default())
+    let call = endpoints::HISTORY.with("pattern", format!("{region}/*:**")).with("since", "1s").with("limit", 1);
+    Ok(client.get_if_known(&call, TIMEOUT).await?.map(|page| page.silent).unwrap_or_default())
 }
 
 #[cfg(test)]

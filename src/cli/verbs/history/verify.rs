@@ -24,12 +24,11 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::series;
 use sensorctl_core::series::{Header, Kind as Sort};
-use sensorctl_core::spelling::encode;
 use sensorctl_core::system::CORRECTION;
 use sensorctl_core::time::Wall;
 use sensorctl_shell::api::corrections::CorrectionRecord;
-use sensorctl_shell::api::fleet::RosterBackup;
-use sensorctl_shell::api::model::{BlockChains, BlockHeaders, DamagedBlock, HistoryPage, REMOVED_REGION, Status};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{DamagedBlock, REMOVED_REGION, Status};
 use sensorctl_shell::api::rfc3339;
 
 /// The ids that checkpoints have for the blocks of a chain, by number.
@@ -177,8 +176,8 @@ impl Selection {
 
 pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
     let client = cx.client()?;
-    let status: Status = client.get("/v1/status", TIMEOUT).await?;
-    let roster: Option<RosterBackup> = client.get_if_known("/v1/roster/gateways", TIMEOUT).await?;
+    let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
+    let roster = client.get_if_known(&endpoints::ROSTER_GATEWAYS, TIMEOUT).await?;
     let roster: Roster = roster.into_iter().flat_map(|roster| roster.lines).collect();
     let mut wanted = Selection::new(&args, &status, &roster)?;
     let schema = "sensorctl/history-verify/v1";
@@ -228,8 +227,8 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
 /// The removed regions that a query of the same readings lists as missing. Prints its notes.
 async fn removed_regions(client: &Client, pattern: &str, since: Wall) -> Result<Vec<String>, CliError> {
     let [since, until] = [since, since + Duration::from_millis(1)].map(rfc3339);
-    let path = format!("/v1/history?pattern={}&since={since}&until={until}&limit=1", encode(pattern));
-    let Some(page) = client.get_if_known::<HistoryPage>(&path, TIMEOUT).await? else { return Ok(Vec::new()) };
+    let call = endpoints::HISTORY.with("pattern", pattern).with("since", since).with("until", until).with("limit", 1);
+    let Some(page) = client.get_if_known(&call, TIMEOUT).await? else { return Ok(Vec::new()) };
     for note in &page.notes {
         print_note(note);
     }
@@ -245,14 +244,14 @@ async fn verify_region(
     wanted: &Selection,
     verified: &mut Verified,
 ) -> Result<Option<CheckpointId>, CliError> {
-    let tails = tails(client, &client.get("/v1/status", TIMEOUT).await?).await?.0;
+    let tails = tails(client, &client.get(&endpoints::STATUS, TIMEOUT).await?).await?.0;
     verified
         .corrections
         .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|segment| corrections(&segment.samples)));
     // The newest corrections of unresponsive gateways may be missing.
     let silent = incomplete(client, &wanted.home).await?;
     verified.silent.extend(silent.into_iter().filter(|node| wanted.pattern.matches_node(&wanted.home, node)));
-    let found: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
+    let found = client.get(&endpoints::CHAINS, TIMEOUT).await?;
     let Ledger { newest, named: references } = ledger(cx, region).await?.map_err(|why| {
         CliError::failed(format!("the ledger proves nothing, because it is broken: {why}"))
             .hint("`sensorctl checkpoint verify --node` asks another gateway for its ledger")
@@ -305,7 +304,7 @@ async fn verify_region(
     for (origin, payloads) in payloads {
         let fetch = async |header: &Header| {
             let chain = Voter { node: header.node.clone(), store: header.store };
-            let payload = client.get_unless_pruned(&format!("{}/{}", path(&chain), header.number), TIMEOUT).await?;
+            let payload = payload_of(client, &chain, header.number).await?;
             Ok(payload.filter(|payload| header.holds(payload)))
         };
         let is_own = |node: &NodeId, channel: &Channel| node == origin && wanted.names(node, channel);
@@ -327,15 +326,17 @@ fn lost(wanted: &Selection, chain: &Voter, referenced: &BlockIds) -> Option<Brok
     Some(BrokenBlock::missing(chain, *number, why))
 }
 
-pub(crate) fn path(chain: &Voter) -> String {
-    format!("/v1/history/blocks/{}/{}", encode(chain.node.as_str()), chain.store)
+/// The payload of a block; `None` if the gateway has deleted it.
+pub(crate) async fn payload_of(client: &Client, chain: &Voter, number: u64) -> Result<Option<Vec<u8>>, CliError> {
+    client.get_unless_pruned(&endpoints::BLOCK.at(&chain.node).at(chain.store).at(number), TIMEOUT).await
 }
 
 pub(crate) async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header>, CliError> {
     let mut headers = Vec::new();
     let mut after = Some(0);
     while let Some(last) = after {
-        let page: BlockHeaders = client.get(&format!("{}?after={last}", path(chain)), TIMEOUT).await?;
+        let call = endpoints::BLOCK_HEADERS.at(&chain.node).at(chain.store).with("after", last);
+        let page = client.get(&call, TIMEOUT).await?;
         headers.extend(page.blocks);
         after = page.next.filter(|next| *next > last);
     }
@@ -355,7 +356,7 @@ async fn check(
     let (blocks, others): (Vec<_>, Vec<_>) = proof.blocks.into_iter().partition(|(header, _)| wanted.overlaps(header));
     // A correction is recorded when it is made, which is after the period that it corrects.
     for (header, _) in others.iter().filter(|(header, _)| header.kind == Sort::Raw && header.to >= wanted.since) {
-        let payload = client.get_unless_pruned(&format!("{}/{}", path(chain), header.number), TIMEOUT).await?;
+        let payload = payload_of(client, chain, header.number).await?;
         listed.extend(payload.iter().filter(|payload| header.holds(payload)).flat_map(|payload| corrections(payload)));
     }
     // Ignore broken blocks before the period, except the block just before it, whose times may have been altered.
@@ -365,8 +366,7 @@ async fn check(
     let all = blocks.len() as u64;
     for (done, (header, by)) in (1..).zip(blocks) {
         progress.show(&format!("verifying {} {} {done} of {all}", chain.node, bar(done, all)));
-        let Some(payload) = client.get_unless_pruned(&format!("{}/{}", path(chain), header.number), TIMEOUT).await?
-        else {
+        let Some(payload) = payload_of(client, chain, header.number).await? else {
             row.headers_only += u64::from(header.kind == Sort::Raw);
             continue;
         };

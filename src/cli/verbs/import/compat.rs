@@ -1,7 +1,6 @@
 //! Imports as lines of readings, for released gateways that take no batches with intervals and kinds. `system::compat` of the core names the releases.
 
 use futures_util::stream;
-use reqwest::Method;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
@@ -12,7 +11,6 @@ use crate::verbs::import::source::{Row, Source};
 use crate::verbs::import::{DISK_TIMEOUT, wall};
 use crate::verbs::put::lines;
 use sensorctl_core::reading::Quality;
-use sensorctl_shell::api::model::StreamReply;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::CLOCKS_SET;
 use sensorctl_shell::formats::logger::LoggerError;
@@ -60,9 +58,8 @@ pub(super) async fn send_lines(cx: &Context, batches: mpsc::Receiver<Vec<u8>>) -
 /// Needed for the first and second 0.1.0, which have no `ack=mirrored`.
 async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
     let client = cx.client()?.pinned().await?.0;
-    let response =
-        client.command::<StreamReply>(Method::POST, "/v1/readings/stream?ack=mirrored", None::<&()>, DISK_TIMEOUT);
-    if response.await.is_err_and(|error| error.message.contains("is not one of")) {
+    let response = client.command(&lines::empty_stream().with("ack", "mirrored"), DISK_TIMEOUT).await;
+    if response.is_err_and(|error| error.message.contains("is not one of")) {
         print_note(
             "this gateway runs an older version: until the next full hour the rows are stored only on its own disk",
         );

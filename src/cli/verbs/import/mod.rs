@@ -19,7 +19,6 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use reqwest::Method;
 use tokio::sync::mpsc;
 
 use crate::client::Client;
@@ -33,7 +32,6 @@ use sensorctl_core::series::Declared;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 use sensorctl_shell::api::import::ImportBatch;
-use sensorctl_shell::api::model::StreamReply;
 use sensorctl_shell::formats::logger::{LoggerError, Options, Settings};
 use sensorctl_shell::formats::times::{Order, zone_named};
 
@@ -192,7 +190,7 @@ async fn check_stored(
     replace: bool,
 ) -> Result<Source, CliError> {
     let Some(period) = plan.period() else { return Ok(source) };
-    let writer: StreamReply = client.command(Method::POST, "/v1/readings/stream", None::<&()>, DISK_TIMEOUT).await?;
+    let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
     // A token may be allowed to write and not to read.
     let stored = stored::channels(client, &writer.node, &period).await.unwrap_or_else(|error| {
         print_note(&format!("not checked whether stored readings are replaced: {}", error.message));

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use jiff::Timestamp;
-use reqwest::Method;
 
 use crate::context::Context;
 use crate::error::CliError;
@@ -14,9 +13,10 @@ use crate::verbs::import::DISK_TIMEOUT;
 use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::plan::Plan;
 use crate::verbs::import::source::Source;
+use crate::verbs::put::lines;
 use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
-use sensorctl_shell::api::model::{HistoryRow, StreamReply};
+use sensorctl_shell::api::model::HistoryRow;
 use sensorctl_shell::formats::logger::LoggerError;
 
 /// The times and values of a table, sorted, for each channel.
@@ -106,7 +106,7 @@ pub(super) async fn run(
         return Err(CliError::usage(format!("{}: no column has readings; nothing was changed", file.display())));
     };
     let client = cx.client()?.pinned().await?.0;
-    let writer: StreamReply = client.command(Method::POST, "/v1/readings/stream", None::<&()>, DISK_TIMEOUT).await?;
+    let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
     let pattern = format!("{}:**", writer.node);
     let overlap = Overlap::load(&Overlap::path(cx, &writer.node, plan)).unwrap_or_else(|| {
         print_note(

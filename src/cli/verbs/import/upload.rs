@@ -12,10 +12,10 @@ use crate::error::{CliError, chain};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::import::{ImportBatch, ImportReply};
 use sensorctl_shell::api::model::StreamReply;
 
-const PATH: &str = "/v1/history/import";
 /// Request timeout, longer than the gateway's disk timeout.
 const TIMEOUT: Duration = Duration::from_secs(150);
 /// The next batch follows after this time without an answer, so that a slow disk or link is kept busy.
@@ -74,7 +74,7 @@ pub(super) async fn send(client: &Client, mut batches: mpsc::Receiver<Vec<u8>>) 
 }
 
 async fn attempt(client: &Client, body: &[u8]) -> Result<ImportReply, CliError> {
-    let answer = match client.try_post(PATH, body.to_vec(), TIMEOUT).await {
+    let answer = match client.send(&endpoints::IMPORT.bytes(body.to_vec()).request, TIMEOUT).await {
         Err(error) if error.is("busy") => return Err(CliError::unreachable(CliError::from(error).message)),
         answer => answer?,
     };

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use reqwest::Method;
 
 use crate::client::Client;
 use crate::client::home::LocalNode;
@@ -13,6 +12,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
 use crate::print::output::print_note;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::GatewayKeys;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ pub struct RekeyArgs {
 pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
     let id = &args.node_id;
     let client = cx.client_for(Some(id))?;
-    client.command::<serde_json::Value>(Method::POST, "/v1/rekey", None::<&()>, TIMEOUT).await?;
+    client.command(&endpoints::REKEY, TIMEOUT).await?;
     let own = if cx.is_remote(None)? { None } else { cx.local_cluster(None).ok() };
     let own = own.filter(|cluster| !cluster.in_process);
     let Some(node) = own.and_then(|cluster| cluster.node(id).ok().cloned()) else {
@@ -51,7 +51,7 @@ async fn until_used(client: &Client, node: &LocalNode) -> Result<(), CliError> {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
-            if let Ok(GatewayKeys { gateways, .. }) = client.get("/v1/roster", TIMEOUT).await
+            if let Ok(GatewayKeys { gateways, .. }) = client.get(&endpoints::ROSTER, TIMEOUT).await
                 && gateways.iter().filter(|gateway| gateway.id == node.id).count() == 1
             {
                 return;

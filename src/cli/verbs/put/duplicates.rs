@@ -7,8 +7,9 @@ use serde::Deserialize;
 
 use crate::client::Client;
 use crate::print::output::print_note;
-use sensorctl_core::spelling::{encode, written};
-use sensorctl_shell::api::model::{ReadingRow, Readings};
+use sensorctl_core::spelling::written;
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::ReadingRow;
 use sensorctl_shell::formats::lines::Line;
 
 /// The check delays the write by at most this long for each address.
@@ -26,8 +27,8 @@ pub(super) struct Duplicates {
 impl Duplicates {
     pub(super) async fn load(client: &Client, pattern: &str) -> Self {
         let may_fail_over = client.target.addrs.len() > 1;
-        let path = format!("/v1/readings?pattern={}&here=true", encode(pattern));
-        let Ok(latest) = client.get::<Readings>(&path, TIMEOUT).await else {
+        let call = endpoints::READINGS.with("pattern", pattern).with("here", true);
+        let Ok(latest) = client.get(&call, TIMEOUT).await else {
             return Self { owners: None, may_fail_over, gateway: String::new() };
         };
         let mut owners: BTreeMap<String, Vec<ReadingRow>> = BTreeMap::new();

@@ -26,7 +26,9 @@ use crate::verbs::put::duplicates::Duplicates;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::AskError;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{RefusedLines, StreamReply};
+use sensorctl_shell::api::request::{Call, Endpoint, Raw};
 use sensorctl_shell::formats::arrival::{Arrivals, wait_until};
 use sensorctl_shell::formats::json::{BATCH_MAX, untimed_channel, with_time};
 use sensorctl_shell::formats::lines::{Line, Lines};
@@ -100,9 +102,9 @@ pub async fn send(
 ) -> Result<(), CliError> {
     // All lines go to one gateway, since a channel belongs to the gateway that writes it.
     let (client, answer) = cx.client()?.pinned().await?;
-    let path = format!("/v1/readings/stream?{query}");
+    let endpoint = endpoints::WRITE_STREAM.with_encoded(query);
     let reconnect = Reconnect::default();
-    let batch_sender = BatchSender { client, path, timeout, reconnect, ahead_ms: Cell::new(0) };
+    let batch_sender = BatchSender { client, endpoint, timeout, reconnect, ahead_ms: Cell::new(0) };
     batch_sender.compare_clocks(&answer);
     let mut lines = Lines::default();
     let mut arrivals = Arrivals::after(batch_sender.now());
@@ -173,10 +175,15 @@ impl Batch {
     }
 }
 
+/// Writes nothing. The answer names the gateway that would write.
+pub(crate) fn empty_stream() -> Call<StreamReply> {
+    endpoints::WRITE_STREAM.bytes("").answered_by()
+}
+
 /// Sends batches to the gateway.
 struct BatchSender {
     client: Client,
-    path: String,
+    endpoint: Endpoint<Raw, Raw>,
     timeout: Duration,
     reconnect: Reconnect,
     /// How far the local clock is ahead of the gateway's.
@@ -209,7 +216,8 @@ impl BatchSender {
     }
 
     async fn attempt(&self, batch: &Batch) -> Result<BatchOutcome, CliError> {
-        let answer = self.client.post(&self.path, batch.text.clone(), self.timeout + ANSWER_TIMEOUT).await?;
+        let call = self.endpoint.clone().bytes(batch.text.clone());
+        let answer = self.client.send(&call.request, self.timeout + ANSWER_TIMEOUT).await?;
         self.compare_clocks(&answer);
         let text = answer.bytes().await.map_err(|error| {
             CliError::unreachable(format!("the connection to the gateway broke: {}", chain(&error)))

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use reqwest::Method;
 
 use crate::client::refusal::RequestError;
 use crate::complete;
@@ -19,6 +18,7 @@ use crate::print::output::{printable, value_text};
 use crate::values::{Measured, measured, number, seconds};
 use crate::verbs::put::duplicates::Duplicates;
 use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::PutReply;
 use sensorctl_shell::formats::json::{Given, PushReading};
 
@@ -70,7 +70,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     }
     let client = cx.client()?;
     let timeout = Duration::from_secs_f64(args.timeout);
-    let path = format!("/v1/readings?{}", write_query(&args));
+    let write = endpoints::WRITE.with_encoded(&write_query(&args));
     let PutArgs {
         channel: Some(channel), value, unit, sigma, quality, note, device, ref ack, timeout: seconds, ..
     } = args
@@ -90,7 +90,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let reading = PushReading { channel, value, unit, sigma, quality, note, time: None, device, recorded: false };
     let mut duplicates = Duplicates::load(&client, &reading.channel).await;
     let answer_timeout = timeout + Duration::from_secs(2);
-    let reply = client.try_command::<PutReply>(Method::POST, &path, Some(&reading), answer_timeout).await;
+    let reply = client.try_command(&write.json(&reading), answer_timeout).await;
     let again = "it is safe to write it again; `sensorctl status` shows what is wrong";
     let reply = reply.map_err(|error| match error {
         // Gateways built from commit e12b3b7 do not report what the write still waits for. Only the text of their error

@@ -1,10 +1,9 @@
 //! Client-side fallbacks for released gateways. `system::compat` of the core names the releases.
 
-use reqwest::Method;
-
 use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::rules::{change, parse};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::rules::{AgreedRules, ReplaceRules, RulesApplied};
 use sensorctl_shell::config::rules::{self, RulesFile, saved};
 
@@ -28,5 +27,5 @@ pub(super) async fn replace_keeping_saved(
     let retained = saved::kept(&base, file);
     let text = rules::render(&saved::after_apply(&base, file, &retained));
     let wanted = ReplaceRules { text, base: Some(before.number), dry_run, mode: None };
-    Ok(RulesApplied { kept: saved::names(&retained), ..change(client, Method::PUT, &wanted).await? })
+    Ok(RulesApplied { kept: saved::names(&retained), ..change(client, &endpoints::REPLACE_RULES.body(&wanted)).await? })
 }

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use reqwest::Method;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -14,6 +13,7 @@ use crate::client::{Client, Target};
 use crate::error::{CliError, Kind};
 use crate::verbs::restart::TURN_TIMEOUT;
 use crate::verbs::setup::machine::Machine;
+use sensorctl_shell::api::endpoints;
 
 const UNIT: &str = "sensorctl.service";
 /// The unit file, for machines where no package installed it.
@@ -99,7 +99,7 @@ impl Service {
 /// do not wait.
 async fn await_turn(api: &str) -> Result<(), CliError> {
     let client = Client::new(Target { addrs: vec![api.to_owned()], cluster: None });
-    match client.command::<serde_json::Value>(Method::POST, "/v1/turn", None::<&()>, TURN_TIMEOUT).await {
+    match client.command(&endpoints::TAKE_TURN, TURN_TIMEOUT).await {
         Err(error) if matches!(error.kind, Kind::Unhealthy) => {
             Err(error
                 .hint("the previous version keeps running; when the cluster is healthy, run `sudo sensorctl setup`"))

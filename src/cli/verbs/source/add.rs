@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use reqwest::Method;
 use toml::Table;
 
 use super::room::{self, Room};
@@ -20,6 +19,7 @@ use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, render, replace};
 use crate::verbs::reload;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::Reloaded;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 use sensorctl_shell::config::{RawNode, SourceConfig, load};
@@ -111,7 +111,8 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
 
 /// The readings of the other gateways. A group includes a channel from every gateway that has it.
 async fn readings_elsewhere(client: &Client) -> Result<Vec<ReadingRow>, CliError> {
-    let Readings { answered_by, mut readings, .. } = client.get("/v1/readings?pattern=**", API_TIMEOUT).await?;
+    let Readings { answered_by, mut readings, .. } =
+        client.get(&endpoints::READINGS.with("pattern", "**"), API_TIMEOUT).await?;
     readings.retain(|row| row.node != answered_by);
     Ok(readings)
 }
@@ -179,7 +180,7 @@ impl Edit {
 
     async fn take_back(&self, client: &Client) -> Result<(), CliError> {
         replace(&self.path, &self.after, &self.before)?;
-        client.command::<Reloaded>(Method::POST, "/v1/reload", None::<&()>, API_TIMEOUT).await.map(drop)
+        client.command(&endpoints::RELOAD, API_TIMEOUT).await.map(drop)
     }
 
     async fn apply(&self, client: Option<&Client>) -> Result<(), CliError> {
@@ -190,7 +191,7 @@ impl Edit {
             print_note(&format!("{name} is in {file}; it runs once the gateway is started or reloaded"));
             return Ok(());
         };
-        match client.try_command::<Reloaded>(Method::POST, "/v1/reload", None::<&()>, API_TIMEOUT).await {
+        match client.try_command(&endpoints::RELOAD, API_TIMEOUT).await {
             Ok(Reloaded { node, warnings, .. }) => {
                 warnings.iter().for_each(|warning| print_note(warning));
                 print_note(&format!("{node} runs the source {name}, which is in {file}"));

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
 use serde_json::Map;
 
 use super::choices::{self, Candidate, Choice, parent_of};
@@ -17,7 +16,8 @@ use crate::verbs::rules;
 use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::fusion::params::GroupRule;
 use sensorctl_core::pattern::{Pattern, PatternError};
-use sensorctl_shell::api::model::{ReadingRow, Status};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::ReadingRow;
 use sensorctl_shell::config::SourceConfig;
 
 /// Quantities that a room's sensors share, unlike battery levels and loads.
@@ -30,18 +30,6 @@ pub(super) fn pattern(text: &str) -> Result<String, PatternError> {
     Pattern::parse(text)?;
     let channel = text.split_once(':').map_or(text, |(_, channel)| channel);
     Ok(if channel == "*" { "**" } else { channel }.to_owned())
-}
-
-/// The part of `GET /v1/rules/members` that is used here.
-#[derive(Deserialize)]
-struct GroupMembers {
-    members: Vec<GroupMember>,
-}
-
-#[derive(Deserialize)]
-struct GroupMember {
-    group: String,
-    channel: String,
 }
 
 /// A room, before the source has been tried.
@@ -63,7 +51,7 @@ impl Room {
         patterns: &[String],
         in_file: &[GroupRule],
     ) -> Result<Self, CliError> {
-        let members: Option<GroupMembers> = client.get_if_known("/v1/rules/members", API_TIMEOUT).await?;
+        let members = client.get_if_known(&endpoints::GROUP_MEMBERS, API_TIMEOUT).await?;
         let members = members.map(|answer| answer.members).unwrap_or_default();
         let mut taken: BTreeSet<String> = members.iter().map(|member| member.channel.clone()).collect();
         for member in members.iter().filter(|member| member.group == name) {
@@ -215,7 +203,7 @@ impl Room {
         if !group.channels.iter().all(|pattern| ends_in_name(pattern)) || !group.quantity.iter().all(is_climate) {
             return Ok(Some("its rule has no `quantities`".to_owned()));
         }
-        let status: Status = self.client.get("/v1/status", API_TIMEOUT).await?;
+        let status = self.client.get(&endpoints::STATUS, API_TIMEOUT).await?;
         let is_older =
             |version: &str| WITHOUT_QUANTITIES.contains(&version.split([' ', '+', '-']).next().unwrap_or(""));
         let older = status.nodes.iter().find(|node| is_older(&node.version));

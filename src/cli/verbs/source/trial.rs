@@ -18,7 +18,8 @@ use crate::values;
 use crate::verbs::gateway_file::{API_TIMEOUT, api_in};
 use sensorctl_core::id::NodeId;
 use sensorctl_runtime::clock::Clock;
-use sensorctl_shell::api::model::{Readings, SourceStatus, Sources};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{SourceStatus, Sources};
 use sensorctl_shell::config::SourceConfig;
 use sensorctl_shell::config::units::UnitRules;
 use sensorctl_shell::intake::{Sensed, SourceQuery};
@@ -144,7 +145,7 @@ impl Trial<'_> {
                 break (node, status);
             }
         };
-        let all: Readings = client.get(&format!("/v1/readings?pattern={node}:**"), API_TIMEOUT).await?;
+        let all = client.get(&endpoints::READINGS.with("pattern", format!("{node}:**")), API_TIMEOUT).await?;
         let rows = all.readings.into_iter().filter(|row| status.channels.contains(&row.channel)).map(|row| Row {
             source: status.name.clone(),
             quantity: status.quantities.get(&row.channel).cloned(),
@@ -160,7 +161,7 @@ impl Trial<'_> {
 
     /// A gateway's name, and the source's status on it.
     async fn status_at(&self, client: &Client) -> Result<(String, SourceStatus), CliError> {
-        let Sources { node, sources, .. } = client.get("/v1/sensors", API_TIMEOUT).await?;
+        let Sources { node, sources, .. } = client.get(&endpoints::SENSORS, API_TIMEOUT).await?;
         let name = self.config.name();
         match sources.into_iter().find(|source| source.name == name && source.kind == self.config.kind()) {
             Some(status) => Ok((node, status)),

@@ -15,7 +15,9 @@ use crate::error::{CliError, Kind};
 use crate::local::process;
 use crate::print::output::print_note;
 use crate::values::seconds;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
+use sensorctl_shell::api::request::Call;
 
 pub use show::print;
 pub(crate) use show::{alarms_line, notes};
@@ -75,23 +77,23 @@ fn or_stopped(cx: &Context, client: &Client, error: CliError) -> CliError {
 
 /// Fetches one node's view of the cluster, merged with each node's own report.
 pub async fn ask(client: &Client) -> Result<Status, CliError> {
-    ask_at(client, "/v1/status").await
+    ask_at(client, &endpoints::STATUS).await
 }
 
 /// Like [`ask`], and lists the rejected sensors.
 pub(crate) async fn ask_in_full(client: &Client) -> Result<Status, CliError> {
-    ask_at(client, "/v1/status?rejected=true").await
+    ask_at(client, &endpoints::STATUS.with("rejected", true)).await
 }
 
-async fn ask_at(client: &Client, path: &str) -> Result<Status, CliError> {
-    let mut status: Status = client.get(path, TIMEOUT).await?;
+async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError> {
+    let mut status = client.get(call, TIMEOUT).await?;
     let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.is_alive());
     // No requests are sent over a metered link.
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
     let is_metered = |id: &String| status.regions.iter().any(|region| region.id == *id && region.uplink.is_some());
     let others =
         others.filter(|node| Some(&node.region) == home || !home.into_iter().chain([&node.region]).any(is_metered));
-    let parts = client.ask_each::<NodeStatus>(&status, &others.collect::<Vec<_>>(), "/v1/node", OWN_PART_TIMEOUT).await;
+    let parts = client.ask_each(&status, &others.collect::<Vec<_>>(), &endpoints::NODE, OWN_PART_TIMEOUT).await;
     let mut parts: BTreeMap<String, NodeStatus> =
         parts.into_iter().flatten().map(|part| (part.id.clone(), part)).collect();
     for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {

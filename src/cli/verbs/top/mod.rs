@@ -22,6 +22,7 @@ use crate::verbs::selection::{self, Selection};
 use crate::verbs::top::readings::Readings;
 use crate::verbs::watch::{Events, WatchEvent};
 use crate::verbs::{fuse, status};
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{EstimateRow, Estimates, ReadingRow, Status};
 
 /// Length of the reading rate chart, in seconds.
@@ -79,31 +80,32 @@ async fn show(
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     loop {
         tokio::select! {
-            key = keys.recv() => match key {
-                Some(key) if top.on_key(key) => {}
-                _ => return Ok(()),
-            },
-            event = next(&mut events) => match event {
-                Ok(WatchEvent::Reading(row)) if selection.includes_reading(&row) => top.on_reading(*row),
-                Ok(WatchEvent::Reading(_)) => {}
-                // Nothing to do: the status on the same screen already shows the unreachable region.
-                Ok(WatchEvent::Unreachable(_)) => {}
-                Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
-                Err(_) => events = None,
-            },
-            _ = poll_timer.tick() => {
-                let (status, estimates) = tokio::join!(status::ask_in_full(client), client.get("/v1/fuse", FUSE_TIMEOUT));
-                top.on_status(status);
-                top.on_estimates(estimates.map_or_else(|_| Vec::new(), |all: Estimates| all.estimates));
-                if events.is_none() {
-                    events = Events::open(client, &selection.pattern, true).await.ok();
+                    key = keys.recv() => match key {
+                        Some(key) if top.on_key(key) => {}
+                        _ => return Ok(()),
+                    },
+                    event = next(&mut events) => match event {
+                        Ok(WatchEvent::Reading(row)) if selection.includes_reading(&row) => top.on_reading(*row),
+                        Ok(WatchEvent::Reading(_)) => {}
+                        // Nothing to do: the status on the same screen already shows the unreachable region.
+                        Ok(WatchEvent::Unreachable(_)) => {}
+                        Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
+                        Err(_) => events = None,
+                    },
+                    _ = poll_timer.tick() => {
+                        let fuse = endpoints::FUSE;
+        let (status, estimates) = tokio::join!(status::ask_in_full(client), client.get(&fuse, FUSE_TIMEOUT));
+                        top.on_status(status);
+                        top.on_estimates(estimates.map_or_else(|_| Vec::new(), |all: Estimates| all.estimates));
+                        if events.is_none() {
+                            events = Events::open(client, &selection.pattern, true).await.ok();
+                        }
+                    }
+                    _ = seconds.tick() => top.on_second(),
+                    _ = frames.tick() => {
+                        screen.draw(|frame| top.draw(frame))?;
+                    }
                 }
-            }
-            _ = seconds.tick() => top.on_second(),
-            _ = frames.tick() => {
-                screen.draw(|frame| top.draw(frame))?;
-            }
-        }
     }
 }
 

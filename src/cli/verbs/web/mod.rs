@@ -25,7 +25,9 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::print::time;
-use sensorctl_shell::api::model::{ApiError, ApiErrorBody, Invitation};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::{ApiError, ApiErrorBody};
+use sensorctl_shell::api::request;
 use sensorctl_shell::http::auth::origin::OriginCheck;
 use sensorctl_shell::http::page;
 
@@ -77,11 +79,10 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
 /// Prints a link for a browser on another machine.
 async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
     // A gateway without this route would ignore the parameter.
-    if acknowledge && client.get_if_known::<serde_json::Value>("/v1/rules/effective", TIMEOUT).await?.is_none() {
+    if acknowledge && client.get_if_known(&endpoints::EFFECTIVE_RULES, TIMEOUT).await?.is_none() {
         return Err(CliError::failed("this gateway's version only makes read-only links").hint("upgrade it"));
     }
-    let path = format!("/v1/invitations?acknowledge={acknowledge}");
-    let issued: Invitation = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    let issued = client.command(&endpoints::INVITE.with("acknowledge", acknowledge), TIMEOUT).await?;
     let api = issued.api.ok_or_else(|| {
         CliError::failed("this gateway has no API address that other machines can reach")
             .hint("set `api` in [node] of its configuration")
@@ -141,13 +142,14 @@ async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAdd
 impl Web {
     /// Queries the gateway that responded last, and falls back to the others.
     async fn ask(&self, path: &str) -> Result<reqwest::Response, CliError> {
+        let request = request::Request::get(path);
         let known = self.found.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(addr) = known
-            && let Ok(answer) = self.client.at(&addr).ask(path).await
+            && let Ok(answer) = self.client.at(&addr).ask(&request).await
         {
             return Ok(answer);
         }
-        let answer = self.client.ask(path).await?;
+        let answer = self.client.ask(&request).await?;
         *self.found.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer.url().authority().to_owned());
         Ok(answer)
     }

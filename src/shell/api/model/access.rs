@@ -206,3 +206,12 @@ pub struct WantedAdmin {
     /// Whether administration without a token is to be limited to root and the gateway's user.
     pub admin_closed: bool,
 }
+
+/// What the page sends when such a link is opened.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[doc(hidden)]
+pub struct Opened {
+    #[schemars(with = "String")]
+    pub secret: sensorctl_runtime::access::Secret,
+}

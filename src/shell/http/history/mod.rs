@@ -114,7 +114,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         }
     };
     Ok(HistoryPage {
-        schema: "sensorctl/history/v1".to_owned(),
+        schema: HistoryPage::SCHEMA.to_owned(),
         answered_by: api.node.params().node.to_string(),
         since: rfc3339(request.since),
         until: rfc3339(request.until),

@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use tokio::net::TcpStream;
 
+use crate::api::endpoints;
 use crate::api::model::HistoryPage;
+use crate::api::request::Call;
 use crate::api::rfc3339;
 use crate::history::local::{HistoryRequest, Rows};
 use crate::history::parse_time;
@@ -20,7 +22,6 @@ use crate::spans::Spans;
 use sensorctl_core::coverage::{Coverage, Inquiry, Source};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::keeping::Watermark;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::system::NodeInfo;
 use sensorctl_core::time::Wall;
 
@@ -60,14 +61,13 @@ pub(super) async fn query_peers(
         .buffered(AT_ONCE)
         .collect::<Vec<_>>();
     let others = regions::matching(api, Some(&request.pattern)).await?;
-    let of_region = |region: &RegionId| path(request, &request.pattern.for_region(region.as_str()), request.until);
+    let of_region = |region: &RegionId| page_call(request, &request.pattern.for_region(region.as_str()), request.until);
     let hosted: Vec<_> = others
         .iter()
         .filter_map(|region| Some((region.id.clone(), region.hosted.clone()?)))
         .filter(|(region, guest)| request.pattern.matches_node(region.as_str(), guest.as_str()))
         .collect();
-    let (near, far) =
-        tokio::join!(near, regions::ask_since::<HistoryPage>(api, others, request.since, REGION_TIMEOUT, of_region));
+    let (near, far) = tokio::join!(near, regions::ask_since(api, others, request.since, REGION_TIMEOUT, of_region));
     let has_answered = |region: &RegionId| far.iter().any(|(id, answer)| id == region && answer.is_ok());
     let mut hosted: Vec<_> = hosted.into_iter().map(|(region, guest)| (has_answered(&region), guest)).collect();
     hosted.extend(former_guests.into_iter().map(|guest| (false, guest)));
@@ -113,8 +113,8 @@ async fn query_source(
         inquiry.on_deleted(&api.node.params().node);
     }
     while let Some((node, until)) = inquiry.next_request() {
-        let path = path(request, &pattern, until) + "&here=true";
-        let Ok(mut page) = remote::json::<HistoryPage>(api, node, &path, TIMEOUT).await else { continue };
+        let call = page_call(request, &pattern, until).with("here", true);
+        let Ok(mut page) = remote::json(api, node, &call, TIMEOUT).await else { continue };
         let synced = page.covered_until.get(origin.as_str()).and_then(|time| parse_time(time));
         if let Some(theirs) = deleted::take(&mut page) {
             inquiry.on_deleted(node);
@@ -157,23 +157,24 @@ async fn query_hosts(api: &Api, request: &HistoryRequest, guest: NodeId, has_ans
     let (hosts, info) = known.unwrap_or_default();
     let answering = if has_answered { info } else { None };
     let until = answering.map_or(request.until, |info| info.start.wall().min(request.until));
-    let path = path(request, &request.pattern.for_node(guest.as_str()), until) + "&here=true";
+    let call = page_call(request, &request.pattern.for_node(guest.as_str()), until).with("here", true);
     let mut answers = Answers::default();
     // This gateway's own part has been read already.
     for host in hosts.iter().filter(|host| request.since < until && **host != api.node.params().node) {
-        let page = remote::json::<HistoryPage>(api, host, &path, TIMEOUT).await;
+        let page = remote::json(api, host, &call, TIMEOUT).await;
         answers.pages.extend(page.ok().map(rows));
     }
     answers
 }
 
-fn path(request: &HistoryRequest, pattern: &str, until: Wall) -> String {
-    let every = request.every.as_ref().map(Spans::query).unwrap_or_default();
-    let since = rfc3339(request.since);
-    let until = rfc3339(until);
-    let struck = if request.has_struck_values { "&struck=true" } else { "" };
-    let limit = request.limit;
-    format!("/v1/history?pattern={}&since={since}&until={until}&limit={limit}{every}{struck}", encode(pattern))
+fn page_call(request: &HistoryRequest, pattern: &str, until: Wall) -> Call<HistoryPage> {
+    endpoints::HISTORY
+        .with("pattern", pattern)
+        .with("since", rfc3339(request.since))
+        .with("until", rfc3339(until))
+        .with("limit", request.limit)
+        .with_encoded(&request.every.as_ref().map(Spans::query).unwrap_or_default())
+        .with_some("struck", request.has_struck_values.then_some(true))
 }
 
 fn watermarks(page: &HistoryPage) -> BTreeMap<NodeId, Watermark> {

@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 
+use crate::api::endpoints;
 use crate::api::model::NodeStatus;
 use crate::http::state::Api;
 use crate::text::chain;
@@ -46,7 +47,8 @@ pub(super) async fn get_over_http(
     timeout: Duration,
 ) -> Result<Response, HttpQueryError> {
     let exchange = async {
-        let response: NodeStatus = api.get(&format!("{addr}/v1/node")).send().await?.error_for_status()?.json().await?;
+        let identify = api.get(&format!("{addr}{}", endpoints::NODE.request.path));
+        let response: NodeStatus = identify.send().await?.error_for_status()?.json().await?;
         if response.id != node.as_str() {
             return Err(HttpQueryError::OtherGateway { id: response.id });
         }

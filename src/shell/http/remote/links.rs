@@ -12,11 +12,12 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use futures_util::{StreamExt as _, stream};
 
-use crate::http::remote::Request;
+use crate::api::request::Request;
 use crate::http::state::Api;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::message::query::Ask;
 use sensorctl_core::queries::PART_BYTES_MAX;
+use sensorctl_core::roster::Role;
 use sensorctl_runtime::entropy;
 use sensorctl_runtime::runner::QueryError;
 
@@ -28,7 +29,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 
 pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Duration) -> Result<Response, QueryError> {
-    let role = request.role;
+    let role = request.role.unwrap_or(Role::Read);
     let attempt = || async move {
         let id = entropy::seed();
         let is_long = request.body.len() > PART_BYTES_MAX;
@@ -37,7 +38,7 @@ pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Dur
             api.node.query(id, to, role, ask, PART_TIMEOUT).await?;
         }
         let body = if is_long { Vec::new() } else { request.body.to_vec() };
-        let ask = Ask::Start { method: request.method.to_string(), path: request.path.clone(), body };
+        let ask = Ask::Start { method: request.method.to_string(), path: request.path.to_string(), body };
         api.node.query(id, to, role, ask, timeout).await.map(|part| (id, part))
     };
     let (id, first) =

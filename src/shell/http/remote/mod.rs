@@ -15,12 +15,12 @@ use axum::response::Response;
 use serde::de::DeserializeOwned;
 
 use crate::api::model::ApiErrorBody;
+use crate::api::request::{Call, Request};
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
 use sensorctl_core::queries::PART_BYTES_MAX;
-use sensorctl_core::roster::Role;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system::{self, Feature, NodeInfo};
 use sensorctl_core::view::Liveness;
@@ -33,16 +33,6 @@ pub(super) const AT_ONCE: usize = 32;
 /// Maximum size of a buffered response.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// A request to another gateway.
-pub(super) struct Request {
-    pub method: Method,
-    /// With the query string.
-    pub path: String,
-    pub body: Bytes,
-    /// The role that this gateway has checked its client for.
-    pub role: Role,
-}
-
 /// Why a request to another gateway got no successful response.
 #[derive(Debug)]
 pub(super) struct RemoteError {
@@ -50,13 +40,6 @@ pub(super) struct RemoteError {
     pub why: String,
     /// The status, if it answered with an error.
     pub status: Option<StatusCode>,
-}
-
-impl Request {
-    /// A `GET` with the role `read`.
-    pub(super) fn get(path: impl Into<String>) -> Self {
-        Self { method: Method::GET, path: path.into(), body: Bytes::new(), role: Role::Read }
-    }
 }
 
 impl RemoteError {
@@ -114,12 +97,17 @@ pub(super) async fn send(
     }
 }
 
-/// The body of a successful `GET`, as a stream.
+/// The body of a successful response, as a stream.
 ///
 /// # Errors
 /// If there is no response of that gateway, or it is no success.
-pub(super) async fn stream(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> Result<Body, RemoteError> {
-    let (head, body) = send(api, node, &Request::get(path), timeout).await?.into_parts();
+pub(super) async fn stream(
+    api: &Api,
+    node: &NodeId,
+    request: &Request,
+    timeout: Duration,
+) -> Result<Body, RemoteError> {
+    let (head, body) = send(api, node, request, timeout).await?.into_parts();
     if head.status.is_success() {
         return Ok(body);
     }
@@ -128,26 +116,31 @@ pub(super) async fn stream(api: &Api, node: &NodeId, path: &str, timeout: Durati
     Err(RemoteError { why: format!("{node} answers {}: {message}", head.status), status: Some(head.status) })
 }
 
-/// The whole body of a successful `GET`.
+/// The whole body of a successful response.
 ///
 /// # Errors
 /// As for [`stream`], or if the body breaks off or is too long.
-pub(super) async fn bytes(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> Result<Bytes, RemoteError> {
-    let body = stream(api, node, path, timeout).await?;
+pub(super) async fn bytes<A>(
+    api: &Api,
+    node: &NodeId,
+    call: &Call<A>,
+    timeout: Duration,
+) -> Result<Bytes, RemoteError> {
+    let body = stream(api, node, &call.request, timeout).await?;
     axum::body::to_bytes(body, ANSWER_BYTES_MAX).await.map_err(|error| RemoteError::new(node, error))
 }
 
-/// The JSON of a successful `GET`.
+/// The JSON of a successful response.
 ///
 /// # Errors
 /// As for [`bytes`], or if the answer has another form.
 pub(super) async fn json<T: DeserializeOwned>(
     api: &Api,
     node: &NodeId,
-    path: &str,
+    call: &Call<T>,
     timeout: Duration,
 ) -> Result<T, RemoteError> {
-    serde_json::from_slice(&bytes(api, node, path, timeout).await?).map_err(|error| RemoteError::new(node, error))
+    serde_json::from_slice(&bytes(api, node, call, timeout).await?).map_err(|error| RemoteError::new(node, error))
 }
 
 /// What a gateway has published about itself.

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use crate::api::request::{Call, Raw};
 use crate::http::error::Failure;
 use crate::http::remote::{self, AT_ONCE, compat};
 use crate::http::state::Api;
@@ -76,12 +77,12 @@ impl Region {
     pub(crate) async fn json<T: DeserializeOwned>(
         &self,
         api: &Api,
-        path: &str,
+        call: &Call<T>,
         timeout: Duration,
     ) -> Result<(NodeId, T), String> {
         let mut why = None;
         for gateway in &self.gateways {
-            match remote::json(api, gateway, path, timeout).await {
+            match remote::json(api, gateway, call, timeout).await {
                 Ok(answer) => return Ok((gateway.clone(), answer)),
                 Err(error) => why = why.or(Some(error.why)),
             }
@@ -127,14 +128,14 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     api: &Api,
     regions: Vec<Region>,
     timeout: Duration,
-    path: impl Fn(&RegionId) -> String,
+    call: impl Fn(&RegionId) -> Call<T>,
 ) -> Vec<(RegionId, Result<(NodeId, T), String>)> {
-    let paths: Vec<(String, Region)> = regions.into_iter().map(|region| (path(&region.id), region)).collect();
-    let one = |(path, region): (String, Region)| async move {
-        let answer = region.json(api, &path, timeout).await;
+    let calls: Vec<_> = regions.into_iter().map(|region| (call(&region.id), region)).collect();
+    let one = |(call, region): (Call<T>, Region)| async move {
+        let answer = region.json(api, &call, timeout).await;
         (region.id, answer)
     };
-    stream::iter(paths).map(one).buffered(AT_ONCE).collect().await
+    stream::iter(calls).map(one).buffered(AT_ONCE).collect().await
 }
 
 /// Like [`ask`], for a question about the time from `since` on. A region that was closed by then is left out if it does
@@ -144,9 +145,9 @@ pub(crate) async fn ask_since<T: DeserializeOwned>(
     regions: Vec<Region>,
     since: Wall,
     timeout: Duration,
-    path: impl Fn(&RegionId) -> String,
+    call: impl Fn(&RegionId) -> Call<T>,
 ) -> Vec<(RegionId, Result<(NodeId, T), String>)> {
-    let mut answers = ask(api, regions, timeout, path).await;
+    let mut answers = ask(api, regions, timeout, call).await;
     answers.retain(|(region, answer)| answer.is_ok() || !was_closed(api, region, since));
     answers
 }
@@ -158,12 +159,12 @@ pub(crate) fn was_closed(api: &Api, region: &RegionId, time: Wall) -> bool {
 
 /// The server-sent events of the other regions whose readings stay there, for as long as the stream is held.
 ///
-/// `path` gives the stream of a region, if that is wanted. Its second argument says that events may have been missed. Each time
+/// `call` gives the stream of a region, if that is wanted. Its second argument says that events may have been missed. Each time
 /// a region's stream is lost there is an event `unreachable` with the region's name.
 pub(crate) fn follow(
     api: Api,
     pattern: Option<Pattern>,
-    path: impl Fn(&RegionId, bool) -> Option<String> + Send + 'static,
+    call: impl Fn(&RegionId, bool) -> Option<Call<Raw>> + Send + 'static,
 ) -> impl Stream<Item = Bytes> + Send {
     let (out, mut events) = mpsc::channel(4);
     task::spawn(async move {
@@ -178,10 +179,10 @@ pub(crate) fn follow(
             let Ok(regions) = matching(&api, pattern.as_ref()).await else { return };
             for Region { id, .. } in regions.into_iter().filter(|region| region.keeps_readings) {
                 if !followed.contains(&id)
-                    && let Some(paths) = path(&id, false).zip(path(&id, true))
+                    && let Some(calls) = call(&id, false).zip(call(&id, true))
                 {
                     followed.push(id.clone());
-                    tasks.spawn(follow_one(api.clone(), id, paths, out.clone()));
+                    tasks.spawn(follow_one(api.clone(), id, calls, out.clone()));
                 }
             }
         }
@@ -190,12 +191,12 @@ pub(crate) fn follow(
 }
 
 /// Passes on the events of one region until the region is removed.
-async fn follow_one(api: Api, id: RegionId, (mut path, again): (String, String), out: mpsc::Sender<Bytes>) {
+async fn follow_one(api: Api, id: RegionId, (mut call, again): (Call<Raw>, Call<Raw>), out: mpsc::Sender<Bytes>) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut is_reported = false;
     while let Some(region) = others(&api).await.unwrap_or_default().into_iter().find(|region| region.id == id) {
         for gateway in &region.gateways {
-            let Ok(body) = remote::stream(&api, gateway, &path, TIMEOUT).await else { continue };
+            let Ok(body) = remote::stream(&api, gateway, &call.request, TIMEOUT).await else { continue };
             backoff.reset();
             is_reported = false;
             let mut parts = body.into_data_stream();
@@ -212,7 +213,7 @@ async fn follow_one(api: Api, id: RegionId, (mut path, again): (String, String),
         if !std::mem::replace(&mut is_reported, true) {
             let _ = out.send(format!("event: unreachable\ndata: {id}\n\n").into()).await;
         }
-        path.clone_from(&again);
+        call.clone_from(&again);
         tokio::time::sleep(backoff.next_delay()).await;
     }
 }

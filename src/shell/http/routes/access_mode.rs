@@ -40,7 +40,7 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
         requests,
     };
     Ok(Json(AccessState {
-        schema: "sensorctl/access/v1".into(),
+        schema: AccessState::SCHEMA.into(),
         links_closed: links,
         api_closed: is_api_closed,
         gateways: gateways.collect(),

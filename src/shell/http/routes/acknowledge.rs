@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use crate::alarms::links::{LinkSigner, LinkedAlarm};
 use crate::alarms::{Names, sentence};
 use crate::api::alarms::{AlarmRow, id_of};
+use crate::api::endpoints;
 use crate::api::rfc3339;
 use crate::formats::body_template::escaped;
 use crate::http::auth::access::Caller;
@@ -21,7 +22,6 @@ use crate::http::state::Api;
 use crate::http::{relay, remote};
 use sensorctl_core::alarm::judge::{self, Alarm};
 use sensorctl_core::id::NodeId;
-use sensorctl_core::roster::Role;
 
 const HTML: &str = "text/html; charset=utf-8";
 const POLICY: &str =
@@ -90,12 +90,7 @@ fn alarm_of(row: &AlarmRow) -> Alarm {
 
 async fn acknowledge(api: &Api, alarm: &LinkedAlarm) -> bool {
     let id = format!("{}:{}", alarm.region, id_of(alarm.number));
-    let request = remote::Request {
-        method: Method::POST,
-        path: format!("/v1/alarms/{id}/seen"),
-        body: Bytes::new(),
-        role: Role::Write,
-    };
+    let request = endpoints::ACKNOWLEDGE.at(&id).request;
     let here = alarms::acknowledge(api, &id).await.into_response();
     relay::to_leader(api, request, here).await.status().is_success()
 }
@@ -108,9 +103,8 @@ async fn forward_to_signer(api: &Api, caller: &Caller, method: Method, gateway: 
     if caller.requester.is_some() || !caller.may_try_again() {
         return Some(unavailable());
     }
-    let request =
-        remote::Request { method, path: format!("/ack/{signer}/{token}"), body: Bytes::new(), role: Role::Read };
-    let response = remote::send(api, &signer, &request, TIMEOUT).await.ok()?;
+    let link = if method == Method::GET { endpoints::SHOW_LINK } else { endpoints::CONFIRM_LINK };
+    let response = remote::send(api, &signer, &link.at(&signer).at(token).request, TIMEOUT).await.ok()?;
     let status = response.status();
     let body = to_bytes(response.into_body(), PAGE_BYTES_MAX).await.ok()?;
     (status != StatusCode::NOT_FOUND).then(|| html(status, body))

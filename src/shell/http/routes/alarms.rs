@@ -9,6 +9,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::api::alarms::{AlarmList, AlarmRow, ToldRow, id_of, number_of};
+use crate::api::endpoints;
+use crate::api::request::Call;
 use crate::api::rfc3339;
 use crate::api::rules::SilenceRow;
 use crate::http::error::Failure;
@@ -24,8 +26,6 @@ use sensorctl_core::node::Node;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::View;
 
-/// Asks a gateway for the alarms of its own region.
-const HERE: &str = "/v1/alarms?here=true";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Deserialize, JsonSchema)]
@@ -59,7 +59,7 @@ async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
     };
     let (known, rules, silences, unconfirmed) = api.node.inspect(known).await?;
     let mut list = AlarmList {
-        schema: "sensorctl/alarms/v1".to_owned(),
+        schema: AlarmList::SCHEMA.into(),
         answered_by: api.node.params().node.to_string(),
         rules,
         alarms: known.alarms.iter().map(|alarm| row(alarm, &region, is_alone, unconfirmed)).collect(),
@@ -70,9 +70,9 @@ async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
     if !here {
         // Only the leader has a region's current values. Without one, this gateway's own state is shown.
         let leader = leader_of(&view, &region).filter(|leader| !unconfirmed && *leader != api.node.params().node);
-        let own = async { remote::json::<AlarmList>(api, leader.as_ref()?, HERE, TIMEOUT).await.ok() };
+        let own = async { remote::json(api, leader.as_ref()?, &of_own_region(), TIMEOUT).await.ok() };
         let others = regions::others(api).await?;
-        let others = regions::ask_since::<AlarmList>(api, others, regions::PRESENT, TIMEOUT, |_| HERE.to_owned());
+        let others = regions::ask_since(api, others, regions::PRESENT, TIMEOUT, |_| of_own_region());
         let (own, others) = tokio::join!(own, others);
         if let Some(own) = own {
             list.alarms = own.alarms;
@@ -100,7 +100,7 @@ async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
 pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<AlarmList> {
     let me = &api.node.params();
     if let Some(leader) = leader_of(&api.node.view().await.ok()?, region).filter(|leader| *leader != me.node)
-        && let Ok(list) = remote::json(api, &leader, HERE, TIMEOUT).await
+        && let Ok(list) = remote::json(api, &leader, &of_own_region(), TIMEOUT).await
     {
         return Some(list);
     }
@@ -108,7 +108,12 @@ pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<AlarmList>
         return current(api, true).await.ok();
     }
     let other = regions::others(api).await.ok()?.into_iter().find(|other| other.id == *region)?;
-    Some(other.json(api, HERE, TIMEOUT).await.ok()?.1)
+    Some(other.json(api, &of_own_region(), TIMEOUT).await.ok()?.1)
+}
+
+/// Asks a gateway for the alarms of its own region.
+fn of_own_region() -> Call<AlarmList> {
+    endpoints::ALARMS.with("here", true)
 }
 
 /// The firing alarms of a region in which no gateway runs, as their senders know them. `None` if there are none.

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::api::baselines::{BaselineRow, Baselines, DiagnosisRow};
+use crate::api::endpoints;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote;
@@ -18,8 +19,6 @@ use crate::http::state::Api;
 use sensorctl_core::fusion::diagnosis::Baseline;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::node::Node;
-use sensorctl_core::roster::Role;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::state::entry::Key;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,8 +39,8 @@ pub(super) async fn list(
     let node = query.node.as_deref().map(NodeId::new).transpose().map_err(Failure::bad_request)?;
     let wanted = query.channel.as_deref().map(Channel::new).transpose().map_err(Failure::bad_request)?;
     if let Some(other) = node.filter(|node| *node != api.node.params().node) {
-        let only = query.channel.map(|channel| format!("?channel={}", encode(&channel))).unwrap_or_default();
-        return Ok(Json(remote::json(&api, &other, &format!("/v1/baselines{only}"), TIMEOUT).await?));
+        let call = endpoints::BASELINES.with_some("channel", query.channel);
+        return Ok(Json(remote::json(&api, &other, &call, TIMEOUT).await?));
     }
     let latest = move |node: &Node, _| {
         let own = node.replica().of_origin(&node.params().node).filter(|(key, _)| !key.channel.is_system());
@@ -57,7 +56,7 @@ pub(super) async fn list(
             sensors.push(DiagnosisRow { channel: channel.to_string(), unit: reading.unit, baseline, mark });
         }
     }
-    Ok(Json(Baselines { schema: "sensorctl/baselines/v1".into(), node: api.node.params().node.to_string(), sensors }))
+    Ok(Json(Baselines { schema: Baselines::SCHEMA.into(), node: api.node.params().node.to_string(), sensors }))
 }
 
 fn row(Baseline { offset, distance, limit, levels, is_complete, .. }: Baseline) -> BaselineRow {
@@ -83,8 +82,7 @@ async fn reset_on_its_gateway(api: &Api, key: &Key) -> Result<(), Failure> {
         api.intake.diagnoser().reset(&key.channel).await;
         return Ok(());
     }
-    let path = format!("/v1/baselines/{}", encode(&format!("{node}:{}", key.channel)).replace('/', "%2F"));
-    let request = remote::Request { method: Method::DELETE, role: Role::Admin, ..remote::Request::get(path) };
+    let request = endpoints::RESET_BASELINE.at(format!("{node}:{}", key.channel)).request;
     match remote::send(api, node, &request, TIMEOUT).await?.status() {
         StatusCode::OK => Ok(()),
         StatusCode::NOT_FOUND => Err(compat::cannot_reset_baseline(node)),

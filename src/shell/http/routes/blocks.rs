@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::endpoints;
 use crate::api::model::{BlockChains, BlockHeaders, DamagedBlock, Tails};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -51,13 +52,13 @@ pub(super) async fn chains(State(api): State<Api>) -> Result<Json<BlockChains>, 
         number,
     };
     let damaged = api.node.history().damage().into_iter().map(describe).collect();
-    Ok(Json(BlockChains { schema: "sensorctl/history-chains/v1".to_owned(), answered_by, chains, damaged }))
+    Ok(Json(BlockChains { schema: BlockChains::SCHEMA.into(), answered_by, chains, damaged }))
 }
 
 /// `GET /v1/history/tails`: this gateway's own tail, and its copies of others.
 pub(super) async fn tails(State(api): State<Api>) -> Result<Json<Tails>, Failure> {
     let tails = api.node.inspect(|node, _| node.history().map(History::tails).unwrap_or_default()).await?;
-    Ok(Json(Tails { schema: "sensorctl/history-tails/v1".to_owned(), tails }))
+    Ok(Json(Tails { schema: Tails::SCHEMA.into(), tails }))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -89,12 +90,11 @@ pub(super) async fn headers(
             let history = api.node.history().clone();
             let wanted = after.saturating_add(1)..=to;
             let blocks = read(move || history.headers(&chain, wanted)).await?;
-            let schema = "sensorctl/history-blocks/v1".to_owned();
+            let schema = BlockHeaders::SCHEMA.into();
             return Ok(Json(BlockHeaders { schema, blocks, next: (to < newest).then_some(to) }));
         };
-        let peer_query =
-            format!("/v1/history/blocks/{chain}?after={after}&limit={limit}&here=true", chain = path(&chain));
-        if let Ok(answer) = remote::json(&api, &other, &peer_query, TIMEOUT).await {
+        let call = endpoints::BLOCK_HEADERS.at(&chain.node).at(chain.store).with("after", after).with("limit", limit);
+        if let Ok(answer) = remote::json(&api, &other, &call.with("here", true), TIMEOUT).await {
             return Ok(Json(answer));
         }
     }
@@ -122,6 +122,7 @@ pub(super) async fn payload(
         return Err(Failure::not_found(format!("no gateway stores block {number} of {node}/{store}")));
     }
     holders.sort_by_key(|holder| holder.other.is_some());
+    let call = endpoints::BLOCK.at(&chain.node).at(chain.store).at(number).with("here", true);
     let mut is_gone = false;
     for Holder { other, .. } in holders {
         let found: Option<Bytes> = match other {
@@ -132,22 +133,13 @@ pub(super) async fn payload(
                 is_gone |= stored.is_none();
                 stored.map(Bytes::from)
             }
-            Some(other) => {
-                match remote::bytes(
-                    &api,
-                    &other,
-                    &format!("/v1/history/blocks/{}/{number}?here=true", path(&chain)),
-                    TIMEOUT,
-                )
-                .await
-                {
-                    Ok(bytes) => Some(bytes),
-                    Err(error) => {
-                        is_gone |= error.status == Some(StatusCode::GONE);
-                        None
-                    }
+            Some(other) => match remote::bytes(&api, &other, &call, TIMEOUT).await {
+                Ok(bytes) => Some(bytes),
+                Err(error) => {
+                    is_gone |= error.status == Some(StatusCode::GONE);
+                    None
                 }
-            }
+            },
         };
         if let Some(bytes) = found {
             return Ok(([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response());
@@ -195,10 +187,6 @@ fn chain(node: &str, store: &str) -> Result<Voter, Failure> {
     let node = NodeId::new(node).map_err(Failure::bad_request)?;
     let store: StoreId = store.parse().map_err(|_| Failure::bad_request(format!("{store:?} is not a store id")))?;
     Ok(Voter { node, store })
-}
-
-fn path(chain: &Voter) -> String {
-    format!("{}/{}", chain.node, chain.store)
 }
 
 fn no_replica_answers(chain: &Voter) -> Failure {

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::api::calibrations::{CalibrationRow, Calibrations, SensorRecords};
+use crate::api::endpoints;
 use crate::api::model::ReadingRow;
 use crate::api::rfc3339;
 use crate::fusion::EstimateFilter;
@@ -25,7 +26,6 @@ use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::ledger::rules::{GROUP, SENSOR};
 use sensorctl_core::reading::Reading;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -41,7 +41,7 @@ pub(super) async fn list(
     Query(query): Query<CalibrationsQuery>,
 ) -> Result<Json<Calibrations>, Failure> {
     let calibrations = matching(&api, query.pattern.as_deref(), false).await?;
-    Ok(Json(Calibrations { schema: "sensorctl/calibrations/v1".to_owned(), calibrations }))
+    Ok(Json(Calibrations { schema: Calibrations::SCHEMA.into(), calibrations }))
 }
 
 pub(super) async fn of_sensor(
@@ -52,9 +52,8 @@ pub(super) async fn of_sensor(
     let node = &key.origin;
     let channel = &key.channel;
     // The sensor's gateway may have records in its file. If it does not respond, use the local rules.
-    let path = format!("/v1/calibrations/{}", encode(&sensor).replace('/', "%2F"));
     if *node != api.node.params().node
-        && let Ok(theirs) = remote::json(&api, node, &path, TIMEOUT).await
+        && let Ok(theirs) = remote::json(&api, node, &endpoints::SENSOR_RECORDS.at(&sensor), TIMEOUT).await
     {
         return Ok(Json(theirs));
     }
@@ -72,7 +71,7 @@ pub(super) async fn of_sensor(
     let groups = rules.groups_of(node, channel).map(|(_, rule)| format!("{GROUP} {:?}", rule.name));
     let record = |rule: &SensorRule| keys(rule).filter(|(key, _)| KEYS.contains(&key.as_str())).collect();
     Ok(Json(SensorRecords {
-        schema: "sensorctl/sensor-records/v1".to_owned(),
+        schema: SensorRecords::SCHEMA.into(),
         time: rfc3339(now),
         records: records.into_iter().map(record).collect(),
         rules: groups.chain(settings).collect(),

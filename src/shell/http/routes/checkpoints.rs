@@ -81,7 +81,7 @@ pub(super) struct ListQuery {
 }
 
 pub(super) async fn list(State(api): State<Api>, Query(query): Query<ListQuery>) -> Result<Json<Checkpoints>, Failure> {
-    let schema = "sensorctl/checkpoint-ls/v1".to_owned();
+    let schema = Checkpoints::SCHEMA.into();
     let storage = api.node.storage();
     let group = api.group(query.group.as_deref())?;
     api.hold(&group).await?;
@@ -114,7 +114,7 @@ pub(super) async fn latest(
     // Right after a commit, the document may still be on its way into the ledger's table.
     let checkpoint = latest.map(|position| api.row(&group, position)).transpose()?;
     let node = api.node.params().node.to_string();
-    Ok(Json(Latest { schema: "sensorctl/checkpoint-latest/v1".into(), node, linearizable, checkpoint }))
+    Ok(Json(Latest { schema: Latest::SCHEMA.into(), node, linearizable, checkpoint }))
 }
 
 /// The group to whose ledger an index belongs.

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::api::fleet::AddRegion;
 use crate::config::did_you_mean;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
@@ -65,13 +64,6 @@ pub(super) async fn allow_voter(State(api): State<Api>, Path(node): Path<String>
 
 pub(super) async fn grow(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     run(&api, Command::Grow, VOTERS_TIMEOUT).await
-}
-
-/// The first voters of a region that is added.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AddRegion {
-    voters: Vec<String>,
 }
 
 pub(super) async fn add_region(

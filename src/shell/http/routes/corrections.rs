@@ -86,7 +86,7 @@ pub(super) async fn correct(
             |_| Failure::busy(format!("the gateways that hold the history of {gone} have not stored the correction"));
         tokio::time::timeout(TIMEOUT, copied(&api, &gone)).await.map_err(late)??;
     }
-    Ok(Json(Corrected { schema: "sensorctl/correction/v1".to_owned(), id }))
+    Ok(Json(Corrected { schema: Corrected::SCHEMA.into(), id }))
 }
 
 async fn of_this_region(api: &Api, name: &str) -> Result<NodeId, Failure> {

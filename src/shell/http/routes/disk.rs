@@ -46,7 +46,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
     let retention_bytes = task::spawn_blocking(move || store.retention_bytes()).await.ok().flatten();
     let pruned_copies = api.node.history().pruned_guests().iter().map(ToString::to_string).collect();
     Ok(Json(DiskUse {
-        schema: "sensorctl/disk/v1".to_owned(),
+        schema: DiskUse::SCHEMA.into(),
         node: params.node.to_string(),
         uptime_ms: api.node.clock().now().mono.since(Mono::ZERO).as_millis() as u64,
         written_bytes: written_bytes(),

@@ -58,7 +58,7 @@ pub(super) async fn list(
         alarms = offload(async move { alarms.into_iter().map(watching).collect() }).await;
     }
     Ok(Json(EffectiveRules {
-        schema: "sensorctl/effective-rules/v1".into(),
+        schema: EffectiveRules::SCHEMA.into(),
         alarms,
         groups: merge(&set, GROUP, &api.node.params().fusion.params().groups),
         receivers,
@@ -148,7 +148,7 @@ pub(super) async fn members(
         }));
     }
     let silent = latest.forwarded.into_iter().filter(|region| region.node.is_none()).map(|it| it.region).collect();
-    Ok(Json(GroupMembers { schema: "sensorctl/group-members/v1".into(), members, silent }))
+    Ok(Json(GroupMembers { schema: GroupMembers::SCHEMA.into(), members, silent }))
 }
 
 fn trial_group(rules: &Rules, channels: &str, nodes: &str) -> Result<Rules, Failure> {

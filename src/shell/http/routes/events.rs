@@ -59,9 +59,5 @@ pub(super) async fn events(
         None => api.events.newest(limit, is_selected),
         Some(_) => api.events.list(is_selected).into_iter().take(limit).collect(),
     };
-    Ok(Json(EventList {
-        schema: "sensorctl/events/v1".into(),
-        answered_by: api.node.params().node.to_string(),
-        events,
-    }))
+    Ok(Json(EventList { schema: EventList::SCHEMA.into(), answered_by: api.node.params().node.to_string(), events }))
 }

@@ -12,7 +12,9 @@ use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::endpoints;
 use crate::api::model::{ContributionRow, EstimateRow, Estimates, FromRow, RejectedRow, SmoothedRow};
+use crate::api::request::Call;
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
@@ -28,7 +30,7 @@ use sensorctl_core::fusion::partial::Rejected;
 use sensorctl_core::id::{GroupId, Hash, NodeId, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::node::Node;
-use sensorctl_core::spelling::{encode, written};
+use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
 
 /// Default, minimum and maximum update interval of a watched estimate.
@@ -53,7 +55,7 @@ pub(super) async fn fuse(State(api): State<Api>, Query(query): Query<FuseQuery>)
     let (index, taken_at, fused) = at_checkpoint(&api, at, &wanted, query.explain)?;
     let estimates = fused.into_iter().map(|fused| labelled(&api, fused, taken_at)).collect();
     Ok(Json(Estimates {
-        schema: "sensorctl/fuse/v1".into(),
+        schema: Estimates::SCHEMA.into(),
         at: Some(index),
         time: rfc3339(taken_at),
         estimates,
@@ -70,10 +72,8 @@ pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) ->
     others.retain(|region| region.keeps_readings && is_wanted(wanted, &region.id));
     let mut silent = Vec::new();
     if !others.is_empty() {
-        let path = |region: &RegionId| format!("/v1/fuse?{}&explain={}", of_region(wanted, region), explain);
-        for (region, answer) in
-            regions::ask_since::<Estimates>(api, others, regions::PRESENT, regions::TIMEOUT, path).await
-        {
+        let call = |region: &RegionId| of_region(endpoints::FUSE, wanted, region).with("explain", explain);
+        for (region, answer) in regions::ask_since(api, others, regions::PRESENT, regions::TIMEOUT, call).await {
             match answer {
                 Ok((_, theirs)) => {
                     estimates.retain(|row| row.region.as_deref() != Some(region.as_str()));
@@ -94,18 +94,18 @@ pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) ->
             (&a.quantity, &a.unit, &a.group, &a.region).cmp(&(&b.quantity, &b.unit, &b.group, &b.region))
         });
     }
-    Ok(Estimates { schema: "sensorctl/fuse/v1".into(), at: None, time: rfc3339(now), estimates, silent })
+    Ok(Estimates { schema: Estimates::SCHEMA.into(), at: None, time: rfc3339(now), estimates, silent })
 }
 
 pub(super) fn is_wanted(wanted: &EstimateFilter, region: &RegionId) -> bool {
     wanted.region.as_deref().is_none_or(|wanted| wanted == region.as_str())
 }
 
-/// The query string for the wanted estimates of one region.
-pub(super) fn of_region(wanted: &EstimateFilter, region: &RegionId) -> String {
-    let filters = [("quantity", &wanted.quantity), ("group", &wanted.group)];
-    let filters = filters.iter().filter_map(|(name, value)| Some(format!("&{name}={}", encode(value.as_ref()?))));
-    format!("region={region}{}", filters.collect::<String>())
+/// Narrows a request to the wanted estimates of one region.
+pub(super) fn of_region<A>(call: Call<A>, wanted: &EstimateFilter, region: &RegionId) -> Call<A> {
+    call.with("region", region)
+        .with_some("quantity", wanted.quantity.as_ref())
+        .with_some("group", wanted.group.as_ref())
 }
 
 /// The newest global document. A gateway that does not replicate global documents fetches it from the top-level leader
@@ -121,7 +121,7 @@ async fn newest_global(api: &Api) -> Result<Result<Option<Document>, NodeId>, Fa
         return Ok(Ok(stored));
     };
     let hash = newest.position.hash;
-    let bytes = remote::bytes(api, &leader, &format!("/v1/documents/{hash}"), regions::TIMEOUT).await.ok();
+    let bytes = remote::bytes(api, &leader, &endpoints::DOCUMENT.at(hash), regions::TIMEOUT).await.ok();
     let document = bytes.and_then(|bytes| Document::parse_as(str::from_utf8(&bytes).ok()?, hash).ok());
     Ok(document.map(Some).ok_or(leader))
 }
@@ -277,11 +277,11 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
     let mut ticks = tokio::time::interval(Duration::from_millis(interval));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let filter = wanted.clone();
-    let path = move |region: &RegionId, _| {
+    let call = move |region: &RegionId, _| {
         is_wanted(&filter, region)
-            .then(|| format!("/v1/fuse/watch?{}&interval_ms={interval}", of_region(&filter, region)))
+            .then(|| of_region(endpoints::FUSE_WATCH, &filter, region).with("interval_ms", interval))
     };
-    let others = regions::follow(api.clone(), None, path);
+    let others = regions::follow(api.clone(), None, call);
     let start = (api, wanted, ticks, BTreeMap::new());
     let updates = stream::unfold(start, |(api, wanted, mut ticks, mut last)| async move {
         ticks.tick().await;

@@ -13,6 +13,7 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::endpoints;
 use crate::api::model::{PastEstimate, PastEstimates};
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
@@ -72,9 +73,12 @@ pub(super) async fn band(
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
     let mut others = regions::others(&api).await?;
     others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
-    let times = format!("since={}&until={}{}", rfc3339(since), rfc3339(until), spans.query());
-    let path = |region: &RegionId| format!("/v1/fuse/history?{}&{times}", of_region(&wanted, region));
-    let theirs = regions::ask_since::<PastEstimates>(&api, others, since, REGION_TIMEOUT, path).await;
+    let call = endpoints::FUSE_HISTORY
+        .with("since", rfc3339(since))
+        .with("until", rfc3339(until))
+        .with_encoded(&spans.query());
+    let call = |region: &RegionId| of_region(call.clone(), &wanted, region);
+    let theirs = regions::ask_since(&api, others, since, REGION_TIMEOUT, call).await;
     let rules = (*api.node.rules().get()).clone();
     let first = spans.around(since).0;
     let patterns =
@@ -96,7 +100,7 @@ pub(super) async fn band(
     }
     estimates.sort_by(|a, b| a.time.cmp(&b.time));
     Ok(Json(PastEstimates {
-        schema: "sensorctl/fuse-history/v1".to_owned(),
+        schema: PastEstimates::SCHEMA.into(),
         since: rfc3339(since),
         until: rfc3339(until),
         every_ms: every,

@@ -14,7 +14,7 @@ use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::model::Invitation;
+use crate::api::model::{Invitation, Opened};
 use crate::http::auth::access::Caller;
 use crate::http::auth::session::{LINK_VALID, LINKS_MAX, Permission, cookie_of};
 use crate::http::error::Failure;
@@ -23,20 +23,12 @@ use crate::http::routes::tokens::free_name;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
 use sensorctl_core::roster::{Grant, Role, Roster};
-use sensorctl_runtime::access::{Kind, Secret, Token};
+use sensorctl_runtime::access::{Kind, Token};
 
 /// The session lifetime.
 const SESSION_VALID: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What the page sends when such a link is opened.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Opened {
-    #[schemars(with = "String")]
-    secret: Secret,
-}
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct LinkQuery {
@@ -50,7 +42,7 @@ pub(super) async fn make(State(api): State<Api>, Query(query): Query<LinkQuery>)
     let permission = if query.acknowledge { Permission::Acknowledge } else { Permission::Read };
     let link_reply = |path, until_ms| {
         let api = api.node.params().api.as_ref().map(ToString::to_string);
-        Json(Invitation { schema: "sensorctl/invitation/v1".into(), api, path, until_ms })
+        Json(Invitation { schema: Invitation::SCHEMA.into(), api, path, until_ms })
     };
     if !api.keyring.roster().closed().api {
         return Ok(link_reply("/".to_owned(), None));

@@ -12,7 +12,7 @@ use crate::outputs::{OutputHandle, ResendError};
 
 pub(super) async fn list(State(api): State<Api>) -> Json<OutputList> {
     let outputs = all(&api).iter().map(OutputHandle::status).collect();
-    Json(OutputList { schema: "sensorctl/outputs/v1".into(), outputs })
+    Json(OutputList { schema: OutputList::SCHEMA.into(), outputs })
 }
 
 pub(super) async fn test(State(api): State<Api>, Path(name): Path<String>) -> Result<Json<OutputTest>, Failure> {

@@ -8,6 +8,7 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::endpoints;
 use crate::api::probes::{ProbeArrival, ProbeRequest, ProbeResult, ProbeTarget, ProbeTargets, TargetState};
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
@@ -46,7 +47,7 @@ pub(super) async fn send(
         silent.remove(&arrival.node);
     }
     Ok(Json(ProbeResult {
-        schema: "sensorctl/probe/v1".into(),
+        schema: ProbeResult::SCHEMA.into(),
         arrivals: arrivals.into_iter().map(row).collect(),
         silent: silent.iter().map(NodeId::to_string).collect(),
     }))
@@ -79,15 +80,15 @@ pub(super) async fn targets(
         metered = others.extract_if(.., |region| region.is_metered).map(|region| region.id.to_string()).collect();
         gateways.retain(|_, target| target.region.as_ref().is_none_or(|region| !metered.contains(region)));
         others.retain(|region| region.keeps_readings);
-        let path = |_: &RegionId| "/v1/probes?local=true".to_owned();
-        for (region, answer) in regions::ask::<ProbeTargets>(&api, others, regions::TIMEOUT, path).await {
+        let call = |_: &RegionId| endpoints::PROBE_TARGETS.with("local", true);
+        for (region, answer) in regions::ask(&api, others, regions::TIMEOUT, call).await {
             match answer {
                 Ok((_, theirs)) => gateways.extend(theirs.gateways.into_iter().map(|it| (it.node.clone(), it))),
                 Err(why) => silent.push(format!("{region}: {why}")),
             }
         }
     }
-    let schema = "sensorctl/probe-targets/v1".into();
+    let schema = ProbeTargets::SCHEMA.into();
     let writer = params.node.to_string();
     Ok(Json(ProbeTargets {
         schema,

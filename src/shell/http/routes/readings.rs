@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::endpoints;
 use crate::api::model::{Forwarded, PutReply, ReadingRow, Readings};
 use crate::formats::json::{PushReading, parse_batch};
 use crate::http::ask::stamps;
@@ -22,7 +23,6 @@ use sensorctl_core::event::Ack;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::pattern::Pattern;
-use sensorctl_core::spelling::encode;
 use sensorctl_runtime::runner::{AskError, answer};
 
 /// The default timeout for a write to reach its acknowledgement level.
@@ -54,12 +54,10 @@ pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Re
     if !here {
         let mut others = regions::matching(api, Some(&pattern)).await?;
         others.retain(|region| region.keeps_readings);
-        let path = |region: &RegionId| {
-            format!("/v1/readings?pattern={}&here=true", encode(&pattern.for_region(region.as_str())))
+        let call = |region: &RegionId| {
+            endpoints::READINGS.with("pattern", pattern.for_region(region.as_str())).with("here", true)
         };
-        for (region, answer) in
-            regions::ask_since::<Readings>(api, others, regions::PRESENT, regions::TIMEOUT, path).await
-        {
+        for (region, answer) in regions::ask_since(api, others, regions::PRESENT, regions::TIMEOUT, call).await {
             let mut how =
                 Forwarded { region: region.to_string(), node: None, readings: 0, newest_age_ms: None, error: None };
             match answer {
@@ -83,7 +81,7 @@ pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Re
 
 fn answer_with(api: &Api, readings: Vec<ReadingRow>) -> Readings {
     let answered_by = api.node.params().node.to_string();
-    Readings { schema: "sensorctl/get/v1".into(), answered_by, as_of: None, readings, forwarded: Vec::new() }
+    Readings { schema: Readings::SCHEMA.into(), answered_by, as_of: None, readings, forwarded: Vec::new() }
 }
 
 pub(crate) fn parse_pattern(text: Option<&str>) -> Result<Pattern, Failure> {
@@ -118,7 +116,7 @@ pub(crate) async fn push(
     let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
     let stamps = stamps(reply.map_err(|error| unconfirmed(error, &api.node.params().node, ack))?)?;
     Ok(Json(PutReply {
-        schema: "sensorctl/put/v1".into(),
+        schema: PutReply::SCHEMA.into(),
         node: api.node.params().node.to_string(),
         stamps: stamps.into_iter().map(stamp_text).collect(),
         ack: text,

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use axum::body::{Bytes, to_bytes};
+use axum::body::to_bytes;
 use axum::extract::{Path, State};
-use axum::http::Method;
 use axum::{Extension, Json};
 use futures_util::future::join_all;
 
+use crate::api::endpoints;
 use crate::api::rules::{ReceiverTest, ReceiverTests};
 use crate::config::did_you_mean;
 use crate::http::auth::access::Caller;
@@ -17,8 +17,6 @@ use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::NodeId;
-use sensorctl_core::roster::Role;
-use sensorctl_core::spelling::encode;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
@@ -46,7 +44,7 @@ pub(super) async fn test(
             did_you_mean(&name, &known)
         )));
     }
-    Ok(Json(ReceiverTests { schema: "sensorctl/receiver-test/v1".into(), tests }))
+    Ok(Json(ReceiverTests { schema: ReceiverTests::SCHEMA.into(), tests }))
 }
 
 async fn test_here(api: &Api, name: &str) -> Option<ReceiverTest> {
@@ -60,8 +58,7 @@ async fn test_here(api: &Api, name: &str) -> Option<ReceiverTest> {
 }
 
 async fn test_on(api: &Api, node: &NodeId, name: &str) -> ReceiverTest {
-    let path = format!("/v1/receivers/{}/test", encode(name).replace('/', "%2F"));
-    let request = remote::Request { method: Method::POST, path, body: Bytes::new(), role: Role::Admin };
+    let request = endpoints::TEST_RECEIVER.at(name).request;
     let failed = |why: String| ReceiverTest { gateway: node.to_string(), failed: Some(why) };
     let response = match remote::send(api, node, &request, TIMEOUT).await {
         Ok(response) => response,

@@ -36,7 +36,7 @@ pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, 
     });
     let mut gateways: Vec<GatewayKey> = gateways.collect();
     gateways.sort_by(|a, b| (&a.id, a.key).cmp(&(&b.id, b.key)));
-    Ok(Json(GatewayKeys { schema: "sensorctl/roster/v1".into(), closed: roster.is_closed(), gateways }))
+    Ok(Json(GatewayKeys { schema: GatewayKeys::SCHEMA.into(), closed: roster.is_closed(), gateways }))
 }
 
 #[derive(Deserialize, JsonSchema)]

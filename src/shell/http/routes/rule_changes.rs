@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::to_bytes;
-use axum::http::Method;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::api::model::ApiErrorBody;
+use crate::api::request::Call;
 use crate::api::rules::{RuleDifference, RulesApplied};
 use crate::config::rules;
 use crate::http::auth::access::Caller;
@@ -18,8 +18,6 @@ use crate::http::routes::compat;
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::ledger::rules::{RuleSet, Table};
-use sensorctl_core::roster::Role;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,9 +42,6 @@ pub(super) struct Change<'a> {
     pub at: Wall,
     pub by: String,
 }
-
-/// The request that makes the same change on the leader: method, path, body and the role of the route.
-pub(super) type Forward<'a, B> = (Method, &'a str, &'a B, Role);
 
 impl<'a> Change<'a> {
     /// Begins with the newest rules that this gateway knows.
@@ -77,7 +72,7 @@ impl<'a> Change<'a> {
             }
         });
         RulesApplied {
-            schema: "sensorctl/rules-applied/v1".into(),
+            schema: RulesApplied::SCHEMA.into(),
             number: self.base.number,
             changed: self.base.tables != tables,
             differences: differences.collect(),
@@ -92,11 +87,7 @@ impl<'a> Change<'a> {
     }
 
     /// Commits `next` by consensus. If another gateway decides on rules, sends it `forward` instead.
-    pub(super) async fn commit(
-        &self,
-        next: RuleSet,
-        forward: Forward<'_, impl Serialize + Sync>,
-    ) -> Result<RulesApplied, Failure> {
+    pub(super) async fn commit(&self, next: RuleSet, forward: Call<RulesApplied>) -> Result<RulesApplied, Failure> {
         compat::require_agreed_rules(self.api).await?;
         let set = Arc::new(if rules::are_large(&next.tables) { next.with_body() } else { next });
         let applied = match self.api.node.ask(Command::ApplyRules { set: set.clone() }, TIMEOUT).await? {
@@ -109,10 +100,7 @@ impl<'a> Change<'a> {
     }
 
     /// Forwards the request to the deciding gateway, with the caller's name.
-    pub(super) async fn forward(
-        &self,
-        (method, path, body, role): Forward<'_, impl Serialize + Sync>,
-    ) -> Result<RulesApplied, Failure> {
+    pub(super) async fn forward(&self, call: Call<RulesApplied>) -> Result<RulesApplied, Failure> {
         let api = self.api;
         let me = &self.api.node.params().node;
         let view = api.node.view().await?;
@@ -120,9 +108,8 @@ impl<'a> Change<'a> {
         let leader = leader.ok_or(RefusedCommand::NoLeader)?;
         let actor = self.by.strip_suffix(&format!(" on {me}"));
         // Forward only once: two gateways may each take the other for the leader.
-        let path = format!("{path}?by={}", encode(actor.ok_or(RefusedCommand::NoLeader)?));
-        let body = serde_json::to_vec(body).expect("a request is JSON").into();
-        let response = remote::send(api, &leader, &remote::Request { method, path, body, role }, TIMEOUT).await?;
+        let call = call.with("by", actor.ok_or(RefusedCommand::NoLeader)?);
+        let response = remote::send(api, &leader, &call.request, TIMEOUT).await?;
         let status = response.status();
         let body = to_bytes(response.into_body(), remote::ANSWER_BYTES_MAX).await.unwrap_or_default();
         serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice(&body) {

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use axum::extract::State;
-use axum::http::{Method, StatusCode};
+use axum::http::StatusCode;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::api::endpoints;
 use crate::api::rfc3339;
 use crate::api::rules::{AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
 use crate::config::did_you_mean;
@@ -26,7 +27,6 @@ use sensorctl_core::alarm::post::AlarmConfig;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENSOR, Table};
 use sensorctl_core::node::Node;
-use sensorctl_core::roster::Role;
 use sensorctl_core::system;
 use sensorctl_core::view::Liveness;
 
@@ -46,7 +46,7 @@ pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>)
     let history = history.map(|it| RuleChange { number: it.number, time: rfc3339(it.at), by: it.by, what: it.what });
     let offline = view.members.iter().filter(|member| matches!(member.liveness, Liveness::Dead | Liveness::Suspect));
     Ok(Json(AgreedRules {
-        schema: "sensorctl/rules/v1".into(),
+        schema: AgreedRules::SCHEMA.into(),
         answered_by: api.node.params().node.to_string(),
         number: set.number,
         text: if query.brief { String::new() } else { saved::render_file(&set.tables, saved::newest(&set.tables)) },
@@ -114,7 +114,7 @@ async fn resolve_names(api: &Api, base: &[Table], tables: &mut [Table]) -> Resul
 
 /// Commits these tables as the agreed rules, or forwards `request` to the deciding gateway.
 async fn agree(change: &Change<'_>, tables: &[Table], request: &ReplaceRules) -> Result<RulesApplied, Failure> {
-    let forward = (Method::PUT, "/v1/rules", request, Role::Admin);
+    let forward = endpoints::REPLACE_RULES.body(request);
     let is_stale = request.base.is_some_and(|base| base != change.base.number);
     if request.dry_run {
         Ok(change.compare(tables))
@@ -253,5 +253,5 @@ pub(super) async fn undo(
         Failure::new(StatusCode::CONFLICT, "refused", "the history has no change left to undo")
             .hint("`sensorctl rules apply FILE` brings back the rules of a file")
     })?;
-    change.commit(next, (Method::POST, "/v1/rules/undo", &(), Role::Admin)).await.map(Json)
+    change.commit(next, endpoints::UNDO_RULES).await.map(Json)
 }

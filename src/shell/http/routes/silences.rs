@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use axum::extract::{Path, State};
-use axum::http::Method;
 use axum::{Extension, Json};
 use jiff::Timestamp;
 
+use crate::api::endpoints;
 use crate::api::rfc3339;
 use crate::api::rules::{NewSilence, RulesApplied};
 use crate::config::did_you_mean;
@@ -18,7 +18,6 @@ use crate::http::routes::rule_changes::{ActorQuery, Change};
 use crate::http::state::Api;
 use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::ledger::rules::ALARM;
-use sensorctl_core::roster::Role;
 use sensorctl_core::time::Wall;
 
 const SILENCES_MAX: usize = 64;
@@ -41,7 +40,7 @@ pub(super) async fn begin(
         return Err(Failure::bad_request(why).hint("end some, or combine several into one with `*`"));
     }
     next.silences.push(silence);
-    change.commit(next, (Method::POST, "/v1/silences", &wanted, Role::Admin)).await.map(Json)
+    change.commit(next, endpoints::BEGIN_SILENCE.body(&wanted)).await.map(Json)
 }
 
 fn silence(wanted: &NewSilence, change: &Change<'_>) -> Result<Silence, Failure> {
@@ -92,5 +91,5 @@ pub(super) async fn end(
     let what = format!("ended silence {id} of {alarm:?}");
     let mut next = change.base.next(change.base.tables.clone(), change.at, change.by.clone(), what);
     next.silences.retain(|silence| silence.id != *id);
-    change.commit(next, (Method::DELETE, &format!("/v1/silences/{id}"), &(), Role::Admin)).await.map(Json)
+    change.commit(next, endpoints::END_SILENCE.at(id)).await.map(Json)
 }

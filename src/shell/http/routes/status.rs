@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::endpoints;
 use crate::api::model::{
     CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
 };
@@ -60,7 +61,7 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
     let checkpoint =
         if view.top.is_some() { agreed.checkpoint.as_ref().map(|at| age(at, now.wall)) } else { checkpoint };
     Ok(Json(Status {
-        schema: "sensorctl/status/v1".into(),
+        schema: Status::SCHEMA.into(),
         healthy: reasons.is_empty(),
         reasons,
         notes: notes(&api, &view),
@@ -142,7 +143,7 @@ pub(super) async fn sensors(State(api): State<Api>) -> Json<Sources> {
     let node = api.node.params().node.to_string();
     let sources = (api.sources)();
     let calibrations = calibrations::own(&api).await;
-    Json(Sources { schema: "sensorctl/sensors/v1".into(), node, sources, faults: faults(&api), calibrations })
+    Json(Sources { schema: Sources::SCHEMA.into(), node, sources, faults: faults(&api), calibrations })
 }
 
 /// The own sensors that are faulty.
@@ -221,7 +222,7 @@ async fn add_checkpoints(api: &Api, view: &View, regions: &mut [RegionStatus]) {
         return;
     }
     let Some(leader) = view.group.leader.as_ref() else { return };
-    let Ok(theirs) = remote::json::<Status>(api, leader, "/v1/status", LEADER_TIMEOUT).await else { return };
+    let Ok(theirs) = remote::json(api, leader, &endpoints::STATUS, LEADER_TIMEOUT).await else { return };
     for (own, theirs) in regions.iter_mut().zip(theirs.regions).filter(|(own, theirs)| own.id == theirs.id) {
         if own.checkpoint.is_none() {
             own.alive += theirs.observers_alive.saturating_sub(own.observers_alive);

@@ -96,7 +96,7 @@ pub(super) async fn make(
     note(&api, &caller, Action::Added(token.id())).await?;
     api.run(Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
     Ok(Json(MadeToken {
-        schema: "sensorctl/token/v1".into(),
+        schema: MadeToken::SCHEMA.into(),
         token: token.to_string(),
         may: wanted.may,
         name,
@@ -153,7 +153,7 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Tokens> {
     });
     let mut tokens: Vec<TokenRow> = rows.collect();
     tokens.sort_by(|a, b| (&a.at, &a.name).cmp(&(&b.at, &b.name)));
-    Json(Tokens { schema: "sensorctl/tokens/v1".into(), closed: roster.is_closed(), tokens, silent: Vec::new() })
+    Json(Tokens { schema: Tokens::SCHEMA.into(), closed: roster.is_closed(), tokens, silent: Vec::new() })
 }
 
 /// Removes the tokens of this name.

@@ -7,11 +7,14 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use axum::response::{IntoResponse, Response, Sse};
+use axum::response::{IntoResponse, Response};
 use futures_util::{FutureExt, Stream, StreamExt as _, stream};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use serde_json::json;
 
+use crate::api::endpoints;
+use crate::api::request::Raw;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote::regions;
@@ -24,7 +27,6 @@ use crate::status::readings::matching;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
-use sensorctl_core::spelling::encode;
 use sensorctl_core::system;
 use sensorctl_core::time::{Now, Wall};
 use sensorctl_runtime::clock::Clock;
@@ -77,11 +79,11 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
     let rows = RowWriter::default();
     let idle = IdleTimer::new(SILENCE_MAX);
     let narrowed = pattern.clone();
-    let path = move |region: &RegionId, has_missed: bool| {
-        let pattern = encode(&narrowed.for_region(region.as_str()));
-        Some(format!("/v1/watch?pattern={pattern}&initial={}", query.initial || has_missed))
+    let call = move |region: &RegionId, has_missed: bool| {
+        let pattern = narrowed.for_region(region.as_str());
+        Some(endpoints::WATCH.with("pattern", pattern).with("initial", query.initial || has_missed))
     };
-    let others = regions::follow(api.clone(), Some(pattern.clone()), path);
+    let others = regions::follow(api.clone(), Some(pattern.clone()), call);
     let mut watcher = Watcher { clock, region, pattern, changes, regions: known, rows, buffer, idle };
     let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|buffer| Some(Ok::<_, Infallible>(buffer))));
     Ok(Live::with_others(Body::from_stream(live), others))
@@ -169,7 +171,9 @@ fn append_event(buffer: &mut Vec<u8>, write_row: impl FnOnce(&mut Vec<u8>) -> bo
 }
 
 impl Responder for Live {
+    type Answer = Raw;
+
     fn describe(operation: &mut Operation<'_>) {
-        <Sse<()> as Responder>::describe(operation);
+        operation.answer = Some(json!({ "description": "events", "content": { "text/event-stream": {} } }));
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::client::home::LocalCluster;
@@ -14,6 +13,7 @@ use crate::verbs::cluster::start::{choose, client, show, wait};
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::config::sources::SimulatedSource;
 use sensorctl_shell::config::{ClusterConfig, SourceConfig, Span};
@@ -49,7 +49,7 @@ pub(crate) async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) 
         for source in &settings.sources {
             let SourceConfig::Simulated(source) = source else { continue };
             let readings = history(source, &id, now);
-            let _: Value = client.at(&node.api).command(Method::POST, "/v1/readings", Some(&readings), TIMEOUT).await?;
+            client.at(&node.api).command(&endpoints::WRITE.json(&readings), TIMEOUT).await?;
         }
     }
     Ok(())

@@ -6,7 +6,6 @@ mod tally;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use reqwest::Method;
 use tokio::time::MissedTickBehavior;
 
 use crate::bench::convergence::result::Run;
@@ -14,13 +13,13 @@ use crate::bench::driver::Driver;
 use sensorctl_cli::client::Client;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::probes::TIMEOUT_MAX;
-use sensorctl_shell::api::probes::{ProbeRequest, ProbeResult, ProbeTargets, TargetState};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::probes::{ProbeRequest, ProbeResult, TargetState};
 
 use tally::Tally;
 #[cfg(test)]
 pub(super) use tally::tests::example;
 
-const PATH: &str = "/v1/probes";
 /// Timeout for listing the gateways, and extra time for a response after a probe's timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Both maximums stay below a gateway's own limits, since requests do not arrive evenly.
@@ -61,7 +60,7 @@ impl Plan {
 /// If the gateway that is asked does not answer, or refuses. Other gateways that do not answer are part of the result.
 pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, bool), CliError> {
     let (client, _) = driver.cx.client()?.pinned().await?;
-    let targets: ProbeTargets = client.get_if_known(PATH, ANSWER_TIMEOUT).await?.ok_or_else(|| {
+    let targets = client.get_if_known(&endpoints::PROBE_TARGETS, ANSWER_TIMEOUT).await?.ok_or_else(|| {
         CliError::failed("the gateway that was asked runs a version without probes")
             .hint("upgrade it, or ask another one with --node")
     })?;
@@ -83,7 +82,7 @@ pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, boo
     }
     // By now the cluster may know why a gateway has stopped answering.
     if tally.is_anybody_missing()
-        && let Ok(now) = client.get(PATH, ANSWER_TIMEOUT).await
+        && let Ok(now) = client.get(&endpoints::PROBE_TARGETS, ANSWER_TIMEOUT).await
     {
         tally.update_states(&now);
     }
@@ -91,7 +90,7 @@ pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, boo
 }
 
 async fn probe(client: &Client, request: &ProbeRequest, timeout: Duration) -> Result<ProbeResult, CliError> {
-    client.command(Method::POST, PATH, Some(request), timeout + ANSWER_TIMEOUT).await
+    client.command(&endpoints::PROBE.body(request), timeout + ANSWER_TIMEOUT).await
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::endpoints;
 use crate::api::events::Event;
 use crate::api::model::ClusterRef;
 use crate::api::rfc3339;
@@ -116,7 +117,7 @@ pub(super) async fn overview(
     };
     let highest = at.is_none().then_some(view.top.as_ref().unwrap_or(&view.group));
     let mut overview = Overview {
-        schema: "sensorctl/overview/v1".into(),
+        schema: Overview::SCHEMA.into(),
         time: rfc3339(until),
         cluster: ClusterRef {
             name: api.node.params().cluster.clone(),
@@ -151,9 +152,10 @@ async fn add_other_regions(
 ) -> Result<(), Failure> {
     let mut others = remote::regions::others(api).await?;
     others.retain(|region| region.keeps_readings);
-    let at = at.map(|at| format!("&at={}", rfc3339(at))).unwrap_or_default();
-    let path = |_: &RegionId| format!("/v1/overview?here=true&span={}ms{at}", span.as_millis());
-    for (region, answer) in remote::regions::ask::<Overview>(api, others, REGION_TIMEOUT, path).await {
+    let span = format!("{}ms", span.as_millis());
+    let call =
+        |_: &RegionId| endpoints::OVERVIEW.with("here", true).with("span", &span).with_some("at", at.map(rfc3339));
+    for (region, answer) in remote::regions::ask(api, others, REGION_TIMEOUT, call).await {
         let is_in_region = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
         match answer {
             Ok((_, theirs)) => {
