@@ -51,6 +51,33 @@ fn a_cluster_answers_every_verb_and_goes_on_after_a_stop() {
 }
 
 #[test]
+fn commands_agree_that_a_gateway_that_left_is_not_silent_and_that_a_dead_one_is() {
+    let c = Cluster::start();
+    let becomes = |liveness: &str| {
+        let is_seen = |node: &serde_json::Value| node["id"] == "gw-3" && node["liveness"] == liveness;
+        c.until(liveness, || c.status_of("gw-1")?["nodes"].as_array()?.iter().any(is_seen).then_some(()));
+    };
+    let commands: [&[&str]; 2] = [&["outputs", "--node", "gw-1"], &["sensors", "--all", "--node", "gw-1"]];
+
+    let pid = c.status_of("gw-3").unwrap()["nodes"][2]["pid"].to_string();
+    assert!(std::process::Command::new("kill").arg(pid).status().unwrap().success());
+    becomes("left");
+    for command in commands {
+        let done = c.run(command);
+        let notes = String::from_utf8_lossy(&done.stderr);
+        assert!(done.status.success() && notes.contains("shut down, and not asked: gw-3"), "{command:?}: {notes}");
+    }
+
+    c.ok(&["cluster", "restart", "gw-3"]);
+    becomes("alive");
+    c.ok(&["cluster", "kill", "gw-3"]);
+    becomes("dead");
+    for command in commands {
+        assert!(c.fails(4, command).contains("no answer from gw-3"), "{command:?}");
+    }
+}
+
+#[test]
 fn a_mistyped_channel_is_forgotten_everywhere_and_stays_so_after_a_restart() {
     let c = Cluster::start();
     c.ok(&["put", "lobby/humidity", "40", "--node", "gw-2", "--ack", "peers=2"]);

@@ -3,13 +3,16 @@
 //! A gateway's advertised API address may be closed, or lead to another gateway from here. So requests are proxied
 //! through a gateway that this client can reach.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
 use crate::error::CliError;
+use crate::print::output::print_note;
 use sensorctl_core::system::is_loopback;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
@@ -21,6 +24,31 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum concurrent requests.
 const AT_ONCE: usize = 64;
+
+/// What some gateways have answered, and which of them have not.
+pub(crate) struct Survey<T> {
+    pub answers: Vec<Answer<T>>,
+    pub silent: Vec<String>,
+    /// Gateways that have shut down in good order. They run nothing and are not asked, so no answer is missing.
+    pub left: Vec<String>,
+}
+
+pub(crate) struct Answer<T> {
+    pub gateway: String,
+    /// Reaches that gateway.
+    pub client: Client,
+    pub body: T,
+}
+
+impl<T> Survey<T> {
+    fn new() -> Self {
+        Self { answers: Vec::new(), silent: Vec::new(), left: Vec::new() }
+    }
+
+    pub(crate) fn bodies(self) -> impl Iterator<Item = T> {
+        self.answers.into_iter().map(|answer| answer.body)
+    }
+}
 
 impl Client {
     /// A client for one gateway of `status`, which this client fetched. It has no address if there is no route.
@@ -41,17 +69,66 @@ impl Client {
         self.with_addrs(in_region.into_iter().flat_map(|node| self.of_gateway(status, node).target.addrs).collect())
     }
 
-    /// Queries these gateways concurrently and returns the responses in the same order.
+    /// Asks the `wanted` gateways of `status` concurrently, and keeps their order.
     pub(crate) async fn ask_each<T: DeserializeOwned>(
         &self,
         status: &Status,
-        nodes: &[&NodeStatus],
+        wanted: impl Fn(&NodeStatus) -> bool,
         call: &Call<T>,
         timeout: Duration,
-    ) -> Vec<Result<T, CliError>> {
-        let clients: Vec<Self> = nodes.iter().map(|node| self.of_gateway(status, node)).collect();
-        let one = |client: Self| async move { client.get(call, timeout).await };
-        stream::iter(clients).map(one).buffered(AT_ONCE).collect().await
+    ) -> Survey<T> {
+        let mut survey = Survey::new();
+        let mut asked = Vec::new();
+        for node in status.nodes.iter().filter(|node| wanted(node)) {
+            if node.has_left() {
+                survey.left.push(node.id.clone());
+            } else {
+                asked.push((node.id.clone(), self.of_gateway(status, node)));
+            }
+        }
+        let one = |(gateway, client): (String, Self)| async move { (client.get(call, timeout).await, gateway, client) };
+        let mut outcomes = stream::iter(asked).map(one).buffered(AT_ONCE);
+        while let Some((outcome, gateway, client)) = outcomes.next().await {
+            match outcome {
+                Ok(body) => survey.answers.push(Answer { gateway, client, body }),
+                Err(_) => survey.silent.push(gateway),
+            }
+        }
+        survey
+    }
+
+    /// Asks all gateways of all regions, and prints which ones have left.
+    pub(crate) async fn ask_all<T: DeserializeOwned>(
+        &self,
+        call: &Call<T>,
+        timeout: Duration,
+    ) -> Result<Survey<T>, CliError> {
+        let status = self.get(&endpoints::STATUS, timeout).await?;
+        let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| node.region.as_str());
+        let of_region = async |region: &str| {
+            let is_member = |node: &NodeStatus| node.region == region;
+            // Only a region's own gateways are sure to know its non-voters.
+            let regional = self.of_region(&status, region);
+            if Some(region) != home
+                && let Ok(theirs) = regional.get(&endpoints::STATUS, timeout).await
+                && theirs.forwards
+            {
+                regional.ask_each(&theirs, is_member, call, timeout).await
+            } else {
+                self.ask_each(&status, is_member, call, timeout).await
+            }
+        };
+        let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
+        let mut all = Survey::new();
+        for part in join_all(regions.into_iter().map(of_region)).await {
+            all.answers.extend(part.answers);
+            all.silent.extend(part.silent);
+            all.left.extend(part.left);
+        }
+        if !all.left.is_empty() {
+            print_note(&format!("shut down, and not asked: {}", all.left.join(", ")));
+        }
+        Ok(all)
     }
 
     /// The address at which this client reaches a gateway without a proxy.

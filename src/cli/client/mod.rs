@@ -1,7 +1,7 @@
 //! The HTTP client of all commands: selects a gateway, sends requests and describes failures.
 
 pub mod credentials;
-mod gateways;
+pub(crate) mod gateways;
 pub mod home;
 pub mod refusal;
 pub mod retry;

@@ -118,9 +118,8 @@ fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
 
 /// Warnings about who may administer, files that all users can read, and tokens of removed gateways.
 async fn access(client: &Client, status: &Status) -> Vec<Finding> {
-    let alive: Vec<_> = status.nodes.iter().filter(|node| node.is_alive()).collect();
-    let answers = client.ask_each(status, &alive, &endpoints::ACCESS, TIMEOUT).await;
-    let states = || alive.iter().zip(&answers).filter_map(|(node, state)| Some((&node.id, state.as_ref().ok()?)));
+    let survey = client.ask_each(status, |node| node.is_alive(), &endpoints::ACCESS, TIMEOUT).await;
+    let states = || survey.answers.iter().map(|answer| (&answer.gateway, &answer.body));
     let open = states().filter(|(_, state)| state.local_admin).map(|(id, _)| id.clone());
     let files = states().flat_map(|(id, state)| state.public_files.iter().map(move |path| format!("{id}: {path}")));
     let tokens = client.get(&endpoints::TOKENS, TIMEOUT).await.into_iter().flat_map(|listed| listed.tokens);

@@ -10,13 +10,13 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::client::Client;
+use crate::client::gateways::Answer;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{output, time};
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{NodeStatus, Status};
 use sensorctl_shell::api::outputs::{
     CheckpointGap, OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest,
 };
@@ -58,9 +58,8 @@ struct ResendArgs {
 }
 
 /// The outputs of the cluster, each with a client for its gateway.
-#[derive(Default)]
-struct Survey {
-    outputs: Vec<(Client, OutputStatus)>,
+struct Outputs {
+    list: Vec<(Client, OutputStatus)>,
     /// Gateways that did not answer.
     silent: Vec<String>,
 }
@@ -73,55 +72,33 @@ struct ResendRow {
 }
 
 pub async fn run(cx: &Context, args: OutputsArgs) -> Result<(), CliError> {
-    let survey = Survey::of(&cx.client()?).await?;
+    let all = Outputs::of(&cx.client()?).await?;
     let result = match args.verb.unwrap_or(OutputsVerb::List) {
-        OutputsVerb::List => list(cx, &survey),
-        OutputsVerb::Test { name } => test(cx, &survey, &name).await,
-        OutputsVerb::Resend(args) => resend(cx, &survey, &args).await,
+        OutputsVerb::List => list(cx, &all),
+        OutputsVerb::Test { name } => test(cx, &all, &name).await,
+        OutputsVerb::Resend(args) => resend(cx, &all, &args).await,
     };
-    if survey.silent.is_empty() {
+    if all.silent.is_empty() {
         return result;
     }
-    let incomplete = format!("incomplete: no answer from {}", survey.silent.join(", "));
+    let incomplete = format!("incomplete: no answer from {}", all.silent.join(", "));
     result.inspect_err(|_| print_note(&incomplete))?;
     Err(CliError::unreachable(incomplete))
 }
 
-impl Survey {
+impl Outputs {
     async fn of(client: &Client) -> Result<Self, CliError> {
-        let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
-        let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
-        let mut all = Self::default();
-        for part in join_all(regions.into_iter().map(|region| Self::of_region(client, &status, region))).await {
-            all.outputs.extend(part.outputs);
-            all.silent.extend(part.silent);
+        let all = client.ask_all(&endpoints::OUTPUTS, TIMEOUT).await?;
+        let mut outputs = Vec::new();
+        for Answer { client, body, .. } in all.answers {
+            outputs.extend(body.outputs.into_iter().map(|output| (client.clone(), output)));
         }
-        all.outputs.sort_by(|(_, a), (_, b)| natural(&a.name, &b.name).then_with(|| natural(&a.gateway, &b.gateway)));
-        Ok(all)
-    }
-
-    async fn of_region(client: &Client, status: &Status, region: &str) -> Self {
-        // Only a region's own gateways are sure to know its non-voters.
-        let regional = client.of_region(status, region);
-        let theirs = regional.get(&endpoints::STATUS, TIMEOUT).await.ok().filter(|theirs| theirs.forwards);
-        let is_home = theirs.as_ref().is_none_or(|theirs| theirs.answered_by == status.answered_by);
-        let client = if is_home { client } else { &regional };
-        let status = theirs.as_ref().unwrap_or(status);
-        let nodes: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region).collect();
-        let mut survey = Self::default();
-        for (node, answer) in nodes.iter().zip(client.ask_each(status, &nodes, &endpoints::OUTPUTS, TIMEOUT).await) {
-            match answer {
-                Ok(list) => {
-                    survey.outputs.extend(list.outputs.into_iter().map(|it| (client.of_gateway(status, node), it)))
-                }
-                Err(_) => survey.silent.push(node.id.clone()),
-            }
-        }
-        survey
+        outputs.sort_by(|(_, a), (_, b)| natural(&a.name, &b.name).then_with(|| natural(&a.gateway, &b.gateway)));
+        Ok(Self { list: outputs, silent: all.silent })
     }
 
     fn named(&self, name: &str) -> Result<Vec<&(Client, OutputStatus)>, CliError> {
-        let found: Vec<_> = self.outputs.iter().filter(|(_, output)| output.name == name).collect();
+        let found: Vec<_> = self.list.iter().filter(|(_, output)| output.name == name).collect();
         if found.is_empty() {
             let error = CliError::failed(format!("no gateway has an output called {name:?}"));
             return Err(error.hint("`sensorctl outputs` lists their names"));
@@ -130,13 +107,13 @@ impl Survey {
     }
 }
 
-fn list(cx: &Context, survey: &Survey) -> Result<(), CliError> {
-    let rows: Vec<OutputStatus> = survey.outputs.iter().map(|(_, output)| output.clone()).collect();
-    if rows.is_empty() && survey.silent.is_empty() && cx.format.is_for_people() {
+fn list(cx: &Context, all: &Outputs) -> Result<(), CliError> {
+    let rows: Vec<OutputStatus> = all.list.iter().map(|(_, output)| output.clone()).collect();
+    if rows.is_empty() && all.silent.is_empty() && cx.format.is_for_people() {
         print_note("no gateway has an output; add [[outputs]] or [mqtt] to their files");
         return Ok(());
     }
-    let document = json!({ "schema": OutputList::SCHEMA, "outputs": rows, "silent": survey.silent });
+    let document = json!({ "schema": OutputList::SCHEMA, "outputs": rows, "silent": all.silent });
     output::print(cx.format, &document, &rows, COLUMNS)?;
     if cx.format.is_for_people() {
         for row in &rows {
@@ -147,18 +124,18 @@ fn list(cx: &Context, survey: &Survey) -> Result<(), CliError> {
     if is_unhealthy { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
 }
 
-async fn test(cx: &Context, survey: &Survey, name: &str) -> Result<(), CliError> {
+async fn test(cx: &Context, all: &Outputs, name: &str) -> Result<(), CliError> {
     let test_on = async |(client, output): &(Client, OutputStatus)| {
         let answer = client.command(&endpoints::TEST_OUTPUT.at(name), TEST_TIMEOUT).await;
         answer.unwrap_or_else(|error| OutputTest { gateway: output.gateway.clone(), failed: Some(error.message) })
     };
-    let tests = join_all(survey.named(name)?.into_iter().map(test_on)).await;
-    let document = json!({ "schema": "sensorctl/output-test/v1", "tests": tests, "silent": survey.silent });
+    let tests = join_all(all.named(name)?.into_iter().map(test_on)).await;
+    let document = json!({ "schema": "sensorctl/output-test/v1", "tests": tests, "silent": all.silent });
     output::print(cx.format, &document, &tests, TEST_COLUMNS)?;
     if tests.iter().any(|test| test.failed.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
 }
 
-async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), CliError> {
+async fn resend(cx: &Context, all: &Outputs, args: &ResendArgs) -> Result<(), CliError> {
     let millis = |time: Timestamp| time.as_millisecond().max(0).unsigned_abs();
     let from_ms = millis(args.since);
     let to_ms = millis(args.until.unwrap_or_else(Timestamp::now));
@@ -166,7 +143,7 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
         return Err(CliError::usage("--since must be in the past, and before --until"));
     }
     let span = ResendRequest { from_ms, to_ms, estimates: true, after: None, skip_until: Some(0) };
-    let outputs = survey.named(&args.name)?;
+    let outputs = all.named(&args.name)?;
     let mut regions: BTreeSet<_> =
         outputs.iter().filter(|(_, it)| it.sends_estimates).map(|(_, it)| &it.region).collect();
     let sendings = outputs.iter().map(|(client, output)| {
@@ -196,7 +173,7 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
             rows[first].resend.error = Some(format!("not all estimates were sent: {}", error.message));
         }
     }
-    let document = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": survey.silent });
+    let document = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": all.silent });
     output::print(cx.format, &document, &rows, RESEND_COLUMNS)?;
     if outputs.iter().any(|(_, output)| output.kind == "parquet") {
         print_note(

@@ -13,7 +13,7 @@ use crate::print::output;
 use crate::print::output::{Column, print_note, text};
 use crate::verbs::status;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess, WantedAdmin};
+use sensorctl_shell::api::model::{AccessState, KeyRow, NodeStatus, Status, WantedAccess, WantedAdmin};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for all gateways to apply the change.
@@ -149,10 +149,9 @@ fn too_old(keyless: &BTreeSet<String>) -> CliError {
 
 /// Who has used the API of any gateway without a token: the address, and how long ago.
 async fn callers(client: &Client, status: &Status) -> BTreeMap<String, u64> {
-    let alive = status.nodes.iter().filter(|node| node.is_alive());
-    let answers = client.ask_each(status, &alive.collect::<Vec<_>>(), &endpoints::ACCESS, TIMEOUT).await;
+    let survey = client.ask_each(status, NodeStatus::is_alive, &endpoints::ACCESS, TIMEOUT).await;
     let mut all: BTreeMap<String, u64> = BTreeMap::new();
-    for caller in answers.into_iter().flatten().flat_map(|state| state.callers) {
+    for caller in survey.bodies().flat_map(|state| state.callers) {
         let last = all.entry(caller.addr).or_insert(caller.last_ms);
         *last = caller.last_ms.min(*last);
     }

@@ -1,12 +1,12 @@
 //! `sensorctl sensors`: the sources of one gateway, and which of them fail.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
 
 use crate::client::Client;
+use crate::client::gateways::{Answer, Survey};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::order::natural;
@@ -14,7 +14,7 @@ use crate::print::output::{Column, duration_ms, number, or_dash, print_note, pri
 use crate::print::{fields, output, skipped, time};
 use crate::verbs::calibrate;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{NodeStatus, SourceStatus, Sources, Status};
+use sensorctl_shell::api::model::{SourceStatus, Sources};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -58,15 +58,11 @@ pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
 }
 
 async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
-    let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
+    let Survey { answers, mut silent, .. } = client.ask_all(&endpoints::SENSORS, TIMEOUT).await?;
     let mut gateways = Vec::new();
-    let mut silent = Vec::new();
-    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| node.region.as_str());
-    let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
-    let requests = regions.into_iter().map(|region| of_region(client, &status, region, Some(region) == home));
-    for (theirs, missing) in futures_util::future::join_all(requests).await {
-        gateways.extend(theirs);
-        silent.extend(missing);
+    for Answer { gateway, body, .. } in answers {
+        // An older gateway is asked at its address, where another may answer.
+        if body.node == gateway { gateways.push(body) } else { silent.push(gateway) }
     }
     gateways.sort_by(|a, b| natural(&a.node, &b.node));
     let all = All { schema: "sensorctl/sensors-all/v1", gateways, silent };
@@ -85,26 +81,6 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     } else {
         Err(CliError::unreachable(format!("no answer from {}", all.silent.join(", "))))
     }
-}
-
-/// The sources of a region's gateways, and the names of unreachable gateways.
-async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool) -> (Vec<Sources>, Vec<String>) {
-    // Where readings stay in their region, only its own gateways know its non-voters.
-    let region_client = client.of_region(status, region);
-    let theirs: Option<Status> = if is_home { None } else { region_client.get(&endpoints::STATUS, TIMEOUT).await.ok() };
-    let (client, status) =
-        theirs.as_ref().filter(|theirs| theirs.forwards).map_or((client, status), |theirs| (&region_client, theirs));
-    let nodes: Vec<&NodeStatus> =
-        status.nodes.iter().filter(|node| node.region == region && !node.has_left()).collect();
-    let mut gateways = Vec::new();
-    let mut silent = Vec::new();
-    for (node, answer) in nodes.iter().zip(client.ask_each(status, &nodes, &endpoints::SENSORS, TIMEOUT).await) {
-        match answer {
-            Ok(sources) if sources.node == node.id => gateways.push(sources),
-            _ => silent.push(node.id.clone()),
-        }
-    }
-    (gateways, silent)
 }
 
 fn table(gateways: &[Sources], wide: bool) -> String {

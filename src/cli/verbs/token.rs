@@ -127,12 +127,18 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
     let mut listed = client.get(&endpoints::TOKENS, TIMEOUT).await?;
     if listed.tokens.iter().any(|row| row.uses_left.is_none()) {
         let status = status::ask(client).await?;
-        let others = status.nodes.iter().filter(|node| node.id != status.answered_by && !node.has_left());
-        let (alive, mut silent): (Vec<_>, Vec<_>) = others.partition(|node| node.is_alive());
+        let survey = client
+            .ask_each(
+                &status,
+                |node| node.id != status.answered_by && node.is_alive(),
+                &endpoints::TOKENS,
+                USES_TIMEOUT,
+            )
+            .await;
+        let offline = status.nodes.iter().filter(|node| !node.is_alive() && !node.has_left());
+        listed.silent = offline.map(|node| node.id.clone()).chain(survey.silent.clone()).collect();
         let mut last = BTreeMap::new();
-        for (node, answer) in alive.iter().zip(client.ask_each(&status, &alive, &endpoints::TOKENS, USES_TIMEOUT).await)
-        {
-            let Ok(theirs) = answer.inspect_err(|_| silent.push(node)) else { continue };
+        for theirs in survey.bodies() {
             for row in theirs.tokens {
                 let known: &mut Option<String> = last.entry((row.name, row.at)).or_default();
                 *known = known.take().max(row.last_used);
@@ -141,7 +147,6 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
         for row in &mut listed.tokens {
             row.last_used = row.last_used.take().max(last.remove(&(row.name.clone(), row.at.clone())).flatten());
         }
-        listed.silent = silent.iter().map(|node| node.id.clone()).collect();
     }
     if !listed.silent.is_empty() {
         eprintln!("tokens may have been used later at gateways that do not answer: {}", listed.silent.join(", "));

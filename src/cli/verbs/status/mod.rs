@@ -87,15 +87,15 @@ pub(crate) async fn ask_in_full(client: &Client) -> Result<Status, CliError> {
 
 async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError> {
     let mut status = client.get(call, TIMEOUT).await?;
-    let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.is_alive());
     // No requests are sent over a metered link.
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
     let is_metered = |id: &String| status.regions.iter().any(|region| region.id == *id && region.uplink.is_some());
-    let others =
-        others.filter(|node| Some(&node.region) == home || !home.into_iter().chain([&node.region]).any(is_metered));
-    let parts = client.ask_each(&status, &others.collect::<Vec<_>>(), &endpoints::NODE, OWN_PART_TIMEOUT).await;
-    let mut parts: BTreeMap<String, NodeStatus> =
-        parts.into_iter().flatten().map(|part| (part.id.clone(), part)).collect();
+    let is_asked = |node: &NodeStatus| {
+        let is_free = Some(&node.region) == home || !home.into_iter().chain([&node.region]).any(is_metered);
+        node.id != status.answered_by && node.is_alive() && is_free
+    };
+    let survey = client.ask_each(&status, is_asked, &endpoints::NODE, OWN_PART_TIMEOUT).await;
+    let mut parts: BTreeMap<String, NodeStatus> = survey.bodies().map(|part| (part.id.clone(), part)).collect();
     for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {
         let Some(part) = parts.remove(&node.id) else { continue };
         // A node's own report replaces the queried gateway's view of it.

@@ -67,8 +67,8 @@ pub(super) async fn query_peers(
         .filter_map(|region| Some((region.id.clone(), region.hosted.clone()?)))
         .filter(|(region, guest)| request.pattern.matches_node(region.as_str(), guest.as_str()))
         .collect();
-    let (near, far) = tokio::join!(near, regions::ask_since(api, others, request.since, REGION_TIMEOUT, of_region));
-    let has_answered = |region: &RegionId| far.iter().any(|(id, answer)| id == region && answer.is_ok());
+    let (near, far) = tokio::join!(near, regions::ask(api, others, request.since, REGION_TIMEOUT, of_region));
+    let has_answered = |region: &RegionId| far.answers.iter().any(|(id, ..)| id == region);
     let mut hosted: Vec<_> = hosted.into_iter().map(|(region, guest)| (has_answered(&region), guest)).collect();
     hosted.extend(former_guests.into_iter().map(|guest| (false, guest)));
     let hosted = stream::iter(hosted).map(|(has_answered, guest)| query_hosts(api, request, guest, has_answered));
@@ -79,20 +79,14 @@ pub(super) async fn query_peers(
         missing.extend(answers.missing);
         superseded.extend(answers.superseded);
     }
-    for (region, answer) in far {
-        match answer {
-            Ok((_, mut page)) => {
-                for name in std::mem::take(&mut page.silent) {
-                    let since = page.missing_since.get(&name).and_then(|time| parse_time(time));
-                    missing.insert(name, since.unwrap_or(request.since));
-                }
-                pages.push(rows(page));
-            }
-            Err(_) => {
-                missing.insert(format!("region {region}"), request.since);
-            }
+    for (_, _, mut page) in far.answers {
+        for name in std::mem::take(&mut page.silent) {
+            let since = page.missing_since.get(&name).and_then(|time| parse_time(time));
+            missing.insert(name, since.unwrap_or(request.since));
         }
+        pages.push(rows(page));
     }
+    missing.extend(far.silent.iter().map(|(region, _)| (format!("region {region}"), request.since)));
     Ok(Answers { pages, missing, superseded })
 }
 

@@ -34,8 +34,9 @@ pub(super) const AT_ONCE: usize = 32;
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// Why a request to another gateway got no successful response.
-#[derive(Debug)]
-pub(super) struct RemoteError {
+#[derive(Debug, thiserror::Error)]
+#[error("{why}")]
+pub(crate) struct RemoteError {
     /// The gateway's name and the cause.
     pub why: String,
     /// The status, if it answered with an error.

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use crate::api::request::{Call, Raw};
 use crate::http::error::Failure;
-use crate::http::remote::{self, AT_ONCE, compat};
+use crate::http::remote::{self, AT_ONCE, RemoteError, compat};
 use crate::http::state::Api;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
@@ -22,8 +22,10 @@ use sensorctl_runtime::task;
 
 /// How long one gateway of a region may take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
-/// For [`ask_since`]: the question is about the present, which follows every closing whatever the clocks say.
+/// For [`ask`]: the question is about the present, which follows every closing whatever the clocks say.
 pub(crate) const PRESENT: Wall = Wall::from_millis(u64::MAX);
+/// For [`ask`]: closed regions are expected to answer too.
+pub(crate) const ALL_TIME: Wall = Wall::from_millis(0);
 /// Gateways of a region that are tried in turn.
 const TRIES: usize = 3;
 /// Interval for polling for new regions while a client watches.
@@ -45,6 +47,19 @@ pub(crate) struct Region {
     pub is_metered: bool,
     /// Its only gateway, if it is metered: the hub keeps that one's history (M6).
     pub hosted: Option<NodeId>,
+}
+
+/// What some regions have answered, and which of them have not.
+pub(crate) struct Survey<T> {
+    /// Each region with the gateway that answered for it.
+    pub answers: Vec<(RegionId, NodeId, T)>,
+    pub silent: Vec<(RegionId, RemoteError)>,
+}
+
+impl<T> Survey<T> {
+    pub(crate) fn silent_names(&self) -> Vec<String> {
+        self.silent.iter().map(|(region, _)| region.to_string()).collect()
+    }
 }
 
 impl Region {
@@ -79,15 +94,16 @@ impl Region {
         api: &Api,
         call: &Call<T>,
         timeout: Duration,
-    ) -> Result<(NodeId, T), String> {
-        let mut why = None;
+    ) -> Result<(NodeId, T), RemoteError> {
+        let mut first_error = None;
         for gateway in &self.gateways {
             match remote::json(api, gateway, call, timeout).await {
                 Ok(answer) => return Ok((gateway.clone(), answer)),
-                Err(error) => why = why.or(Some(error.why)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(why.unwrap_or_else(|| format!("no gateway of {} is known here", self.id)))
+        let unknown = || RemoteError { why: format!("no gateway of {} is known here", self.id), status: None };
+        Err(first_error.unwrap_or_else(unknown))
     }
 }
 
@@ -123,33 +139,32 @@ pub(crate) async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec
     Ok(present.chain(absent).collect())
 }
 
-/// Asks each region for its own path, several at a time.
-pub(crate) async fn ask<T: DeserializeOwned>(
-    api: &Api,
-    regions: Vec<Region>,
-    timeout: Duration,
-    call: impl Fn(&RegionId) -> Call<T>,
-) -> Vec<(RegionId, Result<(NodeId, T), String>)> {
-    let calls: Vec<_> = regions.into_iter().map(|region| (call(&region.id), region)).collect();
-    let one = |(call, region): (Call<T>, Region)| async move {
-        let answer = region.json(api, &call, timeout).await;
-        (region.id, answer)
-    };
-    stream::iter(calls).map(one).buffered(AT_ONCE).collect().await
+/// The other regions whose readings stay there, and in which `pattern` can match.
+pub(crate) async fn with_own_readings(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region>, Failure> {
+    Ok(matching(api, pattern).await?.into_iter().filter(|region| region.keeps_readings).collect())
 }
 
-/// Like [`ask`], for a question about the time from `since` on. A region that was closed by then is left out if it does
-/// not answer: it has nothing to add.
-pub(crate) async fn ask_since<T: DeserializeOwned>(
+/// Sends each region its `call`, several at a time. The question is about the time from `since` on: a region that was
+/// closed by then has nothing to add, and does not count as silent.
+pub(crate) async fn ask<T: DeserializeOwned>(
     api: &Api,
     regions: Vec<Region>,
     since: Wall,
     timeout: Duration,
     call: impl Fn(&RegionId) -> Call<T>,
-) -> Vec<(RegionId, Result<(NodeId, T), String>)> {
-    let mut answers = ask(api, regions, timeout, call).await;
-    answers.retain(|(region, answer)| answer.is_ok() || !was_closed(api, region, since));
-    answers
+) -> Survey<T> {
+    let calls: Vec<_> = regions.into_iter().map(|region| (call(&region.id), region)).collect();
+    let one = |(call, region): (Call<T>, Region)| async move { (region.json(api, &call, timeout).await, region.id) };
+    let mut outcomes = stream::iter(calls).map(one).buffered(AT_ONCE);
+    let mut survey = Survey { answers: Vec::new(), silent: Vec::new() };
+    while let Some((outcome, region)) = outcomes.next().await {
+        match outcome {
+            Ok((gateway, answer)) => survey.answers.push((region, gateway, answer)),
+            Err(_) if was_closed(api, &region, since) => {}
+            Err(error) => survey.silent.push((region, error)),
+        }
+    }
+    survey
 }
 
 /// True if the region has been closed for a season since this time, or longer.
@@ -176,8 +191,8 @@ pub(crate) fn follow(
                 _ = poll_timer.tick() => {}
                 () = out.closed() => return,
             }
-            let Ok(regions) = matching(&api, pattern.as_ref()).await else { return };
-            for Region { id, .. } in regions.into_iter().filter(|region| region.keeps_readings) {
+            let Ok(regions) = with_own_readings(&api, pattern.as_ref()).await else { return };
+            for Region { id, .. } in regions {
                 if !followed.contains(&id)
                     && let Some(calls) = call(&id, false).zip(call(&id, true))
                 {

@@ -72,24 +72,20 @@ async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
         let leader = leader_of(&view, &region).filter(|leader| !unconfirmed && *leader != api.node.params().node);
         let own = async { remote::json(api, leader.as_ref()?, &of_own_region(), TIMEOUT).await.ok() };
         let others = regions::others(api).await?;
-        let others = regions::ask_since(api, others, regions::PRESENT, TIMEOUT, |_| of_own_region());
+        let others = regions::ask(api, others, regions::PRESENT, TIMEOUT, |_| of_own_region());
         let (own, others) = tokio::join!(own, others);
         if let Some(own) = own {
             list.alarms = own.alarms;
             list.omitted = own.omitted;
         }
-        for (other, answer) in others {
-            match answer {
-                Ok((_, theirs)) => {
-                    list.alarms.extend(theirs.alarms);
-                    list.omitted += theirs.omitted;
-                    list.rules = list.rules.max(theirs.rules);
-                }
-                Err(_) => {
-                    list.alarms.extend(of_lost_region(&api, &other).await.into_iter().flatten());
-                    list.silent.push(other.to_string());
-                }
-            }
+        list.silent = others.silent_names();
+        for (region, _) in &others.silent {
+            list.alarms.extend(of_lost_region(api, region).await.into_iter().flatten());
+        }
+        for (_, _, theirs) in others.answers {
+            list.alarms.extend(theirs.alarms);
+            list.omitted += theirs.omitted;
+            list.rules = list.rules.max(theirs.rules);
         }
     }
     list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));

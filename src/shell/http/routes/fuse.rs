@@ -68,19 +68,16 @@ pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) ->
     let fused = api.fuser.estimates(wanted, explain).await?;
     let now = api.node.inspect(|_, now| now.wall).await?;
     let mut estimates: Vec<_> = fused.into_iter().map(|fused| labelled(api, fused, now)).collect();
-    let mut others = regions::others(api).await?;
-    others.retain(|region| region.keeps_readings && is_wanted(wanted, &region.id));
+    let mut others = regions::with_own_readings(api, None).await?;
+    others.retain(|region| is_wanted(wanted, &region.id));
     let mut silent = Vec::new();
     if !others.is_empty() {
         let call = |region: &RegionId| of_region(endpoints::FUSE, wanted, region).with("explain", explain);
-        for (region, answer) in regions::ask_since(api, others, regions::PRESENT, regions::TIMEOUT, call).await {
-            match answer {
-                Ok((_, theirs)) => {
-                    estimates.retain(|row| row.region.as_deref() != Some(region.as_str()));
-                    estimates.extend(theirs.estimates);
-                }
-                Err(_) => silent.push(region.to_string()),
-            }
+        let survey = regions::ask(api, others, regions::PRESENT, regions::TIMEOUT, call).await;
+        silent = survey.silent_names();
+        for (region, _, theirs) in survey.answers {
+            estimates.retain(|row| row.region.as_deref() != Some(region.as_str()));
+            estimates.extend(theirs.estimates);
         }
         // Estimates across regions need the readings of all, which no gateway has. The global checkpoint has these estimates.
         estimates.retain(|row| row.region.is_some());

@@ -71,14 +71,15 @@ pub(super) async fn band(
         return Err(Failure::bad_request(message).hint("make it longer, or ask for a shorter time"));
     }
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
-    let mut others = regions::others(&api).await?;
-    others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
+    let mut others = regions::with_own_readings(&api, None).await?;
+    others.retain(|region| is_wanted(&wanted, &region.id));
     let call = endpoints::FUSE_HISTORY
         .with("since", rfc3339(since))
         .with("until", rfc3339(until))
         .with_encoded(&spans.query());
     let call = |region: &RegionId| of_region(call.clone(), &wanted, region);
-    let theirs = regions::ask_since(&api, others, since, REGION_TIMEOUT, call).await;
+
+    let survey = regions::ask(&api, others, since, REGION_TIMEOUT, call).await;
     let rules = (*api.node.rules().get()).clone();
     let first = spans.around(since).0;
     let patterns =
@@ -88,15 +89,14 @@ pub(super) async fn band(
     let mut estimates: Vec<PastEstimate> = task::spawn_blocking(estimate)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))?;
-    for (region, answer) in theirs {
+    let missing = survey.silent_names();
+    // This gateway has at most a part of those regions' readings.
+    estimates.retain(|past| past.estimate.region.as_ref().is_none_or(|region| !missing.contains(region)));
+    silent.extend(missing);
+    for (region, _, theirs) in survey.answers {
         estimates.retain(|past| past.estimate.region.as_deref() != Some(region.as_str()));
-        match answer {
-            Ok((_, theirs)) => {
-                estimates.extend(theirs.estimates);
-                silent.extend(theirs.silent);
-            }
-            Err(_) => drop(silent.insert(region.to_string())),
-        }
+        estimates.extend(theirs.estimates);
+        silent.extend(theirs.silent);
     }
     estimates.sort_by(|a, b| a.time.cmp(&b.time));
     Ok(Json(PastEstimates {

@@ -81,12 +81,10 @@ pub(super) async fn targets(
         gateways.retain(|_, target| target.region.as_ref().is_none_or(|region| !metered.contains(region)));
         others.retain(|region| region.keeps_readings);
         let call = |_: &RegionId| endpoints::PROBE_TARGETS.with("local", true);
-        for (region, answer) in regions::ask(&api, others, regions::TIMEOUT, call).await {
-            match answer {
-                Ok((_, theirs)) => gateways.extend(theirs.gateways.into_iter().map(|it| (it.node.clone(), it))),
-                Err(why) => silent.push(format!("{region}: {why}")),
-            }
-        }
+        let survey = regions::ask(&api, others, regions::ALL_TIME, regions::TIMEOUT, call).await;
+        silent.extend(survey.silent.iter().map(|(region, why)| format!("{region}: {why}")));
+        let theirs = survey.answers.into_iter().flat_map(|(_, _, theirs)| theirs.gateways);
+        gateways.extend(theirs.map(|it| (it.node.clone(), it)));
     }
     let schema = ProbeTargets::SCHEMA.into();
     let writer = params.node.to_string();

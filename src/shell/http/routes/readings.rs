@@ -50,31 +50,29 @@ pub(crate) async fn list(State(api): State<Api>, Query(query): Query<ListQuery>)
 pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Readings, Failure> {
     let wanted_pattern = pattern.clone();
     let mut readings = api.node.inspect(move |node, now| matching(node, &wanted_pattern, now.wall)).await?;
+    let others = if here { Vec::new() } else { regions::with_own_readings(api, Some(&pattern)).await? };
+    let call =
+        |region: &RegionId| endpoints::READINGS.with("pattern", pattern.for_region(region.as_str())).with("here", true);
+    let survey = regions::ask(api, others, regions::PRESENT, regions::TIMEOUT, call).await;
     let mut forwarded = Vec::new();
-    if !here {
-        let mut others = regions::matching(api, Some(&pattern)).await?;
-        others.retain(|region| region.keeps_readings);
-        let call = |region: &RegionId| {
-            endpoints::READINGS.with("pattern", pattern.for_region(region.as_str())).with("here", true)
-        };
-        for (region, answer) in regions::ask_since(api, others, regions::PRESENT, regions::TIMEOUT, call).await {
-            let mut how =
-                Forwarded { region: region.to_string(), node: None, readings: 0, newest_age_ms: None, error: None };
-            match answer {
-                Ok((node, theirs)) => {
-                    how.node = Some(node.to_string());
-                    how.readings = theirs.readings.len() as u64;
-                    how.newest_age_ms = theirs.readings.iter().map(|row| row.age_ms).min();
-                    readings.retain(|row| row.region != how.region);
-                    readings.extend(theirs.readings);
-                }
-                Err(why) => how.error = Some(why),
-            }
-            forwarded.push(how);
-        }
-        if !forwarded.is_empty() {
-            readings.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
-        }
+    for (region, node, theirs) in survey.answers {
+        forwarded.push(Forwarded {
+            region: region.to_string(),
+            node: Some(node.to_string()),
+            readings: theirs.readings.len() as u64,
+            newest_age_ms: theirs.readings.iter().map(|row| row.age_ms).min(),
+            error: None,
+        });
+        readings.retain(|row| row.region != region.as_str());
+        readings.extend(theirs.readings);
+    }
+    for (region, error) in survey.silent {
+        let region = region.to_string();
+        forwarded.push(Forwarded { region, node: None, readings: 0, newest_age_ms: None, error: Some(error.why) });
+    }
+    if !forwarded.is_empty() {
+        forwarded.sort_by(|a, b| a.region.cmp(&b.region));
+        readings.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
     }
     Ok(Readings { forwarded, ..answer_with(api, readings) })
 }

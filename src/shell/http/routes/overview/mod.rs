@@ -34,7 +34,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 
 use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
-use crate::http::remote;
+use crate::http::remote::regions;
 use crate::status;
 use crate::status::regions::{RegionState, region_state, voters_alive};
 use past::Window;
@@ -150,26 +150,25 @@ async fn add_other_regions(
     span: Duration,
     at: Option<Wall>,
 ) -> Result<(), Failure> {
-    let mut others = remote::regions::others(api).await?;
-    others.retain(|region| region.keeps_readings);
+    let others = regions::with_own_readings(api, None).await?;
     let span = format!("{}ms", span.as_millis());
     let call =
         |_: &RegionId| endpoints::OVERVIEW.with("here", true).with("span", &span).with_some("at", at.map(rfc3339));
-    for (region, answer) in remote::regions::ask(api, others, REGION_TIMEOUT, call).await {
+    let survey = regions::ask(api, others, regions::ALL_TIME, REGION_TIMEOUT, call).await;
+    overview
+        .reasons
+        .extend(survey.silent.iter().map(|(region, why)| format!("the rooms of region {region} are missing: {why}")));
+    for (region, _, theirs) in survey.answers {
         let is_in_region = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
-        match answer {
-            Ok((_, theirs)) => {
-                overview.rooms.retain(|room| !is_in_region(room));
-                overview.rooms.extend(theirs.rooms.into_iter().filter(is_in_region));
-                overview.more_rooms += theirs.more_rooms;
-                for gateway in theirs.gateways.into_iter().filter(|gateway| gateway.region == region.as_str()) {
-                    match overview.gateways.iter_mut().find(|known| known.id == gateway.id) {
-                        Some(known) => known.sensors = gateway.sensors,
-                        None => overview.gateways.push(GatewayRow { last_heard_ms: None, ..gateway }),
-                    }
-                }
+
+        overview.rooms.retain(|room| !is_in_region(room));
+        overview.rooms.extend(theirs.rooms.into_iter().filter(is_in_region));
+        overview.more_rooms += theirs.more_rooms;
+        for gateway in theirs.gateways.into_iter().filter(|gateway| gateway.region == region.as_str()) {
+            match overview.gateways.iter_mut().find(|known| known.id == gateway.id) {
+                Some(known) => known.sensors = gateway.sensors,
+                None => overview.gateways.push(GatewayRow { last_heard_ms: None, ..gateway }),
             }
-            Err(why) => overview.reasons.push(format!("the rooms of region {region} are missing: {why}")),
         }
     }
     if overview.rooms.len() > rooms::ROOMS_MAX {
