@@ -1,145 +1,129 @@
-//! Columns of `-o csv` for rows with optional fields. Scripts may select a column by name or position, so new columns
-//! go last.
+//! Columns of `-o csv`: one for each field in the schema of a row, also if no row has a value for it.
+//!
+//! Scripts may select a column by position, so the header of the last release comes first. Fields that it lacks follow
+//! by name; a release adds them to its header here.
 
-/// A reading.
-pub const READING: &[&str] =
-    &["node", "region", "channel", "value", "unit", "sigma", "quality", "stamp", "time", "age_ms", "liveness", "note"];
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde_json::Value;
 
-/// A gateway.
-pub const GATEWAY: &[&str] = &[
-    "id",
-    "region",
-    "liveness",
-    "last_heard_ms",
-    "clock_offset_ms",
-    "voter",
-    "addr",
-    "api",
-    "version",
-    "role",
-    "leads_top",
-    "term",
-    "entries",
-    "checkpoint_index",
-    "checkpoint_age_ms",
-    "lag_ms",
-    "pid",
-    "neighbours",
-    "reasons",
-    "faults",
-];
+pub(crate) const READING: &str = "node,region,channel,value,unit,sigma,quality,stamp,time,age_ms,liveness,note";
+pub(crate) const GATEWAY: &str = "\
+    id,region,liveness,last_heard_ms,clock_offset_ms,voter,addr,api,version,role,leads_top,term,entries,\
+    checkpoint_index,checkpoint_age_ms,lag_ms,pid,neighbours,reasons,faults";
+pub(crate) const REGION: &str = "\
+    id,leader,term,checkpoint_index,checkpoint_hash,checkpoint_age_ms,alive,voters,voters_alive,observers_alive,\
+    lag_ms,label,non_voting,closed";
+pub(crate) const CHECKPOINT: &str = "group,index,hash,parent,taken_at,proposer,readings,body_held";
+pub(crate) const EVENT: &str = "id,time,level,kind,region,room,gateway,channel,text,alarm";
+pub(crate) const WATCHED_READING: &str = "time,node,region,channel,value,unit,sigma,quality,note,stamp,age_ms";
+pub(crate) const WATCHED_ESTIMATE: &str = "\
+    quantity,group,region,value,unit,sigma,interval,n,used,rejected,stale,tolerates,status,smoothed_value,\
+    smoothed_sigma";
+pub(crate) const SOURCE: &str = "name,kind,ok,error,readings,failures,channels,last_reading_ms";
 
-/// A region.
-pub const REGION: &[&str] = &[
-    "id",
-    "leader",
-    "term",
-    "checkpoint_index",
-    "checkpoint_hash",
-    "checkpoint_age_ms",
-    "alive",
-    "voters",
-    "voters_alive",
-    "observers_alive",
-    "lag_ms",
-    "label",
-    "non_voting",
-    "closed",
-];
+/// The interval has one column, and each of its bounds has another.
+pub(crate) const ESTIMATE: &str = "\
+    quantity,group,kind,region,value,unit,sigma,interval,n,used,rejected,unnamed,stale,tolerates,status,inflation,\
+    oldest_age_ms,newest_age_ms,contributions,interval_low,interval_high,approximate,smoothed_value,smoothed_sigma,\
+    smoothed_fits,from_node,from_channel,label";
 
-/// A source of a gateway.
-pub const SOURCE: &[&str] = &["name", "kind", "ok", "error", "readings", "failures", "channels", "last_reading_ms"];
+/// What `fuse --explain` adds to the header of an estimate.
+pub(crate) const SENSOR_OF_ESTIMATE: &str = "\
+    sensor_node,sensor_channel,sensor_value,sensor_sigma,sensor_weight,sensor_residual,sensor_age_ms,sensor_reason";
 
-/// A checkpoint.
-pub const CHECKPOINT: &[&str] = &["group", "index", "hash", "parent", "taken_at", "proposer", "readings", "body_held"];
+/// The columns for rows of type `T`: those of the `released` header, then its other fields.
+pub(crate) fn of<T: JsonSchema>(released: &str) -> Vec<String> {
+    let settings = SchemaSettings::default().for_serialize().with(|settings| settings.inline_subschemas = true);
+    let mut columns: Vec<String> = released.split_terminator(',').map(str::to_owned).collect();
+    add_fields("", settings.into_generator().into_root_schema_for::<T>().as_value(), &mut columns);
+    columns
+}
 
-/// An estimate. The interval has one column, and each of its bounds has another.
-pub const ESTIMATE: &[&str] = &[
-    "quantity",
-    "group",
-    "kind",
-    "region",
-    "value",
-    "unit",
-    "sigma",
-    "interval",
-    "n",
-    "used",
-    "rejected",
-    "unnamed",
-    "stale",
-    "tolerates",
-    "status",
-    "inflation",
-    "oldest_age_ms",
-    "newest_age_ms",
-    "contributions",
-    "interval_low",
-    "interval_high",
-    "approximate",
-    "smoothed_value",
-    "smoothed_sigma",
-    "smoothed_fits",
-    "from_node",
-    "from_channel",
-    "label",
-];
-
-/// A sensor's contribution to an estimate; appended to the estimate's columns.
-pub(crate) const SENSOR_OF_ESTIMATE: &[&str] = &[
-    "sensor_node",
-    "sensor_channel",
-    "sensor_value",
-    "sensor_sigma",
-    "sensor_weight",
-    "sensor_residual",
-    "sensor_age_ms",
-    "sensor_reason",
-];
+/// Names the fields of nested objects as [`flat`](super::flat) does.
+fn add_fields(name: &str, schema: &Value, columns: &mut Vec<String>) {
+    // The schema of an optional object may have the object and null as alternatives.
+    let mut alternatives = [schema].into_iter().chain(schema["anyOf"].as_array().into_iter().flatten());
+    if let Some(fields) = alternatives.find_map(|schema| schema["properties"].as_object()) {
+        for (field, schema) in fields {
+            add_fields(&if name.is_empty() { field.clone() } else { format!("{name}_{field}") }, schema, columns);
+        }
+    } else if !columns.iter().any(|column| column == name) {
+        columns.push(name.to_owned());
+    }
+}
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use serde::Serialize;
     use serde::de::DeserializeOwned;
 
     use super::*;
     use crate::print::flat;
+    use sensorctl_shell::api::events::Event;
     use sensorctl_shell::api::model::{CheckpointRow, EstimateRow, NodeStatus, ReadingRow, RegionStatus, SourceStatus};
 
-    /// The field names of a fully populated row.
-    fn of<T: Serialize + DeserializeOwned>(full: &str) -> BTreeSet<String> {
-        let row: T = serde_json::from_str(full).unwrap();
-        let mut csv = Vec::new();
-        flat::write_csv(&mut csv, &[row]).unwrap();
-        let csv = String::from_utf8(csv).unwrap();
-        csv.lines().next().unwrap().split(',').map(str::to_owned).collect()
+    /// A value of this schema in which nothing is null, false or empty, so that no field is skipped.
+    fn full(schema: &Value) -> Value {
+        if let Some(first) = schema["anyOf"].get(0) {
+            return full(first);
+        }
+        match schema["type"].get(0).unwrap_or(&schema["type"]).as_str().unwrap() {
+            "object" => match schema["properties"].as_object() {
+                Some(fields) => fields.iter().map(|(name, schema)| (name.clone(), full(schema))).collect(),
+                None => serde_json::json!({ "key": full(&schema["additionalProperties"]) }),
+            },
+            "array" => match schema["prefixItems"].as_array() {
+                Some(items) => items.iter().map(full).collect(),
+                None => vec![full(&schema["items"]); schema["minItems"].as_u64().unwrap_or(1) as usize].into(),
+            },
+            "string" => "a".into(),
+            "boolean" => true.into(),
+            _ => 1.into(),
+        }
     }
 
-    fn named(fields: &[&str]) -> BTreeSet<String> {
-        fields.iter().map(|field| (*field).to_owned()).collect()
+    /// The columns that stay empty for a full row. Fails if one of the row's fields has no column.
+    fn empty_columns<T: JsonSchema + Serialize + DeserializeOwned>(released: &str) -> Vec<String> {
+        let settings = SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
+        let row: T =
+            serde_json::from_value(full(settings.into_generator().into_root_schema_for::<T>().as_value())).unwrap();
+        let columns = of::<T>(released);
+        assert!(columns.join(",").starts_with(released), "released columns keep their places");
+        let mut csv = Vec::new();
+        flat::write_csv(&mut csv, &[&row]).unwrap();
+        for field in csv::Reader::from_reader(&*csv).headers().unwrap() {
+            assert!(columns.iter().any(|column| column == field.trim_end_matches("_key")), "{field} has no column");
+        }
+        columns
+            .into_iter()
+            .filter(|column| flat::csv_row(&[column], &row).trim_matches(['"', '\n']).is_empty())
+            .collect()
     }
 
     #[test]
     fn every_field_has_its_column() {
-        let reading = r#"{"node":"a","region":"a","channel":"a","value":1,"unit":"a","sigma":1,"quality":"a",
-            "note":"a","stamp":"a","time":"a","age_ms":1,"liveness":"a"}"#;
-        assert_eq!(of::<ReadingRow>(reading), named(READING));
-        let gateway = r#"{"id":"a","region":"a","liveness":"a","voter":true,"addr":"a","version":"a"}"#;
-        assert_eq!(of::<NodeStatus>(gateway), named(GATEWAY));
-        let region = r#"{"id":"a","label":"a","term":1,"alive":1,"voters":1,"checkpoint":{"index":1,"hash":"a","age_ms":1},
-            "non_voting":true,"closed":true}"#;
-        assert_eq!(of::<RegionStatus>(region), named(REGION));
-        let source = r#"{"name":"a","kind":"a","ok":true,"readings":1,"failures":1,"channels":[]}"#;
-        assert_eq!(of::<SourceStatus>(source), named(SOURCE));
-        let checkpoint = r#"{"group":"a","index":1,"hash":"a","taken_at":"a","proposer":"a","readings":1,
-            "body_held":true}"#;
-        assert_eq!(of::<CheckpointRow>(checkpoint), named(CHECKPOINT));
-        let estimate = r#"{"quantity":"a","group":"a","label":"a","n":1,"used":1,"rejected":[],"stale":1,"tolerates":1,
-            "status":"a","inflation":1,"approximate":1,"smoothed":{"value":1,"sigma":1,"fits":true},
-            "from":{"node":"a","channel":"a"},"contributions":[{"node":"a","channel":"a","weight":1,"age_ms":1}]}"#;
-        let ends = named(&["interval_low", "interval_high"]);
-        assert_eq!(of::<EstimateRow>(estimate).union(&ends).cloned().collect::<BTreeSet<_>>(), named(ESTIMATE));
+        let empty = [
+            empty_columns::<ReadingRow>(READING),
+            empty_columns::<ReadingRow>(WATCHED_READING),
+            empty_columns::<NodeStatus>(GATEWAY),
+            empty_columns::<RegionStatus>(REGION),
+            empty_columns::<SourceStatus>(SOURCE),
+            empty_columns::<CheckpointRow>(CHECKPOINT),
+            empty_columns::<Event>(EVENT),
+            empty_columns::<EstimateRow>(WATCHED_ESTIMATE),
+            empty_columns::<EstimateRow>(ESTIMATE),
+        ];
+        assert_eq!(empty.concat(), ["interval_low", "interval_high"], "`fuse` fills these itself");
+    }
+
+    #[test]
+    fn fields_that_are_skipped_when_empty_follow_the_released_columns() {
+        let added = ",copy_at_hub,uplink_bytes_per_day,uplink_counted_ms,uplink_gateway,uplink_hub";
+        assert_eq!(of::<RegionStatus>(REGION).join(","), REGION.to_owned() + added);
+        assert_eq!(
+            of::<EstimateRow>(ESTIMATE).join(","),
+            ESTIMATE.to_owned() + ",derived,marked,reference,shared_sigma"
+        );
     }
 }

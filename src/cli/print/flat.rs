@@ -1,7 +1,8 @@
 //! Flattens JSON objects into CSV rows with the same names and values, without display formatting.
 //!
 //! Nested names are joined: `latency` {`p50_us`} becomes `latency_p50_us`. A list of scalars is joined by spaces; any
-//! other list stays JSON. Null is empty. Strings are escaped against terminal controls and spreadsheet formulas.
+//! other list stays JSON, as does a map that has one column. Null is empty.
+//! Strings are escaped against terminal controls and spreadsheet formulas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,7 +19,7 @@ use crate::print::escape;
 /// # Errors
 /// If an item is no JSON object, or `out` cannot be written.
 pub(crate) fn write_rows<T: Serialize>(mut out: impl Write, fields: &[&str], items: &[T]) -> Result<(), csv::Error> {
-    write_cells(&mut out, fields, &mut items.iter().map(cells))
+    write_cells(&mut out, fields, &mut items.iter().map(|item| cells(item, &|name| fields.contains(&name))))
 }
 
 /// The non-generic part of the writers, so that it is compiled only once.
@@ -41,7 +42,7 @@ fn write_cells(
 /// # Errors
 /// If an item is no JSON object, or `out` cannot be written.
 pub(crate) fn write_csv<T: Serialize>(mut out: impl Write, items: &[T]) -> Result<(), csv::Error> {
-    write_all_columns(&mut out, &mut items.iter().map(cells))
+    write_all_columns(&mut out, &mut items.iter().map(|item| cells(item, &|_| false)))
 }
 
 fn write_all_columns(
@@ -57,10 +58,12 @@ fn write_all_columns(
 }
 
 /// One newline-terminated row with exactly `columns`, for a stream whose header is already written.
-pub(crate) fn csv_row<T: Serialize>(columns: &[&str], item: &T) -> String {
-    let row: BTreeMap<String, Option<String>> = cells(item).expect("a row serializes to JSON").into_iter().collect();
+pub(crate) fn csv_row<T: Serialize>(columns: &[impl AsRef<str>], item: &T) -> String {
+    let row =
+        cells(item, &|name| columns.iter().any(|column| column.as_ref() == name)).expect("a row serializes to JSON");
+    let row: BTreeMap<String, Option<String>> = row.into_iter().collect();
     let mut csv = csv::Writer::from_writer(Vec::new());
-    let record = columns.iter().map(|column| row.get(*column).and_then(Option::as_deref).unwrap_or_default());
+    let record = columns.iter().map(|column| row.get(column.as_ref()).and_then(Option::as_deref).unwrap_or_default());
     csv.write_record(record).expect("writing to a Vec does not fail");
     String::from_utf8(csv.into_inner().expect("writing to a Vec does not fail")).expect("cells are text")
 }
@@ -80,19 +83,25 @@ fn columns(rows: &[Cells]) -> Vec<String> {
     names.filter(|name| seen.insert(name.as_str()) && !is_object(name)).cloned().collect()
 }
 
-fn cells<T: Serialize>(item: &T) -> Result<Cells, serde_json::Error> {
+fn cells<T: Serialize>(item: &T, is_column: &dyn Fn(&str) -> bool) -> Result<Cells, serde_json::Error> {
     let json = serde_json::value::to_raw_value(item)?;
     let mut cells = Vec::new();
-    flatten("", &json, &mut cells)?;
+    flatten("", &json, is_column, &mut cells)?;
     Ok(cells)
 }
 
-fn flatten(name: &str, json: &RawValue, cells: &mut Cells) -> Result<(), serde_json::Error> {
+fn flatten(
+    name: &str,
+    json: &RawValue,
+    is_column: &dyn Fn(&str) -> bool,
+    cells: &mut Cells,
+) -> Result<(), serde_json::Error> {
     let value = match json.get().as_bytes()[0] {
+        b'{' if is_column(name) => Some(escape::json(json.get())),
         b'{' => {
             for (field, json) in serde_json::from_str::<Fields>(json.get())?.0 {
                 let field = if name.is_empty() { field } else { format!("{name}_{field}") };
-                flatten(&field, &json, cells)?;
+                flatten(&field, &json, is_column, cells)?;
             }
             return Ok(());
         }

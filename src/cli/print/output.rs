@@ -4,12 +4,13 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::ValueEnum;
+use schemars::JsonSchema;
 use serde::Serialize;
 use unicode_width::UnicodeWidthStr;
 
 use crate::error::CliError;
 pub use crate::print::escape::printable;
-use crate::print::{escape, flat};
+use crate::print::{escape, fields, flat};
 use sensorctl_shell::text::duration;
 
 /// Formats of `-o`.
@@ -144,6 +145,17 @@ pub fn print_rows<T: Serialize>(
         }
         _ => print_with(format, document, items, people),
     }
+}
+
+/// Like [`print_rows`], with a CSV column for each field of the rows, after those of the `released` header.
+pub(crate) fn print_all_fields<T: Serialize + JsonSchema>(
+    format: Format,
+    document: &impl Serialize,
+    (released, items): (&str, &[T]),
+    people: impl FnOnce(bool) -> String,
+) -> Result<(), CliError> {
+    let columns = fields::of::<T>(released);
+    print_rows(format, document, (&columns.iter().map(String::as_str).collect::<Vec<_>>(), items), people)
 }
 
 /// Prints a result with a custom table. `people` renders the table; its argument is true for `-o wide`.

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::Write as _;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,6 +11,7 @@ use jiff::Timestamp;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
+use crate::print::fields;
 use crate::print::output::{Column, Format, json_line, or_dash, printable, text, wide};
 use crate::print::{flat, output, time};
 use sensorctl_shell::api::endpoints;
@@ -37,7 +39,9 @@ pub async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
     list.events.reverse();
     if !args.watch {
         let rows = &list.events;
-        return output::print_rows(cx.format, &list, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide));
+        return output::print_all_fields(cx.format, &list, (fields::EVENT, rows), |wide| {
+            output::table(COLUMNS, rows, wide)
+        });
     }
     if cx.format == Format::Csv {
         writeln!(std::io::stdout(), "{}", FIELDS.join(","))?;
@@ -74,8 +78,6 @@ async fn ask(client: &Client, name: &str, value: impl Display) -> Result<EventLi
     client.get(&endpoints::EVENTS.with(name, value).with("limit", LIMIT), TIMEOUT).await
 }
 
-const FIELDS: &[&str] = &["id", "time", "level", "kind", "region", "room", "gateway", "channel", "text", "alarm"];
-
 const COLUMNS: &[Column<Event>] = &[
     text("time", |event| time::date_time(&event.time)),
     text("level", |event| event.level.clone()),
@@ -84,10 +86,13 @@ const COLUMNS: &[Column<Event>] = &[
     text("what", |event| event.text.clone()),
 ];
 
+/// Columns of `-o csv`.
+static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| fields::of::<Event>(fields::EVENT));
+
 fn line(format: Format, event: &Event) -> String {
     match format {
         Format::Json | Format::Ndjson => json_line("sensorctl/event/v1", event) + "\n",
-        Format::Csv => flat::csv_row(FIELDS, event),
+        Format::Csv => flat::csv_row(&FIELDS, event),
         Format::Table | Format::Wide => {
             let line = format!("{}  {:<4}  {}", time::date_time(&event.time), event.level, event.text);
             printable(&line) + "\n"

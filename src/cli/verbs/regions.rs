@@ -136,7 +136,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
     let status = status::ask(client).await?;
     let regions = Regions { schema: "sensorctl/regions/v1", regions: status.regions };
     let rows = &regions.regions;
-    output::print_rows(cx.format, &regions, (fields::REGION, rows), |wide| output::table(COLUMNS, rows, wide))
+    output::print_all_fields(cx.format, &regions, (fields::REGION, rows), |wide| output::table(COLUMNS, rows, wide))
 }
 
 const COLUMNS: &[Column<RegionStatus>] = &[

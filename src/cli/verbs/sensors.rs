@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::client::Client;
@@ -35,7 +36,7 @@ struct All {
 }
 
 /// A source as a row of machine-readable output.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct SourceOnNode<'a> {
     #[serde(flatten)]
     source: &'a SourceStatus,
@@ -48,7 +49,7 @@ pub async fn run(cx: &Context, args: SensorsArgs) -> Result<(), CliError> {
         return all(cx, &client).await;
     }
     let sources = client.get(&endpoints::SENSORS, TIMEOUT).await?;
-    output::print_rows(cx.format, &sources, (fields::SOURCE, &sources.sources), |wide| {
+    output::print_all_fields(cx.format, &sources, (fields::SOURCE, &sources.sources), |wide| {
         table(std::slice::from_ref(&sources), wide)
     })?;
     if cx.format.is_for_people() {
@@ -66,13 +67,13 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     }
     gateways.sort_by(|a, b| natural(&a.node, &b.node));
     let all = All { schema: "sensorctl/sensors-all/v1", gateways, silent };
-    let fields = [fields::SOURCE, &["node"]].concat();
+    let fields = format!("{},node", fields::SOURCE);
     let rows: Vec<SourceOnNode<'_>> = all
         .gateways
         .iter()
         .flat_map(|sources_of| sources_of.sources.iter().map(|source| SourceOnNode { source, node: &sources_of.node }))
         .collect();
-    output::print_rows(cx.format, &all, (&fields, &rows), |wide| table(&all.gateways, wide))?;
+    output::print_all_fields(cx.format, &all, (&fields, &rows), |wide| table(&all.gateways, wide))?;
     if cx.format.is_for_people() {
         all.gateways.iter().for_each(print_notes);
     }

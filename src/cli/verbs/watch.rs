@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io::Write as _;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::Args;
@@ -13,6 +14,7 @@ use crate::client::retry::{Reconnect, is_transient};
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
+use crate::print::fields;
 use crate::print::output::{Format, json_line, or_dash, print_note, printable, value_text};
 use crate::print::{flat, time};
 use crate::verbs::selection::{self, suggestions};
@@ -118,14 +120,13 @@ fn stamp(text: &str) -> Option<(u64, u32)> {
     Some((millis.parse().ok()?, counter.parse().ok()?))
 }
 
-/// Columns of `-o csv`. They are fixed, since a stream's header is written before its rows are known.
-const FIELDS: &[&str] =
-    &["time", "node", "region", "channel", "value", "unit", "sigma", "quality", "note", "stamp", "age_ms"];
+/// Columns of `-o csv`.
+static FIELDS: LazyLock<Vec<String>> = LazyLock::new(|| fields::of::<ReadingRow>(fields::WATCHED_READING));
 
 fn line(format: Format, row: &ReadingRow) -> String {
     match format {
         Format::Json | Format::Ndjson => json_line("sensorctl/watch/v1", row) + "\n",
-        Format::Csv => flat::csv_row(FIELDS, row),
+        Format::Csv => flat::csv_row(&FIELDS, row),
         Format::Table | Format::Wide => {
             let value = or_dash(row.value.map(|value| value_text(value, row.sigma)));
             let clock = time::clock(&row.time);
@@ -211,7 +212,7 @@ mod tests {
         let json = line(Format::Json, &row);
         assert!(json.starts_with(r#"{"schema":"sensorctl/watch/v1","node":"gw-1","region":"eu","#), "{json}");
         assert_eq!(json.lines().count(), 1);
-        assert_eq!(line(Format::Csv, &row), "2026-01-01T00:00:00.000Z,gw-1,eu,temp,21.5,\"a,b\",,good,,1.0,1500\n");
+        assert_eq!(line(Format::Csv, &row), "2026-01-01T00:00:00.000Z,gw-1,eu,temp,21.5,\"a,b\",,good,,1.0,1500,\n");
     }
 
     #[test]

@@ -21,5 +21,7 @@ pub(super) async fn run(cx: &Context, args: LatestArgs) -> Result<(), CliError> 
     let call = args.group.select(endpoints::LATEST_CHECKPOINT.with("linearizable", args.linearizable));
     let latest = args.group.client(cx).await?.command(&call, TIMEOUT).await?;
     let rows = latest.checkpoint.as_slice();
-    output::print_rows(cx.format, &latest, (fields::CHECKPOINT, rows), |wide| output::table(ls::COLUMNS, rows, wide))
+    output::print_all_fields(cx.format, &latest, (fields::CHECKPOINT, rows), |wide| {
+        output::table(ls::COLUMNS, rows, wide)
+    })
 }

@@ -26,7 +26,7 @@ pub(super) async fn run(cx: &Context, args: LsArgs) -> Result<(), CliError> {
     let call = args.group.select(endpoints::CHECKPOINTS.with("limit", args.limit).with_some("to", args.to));
     let found = args.group.client(cx).await?.get(&call, TIMEOUT).await?;
     let rows = &found.checkpoints;
-    output::print_rows(cx.format, &found, (fields::CHECKPOINT, rows), |wide| output::table(COLUMNS, rows, wide))
+    output::print_all_fields(cx.format, &found, (fields::CHECKPOINT, rows), |wide| output::table(COLUMNS, rows, wide))
 }
 
 /// Columns of checkpoints.

@@ -1,6 +1,5 @@
 //! `fuse --since`: estimates over time.
 
-use std::io::{Write as _, stdout};
 use std::time::Duration;
 
 use clap::Args;
@@ -10,7 +9,7 @@ use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, print_note, text};
 use crate::print::time::Since;
-use crate::print::{fields, flat, output, time};
+use crate::print::{fields, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{PastEstimate, PastEstimates};
@@ -42,16 +41,9 @@ pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) ->
 pub async fn run(format: Format, client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<(), CliError> {
     since.warn_if_empty(args.until);
     let found = ask(client, query, since, args).await?;
-    match format {
-        Format::Csv => {
-            let columns = [&["time"], fields::ESTIMATE].concat();
-            writeln!(stdout(), "{}", columns.join(","))?;
-            for row in &found.estimates {
-                write!(stdout(), "{}", flat::csv_row(&columns, row))?;
-            }
-        }
-        _ => output::print(format, &found, &found.estimates, COLUMNS)?,
-    }
+    let released = format!("time,{}", fields::ESTIMATE);
+    let rows = &found.estimates;
+    output::print_all_fields(format, &found, (&released, rows), |wide| output::table(COLUMNS, rows, wide))?;
     if found.estimates.is_empty() && format.is_for_people() {
         eprintln!("nothing was measured in that time that could be fused");
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 use futures_util::StreamExt;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::client::Client;
@@ -80,7 +81,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     if cx.format.is_for_people() {
         estimates.estimates.sort_by_key(is_automatic);
     }
-    if args.explain && args.at.is_none() && cx.format != Format::Csv {
+    if args.explain && args.at.is_none() {
         diagnosis::add(&client, &mut estimates).await;
     }
     if cx.format.is_for_people() && args.explain {
@@ -109,7 +110,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
 
 /// An estimate as a row of CSV: each end of its interval also has a column of its own. With `--explain` there is a row
 /// for each sensor.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct Flat<'a> {
     #[serde(flatten)]
     row: EstimateRow,
@@ -146,8 +147,12 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
     if cx.format != Format::Csv {
         return output::print(cx.format, estimates, &estimates.estimates, COLUMNS);
     }
-    let sensor = if args.explain { fields::SENSOR_OF_ESTIMATE } else { &[] };
-    let columns = [fields::ESTIMATE, sensor].concat();
+    let columns = if args.explain {
+        fields::of::<Flat<'_>>(&format!("{},{}", fields::ESTIMATE, fields::SENSOR_OF_ESTIMATE))
+    } else {
+        fields::of::<EstimateRow>(fields::ESTIMATE)
+    };
+    let columns: Vec<&str> = columns.iter().map(String::as_str).collect();
     output::print_rows(cx.format, estimates, (&columns, &flat(estimates)), |_| unreachable!("CSV has no table"))
 }
 
@@ -185,29 +190,11 @@ fn query(args: &FuseArgs, subject: &Subject) -> String {
     parts.into_iter().flatten().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("&")
 }
 
-/// Columns of `--watch -o csv`.
-const FIELDS: &[&str] = &[
-    "quantity",
-    "group",
-    "region",
-    "value",
-    "unit",
-    "sigma",
-    "interval",
-    "n",
-    "used",
-    "rejected",
-    "stale",
-    "tolerates",
-    "status",
-    "smoothed_value",
-    "smoothed_sigma",
-];
-
 async fn watch(cx: &Context, client: &Client, query: &str) -> Result<(), CliError> {
     let response = client.stream(&endpoints::FUSE_WATCH.with_encoded(query)).await?;
+    let columns = fields::of::<EstimateRow>(fields::WATCHED_ESTIMATE);
     if cx.format == Format::Csv {
-        writeln!(stdout(), "{}", FIELDS.join(","))?;
+        writeln!(stdout(), "{}", columns.join(","))?;
     }
     let mut bytes = response.bytes_stream();
     let mut buffer = Vec::new();
@@ -225,7 +212,7 @@ async fn watch(cx: &Context, client: &Client, query: &str) -> Result<(), CliErro
             match cx.format {
                 Format::Table | Format::Wide => writeln!(stdout(), "{}", output::printable(&line(&row)))?,
                 Format::Json | Format::Ndjson => writeln!(stdout(), "{}", json_line("sensorctl/fuse-watch/v1", &row))?,
-                Format::Csv => write!(stdout(), "{}", flat::csv_row(FIELDS, &row))?,
+                Format::Csv => write!(stdout(), "{}", flat::csv_row(&columns, &row))?,
             }
         }
         match bytes.next().await {

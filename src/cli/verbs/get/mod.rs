@@ -67,7 +67,7 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         }
     }
     let rows = &readings.readings;
-    output::print_rows(cx.format, &readings, (fields::READING, rows), |wide| {
+    output::print_all_fields(cx.format, &readings, (fields::READING, rows), |wide| {
         let mut rows: Vec<&ReadingRow> = rows.iter().collect();
         rows.sort_by(|a, b| natural(&a.node, &b.node).then_with(|| natural(&a.channel, &b.channel)));
         output::table(COLUMNS, rows, wide)

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::context::Context;
@@ -75,7 +76,7 @@ struct Source {
 }
 
 /// The last reading of a channel.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, JsonSchema)]
 struct Row {
     source: String,
     channel: String,
@@ -88,8 +89,8 @@ struct Row {
     note: Option<String>,
 }
 
-/// Columns of `-o csv`.
-const FIELDS: &[&str] = &["source", "channel", "value", "unit", "sigma", "quality", "note"];
+/// The released header of `-o csv`.
+const FIELDS: &str = "source,channel,value,unit,sigma,quality,note";
 
 pub async fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
     match args.verb {
@@ -127,7 +128,7 @@ fn config_error(error: ConfigError) -> CliError {
 
 fn show(cx: &Context, tried: &TrialReport) -> Result<(), CliError> {
     let rows: Vec<Row> = tried.sources.iter().flat_map(|source| source.readings.clone()).collect();
-    output::print_rows(cx.format, tried, (FIELDS, &rows), |wide| output::table(&columns(), &rows, wide))?;
+    output::print_all_fields(cx.format, tried, (FIELDS, &rows), |wide| output::table(&columns(), &rows, wide))?;
     if !cx.format.is_for_people() {
         return Ok(());
     }

@@ -49,7 +49,7 @@ fn columns<'a>() -> [Column<Row<'a>>; 17] {
 /// Prints a status.
 pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     if !format.is_for_people() {
-        return output::print_rows(format, status, (fields::GATEWAY, &status.nodes), |_| {
+        return output::print_all_fields(format, status, (fields::GATEWAY, &status.nodes), |_| {
             unreachable!("table output is handled separately")
         });
     }
