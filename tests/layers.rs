@@ -79,7 +79,7 @@ const HTTP: Layers = &[
 ];
 
 const CLI: Layers = &[
-    &["backup_file", "error", "values"],
+    &["backup_file", "error", "poll", "values"],
     &["open_files", "print", "signals"],
     &["client"],
     &["complete", "local"],

@@ -13,6 +13,7 @@ pub mod context;
 pub mod error;
 pub mod local;
 pub mod open_files;
+pub mod poll;
 pub mod print;
 pub mod released;
 pub mod signals;

@@ -1,7 +1,7 @@
 //! Texts for people that the shell and the command line have in common.
 
 use std::error::Error;
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::io;
 use std::time::Duration;
 
@@ -27,6 +27,18 @@ pub fn cause<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option
         None => (*error).source(),
     };
     std::iter::successors(Some(error), next).find_map(|error| error.downcast_ref())
+}
+
+/// `a, b and 3 more`: the first `listed_max` names, and how many others there are.
+pub fn first_few(names: impl IntoIterator<Item = impl Display>, listed_max: usize) -> String {
+    let mut names = names.into_iter();
+    let listed: Vec<String> = names.by_ref().take(listed_max).map(|name| name.to_string()).collect();
+    listed.join(", ") + &and_more(names.count() as u64)
+}
+
+/// The end of a list that leaves out `count` names.
+pub fn and_more(count: u64) -> String {
+    if count == 0 { String::new() } else { format!(" and {count} more") }
 }
 
 /// A duration in its largest unit that shows two digits or more.

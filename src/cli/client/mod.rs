@@ -18,7 +18,7 @@ use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 
 use crate::client::credentials::{Credentials, owner_proof};
-use crate::client::home::{Home, SavedToken};
+use crate::client::home::{Home, LocalCluster, LocalNode, SavedToken};
 use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
 use crate::print::output::print_note;
@@ -101,6 +101,14 @@ impl Target {
             _ => cluster.nodes.iter().map(|node| node.api.clone()).collect(),
         };
         Ok(Self { addrs, cluster: Some(name) })
+    }
+}
+
+impl LocalCluster {
+    /// A client that tries these gateways of the cluster, in this order.
+    pub fn client<'a>(&self, nodes: impl IntoIterator<Item = &'a LocalNode>) -> Client {
+        let addrs = nodes.into_iter().map(|node| node.api.clone()).collect();
+        Client::new(Target { addrs, cluster: Some(self.name.clone()) })
     }
 }
 

@@ -3,9 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval, timeout};
-
 use crate::error::{CliError, Kind};
+use crate::poll::until_every;
 use crate::print::output::print_note;
 
 /// How long a gateway may be unavailable.
@@ -47,20 +46,16 @@ impl Reconnect {
             print_note(&format!("{}; waiting up to {seconds} s for it to come back", why.message));
         }
         let mut last = None;
-        let attempts = async {
-            let mut ticks = interval(INTERVAL);
-            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            loop {
-                ticks.tick().await;
-                match attempt().await {
-                    Err(error) if is_transient(&error) => last = Some(error),
-                    done => return done,
-                }
+        let done = until_every(INTERVAL, self.limit, async || match attempt().await {
+            Err(error) if is_transient(&error) => {
+                last = Some(error);
+                None
             }
-        };
-        let done = timeout(self.limit, attempts).await;
+            done => Some(done),
+        })
+        .await;
         self.waiting.set(self.waiting.get() - 1);
-        done.unwrap_or_else(|_| {
+        done.unwrap_or_else(|| {
             let last = last.unwrap_or_else(|| CliError::unreachable("it does not answer"));
             let message = format!("the gateway has not come back within {seconds} s: {}", last.message);
             Err(CliError { message, ..last })

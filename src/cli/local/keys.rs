@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::client::home::{LocalCluster, LocalNode};
-use crate::client::{Client, Target, tokens};
+use crate::client::{Client, tokens};
 use crate::error::CliError;
 use crate::local::process;
 use sensorctl_core::id::NodeId;
@@ -59,12 +59,8 @@ pub(crate) async fn readmit(cluster: &LocalCluster, node: &LocalNode) -> Result<
     if has_key(node) {
         return Ok(());
     }
-    let addrs: Vec<String> = process::running(cluster).iter().map(|(other, _)| other.api.clone()).collect();
-    if addrs.is_empty() {
-        enroll(&cluster.nodes, false)
-    } else {
-        admit(&Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }), node).await
-    }
+    let client = process::client(cluster);
+    if client.target.addrs.is_empty() { enroll(&cluster.nodes, false) } else { admit(&client, node).await }
 }
 
 fn has_key(node: &LocalNode) -> bool {

@@ -14,12 +14,13 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System}
 use crate::client::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_json};
 use crate::client::{Client, Target};
 use crate::error::CliError;
+use crate::poll::until_every;
 use sensorctl_shell::api::endpoints;
 use std::process::Child;
 
 /// How long nodes may take to leave before they are killed.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Poll interval while waiting for processes to exit.
+/// Poll interval while waiting for processes to start or exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Start times are in seconds, and either side may round them.
 const START_SLACK_S: u64 = 2;
@@ -114,13 +115,8 @@ pub fn signal(node: &LocalNode, signal: Signal) -> bool {
 
 /// Waits until none of these nodes runs any more; false if one still does at the end of `timeout`.
 pub async fn ended(nodes: &[&LocalNode], timeout: Duration) -> bool {
-    let poll = async {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        while nodes.iter().any(|node| Processes::running(node).is_some()) {
-            ticks.tick().await;
-        }
-    };
-    tokio::time::timeout(timeout, poll).await.is_ok()
+    let have_ended = async || nodes.iter().all(|node| Processes::running(node).is_none()).then_some(());
+    until_every(POLL_INTERVAL, timeout, have_ended).await.is_some()
 }
 
 /// Stops these nodes gracefully and kills any that do not exit in time. Returns the names of those killed.
@@ -146,6 +142,11 @@ pub async fn stop(nodes: &[&LocalNode]) -> Vec<String> {
 /// Nodes of a cluster that run now, with their process ids.
 pub fn running(cluster: &LocalCluster) -> Vec<(&LocalNode, u32)> {
     cluster.nodes.iter().filter_map(|node| Some((node, Processes::running(node)?))).collect()
+}
+
+/// A client for the gateways that run now. It has no address if none does.
+pub(crate) fn client(cluster: &LocalCluster) -> Client {
+    cluster.client(running(cluster).into_iter().map(|(node, _)| node))
 }
 
 /// The last lines of a file.
@@ -178,21 +179,15 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn run_node(node: &LocalNode, set: &[String]) -> Result<Child, CliError> {
     let mut child = spawn(node, set)?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: None });
-    let answer = async {
-        let mut ticks = tokio::time::interval(Duration::from_millis(20));
-        loop {
-            ticks.tick().await;
-            if let Ok(Some(status)) = child.try_wait() {
-                let log = tail(&node.log_file(), 5);
-                return Err(CliError::failed(format!("{} ended with {status}; its log ends:\n{log}", node.id)));
-            }
-            if client.get_bytes(&endpoints::LIVEZ, Duration::from_secs(1)).await.is_ok() {
-                return Ok(());
-            }
+    let answer = async || {
+        if let Ok(Some(status)) = child.try_wait() {
+            let log = tail(&node.log_file(), 5);
+            return Some(Err(CliError::failed(format!("{} ended with {status}; its log ends:\n{log}", node.id))));
         }
+        client.get_bytes(&endpoints::LIVEZ, Duration::from_secs(1)).await.ok().map(Ok)
     };
-    let in_time = tokio::time::timeout(START_TIMEOUT, answer).await;
-    in_time.unwrap_or_else(|_| Err(CliError::unreachable(format!("{} runs but does not answer", node.id))))?;
+    let in_time = until_every(POLL_INTERVAL, START_TIMEOUT, answer).await;
+    in_time.ok_or_else(|| CliError::unreachable(format!("{} runs but does not answer", node.id)))??;
     Ok(child)
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::print::output::printable;
 use sensorctl_shell::api::model::SkippedInput;
+use sensorctl_shell::text::first_few;
 
 /// Maximum names per line; `-o json` lists all.
 const LISTED_MAX: usize = 8;
@@ -12,11 +13,7 @@ const LISTED_MAX: usize = 8;
 pub fn lines(source: &str, skipped: &[SkippedInput]) -> Vec<String> {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     skipped.iter().for_each(|input| by_reason.entry(&input.why).or_default().push(&input.what));
-    let line = |(why, names): (&str, Vec<&str>)| {
-        let (listed, others) = names.split_at(names.len().min(LISTED_MAX));
-        let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-        printable(&format!("{source} skips {}{more}: {why}", listed.join(", "))).to_string()
-    };
+    let line = |(why, names)| printable(&format!("{source} skips {}: {why}", first_few(names, LISTED_MAX)));
     by_reason.into_iter().map(line).collect()
 }
 

@@ -16,6 +16,7 @@ use crate::verbs::status;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{DiskUse, Estimates, HistoryUse, RegionStatus, Status};
 use sensorctl_shell::status::reasons::FRAGILE_TOP;
+use sensorctl_shell::text::first_few;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const HOUR_MS: u64 = 3_600_000;
@@ -96,10 +97,8 @@ fn versions(status: &Status) -> Finding {
     }
     let ok = gateways.len() <= 1;
     let mut listed: Vec<String> = Vec::new();
-    for (version, mut ids) in gateways {
-        let more = if ids.len() > LISTED_MAX { format!(" and {} more", ids.len() - LISTED_MAX) } else { String::new() };
-        ids.truncate(LISTED_MAX);
-        listed.push(if ok { version.to_owned() } else { format!("{version} ({}{more})", ids.join(", ")) });
+    for (version, ids) in gateways {
+        listed.push(if ok { version.to_owned() } else { format!("{version} ({})", first_few(ids, LISTED_MAX)) });
     }
     let remedy = if ok {
         ""
@@ -187,15 +186,11 @@ fn sensors(status: &Status, fused: &Estimates) -> Finding {
     let rejected = fused.estimates.iter().flat_map(|estimate| &estimate.rejected);
     let rejected = rejected.map(|row| (format!("{}:{}", row.node, row.channel), row.reason.clone()));
     let suspects: BTreeMap<String, String> = rejected.chain(faulty).collect();
-    let mut what = match suspects.len() {
-        0 => "no sensor is faulty, and none contradicts its neighbours".to_owned(),
-        _ => {
-            suspects.iter().take(LISTED_MAX).map(|(name, why)| format!("{name} ({why})")).collect::<Vec<_>>().join(", ")
-        }
+    let what = if suspects.is_empty() {
+        "no sensor is faulty, and none contradicts its neighbours".to_owned()
+    } else {
+        first_few(suspects.iter().map(|(name, why)| format!("{name} ({why})")), LISTED_MAX)
     };
-    if suspects.len() > LISTED_MAX {
-        what += &format!(" and {} more", suspects.len() - LISTED_MAX);
-    }
     Finding { warning: false, check: "sensors", ok: suspects.is_empty(), what }
 }
 

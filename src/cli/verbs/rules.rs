@@ -26,6 +26,7 @@ use sensorctl_shell::api::rules::{
     AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
 };
 use sensorctl_shell::config::rules::{self, saved};
+use sensorctl_shell::text::{and_more, first_few};
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -220,8 +221,7 @@ async fn print_watched(client: &Client, applied: &RulesApplied) {
             warnings
                 .push(format!("warning: the alarm {name:?} watches nothing now; check its names with `sensorctl get`"));
         } else if changed.contains(name) {
-            let more = count - first.len() as u64;
-            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+            let more = and_more(count - first.len() as u64);
             notes.push(format!("the alarm {name:?} watches {}{more}", first.join(", ")));
         }
     }
@@ -241,12 +241,8 @@ fn print_kept(retained: &[String]) {
     if retained.is_empty() {
         return;
     }
-    let (listed, others) = retained.split_at(retained.len().min(NAMED_MAX));
-    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    print_note(&format!(
-        "kept rules that were saved by commands or the web page: {}{more}. --prune removes them",
-        listed.join(", ")
-    ));
+    let names = first_few(retained, NAMED_MAX);
+    print_note(&format!("kept rules that were saved by commands or the web page: {names}. --prune removes them"));
 }
 
 fn print_differences(cx: &Context, applied: &RulesApplied, listed_max: usize) -> Result<(), CliError> {

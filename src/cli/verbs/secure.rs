@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
+use crate::poll::until;
 use crate::print::output;
 use crate::print::output::{Column, print_note, text};
 use crate::verbs::status;
@@ -18,8 +19,6 @@ use sensorctl_shell::api::model::{AccessState, KeyRow, NodeStatus, Status, Wante
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for all gateways to apply the change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(15);
-/// Poll interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct SecureArgs {
@@ -193,25 +192,21 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
 }
 
 /// Waits until all gateways that are alive are in this state, and names those that are not.
-async fn wait_for_all(client: &Client, status: &Status, condition: impl Fn(&AccessState) -> bool + Sync) {
-    let condition = &condition;
+async fn wait_for_all(client: &Client, status: &Status, condition: impl Fn(&AccessState) -> bool) {
     let alive = status.nodes.iter().filter(|node| node.is_alive());
-    let mut missing: BTreeMap<&str, Client> = alive.map(|node| (&*node.id, client.of_gateway(status, node))).collect();
-    let deadline = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
-    while !missing.is_empty() && tokio::time::Instant::now() < deadline {
-        let response = missing.iter().map(|(id, gateway)| async move {
-            let state = gateway.get(&endpoints::ACCESS, TIMEOUT).await;
-            state.is_ok_and(|state| condition(&state)).then_some(*id)
-        });
-        for id in futures_util::future::join_all(response).await.into_iter().flatten() {
-            missing.remove(id);
+    let mut missing: BTreeSet<&str> = alive.map(|node| &*node.id).collect();
+    let have_all = async || {
+        // Shorter than the whole wait, so that a gateway that hangs does not hide the answers of the others.
+        let survey = client
+            .ask_each(status, |node| missing.contains(&*node.id), &endpoints::ACCESS, PROPAGATION_TIMEOUT / 3)
+            .await;
+        for answer in survey.answers.iter().filter(|answer| condition(&answer.body)) {
+            missing.remove(&*answer.gateway);
         }
-        if !missing.is_empty() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-    if !missing.is_empty() {
-        let names: Vec<&str> = missing.into_keys().collect();
+        missing.is_empty().then_some(())
+    };
+    if until(PROPAGATION_TIMEOUT, have_all).await.is_none() {
+        let names: Vec<&str> = missing.into_iter().collect();
         print_note(&format!(
             "not confirmed yet; these gateways apply the change once they are reached or upgraded: {}",
             names.join(", ")

@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
+use crate::poll::until;
 use crate::print::output;
 use crate::values::seconds;
 use crate::verbs::status;
@@ -53,8 +54,6 @@ struct Waited {
     missing: Option<String>,
 }
 
-/// Poll interval.
-const INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of a readiness request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -66,7 +65,7 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
     let limit = Duration::from_secs_f64(args.timeout);
     let missing = match args.what {
         Condition::Ready => until_ready(&client, limit).await,
-        what => until(limit, async || Ok(missing(what, args.index, &status::ask(&client).await?))).await,
+        what => until_complete(limit, async || Ok(missing(what, args.index, &status::ask(&client).await?))).await,
     };
     if !cx.format.is_for_people() {
         let holds = missing.is_none();
@@ -81,24 +80,21 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
 
 /// Waits up to `limit` until the queried gateway accepts readings. Returns what is still missing, if anything.
 pub(crate) async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
-    until(limit, async || client.get_bytes(&endpoints::READYZ, RESPONSE_TIMEOUT).await.map(|_| None)).await
+    until_complete(limit, async || client.get_bytes(&endpoints::READYZ, RESPONSE_TIMEOUT).await.map(|_| None)).await
 }
 
 /// Polls for up to `limit` until nothing is missing. Returns what is still missing, if anything.
-async fn until(limit: Duration, poll: impl AsyncFn() -> Result<Option<String>, CliError>) -> Option<String> {
+async fn until_complete(limit: Duration, poll: impl AsyncFn() -> Result<Option<String>, CliError>) -> Option<String> {
     let mut last = "no gateway has answered".to_owned();
-    let polling = async {
-        let mut ticks = tokio::time::interval(INTERVAL);
-        loop {
-            ticks.tick().await;
-            match poll().await {
-                Ok(None) => return,
-                Ok(Some(missing)) => last = missing,
-                Err(error) => last = error.message,
-            }
+    let is_complete = async || {
+        match poll().await {
+            Ok(None) => return Some(()),
+            Ok(Some(missing)) => last = missing,
+            Err(error) => last = error.message,
         }
+        None
     };
-    tokio::time::timeout(limit, polling).await.is_err().then_some(last)
+    until(limit, is_complete).await.is_none().then_some(last)
 }
 
 /// What the cluster lacks, if anything.

@@ -10,6 +10,7 @@ use crate::outputs::monitor::{Monitor, Problem};
 use crate::outputs::output::{Down, Tally};
 use crate::outputs::transfer::{Recorder, Target, Transfer};
 use crate::text::duration;
+use crate::text::first_few;
 use sensorctl_core::delivery::{Delivery, PLAN_INTERVAL, Plan, Table, differing_settings, unsent};
 use sensorctl_core::id::{Channel, Index};
 use sensorctl_core::node::Node;
@@ -291,12 +292,8 @@ impl Recorder for Task {
 }
 
 /// The first few names; `None` if there are none.
-fn list(mut names: impl Iterator<Item = String>) -> Option<String> {
-    let first = names.by_ref().take(NAMES_MAX).reduce(|list, name| format!("{list}, {name}"))?;
-    Some(match names.count() {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    })
+fn list(names: impl Iterator<Item = String>) -> Option<String> {
+    Some(first_few(names, NAMES_MAX)).filter(|list| !list.is_empty())
 }
 
 #[cfg(test)]

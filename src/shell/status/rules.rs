@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::text::first_few;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP};
 use sensorctl_core::ledger::rules_report::{RuleWarnings, RulesReport};
@@ -190,12 +191,8 @@ impl Reports {
 }
 
 /// The first few of some names.
-fn list_names<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
-    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
-    match names.len().saturating_sub(LISTED_MAX) {
-        0 => names.join(", "),
-        more => format!("{} and {more} more", names[..LISTED_MAX].join(", ")),
-    }
+fn list_names(names: impl IntoIterator<Item = impl std::fmt::Display>) -> String {
+    first_few(names, LISTED_MAX)
 }
 
 #[cfg(test)]

@@ -7,7 +7,6 @@ use clap_complete::engine::ArgValueCompleter;
 use rustix::process::Signal;
 
 use crate::client::home::{LocalCluster, LocalNode};
-use crate::client::{Client, Target};
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
@@ -97,8 +96,7 @@ pub(crate) async fn add_one(
     let root = root.ok_or_else(|| CliError::failed("the cluster's directory has no parent"))?;
     let node = files::local_node(&config, index, &root);
     files::write_node(&config, index, &node)?;
-    let running = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
-    keys::admit(&Client::new(Target { addrs: running, cluster: Some(cluster.name.clone()) }), &node).await?;
+    keys::admit(&process::client(cluster), &node).await?;
     run_node(&node, &[]).await?;
     cluster.config = config.to_toml();
     cluster.nodes.push(node.clone());

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::client::Client;
 use crate::client::home::{LocalCluster, LocalNode};
-use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
@@ -61,14 +61,14 @@ fn any_client(cx: &Context, requested: &ClusterName) -> Result<Client, CliError>
 }
 
 fn client(cluster: &LocalCluster) -> Result<Client, CliError> {
-    let addrs: Vec<String> = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
-    if cluster.in_process || addrs.is_empty() {
+    let client = process::client(cluster);
+    if cluster.in_process || client.target.addrs.is_empty() {
         return Err(CliError::failed(format!(
             "cluster {} is stopped, or was started with --in-process; start it without that option",
             cluster.name
         )));
     }
-    Ok(Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }))
+    Ok(client)
 }
 
 pub(super) async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
@@ -151,18 +151,11 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
         let node = nodes::add_one(cx, &mut cluster, Some(&args.region)).await?;
         in_region.push(node.id);
     }
-    let alive = async {
-        let mut ticks = tokio::time::interval(Duration::from_millis(100));
-        loop {
-            ticks.tick().await;
-            let Ok(seen) = status::ask(client).await else { continue };
-            let alive = alive_in(&seen, &args.region);
-            if in_region.iter().all(|id| alive.contains(id)) {
-                return;
-            }
-        }
+    let are_alive = |seen: &Status| {
+        let alive = alive_in(seen, &args.region);
+        in_region.iter().all(|id| alive.contains(id))
     };
-    tokio::time::timeout(JOIN_TIMEOUT, alive).await.map_err(|_| {
+    status::until(client, JOIN_TIMEOUT, are_alive).await.map_err(|_| {
         let why = format!("the cluster does not know all gateways of region {} yet", args.region);
         CliError::unreachable(why).hint("run the same command again to resume")
     })?;

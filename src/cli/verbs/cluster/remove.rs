@@ -7,12 +7,13 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
 use crate::client::home::{LocalCluster, LocalNode};
-use crate::client::{Client, Target, tokens};
+use crate::client::{Client, tokens};
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::files::config_of;
 use crate::local::process;
+use crate::poll::until;
 use crate::print::output::printable;
 use crate::verbs::cluster::nodes::must_run_as_processes;
 use crate::verbs::cluster::{ClusterName, handover};
@@ -28,8 +29,6 @@ const GONE_TIMEOUT: Duration = Duration::from_secs(30);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for checking whether a gateway is running.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Poll interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct RemoveArgs {
@@ -51,15 +50,15 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
     must_run_as_processes(&cluster)?;
     let Ok(node) = cluster.node(&args.node_id).cloned() else {
         // A local cluster may have further gateways on other machines.
-        return remove_remote(&client(&cluster), &args).await;
+        return remove_remote(&process::client(&cluster), &args).await;
     };
     if !args.force {
-        handover::wait(&client(&cluster), &node.id).await?;
+        handover::wait(&process::client(&cluster), &node.id).await?;
     }
-    remove_voter(&client(&cluster), &node.id).await?;
-    revoke_key(&client(&cluster), &node.id).await?;
+    remove_voter(&process::client(&cluster), &node.id).await?;
+    revoke_key(&process::client(&cluster), &node.id).await?;
     process::stop(&[&node]).await;
-    let others = client(&cluster);
+    let others = process::client(&cluster);
     forget(&others, &node.id).await?;
     wait_for_leader(&others, &node.id).await?;
     let data = drop_nodes(cx, &mut cluster, |other| other.id == node.id)?;
@@ -150,12 +149,6 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
     Ok(())
 }
 
-/// A client for the cluster's running gateways.
-fn client(cluster: &LocalCluster) -> Client {
-    let addrs = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
-    Client::new(Target { addrs, cluster: Some(cluster.name.clone()) })
-}
-
 async fn remove_voter(client: &Client, id: &str) -> Result<(), CliError> {
     client.command(&endpoints::REMOVE_VOTER.at(id), VOTERS_TIMEOUT).await.map(|_| ())
 }
@@ -184,42 +177,23 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
 
 /// Deletes the readings of a gateway that has stopped, once the others have noticed that it is gone.
 pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
-    let forget = async {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        loop {
-            ticks.tick().await;
-            let response = client.try_command(&endpoints::FORGET.at(id), GONE_TIMEOUT).await;
-            match response {
-                // The queried gateway still considers it alive.
-                Err(error) if error.is("refused") => {}
-                // Its readings have expired.
-                Err(error) if error.is("not_found") => return Ok(()),
-                other => return other.map(|_| ()).map_err(CliError::from),
-            }
-        }
+    let attempt = async || match client.try_command(&endpoints::FORGET.at(id), GONE_TIMEOUT).await {
+        // The queried gateway still considers it alive.
+        Err(error) if error.is("refused") => None,
+        // Its readings have expired.
+        Err(error) if error.is("not_found") => Some(Ok(())),
+        other => Some(other.map(drop).map_err(CliError::from)),
     };
-    let late = |_| CliError::unreachable(format!("the others still consider {id} alive; it has no vote any more"));
-    tokio::time::timeout(GONE_TIMEOUT, forget)
-        .await
-        .map_err(late)?
-        .map_err(|error| error.hint(format!("once it is stopped, `sensorctl forget {id}` deletes its readings")))
+    let late = || CliError::unreachable(format!("the others still consider {id} alive; it has no vote any more"));
+    let outcome = until(GONE_TIMEOUT, attempt).await.ok_or_else(late)?;
+    outcome.map_err(|error| error.hint(format!("once it is stopped, `sensorctl forget {id}` deletes its readings")))
 }
 
 /// Waits until a gateway other than `gone` leads, so that the next command finds a leader.
 async fn wait_for_leader(client: &Client, gone: &str) -> Result<(), CliError> {
-    let poll = async {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        loop {
-            ticks.tick().await;
-            if let Ok(Status { leader: Some(leader), .. }) = status::ask(client).await
-                && leader != gone
-            {
-                return;
-            }
-        }
-    };
+    let has_leader = |status: &Status| status.leader.as_ref().is_some_and(|leader| leader != gone);
     let late = |_| CliError::unreachable(format!("{gone} is removed, but the others have no leader yet"));
-    tokio::time::timeout(LEADER_TIMEOUT, poll).await.map_err(late)
+    status::until(client, LEADER_TIMEOUT, has_leader).await.map(drop).map_err(late)
 }
 
 /// Takes stopped gateways out of the cluster's file, so that they are not started again. Their folders are renamed: a new

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
+use tokio::time::Instant;
 
 use crate::client::home::{LocalCluster, LocalNode};
-use crate::client::{Client, Target};
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
@@ -19,6 +19,7 @@ use crate::verbs::node::overrides;
 use crate::verbs::status;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::model::Status;
 use sensorctl_shell::config::NodeConfig;
 use sensorctl_shell::preflight;
 
@@ -26,8 +27,6 @@ use sensorctl_shell::preflight;
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Short, since a gateway may be restarted because it hangs.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Poll interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(super) struct RestartArgs {
@@ -97,8 +96,7 @@ async fn check_file(cluster: &LocalCluster, node: &LocalNode, set: &[String]) ->
 /// The settings in effect, if the gateway runs and answers.
 async fn running_settings(cluster: &LocalCluster, node: &LocalNode) -> Option<toml::Table> {
     process::Processes::running(node)?;
-    let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
-    let running = client.get(&endpoints::CONFIG, SETTINGS_TIMEOUT).await.ok()?;
+    let running = cluster.client([node]).get(&endpoints::CONFIG, SETTINGS_TIMEOUT).await.ok()?;
     running.toml.parse().ok()
 }
 
@@ -115,9 +113,7 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
         restart(cluster, node, set).await?;
     }
     healthy(cluster).await?;
-    let addrs = cluster.nodes.iter().map(|node| node.api.clone()).collect();
-    let client = Client::new(Target { addrs, cluster: Some(cluster.name.clone()) });
-    let leader = status::ask(&client).await?.leader;
+    let leader = status::ask(&cluster.client(&cluster.nodes)).await?.leader;
     let (last, first): (Vec<&LocalNode>, Vec<&LocalNode>) =
         up.into_iter().partition(|node| Some(&node.id) == leader.as_ref());
     for node in first.into_iter().chain(last) {
@@ -131,27 +127,20 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
 /// Waits until every gateway reports healthy: some may not have noticed yet that one was down.
 async fn healthy(cluster: &LocalCluster) -> Result<(), CliError> {
     let progress = Progress::new();
-    let mut wrong = String::new();
-    let poll = async {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        for node in &cluster.nodes {
-            let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
-            loop {
-                ticks.tick().await;
-                wrong = match status::ask(&client).await {
-                    Ok(status) if status.healthy => break,
-                    Ok(status) => status.reasons.join("; "),
-                    Err(error) => error.message,
-                };
-                progress.show(&format!("waiting until cluster {} is healthy: {wrong}", cluster.name));
-            }
+    let deadline = Instant::now() + HEALTHY_TIMEOUT;
+    let is_healthy = |status: &Status| {
+        if !status.healthy {
+            progress.show(&format!("waiting until cluster {} is healthy: {}", cluster.name, status.reasons.join("; ")));
         }
+        status.healthy
     };
-    let in_time = tokio::time::timeout(HEALTHY_TIMEOUT, poll).await;
-    drop(progress);
-    in_time.map_err(|_| {
-        let why = format!("cluster {} is still unhealthy after {} s: {wrong}", cluster.name, HEALTHY_TIMEOUT.as_secs());
-        CliError::unreachable(why)
-            .hint("the other gateways were left as they are; `sensorctl cluster restart NODE` restarts one")
-    })
+    for node in &cluster.nodes {
+        status::until(&cluster.client([node]), deadline - Instant::now(), is_healthy).await.map_err(|wrong| {
+            let why =
+                format!("cluster {} is still unhealthy after {} s: {wrong}", cluster.name, HEALTHY_TIMEOUT.as_secs());
+            CliError::unreachable(why)
+                .hint("the other gateways were left as they are; `sensorctl cluster restart NODE` restarts one")
+        })?;
+    }
+    Ok(())
 }

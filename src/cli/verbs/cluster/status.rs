@@ -2,7 +2,6 @@
 
 use clap::Args;
 
-use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::process;
@@ -27,9 +26,7 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
         ))
         .hint(format!("`sensorctl cluster start --name {name}` resumes it")));
     }
-    let addrs = running.iter().map(|(node, _)| node.api.clone()).collect();
-    let client = Client::new(Target { addrs, cluster: Some(name.clone()) });
-    let mut status = status::ask(&client).await?;
+    let mut status = status::ask(&process::client(&cluster)).await?;
     for node in &cluster.nodes {
         let pid = running.iter().find(|(running, _)| running.id == node.id).map(|(_, pid)| *pid);
         match status.nodes.iter_mut().find(|known| known.id == node.id) {

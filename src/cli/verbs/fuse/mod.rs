@@ -26,6 +26,7 @@ use crate::verbs::fuse::subject::{Subject, is_automatic, is_single, replace_reje
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{ContributionRow, EstimateRow, Estimates};
+use sensorctl_shell::text::and_more;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -286,8 +287,7 @@ pub fn notes(row: &EstimateRow) -> String {
         let listed: Vec<String> =
             listed.map(|r| format!("{}:{} ({})", r.node, r.channel, reason(&r.reason, r.off, row))).collect();
         let count = row.rejected.len() as u64 + row.unnamed;
-        let more = count - listed.len() as u64;
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        let more = and_more(count - listed.len() as u64);
         notes.push(format!("{count} rejected: {}{more}", listed.join(", ")));
     }
     if !row.marked.is_empty() {

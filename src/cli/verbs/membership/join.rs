@@ -25,8 +25,6 @@ use std::path::{Path, PathBuf};
 
 /// How long the new gateway may take to meet the others.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Poll interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
 pub struct JoinArgs {
@@ -126,20 +124,7 @@ async fn request_readmission(
 
 /// Waits until the gateway's status satisfies the predicate.
 pub async fn until(client: &Client, limit: Duration, condition: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
-    let mut wrong = String::new();
-    let poll = async {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        loop {
-            ticks.tick().await;
-            match status::ask(client).await {
-                Ok(status) if condition(&status) => return status,
-                Ok(status) => wrong = status.reasons.join("; "),
-                Err(error) => wrong = error.message,
-            }
-        }
-    };
-    let outcome = tokio::time::timeout(limit, poll).await;
-    outcome.map_err(|_| {
+    status::until(client, limit, condition).await.map_err(|wrong| {
         let why = format!("the gateway runs, but is not ready after {} s: {wrong}", limit.as_secs());
         CliError::unreachable(why).hint("`sensorctl status` shows its progress, and `sensorctl cluster logs` the cause")
     })

@@ -11,15 +11,13 @@ use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
+use crate::poll::until;
 use crate::print::output::print_note;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::GatewayKeys;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the others may take to accept the new key.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Poll interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct RekeyArgs {
@@ -47,18 +45,11 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
 
 /// Waits until the gateway has one key again.
 async fn until_used(client: &Client, node: &LocalNode) -> Result<(), CliError> {
-    let poll = async {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        loop {
-            ticks.tick().await;
-            if let Ok(GatewayKeys { gateways, .. }) = client.get(&endpoints::ROSTER, TIMEOUT).await
-                && gateways.iter().filter(|gateway| gateway.id == node.id).count() == 1
-            {
-                return;
-            }
-        }
+    let has_one_key = async || {
+        let roster = client.get(&endpoints::ROSTER, TIMEOUT).await.ok()?;
+        (roster.gateways.iter().filter(|gateway| gateway.id == node.id).count() == 1).then_some(())
     };
-    tokio::time::timeout(ACCEPT_TIMEOUT, poll).await.map_err(|_| {
+    until(ACCEPT_TIMEOUT, has_one_key).await.ok_or_else(|| {
         let why = format!("{} runs with its new key, but no other gateway has accepted it yet", node.id);
         CliError::unreachable(why)
             .hint("until then both keys are valid; `sensorctl status` shows which gateways are alive")

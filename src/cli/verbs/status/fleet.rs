@@ -6,6 +6,7 @@ use crate::print::order::natural;
 use crate::print::output::{self, Column, duration_ms, number, or_dash, text};
 use sensorctl_shell::api::model::{NodeStatus, RegionStatus, Status};
 use sensorctl_shell::api::uplink::UplinkStatus;
+use sensorctl_shell::text::first_few;
 
 /// Maximum number of regions for which all gateways are shown.
 const REGIONS_IN_FULL: usize = 8;
@@ -87,10 +88,7 @@ fn group(reasons: &[String], names: &BTreeSet<&str>) -> Vec<String> {
     }
     let line = |(_, first, mut others): (_, &String, Vec<&str>)| {
         others.sort_by(|a, b| natural(a, b));
-        let more =
-            others.len().checked_sub(LISTED_MAX + 1).map(|more| format!(" and {} more", more + 1)).unwrap_or_default();
-        others.truncate(LISTED_MAX);
-        if others.is_empty() { first.clone() } else { format!("{first}; likewise {}{more}", others.join(", ")) }
+        if others.is_empty() { first.clone() } else { format!("{first}; likewise {}", first_few(others, LISTED_MAX)) }
     };
     causes.into_iter().map(line).collect()
 }

@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::process;
+use crate::poll;
 use crate::print::output::print_note;
 use crate::values::seconds;
 use sensorctl_shell::api::endpoints;
@@ -84,6 +85,29 @@ pub async fn ask(client: &Client) -> Result<Status, CliError> {
 pub(crate) async fn ask_in_full(client: &Client) -> Result<Status, CliError> {
     ask_at(client, &endpoints::STATUS.with("rejected", true)).await
 }
+
+/// Waits until the status meets a condition.
+pub(crate) async fn until(
+    client: &Client,
+    limit: Duration,
+    condition: impl Fn(&Status) -> bool,
+) -> Result<Status, StillWrong> {
+    let mut wrong = String::new();
+    let attempt = async || {
+        match ask(client).await {
+            Ok(status) if condition(&status) => return Some(status),
+            Ok(status) => wrong = status.reasons.join("; "),
+            Err(error) => wrong = error.message,
+        }
+        None
+    };
+    poll::until(limit, attempt).await.ok_or(StillWrong(wrong))
+}
+
+/// The reasons in the last status, or why there was none.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct StillWrong(String);
 
 async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError> {
     let mut status = client.get(call, TIMEOUT).await?;

@@ -10,6 +10,7 @@ use crate::print::output::{Column, Format, duration_ms, number, or_dash, printab
 use crate::print::{fields, output, time, wrap};
 use crate::verbs::status::fleet;
 use sensorctl_shell::api::model::{NodeStatus, Status};
+use sensorctl_shell::text::and_more;
 
 /// Maximum faulty sensors listed; `sensorctl sensors` lists all of a gateway.
 const FAULTS_LISTED: usize = 8;
@@ -223,8 +224,7 @@ fn table<'a>(status: &'a Status, nodes: impl IntoIterator<Item = &'a NodeStatus>
 
 fn neighbours_text(neighbours: &[String]) -> String {
     let (listed, more) = neighbours.split_at(neighbours.len().min(NEIGHBOURS_LISTED));
-    let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-    format!("{}{more}", listed.join(" "))
+    listed.join(" ") + &and_more(more.len() as u64)
 }
 
 #[cfg(test)]

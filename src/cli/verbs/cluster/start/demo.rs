@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
 use crate::print::output::print_note;
-use crate::verbs::cluster::start::{choose, client, show, wait};
+use crate::verbs::cluster::start::{choose, show, wait};
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
@@ -42,7 +42,7 @@ pub(super) async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), C
 
 /// Writes a day of readings for each simulated source to its gateway.
 pub(crate) async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
-    let client = client(cluster);
+    let client = cluster.client(&cluster.nodes);
     let now = Clock::new(0).now().wall;
     for (node, settings) in cluster.nodes.iter().zip(&config.nodes) {
         let id = NodeId::new(&node.id).map_err(|error| CliError::failed(error.to_string()))?;

@@ -13,8 +13,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::client::home::LocalCluster;
-use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
@@ -103,10 +101,4 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
     });
     runtime.shutdown_timeout(Duration::from_secs(1));
     outcome
-}
-
-/// A client for any gateway of the cluster.
-fn client(cluster: &LocalCluster) -> Client {
-    let addrs = cluster.nodes.iter().map(|node| node.api.clone()).collect();
-    Client::new(Target { addrs, cluster: Some(cluster.name.clone()) })
 }

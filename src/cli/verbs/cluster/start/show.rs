@@ -9,7 +9,6 @@ use crate::error::CliError;
 use crate::print::output::{duration_ms, print_note};
 use crate::print::progress::Progress;
 use crate::signals::terminated;
-use crate::verbs::cluster::start::client;
 use crate::verbs::status;
 use sensorctl_shell::api::model::Status;
 
@@ -79,7 +78,7 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
 
 /// Shows a status line until the program is terminated.
 pub(super) async fn live(cluster: &LocalCluster) {
-    let client = client(cluster);
+    let client = cluster.client(&cluster.nodes);
     let progress = Progress::new();
     let terminal = std::io::stderr().is_terminal();
     let mut output = String::new();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::client::home::LocalCluster;
 use crate::error::CliError;
+use crate::poll::until_every;
 use crate::print::progress::{Progress, bar};
-use crate::verbs::cluster::start::client;
 use crate::verbs::status;
 use sensorctl_shell::api::model::Status;
 
@@ -31,39 +31,33 @@ pub(super) async fn healthy(
     let gateways = cluster.nodes.len() as u32;
     let all = u64::from(gateways);
     let progress = Progress::new();
-    let client = client(cluster);
+    let client = cluster.client(&cluster.nodes);
     let mut wrong = "no gateway answers yet".to_owned();
-    let poll = async {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL + POLL_PER_GATEWAY * gateways);
-        loop {
-            ticks.tick().await;
-            if let Some(why) = ended() {
-                return Err(CliError::failed(why));
-            }
-            let Ok(status) = status::ask(&client).await else {
-                progress.show(&format!("{} starting gateways", bar(0, 1)));
-                continue;
-            };
-            let alive = alive_in(&status);
-            let committed = status.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.index >= 1);
-            let stage = match (&status.leader, committed) {
-                (None, _) => format!("{alive} of {all} gateways up, electing a leader"),
-                (Some(leader), false) => format!("{leader} leads, writing the first checkpoint"),
-                (Some(_), true) => "waiting until the cluster is healthy".to_owned(),
-            };
-            let done = alive + u64::from(status.leader.is_some()) + u64::from(committed);
-            progress.show(&format!("{} {stage}", bar(done, all + 2)));
-            wrong = status.reasons.join("; ");
-            // More gateways may run on other machines.
-            if status.healthy && committed && alive >= all {
-                return Ok(status);
-            }
+    let attempt = async || {
+        if let Some(why) = ended() {
+            return Some(Err(CliError::failed(why)));
         }
+        let Ok(status) = status::ask(&client).await else {
+            progress.show(&format!("{} starting gateways", bar(0, 1)));
+            return None;
+        };
+        let alive = alive_in(&status);
+        let committed = status.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.index >= 1);
+        let stage = match (&status.leader, committed) {
+            (None, _) => format!("{alive} of {all} gateways up, electing a leader"),
+            (Some(leader), false) => format!("{leader} leads, writing the first checkpoint"),
+            (Some(_), true) => "waiting until the cluster is healthy".to_owned(),
+        };
+        let done = alive + u64::from(status.leader.is_some()) + u64::from(committed);
+        progress.show(&format!("{} {stage}", bar(done, all + 2)));
+        wrong = status.reasons.join("; ");
+        // More gateways may run on other machines.
+        (status.healthy && committed && alive >= all).then_some(Ok(status))
     };
     let timeout = START_TIMEOUT + START_TIMEOUT_PER_GATEWAY * gateways;
-    let outcome = tokio::time::timeout(timeout, poll).await;
+    let outcome = until_every(POLL_INTERVAL + POLL_PER_GATEWAY * gateways, timeout, attempt).await;
     progress.clear();
-    outcome.unwrap_or_else(|_| {
+    outcome.unwrap_or_else(|| {
         let logs = cluster.nodes[0].dir.parent().unwrap_or(Path::new("."));
         let why = format!("cluster {} is still not healthy after {} s: {wrong}", cluster.name, timeout.as_secs());
         Err(CliError::unreachable(why).hint(format!("logs are in {}", logs.display())))
@@ -78,7 +72,7 @@ pub(super) async fn running(
     cluster: &LocalCluster,
     mut ended: impl FnMut() -> Option<String>,
 ) -> Result<Status, CliError> {
-    let client = client(cluster);
+    let client = cluster.client(&cluster.nodes);
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let began = ticks.tick().await;
