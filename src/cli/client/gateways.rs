@@ -104,7 +104,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<Survey<T>, CliError> {
         let status = self.get(&endpoints::STATUS, timeout).await?;
-        let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| node.region.as_str());
+        let home = status.home().map(String::as_str);
         let of_region = async |region: &str| {
             let is_member = |node: &NodeStatus| node.region == region;
             // Only a region's own gateways are sure to know its non-voters.
@@ -168,7 +168,8 @@ impl Client {
     }
 }
 
-fn by_name<'a>(status: &'a Status, name: &str) -> Result<&'a NodeStatus, CliError> {
+/// The gateway of this name, or an error that lists all.
+pub(crate) fn by_name<'a>(status: &'a Status, name: &str) -> Result<&'a NodeStatus, CliError> {
     status.nodes.iter().find(|node| node.id == name).ok_or_else(|| {
         let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
         CliError::usage(format!("cluster {} has no gateway {name}", status.cluster.name))

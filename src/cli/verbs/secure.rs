@@ -125,9 +125,9 @@ async fn gateways(
     own: &AccessState,
 ) -> Result<(BTreeMap<String, KeyRow>, BTreeSet<String>), CliError> {
     let mut rows: Vec<KeyRow> = own.gateways.clone();
-    let answered = status.nodes.iter().find(|node| node.id == status.answered_by);
+
     let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
-    for region in regions.into_iter().filter(|region| answered.is_none_or(|node| node.region != *region)) {
+    for region in regions.into_iter().filter(|region| status.home().is_none_or(|home| home != region)) {
         let response = client.of_region(status, region).get(&endpoints::ACCESS, TIMEOUT).await;
         let response = response.map_err(|error| {
             CliError::failed(format!("no gateway of {region} reports its members: {}", error.message))

@@ -46,6 +46,11 @@ impl Failure {
         Self::new(StatusCode::GONE, "gone", message)
     }
 
+    /// The request is understood, but the present state does not allow it.
+    pub(super) fn refused(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, "refused", message)
+    }
+
     /// A limit is reached, and the same request may work a moment later.
     pub(super) fn busy(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, BUSY, message)

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
+use crate::client::gateways::by_name;
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::client::{Client, tokens};
 use crate::complete;
@@ -71,10 +72,8 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     let id = args.node_id.as_str();
     let status = client.get(&endpoints::STATUS, GONE_TIMEOUT).await?;
     let is_on_roster = roster(client).await?.iter().any(|gateway| gateway.id == id);
-    if !is_on_roster && !status.nodes.iter().any(|node| node.id == id) {
-        let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
-        return Err(CliError::usage(format!("cluster {} has no gateway {id}", status.cluster.name))
-            .hint(format!("gateways: {}", names.join(", "))));
+    if !is_on_roster {
+        by_name(&status, id)?;
     }
     if let Some(node) = status.nodes.iter().find(|node| node.id == id)
         && !tokens::is_closed(client).await?

@@ -189,7 +189,7 @@ impl Corrector<'_> {
         let find = |id: &str| status.nodes.iter().find(|node| node.id == id);
         for of_node in rows.chunk_by(|a, b| a.node == b.node) {
             let HistoryRow { node, region, .. } = &of_node[0];
-            let is_near = find(&status.answered_by).is_some_and(|own| own.region == *region);
+            let is_near = status.home() == Some(region);
             let is_offline = find(node).is_none_or(|node| matches!(node.liveness.as_str(), "dead" | "left"));
             let gone = (is_near && is_offline).then(|| node.clone());
             let mut strike = Vec::<(String, Vec<u64>)>::new();

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The segments of each chain, and the unresponsive gateways whose segments may be missing. `status` is the answer of
 /// the same client.
 pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<HistoryReturn>, Vec<String>), CliError> {
-    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let home = status.home();
     let mut all = BTreeMap::<Voter, BTreeMap<_, _>>::new();
     let mut silent = Vec::new();
     for node in status.nodes.iter().filter(|node| Some(&node.region) == home) {

@@ -112,7 +112,7 @@ pub(crate) struct StillWrong(String);
 async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError> {
     let mut status = client.get(call, TIMEOUT).await?;
     // No requests are sent over a metered link.
-    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let home = status.home();
     let is_metered = |id: &String| status.regions.iter().any(|region| region.id == *id && region.uplink.is_some());
     let is_asked = |node: &NodeStatus| {
         let is_free = Some(&node.region) == home || !home.into_iter().chain([&node.region]).any(is_metered);

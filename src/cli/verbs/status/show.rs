@@ -124,7 +124,7 @@ fn faults(status: &Status) -> Option<String> {
 /// Regions with their leaders and newest checkpoints, and under each its gateways.
 fn tree(status: &Status, wide: bool) -> String {
     let mut text = String::new();
-    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let home = status.home();
     let is_metered = status.regions.iter().any(|region| Some(&region.id) == home && region.uplink.is_some());
     for region in &status.regions {
         let is_asked_at_site = is_metered && Some(&region.id) != home;

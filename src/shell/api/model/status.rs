@@ -241,6 +241,14 @@ pub struct RegionStatus {
     pub copy_at_hub: bool,
 }
 
+impl Status {
+    /// The region of the gateway that answered.
+    #[doc(hidden)]
+    pub fn home(&self) -> Option<&String> {
+        self.nodes.iter().find(|node| node.id == self.answered_by).map(|node| &node.region)
+    }
+}
+
 impl NodeStatus {
     pub fn is_alive(&self) -> bool {
         self.liveness == Liveness::Alive.as_str()

@@ -1,7 +1,5 @@
 //! Fallbacks for routes when another gateway runs an earlier release. The core's `system::compat` lists the releases.
 
-use axum::http::StatusCode;
-
 use crate::api::rules::ReplaceRules;
 use crate::config::rules;
 use crate::http::error::Failure;
@@ -41,5 +39,5 @@ pub(super) fn without_mode(request: ReplaceRules, tables: &[Table], base: u64) -
 /// Needed for every 0.1.0.
 pub(super) fn cannot_reset_baseline(node: &NodeId) -> Failure {
     let why = format!("{node} runs an older version, which cannot reset a baseline");
-    Failure::new(StatusCode::CONFLICT, "refused", why).hint("upgrade it first")
+    Failure::refused(why).hint("upgrade it first")
 }

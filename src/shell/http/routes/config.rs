@@ -45,7 +45,7 @@ impl From<ReloadError> for Failure {
     fn from(error: ReloadError) -> Self {
         match error {
             ReloadError::Stopped => AskError::Stopped.into(),
-            ReloadError::NoFile => Self::new(StatusCode::CONFLICT, "refused", error.to_string()),
+            ReloadError::NoFile => Self::refused(error.to_string()),
             ReloadError::Config(_) | ReloadError::Preflight(_) => {
                 Self::new(StatusCode::CONFLICT, "config", error.to_string())
                     .hint("the gateway keeps running with its settings; correct the file, and run this again")

@@ -8,9 +8,8 @@ use serde::Deserialize;
 use crate::api::events::{Event, EventList};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::routes::history::moment;
+use crate::http::routes::history::{moment, time};
 use crate::http::state::Api;
-use sensorctl_core::time::Wall;
 
 /// Default and maximum number of events per response.
 const LIMIT: usize = 100;
@@ -38,13 +37,8 @@ pub(super) async fn events(
 ) -> Result<Json<EventList>, Failure> {
     let now = api.node.clock().now().wall;
     api.audit.catch_up(&api.keyring.roster(), now);
-    let time = |name: &str, text: Option<String>| -> Result<Option<Wall>, Failure> {
-        let Some(text) = text else { return Ok(None) };
-        let wrong = || format!("{name}={text:?} is not a valid time; write 1h, 7d or 2026-01-31T12:00:00Z");
-        moment(&text, now).map(Some).ok_or_else(|| Failure::bad_request(wrong()))
-    };
-    let from = time("from", query.from)?;
-    let to = time("to", query.to)?;
+    let from = time("from", query.from, now)?;
+    let to = time("to", query.to, now)?;
     let is_selected = |event: &Event| {
         let at = moment(&event.time, now);
         query.since.is_none_or(|since| event.id > since)

@@ -127,8 +127,6 @@ async fn newest_global(api: &Api) -> Result<Result<Option<Document>, NodeId>, Fa
 fn across_regions(api: &Api, newest: Option<&Document>, wanted: &EstimateFilter, now: Wall) -> Vec<EstimateRow> {
     let all = newest.iter().filter_map(|document| document.header().fused.as_ref()).flat_map(|fused| &fused.estimates);
     let spanning = all.filter(|estimate| estimate.subject.region.is_none() && wanted.takes(&estimate.subject));
-    let plain =
-        |estimate: &Estimate| EstimateView { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None };
     spanning.map(|estimate| labelled(api, plain(estimate), now)).collect()
 }
 
@@ -145,8 +143,6 @@ fn at_checkpoint(
     let taken_at = header.taken_at.time.wall();
     let none = || Failure::not_found(format!("checkpoint {} carries no estimates", index.get()));
     let fused = header.fused.as_ref().ok_or_else(none)?;
-    let plain =
-        |estimate: &Estimate| EstimateView { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None };
     let selected = fused.estimates.iter().filter(|estimate| wanted.takes(&estimate.subject));
     let region = match &header.group {
         GroupId::Region(region) if explain || fused.omitted > 0 => Some(region),
@@ -193,6 +189,11 @@ fn at_checkpoint(
         })
     });
     Ok((index.get(), taken_at, listed.chain(omitted).collect()))
+}
+
+/// An estimate without its sensors' contributions.
+fn plain(estimate: &Estimate) -> EstimateView {
+    EstimateView { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None }
 }
 
 /// The row of an estimate, with its group's current label.

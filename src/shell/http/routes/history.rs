@@ -111,15 +111,16 @@ fn parse_query(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure
 
 /// The requested time range; the last hour by default.
 pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> Result<(Wall, Wall), Failure> {
-    let time = |name: &str, text: Option<String>, default: Wall| match text {
-        None => Ok(default),
-        Some(text) => moment(&text, now).ok_or_else(|| {
-            Failure::bad_request(format!("{name}={text:?} is not a valid time; write 1h, 7d or 2026-01-31T12:00:00Z"))
-        }),
-    };
-    let since = time("since", since, before(now, SINCE))?;
+    let since = time("since", since, now)?.unwrap_or(before(now, SINCE));
     // Include readings of the current millisecond.
-    Ok((since, time("until", until, Wall::from_millis(now.as_millis() + 1))?))
+    Ok((since, time("until", until, now)?.unwrap_or(Wall::from_millis(now.as_millis() + 1))))
+}
+
+/// Parses the query parameter `name` as a [`moment`], if it is given.
+pub(super) fn time(name: &str, text: Option<String>, now: Wall) -> Result<Option<Wall>, Failure> {
+    let Some(text) = text else { return Ok(None) };
+    let wrong = || format!("{name}={text:?} is not a valid time; write 1h, 7d or 2026-01-31T12:00:00Z");
+    moment(&text, now).map(Some).ok_or_else(|| Failure::bad_request(wrong()))
 }
 
 /// The aggregation spans, if any.

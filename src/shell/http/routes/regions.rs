@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use serde_json::Value;
 
 use crate::api::fleet::RegionSettings;
@@ -31,7 +30,7 @@ pub(super) async fn set(
     let first = &api.node.params().initial_voters;
     let mut others = view.regions.iter().filter(|other| other.id != id && !other.top_voters.is_empty());
     let has_other_voter = others.any(|other| roster.may_vote(&other.id, first.contains_key(&other.id)));
-    let refused = |why: &str| Err(Failure::new(StatusCode::CONFLICT, "refused", format!("region {id} {why}")));
+    let refused = |why: &str| Err(Failure::refused(format!("region {id} {why}")));
     if (votes == Some(false) || closed == Some(true)) && !has_other_voter {
         return refused("is the only one that votes, and a cluster needs one");
     }

@@ -25,24 +25,25 @@ const OFFLINE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Adds a new key beside the current one. Repeated calls before the next start yield the same key.
 pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure> {
-    let refused = |why: String| Failure::new(StatusCode::CONFLICT, "refused", why);
     let me = &api.node.params().node;
     let roster = api.keyring.roster();
     if !api.keyring.is_closed() {
-        return Err(refused("this cluster is open: its gateways' keys are not checked".to_owned()));
+        return Err(Failure::refused("this cluster is open: its gateways' keys are not checked"));
     }
     let Some(assignment) = roster.gateway(&api.keyring.key()) else {
-        return Err(refused(format!("{me} was removed from this cluster")));
+        return Err(Failure::refused(format!("{me} was removed from this cluster")));
     };
     let Some(dir) = api.node.storage().dir() else {
-        return Err(refused(format!("{me} keeps its key in memory, and has a new one after each start")));
+        return Err(Failure::refused(format!("{me} keeps its key in memory, and has a new one after each start")));
     };
     let view = api.node.view().await?;
     let off = view.members.iter().filter(|member| member.liveness != Liveness::Alive).map(|member| &member.node);
     let off = off.filter(|node| roster.keys_of(node).next().is_some()).collect();
     if let Some(lost) = would_be_lost(&roster, me, &off, api.node.clock().now().wall) {
         let why = format!("{lost} is offline, and would not know the key of any other gateway when it returns");
-        return Err(refused(why).hint(format!("start {lost} first; or, if it is gone: sensorctl remove {lost}")));
+        return Err(
+            Failure::refused(why).hint(format!("start {lost} first; or, if it is gone: sensorctl remove {lost}"))
+        );
     }
     let next = Identity::make_next(dir)
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", crate::text::chain(&error)))?;

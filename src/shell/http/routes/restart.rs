@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
@@ -53,7 +52,7 @@ pub(super) async fn restart(
     let me = &api.node.params().node;
     if api.door.program.is_none() {
         let why = format!("{me} runs in one process with others and cannot restart alone");
-        return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
+        return Err(Failure::refused(why));
     }
     if in_turn {
         let _ = take_turn(&api).await?;

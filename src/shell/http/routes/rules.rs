@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use axum::extract::State;
-use axum::http::StatusCode;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -210,7 +209,7 @@ pub(super) async fn edit(
         }
         if create && (in_effect.is_some() || all.iter().any(is_named)) {
             let why = format!("the {kind} {:?} exists already; choose another name", wanted.name());
-            return Err(Failure::new(StatusCode::CONFLICT, "refused", why));
+            return Err(Failure::refused(why));
         }
         if kind == SENSOR {
             sensor_edits::edit(&mut all, wanted.keys, &api.node.rules().get().params().sensors);
@@ -250,7 +249,7 @@ pub(super) async fn undo(
 ) -> Result<Json<RulesApplied>, Failure> {
     let change = Change::begin(&api, &caller, query).await?;
     let next = change.base.undo(change.at, change.by.clone()).ok_or_else(|| {
-        Failure::new(StatusCode::CONFLICT, "refused", "the history has no change left to undo")
+        Failure::refused("the history has no change left to undo")
             .hint("`sensorctl rules apply FILE` brings back the rules of a file")
     })?;
     change.commit(next, endpoints::UNDO_RULES).await.map(Json)

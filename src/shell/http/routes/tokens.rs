@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::{Extension, Json};
 use serde_json::Value;
 
@@ -79,7 +78,7 @@ pub(super) async fn make(
             if tokens(&roster, now).any(|(_, known, _)| known == name) {
                 let why = format!("there is a token called {name} already");
                 let hint = format!("choose another --name, or remove it first: sensorctl token rm {name}");
-                return Err(Failure::new(StatusCode::CONFLICT, "refused", why).hint(hint));
+                return Err(Failure::refused(why).hint(hint));
             }
             let addrs = params.api.iter().cloned();
             if wanted.valid_ms.is_some_and(|valid| !(1..=CLIENT_VALID_MS_MAX).contains(&valid)) {
