@@ -125,7 +125,6 @@ async fn gateways(
     own: &AccessState,
 ) -> Result<(BTreeMap<String, KeyRow>, BTreeSet<String>), CliError> {
     let mut rows: Vec<KeyRow> = own.gateways.clone();
-
     let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
     for region in regions.into_iter().filter(|region| status.home().is_none_or(|home| home != region)) {
         let response = client.of_region(status, region).get(&endpoints::ACCESS, TIMEOUT).await;

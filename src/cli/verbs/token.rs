@@ -16,7 +16,7 @@ use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_runtime::file;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{TokenRow, WantedToken};
+use sensorctl_shell::api::model::{NodeStatus, TokenRow, WantedToken};
 use sensorctl_shell::config::Span;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -127,14 +127,8 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
     let mut listed = client.get(&endpoints::TOKENS, TIMEOUT).await?;
     if listed.tokens.iter().any(|row| row.uses_left.is_none()) {
         let status = status::ask(client).await?;
-        let survey = client
-            .ask_each(
-                &status,
-                |node| node.id != status.answered_by && node.is_alive(),
-                &endpoints::TOKENS,
-                USES_TIMEOUT,
-            )
-            .await;
+        let is_asked = |node: &NodeStatus| node.id != status.answered_by && node.is_alive();
+        let survey = client.ask_each(&status, is_asked, &endpoints::TOKENS, USES_TIMEOUT).await;
         let offline = status.nodes.iter().filter(|node| !node.is_alive() && !node.has_left());
         listed.silent = offline.map(|node| node.id.clone()).chain(survey.silent.clone()).collect();
         let mut last = BTreeMap::new();

@@ -138,7 +138,6 @@ async fn guard(
         Ok(bytes) => bytes,
         Err(failure) => return failure.into_response(),
     };
-
     let request = Request::from_parts(head, Body::from(body.clone()));
     let answer = move |request: Request| {
         async move {

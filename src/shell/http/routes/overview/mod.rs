@@ -160,7 +160,6 @@ async fn add_other_regions(
         .extend(survey.silent.iter().map(|(region, why)| format!("the rooms of region {region} are missing: {why}")));
     for (region, _, theirs) in survey.answers {
         let is_in_region = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
-
         overview.rooms.retain(|room| !is_in_region(room));
         overview.rooms.extend(theirs.rooms.into_iter().filter(is_in_region));
         overview.more_rooms += theirs.more_rooms;
