@@ -49,7 +49,7 @@ const RUNTIME: Layers = &[
     &["runner"],
 ];
 
-const SHELL: Layers = &[
+const GATEWAY: Layers = &[
     &["text", "offload", "ports", "regions", "new_regions", "rekey", "time_sync", "version"],
     &["formats", "tls", "process"],
     &["api", "config", "fusion"],
@@ -96,8 +96,8 @@ fn imports_of_the_core_point_down_only() {
 }
 
 #[test]
-fn imports_of_runtime_shell_and_command_line_point_down_only() {
-    for (folder, layers) in [("runtime", RUNTIME), ("shell", SHELL), ("shell/http", HTTP), ("cli", CLI)] {
+fn imports_of_runtime_gateway_and_command_line_point_down_only() {
+    for (folder, layers) in [("runtime", RUNTIME), ("gateway", GATEWAY), ("gateway/http", HTTP), ("cli", CLI)] {
         assert_layers(folder, layers, |_, _| false);
     }
 }
@@ -106,8 +106,8 @@ fn imports_of_runtime_shell_and_command_line_point_down_only() {
 fn modules_never_import_each_other_in_a_cycle() {
     let others =
         ["values", "fusion", "core", "core/node", "sim", "lab", "cli/client", "cli/local", "cli/print", "cli/verbs"];
-    let shell = ["api", "config", "connect", "formats", "http/auth", "http/routes", "outputs", "sensors", "status"];
-    for folder in shell.map(|folder| format!("shell/{folder}")).iter().map(String::as_str).chain(others) {
+    let gateway = ["api", "config", "connect", "formats", "http/auth", "http/routes", "outputs", "sensors", "status"];
+    for folder in gateway.map(|folder| format!("gateway/{folder}")).iter().map(String::as_str).chain(others) {
         let cycles = in_cycles(imports(folder));
         assert!(cycles.is_empty(), "{folder}: {cycles:#?}");
     }

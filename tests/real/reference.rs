@@ -81,7 +81,7 @@ fn the_page_of_messages_is_current() {
         A plain webhook or a command gets these fields as one JSON object, and a `body` can use them: see [Receivers][receivers].\n\n\
         | field | holds |\n|---|---|\n"
         .to_owned();
-    for member in members(include_str!("../../src/shell/alarms/message.rs"), "struct Fields") {
+    for member in members(include_str!("../../src/gateway/alarms/message.rs"), "struct Fields") {
         let (name, _) = member.declaration.split_once(':').unwrap();
         let name = if member.is_flattened { "several".to_owned() } else { format!("`{name}`") };
         writeln!(page, "| {name} | {} |", member.comment).unwrap();

@@ -34,7 +34,7 @@ def licence_texts(name: str, folder: Path) -> list[str]:
 
 def main() -> None:
     users: dict[str, list[str]] = defaultdict(list)
-    users[(ROOT / "src/shell/http/page/vendor/LICENSE").read_text().strip()].append("uPlot")
+    users[(ROOT / "src/gateway/http/page/vendor/LICENSE").read_text().strip()].append("uPlot")
     wanted = linked()
     for package in json.loads(cargo("metadata", "--format-version=1"))["packages"]:
         name, version = package["name"], package["version"]

@@ -6,7 +6,7 @@ import { readFile } from 'node:fs/promises';
 import { basename, extname } from 'node:path';
 
 const [gateway = '127.0.0.1:7010', port = 7999] = process.argv.slice(2);
-const FOLDER = new URL('../../src/shell/http/page/', import.meta.url);
+const FOLDER = new URL('../../src/gateway/http/page/', import.meta.url);
 const KINDS = { '.html': 'text/html; charset=utf-8', '.css': 'text/css', '.js': 'text/javascript' };
 const [host, gatewayPort] = gateway.split(':');
 
