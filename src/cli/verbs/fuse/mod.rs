@@ -166,8 +166,8 @@ fn hint(estimates: &[EstimateRow]) {
         );
     } else if estimates.iter().any(is_uncalibrated) {
         eprintln!(
-            "without calibration, ± only describes how well the sensors agree: an error that they share is not in it. See \
-             `sensorctl calibrate --help`"
+            "without a reference or a calibration that states its uncertainty, ± only describes how well the sensors agree: \
+             an error that they share is not in it. See `sensorctl calibrate --help`"
         );
     }
 }
