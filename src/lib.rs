@@ -17,8 +17,10 @@
 #![warn(missing_docs)]
 
 pub mod docs;
+#[path = "root/library/mod.rs"]
 mod library;
 #[cfg(feature = "gateway")]
+#[path = "root/program/mod.rs"]
 mod program;
 
 pub use library::error::{Error, ErrorKind};

@@ -1,6 +1,7 @@
 //! `sensorctl`: see `sensorctl::cli`.
 
-mod names;
+#[path = "root/dns.rs"]
+mod dns;
 
 /// What a node holds and sends is small and very much: with the system's allocator an update costs some 30 %
 /// more processor time.
@@ -12,12 +13,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[unsafe(link_section = ".init_array.00100")]
 static SMALL_PAGES: extern "C" fn() = {
     extern "C" fn small_pages() {
-        sensorctl_shell::process::allow_large_pages(false);
+        sensorctl_shell::machine::process::allow_large_pages(false);
     }
     small_pages
 };
 
 fn main() -> std::process::ExitCode {
-    names::stay_within_program();
+    dns::stay_within_program();
     sensorctl::cli::main()
 }

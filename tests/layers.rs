@@ -50,13 +50,13 @@ const RUNTIME: Layers = &[
 ];
 
 const GATEWAY: Layers = &[
-    &["text", "offload", "ports", "regions", "new_regions", "rekey", "time_sync", "version"],
-    &["formats", "tls", "process"],
+    &["text", "offload", "version"],
+    &["formats", "tls", "machine", "membership"],
     &["api", "config", "fusion"],
     &["connect", "intake", "names", "own_address", "preflight", "spans"],
     &["alarms", "history"],
     &["status"],
-    &["events", "manager", "outputs", "sensors"],
+    &["events", "systemd", "outputs", "sensors"],
     &["reload"],
     &["http"],
     &["gateway"],

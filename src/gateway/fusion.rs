@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::regions::Regions;
+use crate::membership::regions::Regions;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate, Status, Subject};
 use sensorctl_core::fusion::groups::{GroupKey, Groups, is_meant};
 use sensorctl_core::fusion::params::Rules;

@@ -5,17 +5,12 @@
 // Helpers.
 pub mod text;
 pub mod offload;
-pub mod ports;
-pub mod regions;
-pub mod new_regions;
-pub mod rekey;
-#[doc(hidden)]
-mod time_sync;
 pub mod version;
-// Formats and the process.
+// Formats, the machine and the cluster.
 pub mod formats;
 pub mod tls;
-pub mod process;
+pub mod machine;
+pub mod membership;
 // Types of the API, settings, and live estimates.
 pub mod api;
 pub mod config;
@@ -40,7 +35,7 @@ pub mod history;
 pub mod status;
 // Tasks of a gateway.
 pub mod events;
-pub mod manager;
+pub mod systemd;
 pub mod outputs;
 pub mod sensors;
 // Runs those tasks according to the current configuration.

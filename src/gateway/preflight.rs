@@ -59,7 +59,7 @@ pub async fn check_addresses(listen: &str, api: Option<&str>, new: &NodeConfig) 
     let peer = probe("peer", &new.listen, &own_ports).await?;
     let Some(api) = &new.api_listen else { return Ok(()) };
     let api = probe("API", api, &own_ports).await?;
-    if crate::ports::overlap(peer, api) { Err(PreflightError::SamePort(api.port())) } else { Ok(()) }
+    if crate::machine::ports::overlap(peer, api) { Err(PreflightError::SamePort(api.port())) } else { Ok(()) }
 }
 
 /// The socket address that a listener on `addr` would get once `own_ports` are free.

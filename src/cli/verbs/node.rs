@@ -15,10 +15,10 @@ use crate::verbs::membership::{first, rejoin};
 use sensorctl_runtime::{task, telemetry};
 use sensorctl_shell::config::{NodeConfig, Overrides};
 use sensorctl_shell::gateway::{Gateway, StartError};
-use sensorctl_shell::manager::Manager;
+use sensorctl_shell::machine::process;
+use sensorctl_shell::machine::process::Program;
 use sensorctl_shell::own_address::OwnAddress;
-use sensorctl_shell::process;
-use sensorctl_shell::process::Program;
+use sensorctl_shell::systemd::Manager;
 
 /// How often a gateway checks whether its cluster was restored. Meanwhile it tells its neighbours.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::process::Program;
+use crate::machine::process::Program;
 
 /// Ends the API before the gateway ends. Later connections wait in the port's queue for the next process.
 #[derive(Clone, Default)]

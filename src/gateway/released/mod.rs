@@ -236,7 +236,7 @@ pub mod intake {
 }
 
 pub mod manager {
-    pub use crate::manager::Manager;
+    pub use crate::systemd::Manager;
 }
 
 pub mod outputs {
@@ -245,20 +245,20 @@ pub mod outputs {
 }
 
 pub mod ports {
-    pub use crate::ports::{hand_over, take};
+    pub use crate::machine::ports::{hand_over, take};
 }
 
 pub mod program {
+    pub use crate::machine::process::{Program, allow_large_pages, forget_earlier_children, runtime};
     pub use crate::offload::offload as aside;
-    pub use crate::process::{Program, allow_large_pages, forget_earlier_children, runtime};
 }
 
 pub mod regions {
-    pub use crate::regions::Regions;
+    pub use crate::membership::regions::Regions;
 }
 
 pub mod rekey {
-    pub use crate::rekey::{OldKey as Old, finish, identity};
+    pub use crate::membership::rekey::{OldKey as Old, finish, identity};
 }
 
 pub mod runtime {

@@ -2,7 +2,7 @@
 
 use crate::api::model::ReadingRow;
 use crate::api::rfc3339;
-use crate::regions::Regions;
+use crate::membership::regions::Regions;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;

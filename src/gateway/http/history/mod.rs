@@ -18,7 +18,7 @@ use crate::history::local::{HistoryRequest, read};
 use crate::history::merge::{PageTooShort, merge};
 use crate::http::error::Failure;
 use crate::http::state::Api;
-use crate::regions::Regions;
+use crate::membership::regions::Regions;
 use crate::spans::Spans;
 pub(super) use losses::withdraw_own_losses;
 use remote::Answers;

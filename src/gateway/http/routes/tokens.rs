@@ -15,7 +15,7 @@ use crate::http::extract::JsonBody;
 use crate::http::routes::commands::{parse, parse_region, run};
 use crate::http::routes::regions;
 use crate::http::state::Api;
-use crate::new_regions::is_removed;
+use crate::membership::new_regions::is_removed;
 use sensorctl_core::event::{Command, RefusedCommand};
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::roster::{Action, Grant, Line, Role, Roster, Setting};

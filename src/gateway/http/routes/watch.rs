@@ -22,7 +22,7 @@ use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::rows::RowWriter;
 use crate::http::signature::{Operation, Responder};
 use crate::http::state::Api;
-use crate::regions::Regions;
+use crate::membership::regions::Regions;
 use crate::status::readings::matching;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;

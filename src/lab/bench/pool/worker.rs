@@ -37,7 +37,7 @@ use sensorctl_runtime::runner::{NodeHandle, Start};
 use sensorctl_runtime::storage::{Depth, Storage};
 use sensorctl_runtime::transport::{Listener, MemoryNet};
 use sensorctl_runtime::{entropy, history, runner, task};
-use sensorctl_shell::process;
+use sensorctl_shell::machine::process;
 
 /// How long the last updates may take to reach all gateways.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);

@@ -12,7 +12,7 @@ use sensorctl_cli::context::{Context, Global};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::values;
 use sensorctl_runtime::storage::abort_on_panic;
-use sensorctl_shell::process::allow_large_pages;
+use sensorctl_shell::machine::process::allow_large_pages;
 
 const VERSION: &str = env!("PROGRAM_VERSION");
 

@@ -10,7 +10,7 @@ use std::process::Command;
 use rustix::process::{WaitOptions, wait};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::ports;
+use crate::machine::ports;
 
 /// The path of this process's executable, and the identity of the file that was there initially.
 pub struct Program {

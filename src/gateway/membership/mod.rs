@@ -1,0 +1,5 @@
+//! A gateway's place in its cluster: regions, and its key.
+
+pub mod new_regions;
+pub mod regions;
+pub mod rekey;
