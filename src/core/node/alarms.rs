@@ -138,7 +138,11 @@ impl Node {
             return;
         }
         match self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, cx.now.wall)) {
-            Some(true) => cx.reply(request, Reply::Done),
+            Some(true) => {
+                // The site may be switched off before the next tick.
+                self.tick_rules(cx);
+                cx.reply(request, Reply::Done);
+            }
             Some(false) | None => cx.refuse(request, RefusedCommand::UnknownAlarm(number)),
         }
     }

@@ -257,8 +257,9 @@ impl RuleState {
 
     /// The `@rules` entry to publish: if it has changed, or before it expires (N4).
     fn due_report(&self, topology: Topology<'_>, alerting: &mut Alerting, now: Now) -> Option<Value> {
-        // Nothing is published before the node may issue stamps.
-        topology.replication.start()?;
+        // Nothing is published before the node may issue stamps. A node that leaves lets its last report stand: senders
+        // in other regions need to know which alarms were acknowledged.
+        topology.replication.start().filter(|_| !topology.replication.is_leaving())?;
         let led = topology.committed_alarms().filter(|_| topology.is_leader());
         let mut report = RulesReport {
             number: self.set.number,
@@ -272,11 +273,12 @@ impl RuleState {
                 .filter(|it| it.last > 0 && topology.count_regions() > 1)
                 .map(Alarms::firing_handles),
             incidents: Vec::new(),
+            omitted_incidents: 0,
             resumed: led.map(|alarms| alarms.resumed.clone()).unwrap_or_default(),
             degraded: alerting.stops_heartbeat(),
         };
-        let used = Value::of(&report).as_str().len() + r#","incidents":[]"#.len();
-        report.incidents = alerting.listed_incidents(VALUE_BYTES_MAX.saturating_sub(used));
+        let used = Value::of(&report).as_str().len() + r#","incidents":[],"omitted_incidents":9999"#.len();
+        (report.incidents, report.omitted_incidents) = alerting.listed_incidents(VALUE_BYTES_MAX.saturating_sub(used));
         let key = Key::new(topology.me.node.clone(), system::channel(rules_report::CHANNEL));
         let is_due = match topology.replica().get(&key) {
             None => report != RulesReport::default(),

@@ -79,10 +79,11 @@ pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
     }
     // The alarms of a lost region are listed by their senders.
     let mut unknown = list.silent.clone();
-    unknown.retain(|region| !ringing().any(|alarm| alarm.region == *region && alarm.name == args.id));
+    unknown
+        .retain(|region| list.omitted > 0 || !ringing().any(|alarm| alarm.region == *region && alarm.name == args.id));
     if !unknown.is_empty() {
-        let why = format!("no answer from {}: alarms there are not acknowledged", unknown.join(", "));
-        return Err(CliError::unreachable(why));
+        let why = format!("no answer from {}: not all alarms there are acknowledged", unknown.join(", "));
+        return Err(CliError::unreachable(why).hint("the gateway that has sent them knows all: ask it with --node"));
     }
     if ids.is_empty() && ringing().any(|alarm| alarm.name == args.id) {
         let why = format!("{:?} rings in a region without a leader, and cannot be acknowledged yet", args.id);
@@ -160,6 +161,7 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         let one = |told: &ToldRow| match (&told.failed, &told.by) {
             (Some(why), _) => format!("{}: {why}", told.to),
             (None, Some(by)) => format!("{} by {by}", told.to),
+            (None, None) if row.silenced => format!("{}: silenced", told.to),
             (None, None) => format!("{}: no running gateway can send to it, or it is outside its hours", told.to),
         };
         row.told.iter().map(one).collect::<Vec<_>>().join(", ")

@@ -77,7 +77,7 @@ pub struct Alarms {
     pub resumed: BTreeMap<NodeId, u64>,
 }
 
-pub(super) fn is_zero(value: &u64) -> bool {
+pub(crate) fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 

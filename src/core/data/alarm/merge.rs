@@ -44,6 +44,16 @@ impl Alarms {
             }
             return None;
         }
+        // A receiver that has the start of a later alarm must not get the end of an earlier one.
+        let is_earlier =
+            |it: &&mut Alarm| it.has_subject_of(&theirs) && it.over.is_some_and(|over| over < theirs.since);
+        for ours in self.alarms.iter_mut().filter(is_earlier) {
+            let has_later = |receiver: &String| theirs.told.get(receiver).is_some_and(Delivery::is_known);
+            ours.told
+                .iter_mut()
+                .filter(|(to, it)| it.is_known() && has_later(to))
+                .for_each(|(_, it)| it.news = ours.news);
+        }
         if let Some(at) = pending {
             // The pending alarm keeps its delay if it is about something else. Only a receiver needs an end then.
             if self.alarms[at].sight.cause != theirs.sight.cause {
@@ -114,6 +124,8 @@ impl Alarm {
             // The other side has resolved this alarm and fired a new one, which nobody has acknowledged.
             self.is_unverified = true;
         }
+        // An end that the other side has sent before this start says nothing about the present.
+        self.evidence = self.evidence.max(theirs.evidence);
         if is_same {
             self.raise_revision(theirs.news);
         }
@@ -147,6 +159,7 @@ impl Alarm {
             // The sensor's gateway has ended this episode.
             self.raise_revision(theirs.news - 1);
             resolve(self, theirs.sight, theirs.evidence, now);
+            self.over = self.evidence.or(self.over);
             self.told.extend(theirs.told.into_iter().map(|(to, it)| (to, Delivery { news: self.news, ..it })));
             return;
         }
@@ -203,6 +216,20 @@ mod tests {
                 ];
                 assert_eq!(result, expected, "{start:?}, {order:?}");
             }
+        }
+    }
+
+    #[test]
+    fn an_end_at_one_receiver_is_not_sent_to_another_that_has_the_next_alarm() {
+        let agreed = Alarm { episode: Some(1), seen: Some(at(2)), ..firing(1, &[("a", 1), ("b", 1)]) };
+        let end = Alarm { state: State::Over, news: 2, evidence: Some(at(10)), seen: None, ..agreed.clone() };
+        let end = Alarm { told: firing(1, &[("b", 2)]).told, ..end };
+        let next = Alarm { episode: Some(2), evidence: Some(at(15)), ..firing(15, &[("a", 1)]) };
+        for sides in [[&end, &next], [&next, &end]] {
+            let mut alarms = Alarms { alarms: vec![agreed.clone()], last: 1, ..Alarms::default() };
+            sides.into_iter().for_each(|side| _ = alarms.merge(side.clone(), at(100)));
+            assert!(!alarms.alarms.iter().any(|it| !it.is_on() && it.told["a"].news < it.news), "{alarms:?}");
+            assert!(alarms.alarms.iter().any(|it| it.is_on() && it.seen.is_none()), "{alarms:?}");
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::incident::Incident;
+use crate::alarm::judge::is_zero;
 use crate::alarm::post::ReceiverStates;
 use crate::alarm::rule::{NAME_BYTES_MAX, Rule};
 use crate::fusion::params::{FusionParams, Rules};
@@ -50,6 +51,9 @@ pub struct RulesReport {
     /// The incidents that it asks their regions to merge, and those of lost regions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incidents: Vec<Incident>,
+    /// How many of those of lost regions did not fit.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) omitted_incidents: u64,
     /// Only from a region's leader: each gateway's last committed request to merge.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) resumed: BTreeMap<NodeId, u64>,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::alarm::about::{About, Cause};
+use crate::alarm::about::Cause;
 use crate::alarm::incident::Incident;
 use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
 use crate::alarm::look::Verdict;
@@ -125,8 +125,12 @@ impl Branch {
                     !it.is_known() && (!has_sender || self.is_ours(inputs, Some(it)))
                 };
                 let unsent = alarm.told.iter().filter(|(_, delivery)| is_unsent(delivery));
-                let incident = |to| Incident { lacks_evidence: !has_evidence, ..Incident::unsent(region, to, alarm) };
-                incidents.extend(unsent.map(|(to, _)| incident(to)));
+                for (to, _) in unsent {
+                    let mut incident =
+                        Incident { lacks_evidence: !has_evidence, ..Incident::unsent(region, to, alarm) };
+                    incident.alarm.over = incident.alarm.over.or(restart_of_subject(inputs, alarm));
+                    incidents.push(incident);
+                }
             }
         }
         incidents
@@ -135,16 +139,18 @@ impl Branch {
 
 /// Whether a broken link cannot explain an alarm. A minority may only be cut off from the others.
 pub(super) fn has_evidence(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
-    let About { gateway, group, .. } = &alarm.about;
     match alarm.violation().cause {
-        Some(Cause::Above | Cause::Below) => group.is_some() || alarm.episode.is_some(),
+        Some(Cause::Above | Cause::Below) => alarm.about.group.is_some() || alarm.episode.is_some(),
         Some(Cause::Disagree | Cause::Unhealthy) => true,
-        Some(Cause::Lost) => {
-            let info = gateway.as_deref().and_then(|name| inputs.info(&NodeId::new(name).ok()?));
-            info.is_some_and(|info| alarm.since < info.start.wall())
-        }
+        Some(Cause::Lost) => restart_of_subject(inputs, alarm).is_some(),
         _ => is_own_absence(inputs, alarm),
     }
+}
+
+/// When the gateway that an alarm reports as lost has started again. Its outage has ended by then.
+pub(super) fn restart_of_subject(inputs: &Inputs<'_>, alarm: &Alarm) -> Option<Wall> {
+    let gateway = alarm.about.gateway.as_deref().filter(|_| alarm.violation().cause == Some(Cause::Lost))?;
+    Some(inputs.info(&NodeId::new(gateway).ok()?)?.start.wall()).filter(|start| alarm.since < *start)
 }
 
 /// Whether an alarm is about a sensor of this gateway that gives no value.

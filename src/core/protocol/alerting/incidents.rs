@@ -6,7 +6,7 @@
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::about::About;
@@ -14,12 +14,13 @@ use crate::alarm::incident::Incident;
 use crate::alarm::judge::{Alarm, Ending, State};
 use crate::alarm::merge::HANDOVER;
 use crate::alarm::post::Notification;
-use crate::alerting::branch::has_evidence;
+use crate::alerting::branch::{has_evidence, restart_of_subject};
 use crate::alerting::evaluator::UNCONFIRMED_AFTER;
 use crate::alerting::listing::Room;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::{NodeId, RegionId};
 use crate::ledger::epoch::ALARM_SPAN;
+use crate::ledger::rules_report::RulesReport;
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
@@ -29,7 +30,7 @@ const INCIDENTS_MAX: usize = 4096;
 /// Up to this many, each change is stored at once. Beyond that it waits for the next tick.
 const STORED_AT_ONCE_MAX: usize = 32;
 /// Maximum total size of the incidents in a report, in bytes.
-const LISTED_BYTES_MAX: usize = 16 * 1024;
+const LISTED_BYTES_MAX: usize = 32 * 1024;
 /// Delay of the request for a possibly superseded notification. A further notification makes it unnecessary.
 const NEXT_WITHIN: Duration = Duration::from_secs(60);
 
@@ -45,6 +46,8 @@ pub(super) struct Incidents {
     postponed: BTreeMap<IncidentKey, Mono>,
     /// Since when each region with an open incident has had no live gateway.
     lost_since: BTreeMap<RegionId, Mono>,
+    /// The regions whose alarms this gateway repeats and escalates.
+    pub lost: BTreeSet<RegionId>,
     /// The last time at which this region had no leader.
     leaderless_at: Mono,
     last_request: u64,
@@ -117,6 +120,8 @@ impl Incidents {
             epoch: if is_doubtful { None } else { number.map(|number| number / ALARM_SPAN) },
             // The owner of an alarm with a number may have ended it meanwhile.
             may_be_overtaken: is_doubtful && !notification.id.is_empty(),
+            is_region_lost: state == State::Ringing
+                && notification.region.as_ref().is_some_and(|it| self.lost.contains(it)),
             ..incident_of(home, notification)
         };
         // An offline site cannot withdraw its request. So this may be a duplicate, whose receipt the site has not
@@ -173,7 +178,10 @@ impl Incidents {
             if incident.epoch >= Some(epoch) || self.postponed.contains_key(key) {
                 return true;
             }
-            incident.lacks_evidence = incident.lacks_evidence && !has_evidence(inputs, &incident.alarm);
+            if incident.lacks_evidence && has_evidence(inputs, &incident.alarm) {
+                incident.lacks_evidence = false;
+                incident.alarm.over = incident.alarm.over.or(restart_of_subject(inputs, &incident.alarm));
+            }
             if incident.lacks_evidence {
                 // A gateway that has restarted may be yet to say so.
                 let waits = now.mono < self.leaderless_at + HANDOVER;
@@ -217,7 +225,7 @@ impl Incidents {
                 let since = earlier.get(&incident.region).copied().unwrap_or(now.mono);
                 self.lost_since.insert(incident.region.clone(), since);
                 let is_member = || inputs.cluster.regions(now.wall).contains_key(&incident.region);
-                !incident.has_ended && since + UNCONFIRMED_AFTER <= now.mono && is_member()
+                !incident.has_ended && (incident.is_region_lost || since + UNCONFIRMED_AFTER <= now.mono) && is_member()
             };
         }
     }
@@ -232,23 +240,34 @@ impl Incidents {
     }
 
     /// The oldest requests of each region, in order, and then its other incidents if it is lost. The limited space is
-    /// filled round-robin by region, so that a dead region does not block the others.
-    pub(super) fn listed(&self, bytes: usize) -> Vec<Incident> {
+    /// filled round-robin by region, so that a dead region does not block the others. Returns too how many of a lost
+    /// region's alarms did not fit.
+    pub(super) fn listed(&self, bytes: usize) -> (Vec<Incident>, u64) {
         let mut listed: Vec<&Incident> = self.listable().collect();
         listed.sort_by_key(|it| (&it.region, it.request.is_none(), it.request));
         let regions = listed.chunk_by(|a, b| a.region == b.region);
         let mut ranked: Vec<_> = regions.flat_map(|of_region| of_region.iter().enumerate()).collect();
         ranked.sort_by_key(|(rank, it)| (*rank, Reverse(it.request)));
-        Room(LISTED_BYTES_MAX.min(bytes)).fill(ranked.into_iter().map(|(_, it)| *it))
+        let fitting = Room(LISTED_BYTES_MAX.min(bytes)).fill(ranked.iter().map(|(_, it)| **it));
+        let omitted = ranked[fitting.len()..].iter().filter(|(_, it)| it.is_region_lost).count();
+        (fitting, omitted as u64)
     }
 
-    /// What this gateway has to list, and what the live others list. An outpost's acknowledgements do not count.
+    /// What this gateway has to list, and what the others list, also if they have died since. An outpost's
+    /// acknowledgements do not count.
     pub(super) fn of_all_gateways<'a>(&self, inputs: &'a Inputs<'_>) -> Vec<(&'a NodeId, Incident)> {
         let mut all: Vec<_> = self.listable().map(|incident| (inputs.me(), incident.clone())).collect();
-        for (writer, report) in inputs.reports_with("incidents").filter(|(writer, _)| *writer != inputs.me()) {
+        for (writer, written, report) in inputs.reports_with("incidents").filter(|(writer, ..)| *writer != inputs.me())
+        {
             let is_outpost = inputs.roster.outposts().any(|it| it == writer);
+            // A dead sender cannot take back that a region is lost.
+            let mut was_back = BTreeMap::new();
             for mut incident in report.incidents {
                 incident.alarm.seen.take_if(|_| is_outpost);
+                if incident.is_region_lost && !inputs.is_alive(writer) {
+                    let has_run = || inputs.has_run_since(&incident.region, written);
+                    incident.is_region_lost = !*was_back.entry(incident.region.clone()).or_insert_with(has_run);
+                }
                 all.push((writer, incident));
             }
         }
@@ -291,18 +310,18 @@ fn key_of(incident: &Incident) -> IncidentKey {
 fn last_merged(inputs: &Inputs<'_>) -> BTreeMap<RegionId, u64> {
     let reports = inputs.reports_with("resumed");
     let mut merged: Vec<_> =
-        reports.filter_map(|(node, it)| Some((*it.resumed.get(inputs.me())?, inputs.info(node)?.region))).collect();
+        reports.filter_map(|(node, _, it)| Some((*it.resumed.get(inputs.me())?, inputs.info(node)?.region))).collect();
     merged.sort();
     merged.into_iter().map(|(id, region)| (region, id)).collect()
 }
 
-/// For the regions that report it, whether each firing alarm is acknowledged, by its handle.
+/// For the regions that report it, whether each firing alarm is acknowledged, by its handle. The newest report counts,
+/// and that of a live gateway before any other.
 fn firing_by_region(inputs: &Inputs<'_>) -> BTreeMap<RegionId, BTreeMap<u32, bool>> {
-    let mut regions = BTreeMap::<_, BTreeMap<_, _>>::new();
-    for (node, report) in inputs.reports_with("firing") {
-        if let Some((firing, info)) = report.firing.zip(inputs.info(node)) {
-            regions.entry(info.region).or_default().extend(firing);
-        }
-    }
-    regions
+    let mut reports: Vec<_> = inputs.reports_with("firing").collect();
+    reports.sort_by_key(|(node, written, _)| (inputs.is_alive(node), *written));
+    let firing = |(node, _, report): (_, _, RulesReport)| {
+        Some((inputs.info(node)?.region, report.firing?.into_iter().collect()))
+    };
+    reports.into_iter().filter_map(firing).collect()
 }

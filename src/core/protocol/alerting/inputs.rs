@@ -167,11 +167,18 @@ impl Inputs<'_> {
         alarms.route_where(&senders, &reports.collect(), is_due, now);
     }
 
-    /// The reports of live gateways that may have a field. Most have none of those that alerting reads, and are not decoded.
-    pub(super) fn reports_with<'a>(&'a self, field: &'a str) -> impl Iterator<Item = (&'a NodeId, RulesReport)> {
+    /// The reports that may have a field, each with its time. Most have none of the fields that alerting reads, and are
+    /// not decoded.
+    pub(super) fn reports_with<'a>(&'a self, field: &'a str) -> impl Iterator<Item = (&'a NodeId, Wall, RulesReport)> {
         let reports = self.replica.of_channel(RulesReport::NAME);
-        let reports = reports.filter(move |(node, entry)| entry.value.as_str().contains(field) && self.is_alive(node));
-        reports.filter_map(|(node, entry)| Some((node, entry.value.read().ok()?)))
+        let reports = reports.filter(move |(_, entry)| entry.value.as_str().contains(field));
+        reports.filter_map(|(node, entry)| Some((node, entry.stamp.wall(), entry.value.read().ok()?)))
+    }
+
+    /// Whether a gateway of a region has written an entry after this time.
+    pub(super) fn has_run_since(&self, region: &RegionId, time: Wall) -> bool {
+        let mut members = self.replica.system_values::<NodeInfo>().filter(|(_, info)| info.region == *region);
+        members.any(|(node, _)| self.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > time))
     }
 
     /// Takes the newest rules and receivers into `alarms`. Those of a dead gateway stay until it is removed (W1).

@@ -122,6 +122,7 @@ impl Alerting {
     fn dispatch(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
         let is_sender = inputs.has_other_regions && !inputs.params.alarms.sends.is_empty();
         let lost = if is_sender { self.lost_regions(inputs, cx.now.wall) } else { BTreeMap::new() };
+        self.incidents.lost = lost.keys().cloned().collect();
         self.dispatcher.tick(
             cx,
             inputs,
@@ -262,8 +263,9 @@ impl Alerting {
         self.incidents.open_at(receiver)
     }
 
-    /// The incidents that this gateway lists for the others, in at most this many bytes.
-    pub(crate) fn listed_incidents(&self, bytes: usize) -> Vec<Incident> {
+    /// The incidents that this gateway lists for the others, in at most this many bytes, and how many alarms of
+    /// lost regions did not fit.
+    pub(crate) fn listed_incidents(&self, bytes: usize) -> (Vec<Incident>, u64) {
         self.incidents.listed(bytes)
     }
 

@@ -54,7 +54,7 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
     }
     let Some(linked) = LinkSigner::new(api.keyring.identity()).verify(token) else { return invalid() };
     let rows = match alarms::of_lost_region(api, &linked.region).await {
-        Some(rows) => rows,
+        Some((rows, _)) => rows,
         None => match alarms::of_region(api, &linked.region).await {
             Some(list) => list.alarms,
             None => return unavailable(),

@@ -80,7 +80,9 @@ async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
         }
         list.silent = others.silent_names();
         for (region, _) in &others.silent {
-            list.alarms.extend(of_lost_region(api, region).await.into_iter().flatten());
+            let (rows, omitted) = of_lost_region(api, region).await.unwrap_or_default();
+            list.alarms.extend(rows);
+            list.omitted = list.omitted.saturating_add(omitted);
         }
         for (_, _, theirs) in others.answers {
             list.alarms.extend(theirs.alarms);
@@ -112,10 +114,11 @@ fn of_own_region() -> Call<AlarmList> {
     endpoints::ALARMS.with("here", true)
 }
 
-/// The firing alarms of a region in which no gateway runs, as their senders know them. `None` if there are none.
-pub(super) async fn of_lost_region(api: &Api, region: &RegionId) -> Option<Vec<AlarmRow>> {
+/// The firing alarms of a region in which no gateway runs, as their senders list them, and how many they leave out.
+/// `None` if there are none.
+pub(super) async fn of_lost_region(api: &Api, region: &RegionId) -> Option<(Vec<AlarmRow>, u64)> {
     let table = api.node.inspect(|node, now| node.alarms_of_lost_regions(now.wall)).await.ok()?.remove(region)?;
-    Some(table.alarms.iter().map(|alarm| row(alarm, region, false, true)).collect())
+    Some((table.alarms.iter().map(|alarm| row(alarm, region, false, true)).collect(), table.omitted))
 }
 
 fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {

@@ -56,9 +56,19 @@ fn the_alarm_of_a_dead_site_is_acknowledged_on_any_gateway_and_the_site_learns_o
 }
 
 #[test]
-fn an_alarm_that_was_acknowledged_stays_so_when_its_site_dies() {
+fn the_alarm_of_a_dead_site_escalates_although_its_sender_dies_too() {
+    let mut fleet = site_with_an_alarm();
+    fleet.world.kill("shop-1");
+    fleet.world.pass(SECONDS(40));
+    fleet.world.kill("gw-1");
+    assert_eq!(fleet.received(150), ["boss Ringing"]);
+}
+
+#[test]
+fn an_alarm_that_was_acknowledged_stays_so_when_its_site_shuts_down() {
     let mut fleet = site_with_an_alarm();
     fleet.world.ask("shop-1", Command::SeeAlarm { number: 1 });
+    fleet.world.queue.push_back(("shop-1".into(), Event::Leave));
     fleet.world.pass(SECONDS(5));
     fleet.world.kill("shop-1");
     fleet.restart("gw-1");

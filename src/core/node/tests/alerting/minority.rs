@@ -237,9 +237,7 @@ fn a_lost_majority_is_reported_although_the_receiver_failed_until_it_was_back() 
     fleet.restart("gw-3");
     fleet.world.pass(SECONDS(20));
     fleet.world.failing.clear();
-    let mut causes = fleet.causes(40);
-    causes.sort_by_key(|(cause, _)| cause.is_some());
-    assert_eq!(causes, [(None, None), (None, None), (Some(Cause::Lost), None), (Some(Cause::Lost), None)]);
+    assert_eq!(fleet.causes(40), [(Some(Cause::Lost), Some(Ending::Past)); 2]);
 }
 
 #[test]
@@ -440,4 +438,30 @@ fn the_delay_of_a_group_goes_on_through_a_lost_majority_and_its_return() {
     fleet.restart("gw-2");
     assert_eq!(fleet.states(18), []);
     assert_eq!(fleet.states(6), [State::Ringing]);
+}
+
+#[test]
+fn the_next_leader_learns_of_an_end_although_the_gateway_that_sent_it_has_died() {
+    let mut fleet = Fleet::with(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2", "shop-3"])], warm(), |params| {
+        params.retain = SECONDS(3600);
+        params.alarms.sends = BTreeSet::from_iter(params.node.as_str().starts_with("shop").then(|| "duty".to_owned()));
+    });
+    fleet.put("shop-1", 9.0);
+    assert_eq!(fleet.states(5), [State::Ringing]);
+    for node in ["shop-1", "shop-2", "shop-3"] {
+        fleet.world.ask(node, Command::SeeAlarm { number: 1 });
+    }
+    fleet.world.pass(SECONDS(3));
+    ["shop-2", "shop-3"].iter().for_each(|node| fleet.world.kill(node));
+    fleet.world.pass(SECONDS(16));
+    fleet.put("shop-1", 1.0);
+    assert_eq!(fleet.states(5), [State::Over]);
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.put("shop-1", 13.0);
+    fleet.world.pass(SECONDS(5));
+    fleet.world.kill("shop-1");
+    fleet.world.failing.clear();
+    ["shop-2", "shop-3"].iter().for_each(|node| fleet.restart(node));
+    assert_eq!(fleet.states(60).last(), Some(&State::Ringing));
+    assert_eq!(fleet.seen_at("shop-2"), [false]);
 }
