@@ -28,7 +28,8 @@ def rules_file(nodes: list[dict[str, str]], limit: float) -> str:
     tables = []
     for n, node in enumerate(nodes):
         for room in (f"room-{n}-{number}" for number in range(ROOMS)):
-            tables.append(table("fusion.group", name=room, label=f"Cold {room}", regions=[node["region"]], channels=[f"{room}/*/temp"]))
+            channels = [f"{room}/*/temp"]
+            tables.append(table("fusion.group", name=room, label=f"Cold {room}", regions=[node["region"]], channels=channels))
             tables.append(table("alarm", name=f"{room} is warm", group=room, quantity="temp", above=limit if n == 0 else 8.0))
             tables += (
                 table("fusion.sensor", sensors=f"{node['id']}:{room}/p{probe}/temp", offset=year / 10, date=f"202{year}-01-31")
@@ -64,7 +65,8 @@ def main(program: str, regions: int = 40, each: int = 13) -> None:
 
         def wait_until_healthy() -> None:
             deadline = time.monotonic() + START_TIMEOUT_S
-            while run("status", check=False):
+            # The founders are healthy before the others have started.
+            while f"{regions * each} gateways in" not in (folder / "log").read_text() or run("status", check=False):
                 assert cluster.poll() is None and time.monotonic() < deadline, (folder / "log").read_text()[-2000:]
                 time.sleep(2)
 
@@ -73,8 +75,9 @@ def main(program: str, regions: int = 40, each: int = 13) -> None:
                 channels = [f"room-{n}-{room}/p{probe}/temp" for room in range(ROOMS) for probe in range(PROBES)]
                 request(node, "/v1/readings", [{"channel": channel, "value": 4.0, "unit": "°C"} for channel in channels])
 
-        command = [program, "cluster", "start", "--in-process", "--regions", str(regions), "--nodes", str(each), "--base-port", "24000"]
-        cluster = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=(folder / "log").open("w"))
+        shape = ["--regions", str(regions), "--nodes", str(each)]
+        command = [program, "cluster", "start", "--in-process", *shape, "--base-port", "24000"]
+        cluster = subprocess.Popen(command, stdout=(folder / "log").open("w"), stderr=subprocess.STDOUT)
         try:
             measure("start", wait_until_healthy)
             nodes += (tomllib.loads(file.read_text())["node"] for file in sorted(folder.glob("clusters/*/nodes/*/node.toml")))
