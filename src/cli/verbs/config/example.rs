@@ -26,48 +26,54 @@ pub(super) struct ExampleArgs {
 struct Example {
     name: &'static str,
     about: &'static str,
-    files: &'static [(&'static str, &'static str)],
+    files: &'static [(&'static str, &'static [u8])],
 }
+
+/// It is written beside its configuration, and never printed.
+const RECORDING: &str = "office.csv.gz";
 
 const EXAMPLES: &[Example] = &[
     Example {
         name: "node",
         about: "one gateway: every setting with its default",
-        files: &[("node.toml", include_str!("../../configs/node.toml"))],
+        files: &[("node.toml", include_bytes!("../../configs/node.toml"))],
     },
     Example {
         name: "three-machines",
         about: "three gateways on three machines: a file for each",
         files: &[
-            ("gw-1.toml", include_str!("../../configs/three-machines/gw-1.toml")),
-            ("gw-2.toml", include_str!("../../configs/three-machines/gw-2.toml")),
-            ("gw-3.toml", include_str!("../../configs/three-machines/gw-3.toml")),
+            ("gw-1.toml", include_bytes!("../../configs/three-machines/gw-1.toml")),
+            ("gw-2.toml", include_bytes!("../../configs/three-machines/gw-2.toml")),
+            ("gw-3.toml", include_bytes!("../../configs/three-machines/gw-3.toml")),
         ],
     },
     Example {
         name: "demo",
         about: "a simulated site with rooms and an alarm, which `cluster start --demo` starts",
-        files: &[("demo.toml", include_str!("../../configs/demo.toml"))],
+        files: &[("demo.toml", include_bytes!("../../configs/demo.toml"))],
     },
     Example {
         name: "flat-3",
         about: "a local cluster of three gateways, which `cluster start` starts by default",
-        files: &[("flat-3.toml", include_str!("../../configs/flat-3.toml"))],
+        files: &[("flat-3.toml", include_bytes!("../../configs/flat-3.toml"))],
     },
     Example {
         name: "regions-3x3",
         about: "a local cluster of three regions with three gateways each",
-        files: &[("regions-3x3.toml", include_str!("../../configs/regions-3x3.toml"))],
+        files: &[("regions-3x3.toml", include_bytes!("../../configs/regions-3x3.toml"))],
     },
     Example {
         name: "lab-replay",
         about: "a local cluster that replays the recorded sensors of an office",
-        files: &[("lab-replay.toml", include_str!("../../configs/lab-replay.toml"))],
+        files: &[
+            ("lab-replay.toml", include_bytes!("../../configs/lab-replay.toml")),
+            (RECORDING, include_bytes!("../../configs/office.csv.gz")),
+        ],
     },
     Example {
         name: "grafana-dashboard",
         about: "a Grafana dashboard for the gateways' Prometheus metrics",
-        files: &[("grafana-dashboard.json", include_str!("../../configs/grafana-dashboard.json"))],
+        files: &[("grafana-dashboard.json", include_bytes!("../../configs/grafana-dashboard.json"))],
     },
 ];
 
@@ -79,7 +85,7 @@ pub(super) fn run(args: ExampleArgs) -> Result<(), CliError> {
     })?;
     match (args.folder, example.files) {
         (Some(folder), files) => write(files, &folder, args.force),
-        (None, [(_, content)]) => Ok(std::io::stdout().write_all(content.as_bytes())?),
+        (None, [(_, content)] | [(_, content), (RECORDING, _)]) => Ok(std::io::stdout().write_all(content)?),
         (None, files) => {
             Err(CliError::usage(format!("{name} has {} files: say which folder to write them to", files.len()))
                 .hint(format!("`sensorctl config example {name} .` writes them here")))
@@ -99,7 +105,7 @@ fn list() -> Result<(), CliError> {
 }
 
 /// Writes all files or none: checks for existing files before writing any.
-fn write(files: &[(&str, &str)], folder: &Path, force: bool) -> Result<(), CliError> {
+fn write(files: &[(&str, &[u8])], folder: &Path, force: bool) -> Result<(), CliError> {
     let paths: Vec<PathBuf> = files.iter().map(|(name, _)| folder.join(name)).collect();
     if let Some(path) = paths.iter().find(|path| path.exists() && !force) {
         return Err(CliError::failed(format!("{} exists already", path.display()))
@@ -139,11 +145,8 @@ mod tests {
         let configs = Path::new(env!("CARGO_MANIFEST_DIR")).join("configs");
         let entries = fs::read_dir(configs).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
         for name in entries.filter(|name| name != "scenarios") {
-            let name = name.trim_end_matches(".toml").trim_end_matches(".json");
-            assert!(
-                EXAMPLES.iter().any(|example| example.name == name),
-                "{name} cannot be written by `config example`"
-            );
+            let is_it = |it: &Example| it.name == name || it.files.iter().any(|(file, _)| *file == name);
+            assert!(EXAMPLES.iter().any(is_it), "{name} cannot be written by `config example`");
         }
     }
 }
