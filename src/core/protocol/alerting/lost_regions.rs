@@ -3,6 +3,7 @@
 //! Their senders list them as incidents. Every gateway makes the same tables of those, so the alarms repeat, escalate
 //! and can be acknowledged. A table has no state of its own: a message that was sent changes an incident.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +17,9 @@ use crate::time::Wall;
 
 /// The table of each lost region. An alarm that was never agreed has its handle for a number.
 pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: Wall) -> BTreeMap<RegionId, Alarms> {
-    let mut open: Vec<_> = listed.iter().filter(|(_, incident)| incident.is_region_lost).collect();
+    // The other senders take a moment to withdraw their incidents when a region is back.
+    let live = LazyCell::new(|| inputs.live_regions());
+    let mut open: Vec<_> = listed.iter().filter(|(_, it)| it.is_region_lost && !live.contains(&it.region)).collect();
     open.sort_by_key(|(_, incident)| Reverse((incident.alarm.rang, incident.alarm.news)));
     let mut tables = BTreeMap::<RegionId, Alarms>::new();
     for (writer, incident) in open {

@@ -37,7 +37,9 @@ fn the_alarm_of_a_dead_site_repeats_escalates_and_ends_when_the_site_is_back() {
     assert_eq!(fleet.received(50), ["boss Ringing"]);
     assert_eq!(fleet.received(50), ["boss Ringing", "duty Ringing"]);
     fleet.restart("shop-1");
-    assert!(fleet.received(20).len() <= 2, "the site may send what is overdue before it hears of the hub");
+    fleet.world.pass(SECONDS(20));
+    assert!(fleet.world.told.len() <= 2, "the site may send what is overdue at once: {:?}", fleet.world.told);
+    fleet.world.told.clear();
     fleet.put("shop-1", 1.0);
     assert_eq!(fleet.received(300), ["boss Over", "duty Over"]);
 }
