@@ -1,6 +1,7 @@
 //! What all handlers share.
 
 use std::ops::Deref;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use axum::body::Body;
 use axum::http::header::EXPECT;
 use axum::http::request;
 use axum::response::Response;
+use tokio::sync::Semaphore;
 
 use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
@@ -29,7 +31,8 @@ use crate::tls::certificate::CertificateFile;
 use sensorctl_core::roster::Role;
 use sensorctl_runtime::access::Keyring;
 use sensorctl_runtime::runner::NodeHandle;
-use std::path::PathBuf;
+
+const HISTORY_QUERIES_MAX: usize = 256;
 
 /// Interval for polling for changes to record.
 const RECORDS_INTERVAL: Duration = Duration::from_secs(3);
@@ -57,6 +60,8 @@ pub struct Parts {
     pub(super) links: Arc<Links>,
     pub(super) tls: Arc<Tls>,
     pub(super) past: ChartCache,
+    /// Permits for the history queries in flight. A query of a whole fleet takes one at each gateway that it asks.
+    pub(super) history_queries: Arc<Semaphore>,
     pub(super) events: Events,
     pub(super) door: Shutdown,
     tasks: OnceLock<Weak<Tasks>>,
@@ -115,6 +120,7 @@ impl Api {
             links: Arc::default(),
             tls,
             past: ChartCache::default(),
+            history_queries: Arc::new(Semaphore::new(HISTORY_QUERIES_MAX)),
             events,
             door,
             tasks: OnceLock::new(),

@@ -27,9 +27,8 @@ use sensorctl_core::coverage;
 use sensorctl_core::id::NodeId;
 use sensorctl_runtime::task;
 
-/// Limits per process on queries that read concurrently, and on all queries in flight.
+/// The limit per process on queries that read concurrently.
 static READERS: Semaphore = Semaphore::const_new(2);
-static QUEUE: Semaphore = Semaphore::const_new(256);
 
 /// A page of the requested history; with `here`, only locally stored data.
 pub(super) async fn page(api: &Api, requested: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
@@ -47,7 +46,8 @@ pub(super) async fn page(api: &Api, requested: HistoryRequest, here: bool) -> Re
 
 /// Like `page`, but treats each gateway as if it had always been in its current region.
 async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
-    let _queued = QUEUE
+    let _queued = api
+        .history_queries
         .try_acquire()
         .map_err(|_| Failure::busy("too many history queries are queued").hint("ask again in a second"))?;
     // Hold the permit only for the local read, not while querying other gateways: they may be waiting for this one.
