@@ -296,7 +296,7 @@ impl Alarm {
     }
 
     /// Whether the alarm has ended, and a receiver knows only that it fired.
-    fn owes_end(&self) -> bool {
+    pub(super) fn owes_end(&self) -> bool {
         !self.is_on() && self.told.values().any(|delivery| delivery.is_known() && delivery.news < self.news)
     }
 

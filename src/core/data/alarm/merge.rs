@@ -24,7 +24,10 @@ impl Alarms {
             (State::Waiting, Some(at), None) if theirs.continues_as(&self.alarms[at], now) => {
                 self.alarms[at].since = self.alarms[at].since.min(theirs.since);
             }
-            (State::Ringing, _, Some(at)) => self.alarms[at].unite(theirs, now),
+            (State::Ringing, _, Some(at)) => {
+                let follows_end = self.alarms.iter().any(|it| it.has_subject_of(&theirs) && it.owes_end());
+                self.alarms[at].unite(theirs, follows_end, now);
+            }
             (State::Ringing, pending, None) => return self.adopt_firing(theirs, pending, now),
             (State::Over, _, Some(at)) if is_end_delivered => self.alarms[at].unite_with_end(theirs, now),
             (State::Over, ..) if !is_end_delivered => self.adopt_ended(theirs, active, now),
@@ -99,6 +102,10 @@ impl Alarm {
         self.rule == other.rule && self.about == other.about
     }
 
+    fn is_known(&self) -> bool {
+        self.told.values().any(Delivery::is_known)
+    }
+
     /// Whether `ours` stands for the same condition as this alarm of the other side, and not for a later one.
     fn continues_as(&self, ours: &Self, now: Wall) -> bool {
         let is_same = match self.episode.zip(ours.episode) {
@@ -108,15 +115,16 @@ impl Alarm {
         is_same && self.sight.cause == ours.sight.cause && ours.problems.is_subset(&self.problems)
     }
 
-    /// Whether this ended alarm will close `theirs` at its receivers. An end that they already have may have come first.
+    /// Whether this ended alarm will close `theirs` at its receivers. An end that they already have may have come first,
+    /// and a message about the past closes nothing.
     fn is_unsent_end_of(&self, theirs: &Self) -> bool {
-        let is_same = self.rang == theirs.rang;
+        let is_same = self.rang == theirs.rang && (self.ended != Some(Ending::Past) || !theirs.is_known());
         let lacks_end = |receiver| self.told.get(receiver).map_or(is_same, |it: &Delivery| it.news < self.news);
         (is_same || (self.last_wrong.is_some() && self.over >= Some(theirs.since))) && theirs.told.keys().all(lacks_end)
     }
 
-    /// Both sides fire.
-    fn unite(&mut self, theirs: Self, now: Wall) {
+    /// Both sides fire. With `follows_end`, this table is yet to send the end of an earlier alarm about the subject.
+    fn unite(&mut self, theirs: Self, follows_end: bool, now: Wall) {
         let is_same = self.rang == theirs.rang;
         if theirs.seen.is_some() && theirs.continues_as(self, now) {
             self.seen = self.seen.max(theirs.seen);
@@ -132,10 +140,13 @@ impl Alarm {
         for (receiver, their) in theirs.told {
             let delivery = self.told.entry(receiver).or_default();
             delivery.at = delivery.at.or(their.at);
-            delivery.news = delivery.news.max(if is_same { their.news } else { 0 });
+            // This table sends its own start, since it may have sent an earlier end after the other side's start.
+            if is_same && delivery.news > 0 {
+                delivery.news = delivery.news.max(their.news);
+            }
         }
         // A receiver gets the number of this alarm by one more message, unless somebody has acknowledged it.
-        if self.seen.is_some() {
+        if self.seen.is_some() && !follows_end {
             self.told.values_mut().filter(|it| it.news == 0 && it.is_known()).for_each(|it| it.news = self.news);
         }
     }
@@ -231,6 +242,22 @@ mod tests {
             assert!(!alarms.alarms.iter().any(|it| !it.is_on() && it.told["a"].news < it.news), "{alarms:?}");
             assert!(alarms.alarms.iter().any(|it| it.is_on() && it.seen.is_none()), "{alarms:?}");
         }
+    }
+
+    #[test]
+    fn a_receiver_that_has_the_start_gets_an_end_and_not_only_a_message_about_the_past() {
+        let past = Alarm { state: State::Over, ended: Some(Ending::Past), over: Some(at(5)), ..firing(1, &[("a", 0)]) };
+        let mut alarms = Alarms::default();
+        alarms.merge(past, at(6));
+        assert!(alarms.merge(firing(1, &[("a", 1)]), at(7)).is_some());
+    }
+
+    #[test]
+    fn a_start_that_the_other_side_has_sent_is_sent_again_after_an_earlier_end() {
+        let ended = Alarm { state: State::Over, over: Some(at(5)), news: 2, ..firing(1, &[("a", 1)]) };
+        let mut alarms = Alarms { alarms: vec![ended, firing(10, &[("a", 0)])], ..Alarms::default() };
+        alarms.merge(Alarm { seen: Some(at(15)), ..firing(10, &[("a", 1)]) }, at(20));
+        assert_eq!(alarms.alarms[1].told["a"].news, 0);
     }
 
     #[test]
