@@ -130,9 +130,14 @@ impl Evaluator {
         }
         self.recent.expire(cx.now.mono);
         inputs.update_configs(alarms);
-        merge(alarms, inputs, incidents, &self.presence, cx.now.wall);
+        let before_merge = alarms.last;
+        merge(alarms, inputs, incidents, cx.now.wall);
         let rules = rules_here(inputs, alarms);
         self.presence.survey(cx.now, inputs, &rules, alarms, facts);
+        if alarms.last > before_merge {
+            // The rule's other receivers may lack a merged alarm, and the next evaluation may end it.
+            route(alarms, inputs, &self.presence, before_merge, cx.now.wall);
+        }
         if rules.is_empty() && alarms.alarms.is_empty() {
             alarms.units.clear();
             self.flaws = None;
@@ -254,11 +259,10 @@ impl Evaluator {
 }
 
 /// Merges the alarms that gateways have carried over from before a restore, and their incidents (W13).
-fn merge(alarms: &mut Alarms, inputs: &Inputs<'_>, incidents: &Incidents, presence: &Presence, now: Wall) {
+fn merge(alarms: &mut Alarms, inputs: &Inputs<'_>, incidents: &Incidents, now: Wall) {
     // An alarm would end at once without its rule. The first document of an epoch has none.
     let awaits_rules = now < inputs.started + RULES_WITHIN
         || inputs.index.is_none_or(|index| index.epoch() > 0 && index == index.epoch_start());
-    let last = alarms.last;
     for (node, _) in inputs.replica.of_channel(&carried::channel(0)) {
         if inputs.leadership == Leadership::Own && !inputs.cluster.is_remote(node) {
             let entries = (0..).map_while(|index| inputs.entry(node, &carried::channel(index))?.value.read().ok());
@@ -276,10 +280,6 @@ fn merge(alarms: &mut Alarms, inputs: &Inputs<'_>, incidents: &Incidents, presen
             }
             alarms.merge_incident(writer, incident, now);
         }
-    }
-    if alarms.last > last {
-        // The rule's other receivers may lack a merged alarm, and the next evaluation may end it.
-        route(alarms, inputs, presence, now);
     }
 }
 
@@ -306,7 +306,7 @@ fn apply(
     intake.prepare(alarms, &mut evaluation);
     step(alarms, inputs, presence, evaluation);
     intake.adopt(alarms, &rules, replayed, now);
-    route(alarms, inputs, presence, now);
+    route(alarms, inputs, presence, 0, now);
 }
 
 fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluation: Looked) {
@@ -343,10 +343,13 @@ fn is_sensor_removed(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
         || (inputs.replica.get(&key).is_none() && (is_forgotten() || inputs.is_removed(&key.origin)))
 }
 
-fn route(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, now: Wall) {
+/// Names the senders of all alarms, and the receivers of those with a number above `after`.
+fn route(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, after: u64, now: Wall) {
     // What a minority has missed because of a broken link goes to no further receiver.
     let is_real = |alarm: &Alarm| !alarm.is_unverified || has_evidence(inputs, alarm);
-    inputs.route(alarms, &inputs.params.region, |alarm, to| is_real(alarm) && presence.is_due(inputs, alarm, to), now);
+    let is_due =
+        |alarm: &Alarm, to: &str| alarm.number > Some(after) && is_real(alarm) && presence.is_due(inputs, alarm, to);
+    inputs.route(alarms, &inputs.params.region, is_due, now);
 }
 
 /// The receipts that gateways have published for this region. Each region has numbers of its own.
