@@ -170,9 +170,11 @@ pub(super) fn note_struck(count: u64) {
 /// Reports an empty or incomplete result.
 pub(super) async fn conclude(pages: &Pages<'_>, pattern: &str, is_empty: bool) -> Result<(), CliError> {
     if pages.silent.is_empty() {
-        if is_empty && pages.notes.is_empty() {
+        if is_empty {
             let hint = suggestions(pages.client, pattern).await;
-            print_note(&format!("nothing that matches {pattern} was measured in that time{hint}"));
+            // A note names readings that may exist elsewhere.
+            let claim = if pages.notes.is_empty() { "was measured" } else { "is known" };
+            print_note(&format!("nothing that matches {pattern} {claim} in that time{hint}"));
         }
         return Ok(());
     }

@@ -218,9 +218,25 @@ fn a_gateway_that_has_died_is_complete_up_to_its_last_copy_when_its_replicas_res
     let died = world.now.wall;
     world.kill("gw-5");
     restart_replicas(&mut world);
-    assert_eq!(coverage_until(&world, measured), Coverage::Complete);
-    let coverage = coverage_until(&world, world.now.wall);
-    assert!(matches!(coverage, Coverage::MissingSince(since) if (measured..=died).contains(&since)), "{coverage:?}");
+    for until in [measured, world.now.wall] {
+        let coverage = coverage_until(&world, until);
+        assert!(matches!(coverage, Coverage::MissingSince(it) if (measured..=died).contains(&it)), "{coverage:?}");
+    }
+}
+
+#[test]
+fn an_answer_about_earlier_times_names_a_gateway_that_is_cut_off() {
+    let mut world = began();
+    let before = world.now.wall;
+    measure(&mut world);
+    let cut_off = world.now.wall;
+    world.tamper = Box::new(|from, to, message| (from != "gw-5" && to != "gw-5").then_some(message));
+    world.pass(SECONDS(60));
+    // It may have taken readings of any time, and that its process then ends does not bring them.
+    world.kill("gw-5");
+    world.pass(SECONDS(5));
+    let coverage = coverage_until(&world, before);
+    assert!(matches!(coverage, Coverage::MissingSince(it) if (before..=cut_off).contains(&it)), "{coverage:?}");
 }
 
 #[test]

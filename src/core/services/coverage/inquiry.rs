@@ -191,6 +191,8 @@ fn died_during_stall(node: &Node, origin: &NodeId) -> bool {
 }
 
 /// Whether the answers have all readings of a gateway.
+///
+/// A time may lie after the requested range. Then only late readings can be missing, which the gateway has taken since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coverage {
     Complete,
@@ -312,7 +314,7 @@ impl<'a> Inquiry<'a> {
         let has_rest = !self.has_tail && self.has_blocks(&self.answered) && !self.lacks_lost_tail();
         let (Some(watermark), true) = (self.watermark, has_rest) else { return coverage };
         match coverage {
-            _ if self.is_final(&watermark) || watermark.time >= self.times.end => Coverage::Complete,
+            _ if self.is_final(&watermark) => Coverage::Complete,
             Coverage::Complete => Coverage::Complete,
             // The source may have outlived the replica, so a refused connection does not extend a watermark.
             Coverage::MissingSince(since) => Coverage::MissingSince(since.max(watermark.time)),
@@ -352,7 +354,7 @@ impl<'a> Inquiry<'a> {
             return Coverage::MissingSince(times.start);
         }
         let since = synced.or(source.last_seen).unwrap_or_default();
-        if self.has_tail || since >= times.end || source.has_stopped {
+        if self.has_tail || source.has_stopped {
             return Coverage::Complete;
         }
         let since = since.max(times.start);

@@ -90,7 +90,6 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
     let mut covered_until = BTreeMap::new();
     let mut watermarks = BTreeMap::new();
     let mut answers = Answers::default();
-    let mut notes = Vec::new();
     if here {
         covered_until.extend(synced.iter().map(|(node, until)| (node.to_string(), rfc3339(*until))));
         watermarks.extend(stored_watermarks.into_iter().map(|(node, it)| {
@@ -100,7 +99,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         answers.missing.extend(deleted.iter().map(|(node, period)| deleted::describe(node, period)));
     } else {
         answers = remote::query_peers(api, &request, sources, &damaged, &deleted, removed.guests(&request)).await?;
-        removed.report(&request, &mut answers.missing, &mut notes);
+        removed.report(&request, &mut answers.missing, &mut answers.notes);
     }
     for (name, since) in losses::matching(api, &request, here).await? {
         answers.missing.entry(name).and_modify(|known| *known = since.min(*known)).or_insert(since);
@@ -125,7 +124,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         missing_since: answers.missing.into_iter().map(|(name, since)| (name, rfc3339(since))).collect(),
         covered_until,
         watermarks,
-        notes,
+        notes: answers.notes,
     })
 }
 

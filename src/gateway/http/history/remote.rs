@@ -41,6 +41,8 @@ pub(super) struct Answers {
     pub pages: Vec<Page>,
     /// The gateways and regions whose readings may be missing, each from a time on.
     pub missing: BTreeMap<String, Wall>,
+    /// What else a reader should know about the completeness of the answer.
+    pub notes: Vec<String>,
     /// Gateways that answered for themselves and whose corrections do not reach this one. Data left here from when this
     /// gateway was their history replica may have been struck out since.
     pub superseded: BTreeSet<String>,
@@ -73,10 +75,11 @@ pub(super) async fn query_peers(
     hosted.extend(former_guests.into_iter().map(|guest| (false, guest)));
     let hosted = stream::iter(hosted).map(|(has_answered, guest)| query_hosts(api, request, guest, has_answered));
     let near: Vec<Answers> = near.into_iter().chain(hosted.buffered(AT_ONCE).collect::<Vec<_>>().await).collect();
-    let Answers { mut pages, mut missing, mut superseded } = Answers::default();
+    let Answers { mut pages, mut missing, mut notes, mut superseded } = Answers::default();
     for answers in near {
         pages.extend(answers.pages);
         missing.extend(answers.missing);
+        notes.extend(answers.notes);
         superseded.extend(answers.superseded);
     }
     for (_, _, mut page) in far.answers {
@@ -84,10 +87,11 @@ pub(super) async fn query_peers(
             let since = page.missing_since.get(&name).and_then(|time| parse_time(time));
             missing.insert(name, since.unwrap_or(request.since));
         }
+        notes.append(&mut page.notes);
         pages.push(rows(page));
     }
     missing.extend(far.silent.iter().map(|(region, _)| (format!("region {region}"), request.since)));
-    Ok(Answers { pages, missing, superseded })
+    Ok(Answers { pages, missing, notes, superseded })
 }
 
 async fn query_source(
@@ -125,8 +129,14 @@ async fn query_source(
         Coverage::MissingIfRunning(_) if is_refusing(source.info.as_ref()).await => None,
         Coverage::MissingSince(since) | Coverage::MissingIfRunning(since) => Some(since),
     };
-    let missing = missing.filter(|since| !regions::was_closed(api, &api.node.params().region, *since));
-    answers.missing.extend(missing.map(|since| (origin.to_string(), since)));
+    match missing.filter(|since| !regions::was_closed(api, &api.node.params().region, *since)) {
+        Some(since) if since < request.until => drop(answers.missing.insert(origin.to_string(), since)),
+        Some(since) => answers.notes.push(format!(
+            "{origin} has been offline since {}; if it has imported readings since then, they are not included",
+            rfc3339(since)
+        )),
+        None => {}
+    }
     if inquiry.lacks_deleted() {
         answers.missing.extend(deletion);
     }
