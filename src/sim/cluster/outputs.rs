@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::history_store::HistoryStore;
 use crate::oracles::history::Times;
@@ -94,7 +93,7 @@ impl Cluster {
         let (Some(node), Some(delivery)) = (member.node.as_ref(), deliveries.get_mut(&m)) else { return };
         let now = node.believed(member.clock.now(at));
         let plan = delivery.plan(node, now);
-        let mut repeated = None;
+        let mut repeated = Vec::new();
         for mut task in plan.chains {
             let sent = send(&mut task, &member.store, now.wall, request_size, requests);
             if is_down && !sent.is_empty() {
@@ -104,12 +103,8 @@ impl Cluster {
             // Check only readings of the sender's region for duplicates: a hub may resend the last hour of a metered
             // site.
             let is_local = |node: &NodeId| self.members[self.by_name[node]].params.region == member.params.region;
-            // After a fault, the last readings of a lost gateway are also in a replica's chain, so they may arrive
-            // twice. A backlog may delay both copies.
-            let disturbed = truth(self.week.disturbed);
-            let is_adopted = |origin: &NodeId, time| *origin != task.progress.node && time <= disturbed;
-            for reading in sent.iter().filter(|((origin, _), time)| is_local(origin) && !is_adopted(origin, *time)) {
-                repeated = repeated.max(arrivals.insert(reading.clone(), at));
+            for reading in sent.iter().filter(|((origin, _), _)| is_local(origin)) {
+                repeated.extend(arrivals.insert(reading.clone(), at).map(|first| (first, Some(reading.clone()))));
             }
             has.extend(sent);
             delivery.on_progress(&task.progress);
@@ -127,13 +122,18 @@ impl Cluster {
                 if *index != next.max(index.epoch_start()) {
                     break;
                 }
-                repeated = repeated.max(estimates.insert((member.params.region.clone(), *index), at));
+                repeated
+                    .extend(estimates.insert((member.params.region.clone(), *index), at).map(|first| (first, None)));
                 delivery.on_taken(*index);
                 next = index.next();
             }
         }
-        if let Some(first) = repeated.filter(|first| !self.may_repeat(*first)) {
-            let why = format!("{} sends again what the database got at {} s", member.id, first / 1_000_000);
+        let is_excused = |(first, reading): &(u64, Option<_>)| {
+            self.may_repeat(*first) || reading.as_ref().is_some_and(|reading| self.may_be_adopted(reading))
+        };
+        if let Some((first, reading)) = repeated.iter().find(|it| !is_excused(it)) {
+            let seconds = first / 1_000_000;
+            let why = format!("{} sends again what the database got at {seconds} s: {reading:?}", member.id);
             self.check("delivered once", Err(why));
         }
         for (channel, output_progress) in plan.publish {

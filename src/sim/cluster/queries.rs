@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::state::Cluster;
+use crate::oracles::OracleResult;
 use crate::queue::SimEvent;
 use sensorctl_core::event::Event;
 use sensorctl_core::message::QueryMessage;
@@ -21,10 +22,8 @@ pub(super) struct QueryLog {
     sent: Vec<(usize, usize, Role)>,
     /// The first id after all faults were healed.
     healed_from: Option<u64>,
-    /// The pairs that got an answer since then.
-    answered: BTreeSet<(usize, usize)>,
-    /// The last failure of each pair since then.
-    failures: BTreeMap<(usize, usize), String>,
+    /// The first outcome of each query that has one.
+    outcomes: BTreeMap<u64, OracleResult>,
 }
 
 impl Cluster {
@@ -37,13 +36,26 @@ impl Cluster {
         }
     }
 
-    fn query(&mut self, m: usize, to: usize, role: Role) {
+    /// Returns the id of the query.
+    pub(super) fn query(&mut self, m: usize, to: usize, role: Role) -> u64 {
         let id = self.queries.sent.len() as u64;
         self.queries.sent.push((m, to, role));
         let ask = Ask::Start { method: "GET".to_owned(), path: "/v1/node".to_owned(), body: Vec::new() };
         let query =
             Query { id, to: self.members[to].params.node.clone(), route: Vec::new(), avoid: Vec::new(), role, ask };
         self.queue.after(0, SimEvent::Query { member: m, message: Box::new(QueryMessage::Query(query)) });
+        id
+    }
+
+    /// Fails unless a query has got its answer.
+    pub(super) fn check_answered(&self, id: u64) -> OracleResult {
+        let why = match self.queries.outcomes.get(&id) {
+            Some(Ok(())) => return Ok(()),
+            Some(Err(why)) => why,
+            None => "no answer",
+        };
+        let (from, to, _) = self.queries.sent[id as usize];
+        Err(format!("{} cannot ask {}: {why}", self.members[from].id, self.members[to].id))
     }
 
     /// Hands the driver's query or answer to its node.
@@ -67,14 +79,10 @@ impl Cluster {
             }
             QueryMessage::QueryAnswer(answer) => {
                 let (from, to, _) = self.queries.sent[answer.id as usize];
-                let is_healed = self.queries.healed_from.is_some_and(|first| answer.id >= first);
                 let is_right = self.members[from].params.node == me
                     && (answer.by == self.members[to].params.node || matches!(answer.outcome, Outcome::Failed(_)));
-                match answer.outcome {
-                    Outcome::Part(_) if is_healed => drop(self.queries.answered.insert((from, to))),
-                    Outcome::Failed(why) if is_healed => drop(self.queries.failures.insert((from, to), why)),
-                    Outcome::Part(_) | Outcome::Failed(_) => {}
-                }
+                let outcome = if let Outcome::Failed(why) = answer.outcome { Err(why) } else { Ok(()) };
+                self.queries.outcomes.entry(answer.id).or_insert(outcome);
                 is_right
                     .then_some(())
                     .ok_or_else(|| format!("{me} got a wrong answer of {} to query {}", answer.by, answer.id))
@@ -89,18 +97,20 @@ impl Cluster {
         if !self.plan.scenario.queries {
             return None;
         }
-        self.queries.healed_from.get_or_insert(self.queries.sent.len() as u64);
+        let healed_from = *self.queries.healed_from.get_or_insert(self.queries.sent.len() as u64);
+        let pair_of = |id: u64| (self.queries.sent[id as usize].0, self.queries.sent[id as usize].1);
+        let outcomes = || self.queries.outcomes.range(healed_from..);
+        let answered: BTreeSet<_> = outcomes().filter(|(_, it)| it.is_ok()).map(|(id, _)| pair_of(*id)).collect();
         let running: Vec<usize> = (0..self.members.len()).filter(|m| self.members[*m].node.is_some()).collect();
         let knows = |(from, to): &(usize, usize)| {
             let node = self.members[*from].node.as_ref();
             node.is_some_and(|node| node.liveness_of(&self.members[*to].params.node) == Some(Liveness::Alive))
         };
         let pairs = running.iter().flat_map(|from| running.iter().map(move |to| (*from, *to)));
-        let missing: Vec<_> = pairs.filter(|pair| !self.queries.answered.contains(pair)).filter(knows).collect();
-        missing.iter().for_each(|(from, to)| self.query(*from, *to, Role::Read));
-        let pair = missing.first()?;
-        let why = self.queries.failures.get(pair).map_or("no answer", String::as_str);
-        let [from, to] = [pair.0, pair.1].map(|m| &self.members[m].params.node);
-        Some(("queries", format!("{from} cannot ask {to}: {why}")))
+        let missing: Vec<_> = pairs.filter(|pair| !answered.contains(pair)).filter(knows).collect();
+        let first = *missing.first()?;
+        let failed = outcomes().rfind(|(id, _)| pair_of(**id) == first).map(|(id, _)| *id);
+        let asked: Vec<u64> = missing.into_iter().map(|(from, to)| self.query(from, to, Role::Read)).collect();
+        Some(("queries", self.check_answered(failed.unwrap_or(asked[0])).err()?))
     }
 }

@@ -215,7 +215,8 @@ impl Cluster {
         let name = &self.members[origin].id;
         let pattern = Pattern::parse(&format!("{name}:**")).expect("a valid pattern");
         let source = sources(node, &pattern).pop().ok_or_else(|| format!("{name} is not known"))?;
-        let (answering, complete_until) = self.inquire(asker, origin, &source);
+        let (answering, missing_since) = self.inquire(asker, origin, &source, now);
+        let complete_until = missing_since.map_or(now, |since| since.min(now));
         // A gateway without power may be measuring behind a broken link.
         let is_silent = self.members[origin].node.is_none() && self.year.without_power == Some(origin);
         check_claim(name, complete_until, if is_silent { truth(*reported) } else { now })?;

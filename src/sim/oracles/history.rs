@@ -156,6 +156,11 @@ impl History {
         self.lasting().map(|(reading, _)| reading).filter(move |it| it.0.0 == *node && self.given[*it].at < time)
     }
 
+    /// The virtual time at which a gateway was given a reading.
+    pub(crate) fn given_at(&self, reading: &(Source, Wall)) -> u64 {
+        self.given[reading].at
+    }
+
     /// An acknowledged reading that the database lacks.
     pub fn undelivered(&self, has: &Times) -> Option<String> {
         let (((node, channel), time), ack) = self.lasting().find(|(reading, _)| !has.contains(*reading))?;

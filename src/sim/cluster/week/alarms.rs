@@ -1,7 +1,7 @@
 //! Checks the alarm guarantees: compares the notifications received with the actual dead gateways and overheated
 //! sensors.
 
-use super::load::{PROBE, ProbeRun, SENSOR};
+use super::load::{DEVICE, DEVICE_INDEX, PROBE, ProbeRun, READERS, SENSOR};
 use super::operator::{ACKNOWLEDGED_FOR, ESCALATE_AFTER, REPEAT, SILENT_FOR};
 use super::receivers::{DUTY, MANAGER, OFFICE, RECEIVERS, office_open_for};
 use super::{CHECK_INTERVAL, CLOCK_ERROR_MAX, MINUTE, SECOND, SETTLED_AFTER};
@@ -28,6 +28,30 @@ impl Cluster {
             let heartbeat = self.check_heartbeat(m);
             self.check("heartbeat", heartbeat);
         }
+        self.check("two readers", self.check_device());
+    }
+
+    /// Checks that a device has one alarm while it is too warm and any of its readers runs, and none otherwise.
+    fn check_device(&self) -> OracleResult {
+        let subjects = READERS.map(|m| self.device_subject(m));
+        if subjects.iter().any(|subject| self.has_backlog(subject)) {
+            return Ok(());
+        }
+        let open = subjects.iter().filter(|subject| self.is_open(DUTY, subject)).count();
+        let is_whole = self.is_whole(READERS[0]) && self.is_whole(0);
+        match self.week.measured.steady_state(DEVICE_INDEX, 0, SETTLED_AFTER) {
+            Some(true) if open == 0 && READERS.into_iter().any(|m| self.can_notify(m, DUTY)) => {
+                Err("the device is too warm, and the receiver has no open alarm".to_owned())
+            }
+            Some(true) if open > 1 && is_whole => Err("the receiver has two alarms about one device".to_owned()),
+            Some(false) if open > 0 && is_whole => Err("the device is well, and has an open alarm".to_owned()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether all gateways of a gateway's region reach the hub and the receiver on duty.
+    fn is_whole(&self, m: usize) -> bool {
+        self.region_of(m).into_iter().all(|other| self.can_notify(other, DUTY) && self.reaches(other, 0))
     }
 
     fn check_sensor(&self, m: usize) -> OracleResult {
@@ -156,9 +180,7 @@ impl Cluster {
 
     /// Fails if a receiver was not notified that an alarm has resolved.
     fn check_resolved(&self, m: usize) -> OracleResult {
-        let is_whole = |m: usize| {
-            self.region_of(m).into_iter().all(|other| self.can_notify(other, DUTY) && self.reaches(other, 0))
-        };
+        let is_whole = |m: usize| self.is_whole(m);
         if !is_whole(m) || !is_whole(0) {
             return Ok(());
         }
@@ -239,6 +261,10 @@ impl Cluster {
 
     pub(super) fn sensor_subject(&self, m: usize) -> About {
         About { sensor: Some(format!("{}:{SENSOR}", self.members[m].id)), ..About::default() }
+    }
+
+    pub(super) fn device_subject(&self, m: usize) -> About {
+        About { sensor: Some(format!("{}:{DEVICE}", self.members[m].id)), ..About::default() }
     }
 
     pub(super) fn probe_subject(&self, m: usize) -> About {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{HOUR, MINUTE, SETTLED_AFTER};
 use crate::clock::{EPOCH_MS, truth};
+use crate::cluster::inject::pairs;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use crate::oracles::history::Times;
@@ -12,27 +13,34 @@ use sensorctl_core::history::History;
 use sensorctl_core::id::{GroupId, Index, LinkId};
 use sensorctl_core::message::Message;
 use sensorctl_core::pattern::Pattern;
+use sensorctl_core::roster::Role;
+use sensorctl_core::series;
 use sensorctl_core::time::Wall;
 
 /// Time between history queries. It is long, since each query reads whole histories.
 const QUERY_INTERVAL: u64 = 3 * HOUR;
 /// Readings newer than this may not be replicated yet: they wait for the next round, or were lost in a crash.
 const COPIED_WITHIN: u64 = 7 * MINUTE;
+/// A running gateway seals a reading into a block within this time: an hour, and the delay of its timer.
+const SEALED_WITHIN: u64 = 70 * MINUTE;
 
 impl Cluster {
-    /// Queries a random gateway of a multi-gateway region for that region's history.
+    /// Queries a random gateway for its region's history, until now or until a day ago.
     pub(super) fn check_answers(&mut self) {
-        if !self.queue.now().is_multiple_of(QUERY_INTERVAL) {
+        let now = self.queue.now();
+        if !now.is_multiple_of(QUERY_INTERVAL) {
             return;
         }
-        let askers: Vec<usize> =
-            (0..self.members.len()).filter(|m| self.reaches(*m, *m) && self.region_of(*m).len() > 1).collect();
+        let askers: Vec<usize> = (0..self.members.len()).filter(|m| self.reaches(*m, *m)).collect();
         if let Some(m) = self.rng_for(0).pick(&askers).copied() {
-            self.check("complete answers", self.check_answer(m));
+            let until = if now.is_multiple_of(2 * QUERY_INTERVAL) { now } else { now.saturating_sub(24 * HOUR) };
+            self.check("complete answers", self.check_answer(m, truth(until)));
         }
     }
 
-    fn check_answer(&self, m: usize) -> OracleResult {
+    /// Fails if an answer lacks an acknowledged reading, unless it says that its gateway has not been heard since a
+    /// time before that reading's measurement or arrival.
+    fn check_answer(&self, m: usize, until: Wall) -> OracleResult {
         let Some(node) = &self.members[m].node else { return Ok(()) };
         let sources = sources(node, &Pattern::parse("**").expect("a valid pattern"));
         let own = self.stored_by(m);
@@ -43,21 +51,19 @@ impl Cluster {
                 continue;
             }
             let source = sources.iter().find(|source| source.origin == member.id);
-            let (requested, complete_until) = match source {
-                Some(source) => self.inquire(m, origin, source),
-                None => (BTreeSet::from([m]), truth(self.queue.now())),
-            };
+            let (requested, missing_since) =
+                source.map_or((BTreeSet::from([m]), None), |source| self.inquire(m, origin, source, until));
             let others: Vec<Times> = requested.iter().filter(|it| **it != m).map(|it| self.stored_by(*it)).collect();
-            let last_run = if member.node.is_some() { self.queue.now() } else { member.died };
-            // No peer can know of a recording that a gateway has accepted since it was last seen.
-            let last_heard = complete_until.as_millis().saturating_sub(EPOCH_MS) * 1000;
-            let mut due =
-                self.oracles.history.acknowledged_before(&member.id, last_heard.min(last_run - COPIED_WITHIN));
             let is_shown =
                 |it| (requested.contains(&m) && own.contains(it)) || others.iter().any(|stored| stored.contains(it));
-            if let Some(((_, channel), time)) = due.find(|it| it.1 < complete_until && !is_shown(*it)) {
+            let last_run = if member.node.is_some() { self.queue.now() } else { member.died };
+            let arrived_before = missing_since.map_or(u64::MAX, |it| it.as_millis().saturating_sub(EPOCH_MS) * 1000);
+            let measured_before = missing_since.map_or(until, |since| since.min(until));
+            let mut due =
+                self.oracles.history.acknowledged_before(&member.id, arrived_before.min(last_run - COPIED_WITHIN));
+            if let Some(((_, channel), time)) = due.find(|it| it.1 < measured_before && !is_shown(*it)) {
                 return Err(format!(
-                    "{} lacks {}/{channel} of {time} in an answer that is complete until {complete_until}",
+                    "{} lacks {}/{channel} of {time} in an answer that misses it since {missing_since:?}",
                     node.params().node,
                     member.id
                 ));
@@ -66,11 +72,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs a history query for `origin`. Returns the gateways whose copies were used, and the time up to which the
-    /// answer claims to be complete.
-    pub(in crate::cluster) fn inquire(&self, m: usize, origin: usize, source: &Source) -> (BTreeSet<usize>, Wall) {
-        let now = truth(self.queue.now());
-        let mut inquiry = Inquiry::new(source, &self.members[m].id, Wall::default()..now, false);
+    /// Runs a history query for `origin`. Returns the gateways whose copies were used, and the time since which the
+    /// answer says that readings may be missing.
+    pub(in crate::cluster) fn inquire(
+        &self,
+        m: usize,
+        origin: usize,
+        source: &Source,
+        until: Wall,
+    ) -> (BTreeSet<usize>, Option<Wall>) {
+        let mut inquiry = Inquiry::new(source, &self.members[m].id, Wall::default()..until, false);
         let mut requested = BTreeSet::new();
         while let Some((name, _)) = inquiry.next_request() {
             let Some(other) = self.member_by_name(name).filter(|other| self.reaches(m, *other)) else { continue };
@@ -84,12 +95,34 @@ impl Cluster {
         }
         let is_refusing =
             source.info.is_some() && self.members[origin].node.is_none() && !self.net.is_blocked(m, origin);
-        let complete_until = match inquiry.coverage() {
-            Coverage::Complete => now,
-            Coverage::MissingIfRunning(_) if is_refusing => now,
-            Coverage::MissingSince(time) | Coverage::MissingIfRunning(time) => time,
+        let missing_since = match inquiry.coverage() {
+            Coverage::Complete => None,
+            Coverage::MissingIfRunning(_) if is_refusing => None,
+            Coverage::MissingSince(time) | Coverage::MissingIfRunning(time) => Some(time),
         };
-        (requested, complete_until)
+        (requested, missing_since)
+    }
+
+    /// Checks that the last query across regions was answered, and makes the next one between two gateways that reach
+    /// the hub.
+    pub(super) fn query_another_region(&mut self) {
+        if let Some((asked, id)) = self.week.queried.take()
+            && self.week.changed < asked
+        {
+            self.check("queries", self.check_answered(id));
+        }
+        let count = self.members.len();
+        let reaches_hub = |m: usize| self.region_of(0).into_iter().any(|hub| self.reaches(m, hub));
+        let is_hub_connected = pairs(count, |a, b| self.region_of(0).contains(&a) && self.region_of(0).contains(&b))
+            .into_iter()
+            .all(|(a, b)| !self.net.is_blocked(a, b));
+        let possible = pairs(count, |a, b| !self.region_of(a).contains(&b) && reaches_hub(a) && reaches_hub(b));
+        if let Some(&(from, to)) = self.rng_for(0).pick(&possible)
+            && is_hub_connected
+            && self.reaches(from, to)
+        {
+            self.week.queried = Some((self.queue.now(), self.query(from, to, Role::Read)));
+        }
     }
 
     /// Checks that nothing is sent to a removed gateway once its removal has had time to spread.
@@ -107,6 +140,14 @@ impl Cluster {
     /// Whether a fault excuses a duplicate of data that the database first received at time `first`.
     pub(in crate::cluster) fn may_repeat(&self, first: u64) -> bool {
         !self.plan.scenario.week || first < self.week.disturbed + SETTLED_AFTER
+    }
+
+    /// Whether a reading may be in two chains: its gateway was killed before it had sealed it, so a replica may have
+    /// adopted it.
+    pub(in crate::cluster) fn may_be_adopted(&self, reading: &(series::Source, Wall)) -> bool {
+        let killed = self.week.killed.get(&self.by_name[&reading.0.0]).into_iter().flatten();
+        let given = self.oracles.history.given_at(reading);
+        killed.into_iter().any(|at| (given..given + SEALED_WITHIN).contains(at))
     }
 
     /// The final checks, after hours without faults.

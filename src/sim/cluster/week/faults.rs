@@ -1,6 +1,6 @@
 //! The faults of a week, which last from seconds to days.
 
-use super::{CALM_MARGIN, HOUR, ROUND, SECOND, SETTLED_AFTER};
+use super::{CALM_MARGIN, HOUR, MINUTE, ROUND, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
 use crate::cluster::inject::pairs;
 use crate::cluster::state::{Cluster, Undo};
@@ -12,6 +12,11 @@ use sensorctl_core::rng::Rng;
 const OUTAGE_MIN: u64 = 5 * SECOND;
 const OUTAGE_MAX: u64 = 72 * HOUR;
 const RESTART_TAKES: u64 = 2 * SECOND;
+/// A machine that has started with a wrong clock gets the time within this period.
+const CLOCK_SET_WITHIN: u64 = HOUR;
+/// Purposes of generators: see [`Cluster::rng_for`].
+const SHUTDOWN: u64 = 200;
+const BOOT_CLOCK: u64 = 201;
 
 impl Cluster {
     /// Injects a fault. Returns false if it is not allowed at this time.
@@ -34,10 +39,18 @@ impl Cluster {
         }
         match fault {
             Fault::Crash => self.kill_for(m, true, span),
-            Fault::PowerLoss => self.kill_for(m, false, span),
+            Fault::PowerLoss => self.cut_power(&[m], span),
             Fault::Leave => self.stop_for(m, span),
             Fault::Restart => self.stop_for(m, RESTART_TAKES),
-            Fault::RegionLoss => region.into_iter().for_each(|m| self.kill_for(m, false, span)),
+            // An uninterruptible power supply shuts the site down in order.
+            Fault::RegionLoss if self.rng_for(SHUTDOWN).chance(0.3) => {
+                for m in region {
+                    if self.members[m].node.is_some() {
+                        self.stop_for(m, span);
+                    }
+                }
+            }
+            Fault::RegionLoss => self.cut_power(&region, span),
             // Kill all gateways of the region but one, and restart that one halfway through the outage.
             Fault::RegionSplit => {
                 region.into_iter().filter(|other| *other != m).for_each(|m| self.kill_for(m, false, span));
@@ -74,10 +87,10 @@ impl Cluster {
 
     /// Draws the length of an outage from a log-uniform distribution. `None` in the fault-free first and last hours.
     pub(super) fn draw_outage(&self, rng: &mut Rng) -> Option<u64> {
-        let span = OUTAGE_MIN as f64 * ((OUTAGE_MAX / OUTAGE_MIN) as f64).powf(rng.unit());
+        let span = log_uniform(rng, OUTAGE_MIN, OUTAGE_MAX);
         let now = self.queue.now();
         let left = self.week_end().checked_sub(now + CALM_MARGIN)?;
-        (now >= CALM_MARGIN).then(|| left.min(span as u64))
+        (now >= CALM_MARGIN).then(|| left.min(span))
     }
 
     /// Whether this fault is allowed now. It is not if it would violate a precondition of the guarantees.
@@ -95,11 +108,38 @@ impl Cluster {
                     && !region.contains(&0)
                     && self.may_lose(m)
             }
-            // The hub's clocks define the fleet's time.
+            // The hub's clocks define the fleet's time: they are wrong only after a power cut.
             Fault::ClockMad => !region.contains(&0),
             _ => true,
         };
         is_allowed && !is_removal_spreading && self.members[m].node.is_some()
+    }
+
+    /// Machines lose their power. Those without a clock battery start in 1970, or at the time that they last saved.
+    fn cut_power(&mut self, machines: &[usize], span: u64) {
+        let now = self.queue.now();
+        let mut rng = self.rng_for(BOOT_CLOCK);
+        let behind_ms = match rng.below(3) {
+            0 => None,
+            1 => Some(truth(now + span).as_millis()),
+            _ => Some(span / 1000 + rng.below(3_600_000) as u64),
+        };
+        for &m in machines {
+            if self.members[m].node.is_none() {
+                continue;
+            }
+            self.kill_for(m, false, span);
+            let clock = &mut self.members[m].clock;
+            if let Some(behind_ms) = behind_ms
+                && clock.error(now).as_micros() < u128::from(MINUTE)
+            {
+                clock.jump(-(behind_ms as i64));
+                let set_after = log_uniform(&mut rng, OUTAGE_MIN, CLOCK_SET_WITHIN);
+                let remark = format_args!("will start {behind_ms} ms behind, for {} s", set_after / SECOND);
+                self.trace.remark(now, self.members[m].id.as_str(), remark);
+                self.lasting(Undo::Clock(m, behind_ms as i64), span + set_after);
+            }
+        }
     }
 
     pub(in crate::cluster) fn kill_for(&mut self, m: usize, closes_links: bool, span: u64) {
@@ -110,6 +150,7 @@ impl Cluster {
             if self.week.leaving.contains(&m) {
                 self.time_away(m);
             }
+            self.week.killed.entry(m).or_default().push(self.queue.now());
             self.crash(m, closes_links);
             self.queue.after(span, SimEvent::Start { member: m });
         }
@@ -151,4 +192,8 @@ impl Cluster {
         self.ask(0, request, Command::Revoke { about: vec![self.members[m].key] });
         self.queue.after(span, SimEvent::SetUp { member: m });
     }
+}
+
+fn log_uniform(rng: &mut Rng, min: u64, max: u64) -> u64 {
+    (min as f64 * ((max / min) as f64).powf(rng.unit())) as u64
 }

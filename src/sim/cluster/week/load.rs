@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::{CALM_MARGIN, HOUR, MINUTE, ROUND};
+use super::{CALM_MARGIN, HOUR, MINUTE, ROUND, SECOND};
 use crate::clock::truth;
 use crate::cluster::state::{Cluster, exponential};
 use crate::oracles::alarm_truth::Measurement;
 use sensorctl_core::event::{Ack, Command};
 use sensorctl_core::id::Channel;
+use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::rng::Rng;
 
@@ -16,6 +17,14 @@ pub(super) const SENSOR: &str = "temp";
 /// The mean durations of the sensor's too-warm periods and of its normal periods.
 const WARM_MEAN: u64 = 4 * HOUR;
 const COLD_MEAN: u64 = 10 * HOUR;
+/// The sensors of these gateways report only when their state changes, when their gateway connects, and after
+/// `REPORT_INTERVAL`.
+pub(super) const CHANGES_ONLY: [usize; 3] = [1, 5, 7];
+pub(super) const REPORT_INTERVAL: u64 = 6 * HOUR;
+/// A device that two gateways of a site read, on a channel of this name. Its index follows those of all gateways.
+pub(super) const DEVICE: &str = "device";
+pub(super) const DEVICE_INDEX: usize = 100;
+pub(super) const READERS: [usize; 2] = [3, 4];
 /// These gateways have a second sensor, which works and fails for about a day each.
 pub(super) const PROBE: &str = "probe";
 pub(super) const WITH_PROBE: [usize; 3] = [2, 4, 6];
@@ -58,7 +67,7 @@ impl Cluster {
                 && self.week.probe_works.entry(m).or_default().is_on_at(now, &mut rng, PROBE_MEAN, PROBE_MEAN);
             let is_silenced = self.may_be_silenced(m);
             let member = &self.members[m];
-            let Some(node) = member.node.as_ref().filter(|node| node.group().is_some()) else { continue };
+            let Some(node) = member.node.as_ref().filter(|node| takes_readings(node)) else { continue };
             let time = node.believed(member.clock.now(now)).wall;
             if is_silenced {
                 self.week.measured.excuse_last(m);
@@ -67,13 +76,43 @@ impl Cluster {
             if is_silenced {
                 self.week.measured.excuse_last(m);
             }
-            self.note_measured(m, SENSOR, now, value, is_warm);
-            self.write(m, SENSOR, [Reading::new(value, time)]);
+            self.pass_on(m, Reading::new(value, time), is_warm);
             if has_probe {
                 self.week.probes.entry(m).or_default().on_reading(now, period);
                 self.note_measured(m, PROBE, now, now as f64, false);
                 self.write(m, PROBE, [Reading::new(now as f64, time)]);
             }
+        }
+        self.measure_device(period);
+    }
+
+    /// A sensor passes a reading to its gateway, unless it reports only changes and this is none.
+    fn pass_on(&mut self, m: usize, mut reading: Reading, is_warm: bool) {
+        let now = self.queue.now();
+        if CHANGES_ONLY.contains(&m) {
+            let state = (self.members[m].life, is_warm);
+            if self.week.reported.get(&m).is_some_and(|(at, last)| *last == state && now < at + REPORT_INTERVAL) {
+                return;
+            }
+            self.week.reported.insert(m, (now, state));
+            reading.interval_s = Some((REPORT_INTERVAL / SECOND) as u32);
+        }
+        self.note_measured(m, SENSOR, now, reading.value.unwrap_or_default(), is_warm);
+        self.write(m, SENSOR, [reading]);
+    }
+
+    /// The device measures, and each of its readers that runs gets the value.
+    fn measure_device(&mut self, period: u64) {
+        let now = self.queue.now();
+        let mut rng = self.rng_for(1 + DEVICE_INDEX as u64);
+        let is_warm = !self.week.is_cold.entry(DEVICE_INDEX).or_default().is_on_at(now, &mut rng, COLD_MEAN, WARM_MEAN);
+        let value = self.week.measured.measure(DEVICE_INDEX, 0, now, period, is_warm);
+        for m in READERS {
+            let member = &self.members[m];
+            let Some(node) = member.node.as_ref().filter(|node| takes_readings(node)) else { continue };
+            let time = node.believed(member.clock.now(now)).wall;
+            self.note_measured(m, DEVICE, now, value, is_warm);
+            self.write(m, DEVICE, [Reading { device: Some(DEVICE.into()), ..Reading::new(value, time) }]);
         }
     }
 
@@ -104,13 +143,20 @@ impl Cluster {
 
     /// A gateway gets late readings of its sensor, which show an excursion.
     pub(super) fn upload_excursion(&mut self, m: usize) {
+        // After the last change, an excursion would not be late: it would be the sensor's newest reading.
         if self.members[m].node.is_some()
+            && !CHANGES_ONLY.contains(&m)
             && let Some(readings) = self.week.measured.upload(m, self.queue.now(), LATE_EXCURSION)
         {
             readings.iter().for_each(|(time, value)| self.note_measured(m, SENSOR, *time, *value, true));
             self.write(m, SENSOR, readings.map(|(time, value)| Reading::new(value, truth(time))));
         }
     }
+}
+
+/// Whether a gateway has joined and has its first stamp. Before, it asks a client to try again.
+fn takes_readings(node: &Node) -> bool {
+    node.group().is_some() && node.start().is_some()
 }
 
 /// The start and end times of a probe's latest uninterrupted run of readings.

@@ -70,9 +70,15 @@ pub(super) struct Week {
     off_hours: BTreeMap<usize, (u32, bool)>,
     /// Since when each gateway of the hub has sent no heartbeat although all was well.
     without_heartbeat: BTreeMap<usize, u64>,
+    /// When each gateway was killed, or lost its power or its disk.
+    killed: BTreeMap<usize, Vec<u64>>,
+    /// When a gateway last queried one of another region, and the id of that query.
+    queried: Option<(u64, u64)>,
     /// The gateways that have had a wrong clock.
     wrong_clocks: BTreeSet<usize>,
     is_cold: BTreeMap<usize, Alternating>,
+    /// When each sensor that reports only changes last did so, to which process, and whether it was too warm.
+    reported: BTreeMap<usize, (u64, (u32, bool))>,
     probe_works: BTreeMap<usize, Alternating>,
     measured: Measured,
     probes: BTreeMap<usize, ProbeRun>,
@@ -176,6 +182,7 @@ impl Cluster {
             if now >= CALM_MARGIN && self.is_settled() {
                 self.check_alarms();
                 self.check_answers();
+                self.query_another_region();
             }
             self.operate();
         }

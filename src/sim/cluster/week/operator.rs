@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use serde_json::json;
 
-use super::load::{PROBE, SENSOR};
+use super::load::{DEVICE, PROBE, SENSOR};
 use super::receivers::{DUTY, MANAGER, OFFICE};
 use super::{CLOCK_ERROR_MAX, HOUR, MINUTE, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
@@ -87,6 +87,7 @@ impl Cluster {
                 "send": [DUTY, OFFICE], "repeat_ms": REPEAT / 1000, "seen_for_ms": ACKNOWLEDGED_FOR / 1000,
                 "escalate": [MANAGER], "escalate_after_ms": ESCALATE_AFTER / 1000,
             }),
+            json!({ "name": "device", "sensor": DEVICE, "above": 25.0, "for_ms": WARM_FOR / 1000, "send": [DUTY] }),
             json!({ "name": "silent", "sensor": PROBE, "when": "silent", "for_ms": SILENT_FOR / 1000, "send": [DUTY] }),
             json!({ "name": "gateway lost", "gateway": "*", "when": "lost", "send": [DUTY] }),
             json!({ "name": "site lost", "region": "*", "when": "lost", "send": [DUTY] }),

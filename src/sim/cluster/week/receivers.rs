@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use super::load::{CHANGES_ONLY, READERS, REPORT_INTERVAL};
 use super::operator::SILENT_FOR;
 use super::{CLOCK_ERROR_MAX, HOUR, ROUND, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
@@ -100,8 +101,9 @@ impl Cluster {
             let times = self.week.backlog.entry(about.clone()).or_insert(now..now);
             *times = if now < times.end + 4 * ROUND { times.start..now } else { now..now };
         }
+        let is_measured = sensor.is_some() || READERS.into_iter().any(|m| self.device_subject(m) == *about);
         let inbox = self.week.inboxes.get_mut(to.as_str()).expect("rules name only the receivers of the week");
-        let evidence = inbox.on_received(now, &region, alarm, sensor.is_some());
+        let evidence = inbox.on_received(now, &region, alarm, is_measured);
         self.check("all-clear", evidence);
         self.note_absences();
         self.check("cause", self.check_cause(m, alarm));
@@ -115,18 +117,32 @@ impl Cluster {
     /// Fails if a gateway sends an alarm about something that has not happened.
     fn check_cause(&self, sender: usize, alarm: &Alarm) -> OracleResult {
         let is_subject = |m: &usize| {
-            [self.sensor_subject(*m), self.probe_subject(*m), self.gateway_subject(*m), self.region_subject(*m)]
-                .contains(&alarm.about)
+            [
+                Self::sensor_subject,
+                Self::probe_subject,
+                Self::device_subject,
+                Self::gateway_subject,
+                Self::region_subject,
+            ]
+            .iter()
+            .any(|subject| subject(self, *m) == alarm.about)
         };
         let subjects: Vec<usize> = (0..self.members.len()).filter(is_subject).collect();
         let witnesses: Vec<usize> = subjects.iter().flat_map(|m| self.region_of(*m)).chain([sender]).collect();
         let ttl = Duration::from_millis(self.members[sender].params.fusion.params().ttl_ms);
+        let pause_min = if alarm.sight.cause == Some(Cause::Silent) {
+            Duration::from_micros(SILENT_FOR)
+        } else if CHANGES_ONLY.into_iter().any(|m| self.sensor_subject(m) == alarm.about) {
+            Duration::from_micros(2 * REPORT_INTERVAL)
+        } else {
+            ttl
+        };
         let absence = Absence {
             now: truth(self.queue.now()),
             subjects: &subjects,
             witnesses: &witnesses,
             noticed_within: Duration::from_micros(SETTLED_AFTER),
-            pause_min: if alarm.sight.cause == Some(Cause::Silent) { Duration::from_micros(SILENT_FOR) } else { ttl },
+            pause_min,
         };
         self.oracles.alarms.truth.check_cause(alarm, &absence)
     }
