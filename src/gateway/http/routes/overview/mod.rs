@@ -25,11 +25,13 @@ use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::history::moment;
+use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
 use crate::status::reasons;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
+use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 
@@ -96,7 +98,7 @@ pub(super) async fn overview(
             let reasons = standing(events.iter()).into_iter().map(|event| event.text.clone()).collect();
             let newest = events.into_iter().rev().filter(is_listed).take(EVENTS).collect();
             let estimates;
-            (estimates, missing) = then::estimates(&api, at).await?;
+            (estimates, missing) = then::estimates(&api, query.here.then_some(&api.node.params().region), at).await?;
             (estimates, reasons, then::saved(&api, &view, at)?, newest)
         }
     };
@@ -140,6 +142,13 @@ pub(super) async fn overview(
     }
     overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
     Ok(Json(overview))
+}
+
+/// The pattern of the sensors of one region, or of all. Each region draws its own rooms, and must not read the history
+/// of the whole fleet for them.
+fn sensors_of(region: Option<&RegionId>) -> Result<Pattern, Failure> {
+    let all = parse_pattern(None)?;
+    parse_pattern(region.map(|region| all.for_region(region.as_str())).as_deref())
 }
 
 /// Adds the rooms of the regions whose readings stay there, or a reason for each region that could not be asked.

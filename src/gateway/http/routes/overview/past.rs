@@ -12,7 +12,7 @@ use crate::api::rfc3339;
 use crate::http::chart_cache::{ChartCache, Lines, Point};
 use crate::http::error::Failure;
 use crate::http::history::replay::load;
-use crate::http::routes::readings::parse_pattern;
+use crate::http::routes::overview::sensors_of;
 use crate::http::state::Api;
 use crate::offload::offload;
 use crate::spans::Spans;
@@ -130,8 +130,10 @@ impl ChartCache {
         let began = node.clock().now().mono;
         let period = window.start(from)..window.start(to + 1);
         let resumed = front.map(|(_, replay)| replay);
+        let regions: BTreeSet<_> = rooms.iter().map(|room| room.region.as_ref()).collect();
+        let only = if regions.len() == 1 { regions.first().copied().flatten() } else { None };
         let (mut replay, missing) =
-            load(api, &[parse_pattern(None)?], &Spans::fixed(window.step), period, resumed, |_| Ok(true)).await?;
+            load(api, &[sensors_of(only)?], &Spans::fixed(window.step), period, resumed, |_| Ok(true)).await?;
         let past = self.clone();
         let compute = move || {
             let mut found = Vec::new();
@@ -164,8 +166,7 @@ impl ChartCache {
             }
             lines.missing.extend(missing);
         };
-        let done = task::spawn_blocking(compute).await;
-        done.map_err(|error| Failure::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))
+        Ok(task::spawn_blocking(compute).await?)
     }
 
     /// The gateways and regions whose readings may be missing from the charts.

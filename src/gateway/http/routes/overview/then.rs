@@ -9,10 +9,11 @@ use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::history::replay::load;
 use crate::http::routes::history::moment;
-use crate::http::routes::readings::parse_pattern;
+use crate::http::routes::overview::sensors_of;
 use crate::http::state::Api;
 use crate::spans::Spans;
 use crate::status::rooms::worthy;
+use sensorctl_core::id::RegionId;
 use sensorctl_core::id::{Index, NodeId};
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, View};
@@ -21,11 +22,15 @@ use sensorctl_runtime::task;
 /// The aggregation interval.
 const EVERY_MS: u64 = 10_000;
 
-/// All estimates as of a time, and the gateways and regions whose readings may be missing in them.
-pub(super) async fn estimates(api: &Api, at: Wall) -> Result<(Vec<EstimateView>, BTreeSet<String>), Failure> {
+/// The estimates of one region or of all as of a time, and the gateways and regions whose readings may be missing in them.
+pub(super) async fn estimates(
+    api: &Api,
+    region: Option<&RegionId>,
+    at: Wall,
+) -> Result<(Vec<EstimateView>, BTreeSet<String>), Failure> {
     let spans = Spans::fixed(EVERY_MS);
     let (start, _) = spans.around(Wall::from_millis(at.as_millis().saturating_sub(1)));
-    let (mut replay, missing) = load(api, &[parse_pattern(None)?], &spans, start..at, None, |_| Ok(true)).await?;
+    let (mut replay, missing) = load(api, &[sensors_of(region)?], &spans, start..at, None, |_| Ok(true)).await?;
     let estimate = move || {
         let (groups, at) = replay.advance(start, at);
         let explain = |(key, region): (_, Option<_>)| {
