@@ -136,17 +136,35 @@ fn replicas_that_were_down_do_not_answer_for_a_reading_that_others_know() {
 }
 
 #[test]
-fn a_gateway_of_which_only_its_description_is_left_does_not_count_as_stopped() {
-    let mut world = began();
-    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);
-    FIVE[2..4].iter().for_each(|node| world.kill(node));
-    measure(&mut world);
-    world.kill("gw-5");
-    // Like another region, the others give back the `@node` of gw-5, but neither its `@history` nor its readings.
-    world.tamper = losing_entries(|entry| entry.origin.as_str() == "gw-5" && entry.channel.as_str() != system::NODE);
-    FIVE[2..4].iter().for_each(|node| world.restart_in(node, "main", &voters));
+fn a_gateway_of_which_only_one_entry_is_left_does_not_count_as_stopped() {
+    for left in [system::NODE, system::LEADER] {
+        let mut world = began();
+        let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);
+        FIVE[2..4].iter().for_each(|node| world.kill(node));
+        measure(&mut world);
+        world.kill("gw-5");
+        // Like another region, the others give back this entry of gw-5, but neither its `@history` nor its readings.
+        world.tamper = losing_entries(move |entry| entry.origin.as_str() == "gw-5" && entry.channel.as_str() != left);
+        FIVE[2..4].iter().for_each(|node| world.restart_in(node, "main", &voters));
+        world.pass(SECONDS(30));
+        assert_eq!(answer(&world, "gw-3", &[]), (false, false), "{left}");
+    }
+}
+
+#[test]
+fn a_gateway_that_only_the_roster_knows_is_missing() {
+    let mut world = World::empty();
+    let line = |node: &str| {
+        let assignment = Assignment { node: name(node), region: RegionId::new("main").ok() };
+        (key_of(node), Line::new(Grant::Gateway(assignment), &name(node), Wall::default()))
+    };
+    world.roster = FIVE.map(line).into_iter().collect();
+    for (node, store) in THREE.into_iter().zip(1..) {
+        world.pasts.entry(node.to_owned()).or_default();
+        world.start(node, &THREE, store);
+    }
     world.pass(SECONDS(30));
-    assert_eq!(answer(&world, "gw-3", &[]), (false, false));
+    assert_eq!(answer(&world, "gw-1", &[]), (false, false));
 }
 
 #[test]

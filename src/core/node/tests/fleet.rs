@@ -9,6 +9,7 @@ use crate::id::{GroupId, StoreId, Voter};
 use crate::keeping::MemoryHistory;
 use crate::ledger::document::Document;
 use crate::message::AgreementMessage;
+use crate::rng::Rng;
 use crate::roster::{Restore, Roster, Setting};
 use crate::state::entry::Scope;
 use std::collections::BTreeSet;
@@ -209,6 +210,67 @@ fn sites_follow_each_restore_of_the_hub_and_bring_later_removals() {
             w.nodes.values().all(|node| node.cluster() == Some(cluster) && !node.is_superseded())
                 && w.nodes["hub1"].roster().gateway(&key_of("b1")).is_none()
         });
+    }
+}
+
+/// Nodes that stand still, each with the links that it has lost meanwhile.
+type Paused = BTreeMap<&'static str, (Node, Vec<LinkId>)>;
+
+fn pause(world: &mut World, paused: &mut Paused, node: &'static str) {
+    let links = world.links.iter().filter(|(_, (from, ..))| from == node).map(|(link, _)| *link).collect();
+    paused.extend(world.nodes.remove(node).map(|running| (node, (running, links))));
+    world.kill(node);
+    world.drain();
+}
+
+fn resume(world: &mut World, paused: &mut Paused, node: &str) {
+    if let Some((running, links)) = paused.remove(node) {
+        world.nodes.insert(node.to_owned(), running);
+        world.queue.extend(links.into_iter().map(|link| (node.to_owned(), Event::LinkDown { link })));
+    }
+}
+
+#[test]
+fn under_any_order_of_restores_and_outages_no_ledger_forks_and_no_removed_key_stays() {
+    const SITES: [&str; 4] = ["a1", "a2", "a3", "b1"];
+    for seed in 1..=12 {
+        let mut rng = Rng::new(seed);
+        let mut world = fleet(&[("a", 3), ("b", 1), ("c", 1)]);
+        let roster = world.nodes["hub1"].roster().clone();
+        let checkpoint = world.nodes["hub1"].group().unwrap().committed().unwrap().clone();
+        // The removed gateway keeps running, and the backup still has its key.
+        world.insist("hub1", &Command::Revoke { about: vec![key_of("c1")] });
+        world.pass(SECONDS(5));
+        let mut stores = 100..;
+        let mut cluster = restore(&mut world, roster.clone(), &checkpoint, stores.next().unwrap());
+        let mut paused = BTreeMap::new();
+        let mut committed = BTreeMap::new();
+        for step in 0..60 {
+            let node = *rng.pick(&SITES).unwrap();
+            match rng.below(10) {
+                _ if step >= 20 => SITES.into_iter().for_each(|node| resume(&mut world, &mut paused, node)),
+                0 => cluster = restore(&mut world, roster.clone(), &checkpoint, stores.next().unwrap()),
+                1..=3 => pause(&mut world, &mut paused, node),
+                _ => resume(&mut world, &mut paused, node),
+            }
+            world.pass(Duration::from_millis(rng.below(8000) as u64));
+            for node in world.nodes.values() {
+                for (group, at) in
+                    node.group().into_iter().chain(node.top()).filter_map(|it| Some((it, it.hard().committed?)))
+                {
+                    let first = *committed.entry((node.cluster(), group.id().clone(), at.index)).or_insert(at.hash);
+                    assert_eq!(first, at.hash, "seed {seed}: {} has forked", group.id());
+                }
+            }
+            let superseded: Vec<String> =
+                world.nodes.iter().filter(|(_, node)| node.is_superseded()).map(|(name, _)| name.clone()).collect();
+            assert!(!superseded.contains(&"hub1".to_owned()), "seed {seed}: the latest restore has given way");
+            superseded.iter().for_each(|node| follow(&mut world, node, stores.next().unwrap()));
+        }
+        for node in SITES.iter().chain(&["hub1"]).map(|node| &world.nodes[*node]) {
+            let found = (node.cluster(), node.roster().gateway(&key_of("c1")).is_some(), node.has_link_to(&name("c1")));
+            assert_eq!(found, (Some(cluster), false, false), "seed {seed}: {}", node.params().node);
+        }
     }
 }
 

@@ -313,6 +313,21 @@ fn a_needed_rollup_goes_before_the_next_seal() {
 }
 
 #[test]
+fn no_tail_is_sealed_while_a_rollup_of_its_chain_is_computed() {
+    let mut world = began();
+    world.stuck_rollups = Some(Vec::new());
+    world.nodes.get_mut("gw-1").unwrap().request_rollup();
+    sense_much(&mut world, "gw-1", START - 5 * 86_400_000);
+    world.run_until(SECONDS(20), |w| w.stuck_rollups.iter().flatten().any(|node| node == "gw-1"));
+    let before = chains(&world, "gw-1");
+    sense_much(&mut world, "gw-1", START - 4 * 86_400_000);
+    wait(&mut world, 10);
+    assert_eq!(chains(&world, "gw-1"), before);
+    world.queue.push_back(("gw-1".into(), Event::SummedUp { sums: None }));
+    world.run_until(SECONDS(120), |w| chains(w, "gw-1") != before);
+}
+
+#[test]
 fn a_dead_holder_does_not_delay_fetching() {
     let mut world = began();
     world.kill("gw-3");

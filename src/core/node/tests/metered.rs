@@ -109,6 +109,22 @@ fn a_site_returns_to_the_hub_although_its_token_named_another_site() {
 }
 
 #[test]
+fn a_site_that_has_joined_through_another_site_moves_its_uplink_to_the_hub() {
+    let mut world = hub_and(&[]);
+    let token_peers = ["gw-2".to_owned(), "s1".to_owned()];
+    world.metered.insert("a1".to_owned());
+    world.undialable = THREE.map(|hub| ("a1".to_owned(), hub.to_owned())).into();
+    for (store, site, peers) in [(10, "s", &token_peers[..1]), (11, "a", &token_peers[..])] {
+        world.start_at(&format!("{site}1"), site, &first(), store, peers);
+        world.pass(SECONDS(6));
+        world.insist("gw-1", &Command::AddRegion { region: region(site), voters: names(site, 1) });
+    }
+    world.pass(SECONDS(60));
+    world.undialable.clear();
+    world.run_until(SECONDS(120), |w| matches!(&uplinks(w, "a")[..], [(_, hub)] if hub.starts_with("gw-")));
+}
+
+#[test]
 fn a_site_is_not_lost_because_its_hub_gateway_is() {
     let rule = Rule { name: "lost".into(), region: Some("*".into()), when: Some(When::Lost), ..Rule::default() };
     let mut world = with_rule(&[("a", 1)], &rule);

@@ -48,6 +48,8 @@ pub(super) struct World {
     pub undialable: BTreeSet<(String, String)>,
     /// If set, background work is queued here. Otherwise it is done at once.
     pub waiting: Option<Vec<(String, Work)>>,
+    /// If set, rollups are not computed, and the nodes that have asked for one are listed here.
+    pub stuck_rollups: Option<Vec<String>>,
     /// Transforms each message between two nodes, or drops it by returning `None`.
     pub tamper: Box<Tamper>,
     /// Changes the parameters of each node that starts or restarts.
@@ -135,6 +137,7 @@ impl World {
             dialed: Vec::new(),
             undialable: BTreeSet::new(),
             waiting: None,
+            stuck_rollups: None,
             tamper: Box::new(|_, _, message| Some(message)),
             configure: Box::new(|_| {}),
         }
@@ -299,6 +302,9 @@ impl World {
                 self.queue.push_back((node.to_owned(), Event::BlockRead { chain, number, block }));
             }
             Effect::SumUp { now } => {
+                if let Some(stuck) = &mut self.stuck_rollups {
+                    return stuck.push(node.to_owned());
+                }
                 let me = self.nodes[node].identity().clone();
                 let sums = self.pasts.get(node).and_then(|past| past.sum_up(&me, now));
                 self.queue.push_back((node.to_owned(), Event::SummedUp { sums }));

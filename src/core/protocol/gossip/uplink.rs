@@ -342,3 +342,28 @@ impl Uplink {
         entries
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::entry::{Entry, Scope, Value};
+
+    #[test]
+    fn a_site_whose_suspicion_is_outdated_gets_the_refutation_at_once() {
+        let [reporter, suspect] = ["shop-1", "gw-2"].map(|name| NodeId::new(name).unwrap());
+        let description = Key::new(suspect.clone(), system::node_channel());
+        let suspicion = Key::new(reporter, system::suspect_channel(&suspect));
+        for (of, is_outdated) in [(10, true), (20, false)] {
+            let mut replica = Replica::new(Duration::MAX, Duration::MAX, 64);
+            let entry = |value, stamp| Entry { value, stamp: Hlc::from_bits(stamp), scope: Scope::Global };
+            replica.insert_own(description.clone(), entry(Value::of(&"described"), 20));
+            let value = Value::of(&system::Suspicion { of: Hlc::from_bits(of), refused: false });
+            replica.insert_own(suspicion.clone(), entry(value, 30));
+            let mut uplinks = Uplinks::default();
+            uplinks.open(LinkId(1), RegionId::new("shop").unwrap(), false);
+            uplinks.offer(&replica, &suspicion, false, Some(LinkId(1)), false);
+            let uplink = uplinks.0.get(&LinkId(1)).unwrap();
+            assert_eq!(uplink.keys.contains_key(&description) && uplink.due == Mono::ZERO, is_outdated);
+        }
+    }
+}

@@ -149,17 +149,20 @@ fn late_frames_do_not_prove_an_incarnation_alive() {
 }
 
 #[test]
-fn a_peer_with_the_same_store_and_address_is_refused_only_when_the_older_link_has_lived_for_long() {
-    let mut world = World::new("a", &[], ours());
-    let hello = world.hello("b", ours());
-    world.meet(1, true, &hello);
-    for (link, ms, expected) in [(2, 1_000, vec![]), (3, 10_000, vec![]), (4, 17_000, vec![ErrorCode::Duplicate])] {
-        world.meet(link, false, &Hello { start: Hlc::from_bits(30), life: 8, ..hello.clone() });
-        world.fx.clear();
-        for ms in [ms, ms + 500] {
-            world.with_at(ms, |sessions, cx| assert!(sessions.on_frame(cx, LinkId(1))));
+fn a_peer_with_the_same_address_is_refused_only_when_the_older_link_has_lived_for_long() {
+    // It may have restarted, or be a replacement with a new store.
+    for store in [StoreId(2), StoreId(3)] {
+        let mut world = World::new("a", &[], ours());
+        let hello = world.hello("b", ours());
+        world.meet(1, true, &hello);
+        for (link, ms, expected) in [(2, 1_000, vec![]), (3, 10_000, vec![]), (4, 17_000, vec![ErrorCode::Duplicate])] {
+            world.meet(link, false, &Hello { start: Hlc::from_bits(30), life: 8, store, ..hello.clone() });
+            world.fx.clear();
+            for ms in [ms, ms + 500] {
+                world.with_at(ms, |sessions, cx| assert!(sessions.on_frame(cx, LinkId(1))));
+            }
+            assert_eq!((errors(&world.fx), hangups(&world.fx)), (expected, vec![LinkId(link)]));
         }
-        assert_eq!((errors(&world.fx), hangups(&world.fx)), (expected, vec![LinkId(link)]));
     }
 }
 

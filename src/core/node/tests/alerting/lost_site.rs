@@ -94,3 +94,30 @@ fn an_alarm_that_another_sender_has_ended_is_not_repeated_when_its_site_dies() {
     fleet.world.kill("shop-1");
     assert_eq!(fleet.states(400), []);
 }
+
+#[test]
+fn the_request_of_a_dead_leader_stays_void_when_its_successor_dies_too() {
+    const SHOP: [&str; 3] = ["shop-1", "shop-2", "shop-3"];
+    let mut fleet = Fleet::with(&[("hub", &["gw-1"]), ("shop", &SHOP)], warm(), |it| it.retain = SECONDS(86_400));
+    let leader = SHOP.into_iter().find(|node| fleet.world.nodes[*node].is_leader()).unwrap();
+    let sensor = SHOP.into_iter().find(|node| *node != leader).unwrap();
+    // The leader dies while its request is open. Its successor requests the alarm too, and then the end.
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.put(sensor, 9.0);
+    fleet.world.pass(SECONDS(3));
+    fleet.world.kill(leader);
+    fleet.world.pass(SECONDS(10));
+    fleet.world.failing.clear();
+    assert_eq!(fleet.states(20), [State::Ringing]);
+    fleet.put(sensor, 1.0);
+    assert_eq!(fleet.states(20), [State::Over]);
+    // After another alarm and a restart, the sender has no receipt of the first one.
+    for (value, state) in [(9.0, State::Ringing), (1.0, State::Over)] {
+        fleet.put(sensor, value);
+        assert_eq!(fleet.states(20), [state]);
+    }
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(30), []);
+    SHOP.into_iter().for_each(|node| fleet.world.kill(node));
+    assert_eq!(fleet.states(300), []);
+}
