@@ -129,6 +129,7 @@ impl Clock {
         if next > self.mark {
             return None;
         }
+        debug_assert!(self.last < next && next <= self.mark, "stamps rise, and never above the watermark on disk");
         self.last = next;
         self.issued.insert(next);
         Some(next)

@@ -563,6 +563,11 @@ impl Replica {
     pub(crate) fn flush_sketches(&mut self) {
         self.global.flush();
         self.region.flush();
+        debug_assert_eq!(
+            self.summary().0,
+            (self.len + self.last_global.len()) as u64,
+            "the sketches match the entries"
+        );
     }
 
     fn sketch(&mut self, scope: Scope) -> &mut Sketch {

@@ -348,6 +348,7 @@ impl Roster {
                 Some(current) => {
                     let before = current.clone();
                     current.merge(&line);
+                    debug_assert!(before.removed.is_none() || current.removed.is_some(), "removals are permanent");
                     if *current != before {
                         news.push((about, current.clone()));
                     }

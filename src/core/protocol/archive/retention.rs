@@ -142,7 +142,9 @@ impl Retention {
             }
             gone.extend(bodies_of(&old));
         }
-        (stored, self.drop_unless_retained(gone))
+        let dropped = self.drop_unless_retained(gone);
+        debug_assert!(accepted.is_none_or(|body| !dropped.contains(&body)), "the accepted document keeps its body");
+        (stored, dropped)
     }
 
     /// The committed document `global` names the checkpoint `referenced` of this region. Returns the reason to keep that

@@ -126,6 +126,8 @@ impl Group {
         document: Document,
     ) {
         assert!(accepted.pair() >= self.hard.accepted.pair(), "the accepted pair never falls");
+        debug_assert!(document.header().body.is_none_or(|body| documents.has_body(&body)), "it comes with its body");
+        debug_assert_eq!(accepted.index.epoch(), self.epoch(), "a later epoch is entered only by its first document");
         let records = documents.adopt(&document);
         self.hard.accepted = accepted;
         self.accepted = document;

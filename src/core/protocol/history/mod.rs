@@ -386,6 +386,8 @@ impl History {
     }
 
     fn drop_covered(&mut self, up_to: TailPosition) {
+        let is_covered = self.heads.get(&self.me).is_some_and(|head| up_to <= head.covers);
+        debug_assert!(is_covered, "a segment is dropped only once a durable block covers it");
         while let Some(segment) = self.tail.pop_front_if(|segment| segment.place <= up_to) {
             self.tail_bytes -= segment.samples.len();
             self.tail_samples -= series::count(&segment.samples);

@@ -1,6 +1,7 @@
 //! Seals the tail into blocks after each full hour, and whenever it is long. Old data also gets rollups, which
 //! summarize it and outlast its samples.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +59,8 @@ impl History {
             bytes += segment.samples.len();
             segments.push(Arc::clone(segment));
         }
+        let identities = || segments.iter().map(|segment| segment.id(self.me.store)).collect::<BTreeSet<_>>();
+        debug_assert_eq!(identities().len(), segments.len(), "a chain takes each segment once");
         if let Some(last) = segments.last() {
             self.sealing = Some(last.place);
             let work = match self.retention.clone() {

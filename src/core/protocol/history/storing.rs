@@ -162,6 +162,7 @@ impl History {
             return self.on_failed(cx, block, why);
         }
         while let Some(write) = self.storing.in_flight.pop_front_if(|write| write.seq <= seq) {
+            debug_assert!(write.tail <= self.storing.requested, "a write from before a failure does not count");
             self.storing.durable = self.storing.durable.max(write.tail);
             if let Some((to, confirm)) = write.confirm {
                 self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) });

@@ -160,8 +160,14 @@ impl History {
             }
             writer.copies() >= writer.safety.copies.min(possible)
         };
-        let safe = self.writers.waiting.extract_if(.., is_safe);
-        self.facts.extend(safe.map(|(request, _)| Fact::Secured { request, outcome: Ok(()) }));
+        for (request, writer) in self.writers.waiting.extract_if(.., is_safe) {
+            let has_copies = !writer.safety.own_disk && writer.copies() >= writer.safety.copies;
+            debug_assert!(
+                has_copies || writer.last <= durable,
+                "a safe write is on the own disk, or on enough replicas"
+            );
+            self.facts.push(Fact::Secured { request, outcome: Ok(()) });
+        }
         if self.writers.waiting.is_empty() {
             self.writers.due = Mono::NEVER;
         }

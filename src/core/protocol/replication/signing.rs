@@ -54,6 +54,7 @@ impl Slots {
             self.covered.push(0);
             self.covered.len() as u32 - 1
         });
+        debug_assert_eq!(self.covered[number as usize], 0, "a batch is replaced only when it covers no entry");
         self.covered[number as usize] = entries as u32;
         number
     }

@@ -393,6 +393,10 @@ impl Sessions {
         let Some(state) = self.links.get_mut(&link) else { return false };
         state.last_seen = cx.now.mono;
         let ready = state.state == State::Ready;
+        debug_assert!(
+            !ready || state.peer.as_ref().is_some_and(|peer| peer.cluster == self.cluster),
+            "no link to another cluster is in use"
+        );
         if ready {
             self.evaluate_trials(cx, link);
         }
@@ -566,6 +570,9 @@ impl Sessions {
         self.is_denied = false;
         self.refusals.on_accepted(&hello.node);
         self.in_use.insert(hello.node.clone(), link);
+        let is_to_peer =
+            |it: &&Link| it.state == State::Ready && it.peer.as_ref().is_some_and(|it| it.node == hello.node);
+        debug_assert_eq!(self.links.values().filter(is_to_peer).count(), 1, "one link to each peer is in use");
         cx.notice(Notice::PeerUp { link, peer: hello.node.clone(), addr: hello.addr.clone() });
         self.facts.extend(self.links.get(&link).and_then(|state| peer(link, state)).map(Fact::Up));
     }

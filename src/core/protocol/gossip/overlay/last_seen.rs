@@ -46,6 +46,7 @@ impl LastSeen {
             self.addrs.remove(&gone);
         }
         self.addrs.insert(node.clone(), addr.clone());
+        debug_assert!(self.addrs.len() <= ADDRS_MAX);
         self.changed = true;
     }
 

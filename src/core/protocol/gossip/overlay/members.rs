@@ -144,6 +144,8 @@ impl Members {
             known.membership = membership;
             known.at = at;
         }
+        let pooled = self.near.0.len() + self.far.0.len() + self.dead.len();
+        debug_assert!(pooled <= self.all.count(), "each member is in one pool at most, and once");
     }
 
     /// Draws a live member without a link, from other regions if `far`.

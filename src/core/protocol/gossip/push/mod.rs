@@ -317,6 +317,7 @@ impl Push {
         if parent == Some(link) && !self.replace_parent(now, number) {
             return;
         }
+        debug_assert_ne!(self.origins[number as usize].parent, Some(link), "a parent is never pruned");
         if let Some(push_link) = self.push_links.get_mut(&link)
             && (!push_link.prune_sent.has(number) || push_link.prune_sent_at + PRUNE_RETRY <= now)
         {
