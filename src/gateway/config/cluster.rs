@@ -183,13 +183,17 @@ impl ClusterConfig {
             ];
             let span = |(name, time): (&str, Duration)| (name.to_owned(), Value::from(Span(time).to_string()));
             defaults.insert("liveness".to_owned(), Table::from_iter(timing.map(span)).into());
+            let slower = |(name, interval): (&str, Duration)| span((name, interval * crowd_factor(total)));
             let own = ConsensusParams::default();
-            let top = ConsensusParams::top();
-            let slower = |name, interval| span((name, interval * crowd_factor(total)));
-            let own = [("checkpoint_interval", own.checkpoint_wait), ("checkpoint_wait", own.checkpoint_wait)];
-            let own = own.map(|(name, interval)| slower(name, interval));
+            let own = [
+                ("heartbeat_interval", own.heartbeat_interval),
+                ("election_timeout", own.election_timeout),
+                ("checkpoint_interval", own.checkpoint_wait),
+                ("checkpoint_wait", own.checkpoint_wait),
+            ];
+            let own = own.map(slower);
             defaults.insert("consensus".to_owned(), Table::from_iter(own).into());
-            let top = slower("checkpoint_interval", top.checkpoint_interval);
+            let top = slower(("checkpoint_interval", ConsensusParams::top().checkpoint_interval));
             defaults.insert("hierarchy".to_owned(), Table::from_iter([top]).into());
         }
         let holders = if regions.len() > 1 { each } else { total };

@@ -83,9 +83,8 @@ pub(super) async fn live(cluster: &LocalCluster) {
     let terminal = std::io::stderr().is_terminal();
     let mut output = String::new();
     let show = async {
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
-            ticks.tick().await;
+            let began = tokio::time::Instant::now();
             let line = match status::ask(&client).await {
                 Ok(status) => live_line(&status),
                 Err(error) => error.message,
@@ -97,6 +96,8 @@ pub(super) async fn live(cluster: &LocalCluster) {
                 print_note(&line);
                 output = stable;
             }
+            // Each round asks every gateway, which must leave hundreds of them their share of the machine.
+            tokio::time::sleep(POLL_INTERVAL.max(20 * began.elapsed()).min(30 * POLL_INTERVAL)).await;
         }
     };
     tokio::select! {
