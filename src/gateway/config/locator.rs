@@ -68,7 +68,8 @@ impl<'a> Locator<'a> {
     /// file.
     pub(super) fn hidden(&self) -> Vec<String> {
         let mut found = Vec::new();
-        if !self.note.is_empty() {
+        // Parsing a large file again takes long, and without an escape a string has only characters of the file.
+        if !self.note.is_empty() || !(self.text.contains('\\') || text::hidden(self.text).is_some()) {
             return found;
         }
         if let Some(document) = self.document.get_or_init(|| document(self.text)) {

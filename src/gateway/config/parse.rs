@@ -40,6 +40,11 @@ impl<'a> SettingsFile<'a> {
         Ok((parse(&self.text, &at)?, Findings::new(at)))
     }
 
+    /// Like `parse` into a table, which this does not copy: it may have megabytes.
+    pub(super) fn table(&self) -> Result<(Table, Findings<'_>), ConfigError> {
+        self.text.parse().map_or_else(|_| self.parse(), |table| Ok((table, Findings::new(self.locator()))))
+    }
+
     pub(super) fn locator(&self) -> Locator<'_> {
         Locator::new(&self.text, &self.name)
     }

@@ -56,7 +56,7 @@ pub fn is_rules_file(path: &Path) -> bool {
 pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     check_size(text.len(), file)?;
     let settings = SettingsFile::of_text(text, file);
-    let (mut written, mut f) = settings.parse::<toml::Table>()?;
+    let (mut written, mut f) = settings.table()?;
     let scopes = take_regions(&mut written, &mut f);
     let raw: RawNode = error::typed(written).unwrap_or_else(|(path, why)| {
         f.add(&path.iter().map(String::as_str).collect::<Vec<_>>(), format!("is refused: {}", error::words(&why)));

@@ -95,6 +95,9 @@ pub(super) fn hidden(text: &str) -> Option<String> {
 }
 
 fn hidden_name(c: char) -> Option<String> {
+    if c.is_ascii() {
+        return None;
+    }
     let known = HIDDEN.iter().find(|(hidden, _)| *hidden == c).map(|(_, name)| *name);
     let other = || (c.is_whitespace() && !c.is_ascii()).then_some("an unusual space");
     Some(format!("{} (U+{:04X})", known.or_else(other)?, u32::from(c)))
