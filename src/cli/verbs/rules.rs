@@ -273,7 +273,8 @@ fn lines(difference: &RuleDifference) -> String {
 /// Waits until all running gateways use the rule set that `applied` reports.
 async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<(), CliError> {
     let number = applied.number;
-    let end = Instant::now() + SPREAD_TIMEOUT;
+    let mut end = Instant::now() + SPREAD_TIMEOUT;
+    let mut fewest_behind = usize::MAX;
     loop {
         let mut now = agreed_briefly(client).await?;
         if now.number < number {
@@ -286,7 +287,10 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
             }
             return Ok(());
         }
-        if Instant::now() > end {
+        if now.behind.len() < fewest_behind {
+            fewest_behind = now.behind.len();
+            end = Instant::now() + SPREAD_TIMEOUT;
+        } else if Instant::now() > end {
             let why = format!("rules {number} are agreed, and not in use yet on {}", now.behind.join(", "));
             return Err(
                 CliError::unreachable(why).hint("they catch up by themselves; `sensorctl status` shows why not yet")
