@@ -21,6 +21,10 @@ from email.message import EmailMessage
 from pathlib import Path
 from typing import Any, cast
 
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).parents[1]))
+from gateways import running  # noqa: E402
+
 PROGRAM = str(Path(os.environ.get("SENSORCTL", "target/debug/sensorctl")).resolve())
 PORT = int(os.environ.get("PORT", "28950"))
 PEERS, API, ALERTMANAGER, NTFY, SMTP = (f"127.0.0.1:{PORT + n}" for n in range(5))
@@ -138,10 +142,11 @@ def main() -> None:
             print(f"SKIPPED: the receiver {kind}, since its server is not installed")
         sends = "".join(f'[[send]]\nname = "{kind}"\nkind = "{kind}"\n{RECEIVERS[kind]}\n' for kind in servers)
         (folder / "node.toml").write_text(GATEWAY + sends, encoding="utf-8")
-        for command in [*servers.values(), [PROGRAM, "node", "--config", "node.toml"]]:
+        for command in servers.values():
             process = subprocess.Popen(command, cwd=folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             stack.enter_context(process)
             stack.callback(process.kill)
+        stack.enter_context(running(PROGRAM, folder, "node", "--config", "node.toml"))
         check(set(servers), folder)
 
 

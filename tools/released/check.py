@@ -16,6 +16,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).parents[1]))
+from gateways import running  # noqa: E402
+
 RELEASED = Path(__file__).resolve().parents[2] / "tests/released"
 GATEWAYS = (1, 2, 3)
 API = "127.0.0.1:23101"
@@ -58,18 +62,14 @@ def has_field(value: Any, keys: list[str]) -> bool:
 @contextmanager
 def gateways(program: str, stores: Path) -> Iterator[Path]:
     """Runs three gateways on a copy of these stores, and gives the file of their log."""
-    with tempfile.TemporaryDirectory() as folder, ExitStack() as running:
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         subprocess.run(["tar", "--extract", "--no-same-owner", "--file", stores, "--directory", folder], check=True)
-        log = Path(folder, "log")
-        output = running.enter_context(log.open("a"))
         for number in GATEWAYS:
             file = Path(folder, f"gw-{number}", "node.toml")
             others = [f"127.0.0.1:2300{other}" for other in GATEWAYS if other != number]
             file.write_text(SETTINGS.format(number=number, others=json.dumps(others)))
-            command = [program, "node", "--config", str(file)]
-            process = running.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output))
-            running.callback(process.kill)
-        yield log
+            stack.enter_context(running(program, Path(folder), "node", "--config", file))
+        yield Path(folder, "log")
 
 
 def commits_after(index: int) -> bool:

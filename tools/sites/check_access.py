@@ -93,6 +93,8 @@ def restart_after_kill(machine):
 
 def set_up(hub, outpost):
     hub[0].sensorctl("init", "fleet", "--name", hub[0].name)
+    refused = hub[0].attempt("token", "gateway", "--outpost", "--region", "nowhere")
+    assert refused.returncode and "cannot be the first gateway of the region nowhere" in refused.stderr, refused
     for machine in [*hub[1:], outpost]:
         token = hub[0].token("gateway", *(["--outpost"] if machine is outpost else []))
         command = machine.command("join", "--token-file", "-", "--name", machine.name)

@@ -122,6 +122,13 @@ def main(bed: Fleet) -> None:
             shows(machine, "status", "check its uplink")
     healthy(hub, *shop)
 
+    # The running gateways of a site get new addresses, and find each other again.
+    for host, machine in enumerate(shop, 101):
+        machine.change_address(host)
+    for host in 101, 102, 103:
+        shows(shop[0], "status -o json", rf"192\.168\.1\.{host}:")
+    healthy(hub, *shop)
+
     lose_disks(hub)
     page.run("A new disk in the hub")
     healthy(*hubs)

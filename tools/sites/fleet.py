@@ -99,6 +99,12 @@ class Machine:
     def kill(self) -> None:
         kill_all(self.namespace)
 
+    def change_address(self, host: int) -> None:
+        """Gives a machine of a site another address in its network, as a new router would."""
+        run(f"ip -n {self.namespace} address flush dev eth0")
+        run(f"ip -n {self.namespace} address add 192.168.1.{host}/24 dev eth0")
+        run(f"ip -n {self.namespace} route add default via 192.168.1.1")
+
 
 class Fleet:
     def __init__(self, program: Path, folder: Path) -> None:

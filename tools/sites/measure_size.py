@@ -10,14 +10,22 @@ import os
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import tomllib
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).parents[1]))
+from gateways import running  # noqa: E402
 
 ROOMS, PROBES, RECORDS = 2, 5, 5
 START_TIMEOUT_S = 900
+PAGE_REFRESH_S = 2
 
 
 def table(kind: str, **keys: object) -> str:
@@ -44,6 +52,25 @@ def request(node: dict[str, str], path: str, body: object = None) -> None:
     headers = {"Content-Type": "application/json"}
     with urllib.request.urlopen(urllib.request.Request(f"http://{node['api']}{path}", data, headers)) as answer:
         answer.read()
+
+
+@contextmanager
+def page_open(node: dict[str, str]) -> Iterator[None]:
+    """Asks for the overview as often as an open page does."""
+    closed = threading.Event()
+
+    def refresh() -> None:
+        while not closed.is_set():
+            request(node, "/v1/overview")
+            closed.wait(PAGE_REFRESH_S)
+
+    with ThreadPoolExecutor() as pool:
+        page = pool.submit(refresh)
+        try:
+            yield
+        finally:
+            closed.set()
+        page.result()
 
 
 def measure(name: str, action: Callable[[], object]) -> None:
@@ -76,9 +103,7 @@ def main(program: str, regions: int = 40, each: int = 13) -> None:
                 request(node, "/v1/readings", [{"channel": channel, "value": 4.0, "unit": "°C"} for channel in channels])
 
         shape = ["--regions", str(regions), "--nodes", str(each)]
-        command = [program, "cluster", "start", "--in-process", *shape, "--base-port", "24000"]
-        cluster = subprocess.Popen(command, stdout=(folder / "log").open("w"), stderr=subprocess.STDOUT)
-        try:
+        with running(program, folder, "cluster", "start", "--in-process", *shape, "--base-port", "24000") as cluster:
             measure("start", wait_until_healthy)
             nodes += (tomllib.loads(file.read_text())["node"] for file in sorted(folder.glob("clusters/*/nodes/*/node.toml")))
             measure("a reading of each sensor", write_readings)
@@ -86,13 +111,12 @@ def main(program: str, regions: int = 40, each: int = 13) -> None:
                 (folder / "rules.toml").write_text(rules_file(nodes, limit))
                 measure(what, lambda: run("rules", "apply", folder / "rules.toml"))
                 measure("  until healthy", wait_until_healthy)
-            measure("status", lambda: run("status", check=False))
-            measure("alarms", lambda: run("alarms", check=False))
             measure("the page's first screen", lambda: request(nodes[0], "/v1/overview"))
-            measure("backup --all", lambda: run("backup", "--all", folder / "backup"))
-        finally:
-            cluster.terminate()
-            cluster.wait()
+            with page_open(nodes[0]):
+                measure("status", lambda: run("status", check=False))
+                measure("alarms", lambda: run("alarms", check=False))
+                measure("backup --all", lambda: run("backup", "--all", folder / "backup"))
+                measure("  until healthy", wait_until_healthy)
 
 
 if __name__ == "__main__":
