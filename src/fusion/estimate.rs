@@ -183,7 +183,7 @@ impl<'a> Part<'a> {
 /// hold the value give or take two sigma.
 ///
 /// Inconsistent if no point lies in all but the tolerated number of the intervals (Marzullo's criterion), if more are
-/// outliers than are tolerated, or if no [`majority`](super::majority) confirms the value.
+/// outliers than are tolerated, or if no [`majority`] confirms the value.
 pub fn estimate(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> Estimate {
     match partial.members() {
         Some(members) => exact(subject, &sort(members, terms, at), terms, at).0,

@@ -238,6 +238,7 @@ pub struct RuleError {
 #[derive(Clone, Debug)]
 pub struct Rules {
     params: Arc<FusionParams>,
+    recorded: Option<Arc<FusionParams>>,
     groups: Arc<[Compiled]>,
     group_index: Arc<RuleIndex>,
     sensors: Arc<[Pattern]>,
@@ -282,7 +283,6 @@ impl Rules {
         }
         let mut by_name = BTreeMap::new();
         let mut groups = Vec::new();
-        let mut group_index = RuleIndex::default();
         for (at, rule) in params.groups.iter().enumerate() {
             let error = |why: String| RuleError { rule: format!("group {:?}", rule.name), why };
             if rule.name.is_empty() || by_name.insert(rule.name.clone(), at).is_some() {
@@ -293,9 +293,6 @@ impl Rules {
                 return Err(error("shared_sigma must be a number that is not negative".into()));
             }
             groups.push(Compiled::of(rule, params.edition).map_err(|why| error(why.to_string()))?);
-            for node in rule.nodes.iter().map(String::as_str).chain(rule.nodes.is_empty().then_some("*")) {
-                rule.channels.iter().for_each(|channel| group_index.add(at, node, channel));
-            }
         }
         let exclude = params.exclude.iter().map(|text| {
             let rule = "exclude".to_owned();
@@ -343,15 +340,58 @@ impl Rules {
             has_group_ttl: params.groups.iter().any(|rule| rule.ttl.is_some()),
             longest_ttl_ms: ttls.flatten().map(Ttl::as_millis).fold(params.ttl_ms, u64::max),
             longest_keep_ms: params.sensors.iter().filter_map(|rule| rule.keep).map(Retention::as_millis).max(),
+            group_index: Arc::new(index_of(&params.groups)),
             params: Arc::new(params),
+            recorded: None,
             groups: groups.into(),
-            group_index: Arc::new(group_index),
             sensors: sensors.into(),
             sensor_index: Arc::new(sensor_index),
             derived,
             exclude,
             by_name: Arc::new(by_name),
         })
+    }
+
+    /// These rules with the `nodes` of `groups`, which must not differ from the present groups in anything else.
+    /// Tens of thousands of sensor settings are neither compiled nor copied, so only [`Rules::to_params`] shows the change.
+    ///
+    /// # Errors
+    /// If a name of a gateway is no valid glob.
+    #[doc(hidden)]
+    pub fn with_gateways_of(&self, groups: &[GroupRule]) -> Result<Self, RuleError> {
+        let compile = |rule: &GroupRule| {
+            let error = |why| RuleError { rule: format!("group {:?}", rule.name), why };
+            Compiled::of(rule, self.params.edition).map_err(|why| error(why.to_string()))
+        };
+        Ok(Self {
+            groups: groups.iter().map(compile).collect::<Result<_, _>>()?,
+            group_index: Arc::new(index_of(groups)),
+            ..self.clone()
+        })
+    }
+
+    /// The parameters from which [`Rules::new`] makes these rules again.
+    #[doc(hidden)]
+    pub fn to_params(&self) -> FusionParams {
+        let mut params = (*self.params).clone();
+        for (rule, compiled) in params.groups.iter_mut().zip(&*self.groups) {
+            rule.nodes = compiled.nodes.iter().map(ToString::to_string).collect();
+        }
+        params
+    }
+
+    /// These rules, whose estimates record `params` in place of their own: a document that names large rules by hash
+    /// has only those of the gateway's file.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recorded_as(&self, params: FusionParams) -> Self {
+        Self { recorded: Some(Arc::new(params)), ..self.clone() }
+    }
+
+    /// The parameters that are recorded with estimates.
+    #[doc(hidden)]
+    pub fn recorded(&self) -> FusionParams {
+        self.recorded.as_deref().map_or_else(|| self.to_params(), Clone::clone)
     }
 
     /// Valid settings that are probably mistakes: channels that no sensor can have, and units that nothing converts to.
@@ -437,14 +477,23 @@ impl Rules {
     /// effect with the same `sensors`.
     #[doc(hidden)]
     pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel, at: Wall) -> Option<&SensorRule> {
-        let holds = |rule: &SensorRule| rule.has_record() && rule.holds_from() <= Some(at);
-        let mut found = self.first_with((region, node, channel), holds)?;
-        while let Some(newer) = self.first_with((region, node, channel), |rule| {
-            rule.sensors == found.sensors && rule.holds_from() > found.holds_from() && holds(rule)
-        }) {
-            found = newer;
+        if self.sensors.is_empty() {
+            return None;
         }
-        Some(found)
+        let name = self.name_of(channel);
+        let mut found: Option<(&SensorRule, Option<Wall>)> = None;
+        for index in self.sensor_index.candidates(node.as_str(), &name) {
+            let rule = &self.params.sensors[index];
+            // Equal patterns match alike, and comparing them is cheaper.
+            let matches = || self.sensors[index].matches(region.as_str(), node.as_str(), &name);
+            if rule.has_record() && found.map_or_else(matches, |(first, _)| first.sensors == rule.sensors) {
+                let from = rule.holds_from();
+                if from <= Some(at) && found.is_none_or(|(_, newest)| newest < from) {
+                    found = Some((rule, from));
+                }
+            }
+        }
+        found.map(|(rule, _)| rule)
     }
 
     /// All rules that name a sensor, in order.
@@ -699,9 +748,21 @@ impl Default for Rules {
     }
 }
 
+fn index_of(groups: &[GroupRule]) -> RuleIndex {
+    let mut index = RuleIndex::default();
+    for (at, rule) in groups.iter().enumerate() {
+        for node in rule.nodes.iter().map(String::as_str).chain(rule.nodes.is_empty().then_some("*")) {
+            rule.channels.iter().for_each(|channel| index.add(at, node, channel));
+        }
+    }
+    index
+}
+
 impl PartialEq for Rules {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.params, &other.params) || self.params == other.params
+        (Arc::ptr_eq(&self.params, &other.params) || self.params == other.params)
+            && self.recorded == other.recorded
+            && self.groups.iter().zip(&*other.groups).all(|(ours, theirs)| ours.nodes == theirs.nodes)
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod base64_bytes;
 pub mod hlc;
 pub mod lookup;
+pub(crate) mod shared;
 #[doc(hidden)]
 pub mod lateness;
 #[doc(hidden)]

@@ -118,7 +118,7 @@ pub(super) fn close(topology: Topology<'_>, now: Wall, closed: Closed) -> Result
 /// lines.
 pub(super) fn lines_of_members(topology: Topology<'_>) -> Vec<Change> {
     let alive = topology.replication.members().filter(|(_, info)| !info.left);
-    let line = |(node, info): (&NodeId, NodeInfo)| {
+    let line = |(node, info): (&NodeId, &NodeInfo)| {
         let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
         let key = info.key.filter(|key| !topology.access.roster().mentions(key))?;
         Some((key, Line::new(grant, node, info.start.wall())))

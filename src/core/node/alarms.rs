@@ -1,6 +1,7 @@
 //! Gives alerting its inputs, and acts on its facts.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alarm::incident::Incident;
@@ -20,7 +21,7 @@ use crate::node::rules::RuleState;
 use crate::node::uplink;
 use crate::reading::Reading;
 use crate::system;
-use crate::system::{NodeInfo, Outline};
+use crate::system::Outline;
 use crate::time::{Mono, Wall};
 use crate::topology::{Topology, topology};
 use crate::view::Liveness;
@@ -43,7 +44,7 @@ impl Node {
     pub fn alarm_rules(&self) -> Vec<Checked> {
         let announced = self.alarms().map(|alarms| alarms.said.clone()).unwrap_or_default();
         let units = self.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default();
-        Alarms { said: announced, units, agreed: self.rule_state.alarms.clone(), ..Alarms::default() }.rules()
+        Alarms { said: announced, units, agreed: self.rule_state.applied.alarms.clone(), ..Alarms::default() }.rules()
     }
 
     /// Whether the heartbeat is sent: the region has a leader and a recent checkpoint, and every firing alarm reaches
@@ -226,10 +227,9 @@ fn with_inputs<T>(
         committed: topology.committed_alarms().unwrap_or(&none),
         accepted: topology.accepted_alarms().unwrap_or(&none),
         rule_set,
-        agreed_rules: &agreed_rules,
+        agreed_rules,
         fusion: rules.fusion(),
         has_other_regions: topology.count_regions() > 1 || access.roster().awaits_sites(&params.region),
-        named_here: Default::default(),
     }))
 }
 
@@ -247,7 +247,7 @@ pub(super) fn has_undelivered(topology: Topology<'_>, alerting: &Alerting, now: 
 /// The alarms for the next document.
 pub(super) fn for_next_document(topology: Topology<'_>, alerting: &Alerting) -> Option<Box<Alarms>> {
     let alarms = alerting.leading().or_else(|| topology.accepted_alarms())?;
-    let alarms = Alarms { agreed: Vec::new(), ..alarms.clone() };
+    let alarms = Alarms { agreed: Arc::default(), ..alarms.clone() };
     (alarms != Alarms::default()).then(|| Box::new(alarms))
 }
 
@@ -354,7 +354,7 @@ fn reports_of_live_members(topology: Topology<'_>) -> impl Iterator<Item = Rules
 fn observes_lost_majority(topology: Topology<'_>) -> bool {
     let Some(voters) = topology.group().filter(|group| !group.hears_leader()).map(Group::voters) else { return false };
     let has_same_store =
-        |voter: &Voter| topology.replica().system(&voter.node).is_some_and(|info: NodeInfo| info.store == voter.store);
+        |voter: &Voter| topology.replica().member(&voter.node).is_some_and(|info| info.store == voter.store);
     let running = voters.iter().filter(|voter| topology.is_running(&voter.node) && has_same_store(voter));
     2 * running.count() <= voters.iter().count()
 }

@@ -68,7 +68,7 @@ pub(super) fn in_common_edition(replication: &Replication, rules: Arc<Rules>) ->
     if replication.local_members().all(|(_, info)| info.supports(Feature::FifthEdition)) {
         return rules;
     }
-    Rules::new(rules.params().clone().in_fourth_edition()).map_or(rules, Arc::new)
+    Rules::new(rules.to_params().in_fourth_edition()).map_or(rules, Arc::new)
 }
 
 /// The gateways that prevent rules which documents name by hash (N5).

@@ -17,7 +17,7 @@ use crate::node::Node;
 use crate::node::uplink;
 use crate::reading::Reading;
 use crate::series::Sample;
-use crate::state::entry::Value;
+use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::topology::Topology;
 use crate::view::Liveness;
@@ -186,8 +186,8 @@ pub(super) fn on_message(
 pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: &mut History, rules: Arc<Rules>) {
     history.follow(rules, &topology.params.region);
     let replication = topology.replication;
-    let with_history: BTreeSet<&NodeId> =
-        replication.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
+    let has_history =
+        |node: &NodeId| replication.replica().get(&Key::new(node.clone(), system::channel(system::HISTORY))).is_some();
     let mut alive = BTreeSet::new();
     let mut steady = BTreeSet::new();
     let mut stores = BTreeSet::new();
@@ -202,7 +202,7 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
         } else {
             confirming.remove(&member.voter.node);
         }
-        if with_history.contains(&member.voter.node) {
+        if has_history(&member.voter.node) {
             if member.alive && replication.liveness_of(&member.voter.node) != Some(Liveness::Dead) {
                 alive.insert(member.voter.node.clone());
             }
@@ -214,7 +214,7 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     let absent = confirming.iter().chain(&unheard).filter(|node| !alive.contains(*node) && **node != topology.me.node);
     let absent = if topology.region.group().is_some() { absent.count() } else { usize::MAX };
     history.expect(confirming, absent);
-    history.on_starts(cx.now.mono, |node| Some(replication.replica().system::<system::NodeInfo>(node)?.start));
+    history.on_starts(cx.now.mono, |node| Some(replication.info_of(node)?.start));
     history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
 }
 

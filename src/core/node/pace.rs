@@ -78,7 +78,7 @@ impl Pace {
     /// For the leader, after a commit: the shortest time to the next checkpoint that any gateway or region needs.
     pub(super) fn next_interval(&self, topology: Topology<'_>) -> Option<Duration> {
         let members = topology.replication.local_members().filter(|(_, info)| !info.left);
-        let for_members = members.map(|(_, info)| compat::checkpoint_interval(&info)).min();
+        let for_members = members.map(|(_, info)| compat::checkpoint_interval(info)).min();
         // An older version considers a long-silent region stale.
         let must_report = !self.awaits_change || !(topology.is_quiet() || topology.replication.is_metered());
         let for_top = (topology.hierarchy.is_some() && must_report).then_some(self.interval_min);

@@ -92,10 +92,10 @@ fn route_answer(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, 
 
 /// The link that most likely leads to the gateway `to`. Peers in `route` or `avoid` are excluded.
 pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], avoid: &[NodeId]) -> Option<LinkId> {
-    let region = topology.replication.info_of(to).map(|info| info.region);
+    let region = topology.replication.info_of(to).map(|info| &info.region);
     // Use an uplink only for queries to a gateway on its other side.
-    let site = if topology.replication.is_metered() { Some(&topology.params.region) } else { region.as_ref() };
-    let crosses = region.as_ref() != Some(&topology.params.region);
+    let site = if topology.replication.is_metered() { Some(&topology.params.region) } else { region };
+    let crosses = region != Some(&topology.params.region);
     let uplink = if crosses { site.and_then(|site| topology.replication.gossip().uplink_of(site)) } else { None };
     let is_open = |peer: &NodeId| {
         !route.contains(peer)
@@ -119,9 +119,9 @@ pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], av
     let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&topology.uplink_end(remote_site?)?));
     topology.sessions.link_of(to).filter(is_usable).or_else(by_uplink).or_else(|| towards(to)).or_else(|| {
         let peers = topology.sessions.peers();
-        let is_in_region = |peer: &&NodeId| topology.replication.info_of(peer).map(|info| info.region) == region;
+        let is_in_region = |peer: &&NodeId| topology.replication.info_of(peer).map(|info| &info.region) == region;
         let regions = topology.hierarchy.map(|hierarchy| hierarchy.regions());
-        let their_leader = regions.zip(region.as_ref()).and_then(|(regions, region)| regions.leader(region));
+        let their_leader = regions.zip(region).and_then(|(regions, region)| regions.leader(region));
         // A leader has links to all voters of its region, and the top-level leader to all regions.
         let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
             .chain(if crosses { None } else { topology.region.leader() })

@@ -6,12 +6,11 @@
 //! Invariant: a gateway uses a set only when a committed document of its region that has it is on its disk, and never one with
 //! a lower number after that.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::alarm::judge::{Alarms, State};
-use crate::alarm::rule::Rule;
+use crate::alarm::rule::Checked;
 use crate::alerting::{Alerting, Room};
 use crate::archive::Archive;
 use crate::consensus::Group;
@@ -22,14 +21,15 @@ use crate::hierarchy::Hierarchy;
 use crate::id::{Index, NodeId, RegionId, RequestId};
 use crate::ledger::document::Document;
 use crate::ledger::rules::RuleSet;
+use crate::ledger::rules_body::Compiled;
 use crate::ledger::rules_report;
 use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
 use crate::node::compat;
 use crate::params::Params;
 use crate::region::{DocumentRules, Recorded, Region};
-use crate::replica::Replica;
-use crate::state::entry::{Key, VALUE_BYTES_MAX, Value};
+use crate::replica::{Replica, Share};
+use crate::state::entry::{Key, Scope, VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::Now;
 use crate::topology::{Topology, topology};
@@ -39,14 +39,12 @@ use crate::topology::{Topology, topology};
 pub(super) struct RuleState {
     /// The set in use.
     pub set: Arc<RuleSet>,
-    /// Its fusion rules with those of the file, and the gateways that they were made for.
-    fusion: Arc<Rules>,
+    /// The set as this gateway applies it, and the gateways that it was compiled for.
+    pub applied: Compiled,
     members: Vec<(NodeId, RegionId)>,
     needs_members: bool,
-    /// The fusion rules that were compiled last. They are found again while they are held here.
-    compiled: Option<Arc<Rules>>,
-    /// Its alarms for this region.
-    pub alarms: Vec<Rule>,
+    /// A newer set that was compiled for a document. It is found again while it is held here.
+    proposed: Option<Compiled>,
     /// Digests of the rules of the file that still count.
     file: BTreeMap<String, String>,
     /// The newest set that is known to be committed, here or at the top.
@@ -62,11 +60,10 @@ impl RuleState {
     pub(super) fn new(params: &Params) -> Self {
         let set = Arc::<RuleSet>::default();
         Self {
-            fusion: Arc::new(params.fusion.clone()),
+            applied: Compiled::of_file(&params.fusion),
             members: Vec::new(),
             needs_members: false,
-            compiled: None,
-            alarms: Vec::new(),
+            proposed: None,
             file: rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region),
             newest: set.clone(),
             refused: None,
@@ -109,34 +106,29 @@ impl RuleState {
     fn use_rules(&mut self, topology: Topology<'_>, set: Arc<RuleSet>) {
         debug_assert!(set.number >= self.set.number, "a gateway never goes back to older rules");
         let members = members_for(topology, &set);
-        let Some((fusion, alarms)) = self.compile(topology, &set, &members) else { return };
+        let Some(mut applied) = self.compile(topology, &set, &members) else { return };
 
         let params = topology.params;
         self.file = rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region);
-        if fusion != self.fusion {
-            self.fusion = fusion;
+        // A new `Arc` makes everything start over that depends on the fusion rules.
+        if applied.fusion == self.applied.fusion {
+            applied.fusion = self.applied.fusion.clone();
         }
         self.refused.take_if(|(number, _)| *number <= set.number);
         self.needs_members = set.needs_members();
         self.set = set;
         self.members = members;
-        self.alarms = alarms;
+        self.applied = applied;
+        self.proposed = None;
     }
 
-    /// The fusion rules and alarms of a set. If it cannot be used, notes why.
-    fn compile(
-        &mut self,
-        topology: Topology<'_>,
-        set: &RuleSet,
-        members: &[(NodeId, RegionId)],
-    ) -> Option<(Arc<Rules>, Vec<Rule>)> {
+    /// Compiles a set. If it cannot be used, notes why.
+    fn compile(&mut self, topology: Topology<'_>, set: &RuleSet, members: &[(NodeId, RegionId)]) -> Option<Compiled> {
         if self.refused.as_ref().is_some_and(|(number, _)| *number == set.number) {
             return None;
         }
-        let fusion = set.shared_fusion(&topology.params.fusion, members);
-        self.compiled = fusion.clone().ok();
-        let both = fusion.and_then(|fusion| Ok((fusion, set.alarms(&topology.params.region)?)));
-        both.map_err(|why| self.refused = Some((set.number, why.chars().take(300).collect()))).ok()
+        let compiled = set.compile(&topology.params.fusion, &topology.params.region, members);
+        compiled.map_err(|why| self.refused = Some((set.number, why.to_string().chars().take(300).collect()))).ok()
     }
 
     /// The rules for the next document of the region, or of the top: the newest that it may have (N2).
@@ -160,23 +152,24 @@ impl RuleState {
         let fusion = if accepted.as_ref().is_some_and(|accepted| accepted.number > set.number) {
             None
         } else if set.number == self.set.number {
-            Some(self.fusion.clone())
+            Some(self.fusion().clone())
         } else {
-            self.compile(topology, &set, &members).map(|(fusion, _)| fusion)
+            self.proposed = self.compile(topology, &set, &members);
+            self.proposed.as_ref().map(|compiled| compiled.fusion.clone())
         };
         // A leader that cannot use the newest set repeats the accepted one.
         let Some(fusion) = fusion else {
             let recorded = if self.set.body.is_some() { Recorded::Nothing } else { Recorded::All };
-            return DocumentRules { set: accepted, fusion: readable(self.fusion.clone()), recorded };
+            return DocumentRules { set: accepted, fusion: readable(self.fusion().clone()), recorded };
         };
-        let recorded = if set.body.is_some() {
+        let mut rules = DocumentRules { set: None, fusion: readable(fusion), recorded: Recorded::All };
+        if set.body.is_some() {
             let local = members.into_iter().filter(|(_, region)| !is_top && *region == topology.params.region);
             let file = readable(Arc::new(topology.params.fusion.clone()));
-            Recorded::File(file.params().clone(), local.map(|(node, _)| node).collect())
-        } else {
-            Recorded::All
-        };
-        DocumentRules { set: (set.number > 0).then_some(set), fusion: readable(fusion), recorded }
+            rules.fusion = Arc::new(rules.fusion.recorded_as(file.to_params()));
+            rules.recorded = Recorded::File(local.map(|(node, _)| node).collect());
+        }
+        DocumentRules { set: (set.number > 0).then_some(set), ..rules }
     }
 
     fn answer_pending(&mut self, topology: Topology<'_>, cx: &mut Cx<'_>) {
@@ -195,19 +188,19 @@ impl RuleState {
 
     /// The rule set and the alarm rules to evaluate. A replacement gateway that is alone in its region has no document
     /// of the region, and then only the first of a new epoch, which has no rules. It takes those of the top level.
-    pub(crate) fn for_alerting(&self, region: &RegionId, committed: Option<Index>) -> (&RuleSet, Cow<'_, [Rule]>) {
+    pub(crate) fn for_alerting(&self, region: &RegionId, committed: Option<Index>) -> (&RuleSet, Arc<[Checked]>) {
         if committed.is_none_or(|index| index.epoch() > 0 && self.set.number == 0)
             && self.newest.number > self.set.number
-            && let Ok(alarms) = self.newest.alarms(region)
+            && let Ok(alarms) = self.newest.shared_alarms(region)
         {
-            return (&self.newest, alarms.into());
+            return (&self.newest, alarms);
         }
-        (&self.set, self.alarms.as_slice().into())
+        (&self.set, self.applied.alarms.clone())
     }
 
     /// The fusion rules in effect.
     pub(super) fn fusion(&self) -> &Arc<Rules> {
-        &self.fusion
+        &self.applied.fusion
     }
 
     /// Makes a set the pending change of the deciding `group`, if it is valid and follows the newest set (N1).
@@ -227,9 +220,8 @@ impl RuleState {
         if set.body.is_some() && !outdated.is_empty() {
             return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
         }
-        let fusion = set.shared_fusion(&params.fusion, &members_for(topology, &set));
-        self.compiled = Some(fusion.map_err(RefusedCommand::Rules)?);
-        set.alarms(&params.region).map_err(RefusedCommand::Rules)?;
+        let compiled = set.compile(&params.fusion, &params.region, &members_for(topology, &set));
+        self.proposed = Some(compiled.map_err(|why| RefusedCommand::Rules(why.to_string()))?);
         self.pending = Some((request, set));
         Ok(())
     }
@@ -258,11 +250,13 @@ impl RuleState {
     }
 
     /// The `@rules` entry to publish: if it has changed, or before it expires (N4).
-    fn due_report(&self, topology: Topology<'_>, alerting: &mut Alerting, now: Now) -> Option<Value> {
+    fn due_report(&self, topology: Topology<'_>, alerting: &mut Alerting, now: Now) -> Option<(Value, Scope)> {
         // Nothing is published before the node may issue stamps. A node that leaves lets its last report stand: senders
         // in other regions need to know which alarms were acknowledged.
-        topology.replication.start().filter(|_| !topology.replication.is_leaving())?;
-        let led = topology.committed_alarms().filter(|_| topology.is_leader());
+        if topology.replication.start().is_none() || topology.replication.is_leaving() {
+            return None;
+        }
+        let led = if topology.is_leader() { topology.committed_alarms() } else { None };
         let mut report = RulesReport {
             number: self.set.number,
             refused: self.refused.as_ref().map(|(_, why)| why.clone()),
@@ -282,13 +276,17 @@ impl RuleState {
         let used = Value::of(&report).as_str().len() + r#","incidents":[],"omitted_incidents":9999"#.len();
         (report.incidents, report.omitted_incidents) = alerting.listed_incidents(VALUE_BYTES_MAX.saturating_sub(used));
         let key = Key::new(topology.me.node.clone(), system::channel(rules_report::CHANNEL));
+        let scope = scope_of_report(topology.replica(), &key, &report);
         let is_due = match topology.replica().get(&key) {
             None => report != RulesReport::default(),
             Some(stored) => {
-                stored.value != Value::of(&report) || stored.stamp.wall() + topology.params.retain / 3 < now.wall
+                let is_too_narrow = stored.scope == Scope::Region && scope == Scope::Global;
+                is_too_narrow
+                    || stored.value != Value::of(&report)
+                    || stored.stamp.wall() + topology.params.retain / 3 < now.wall
             }
         };
-        is_due.then(|| Value::of(&report))
+        is_due.then(|| (Value::of(&report), scope))
     }
 }
 
@@ -332,10 +330,20 @@ impl Node {
         self.rule_state.answer_pending(topology!(self), cx);
         self.rule_state.follow_members(topology!(self));
         self.rule_state.request_checkpoints(cx, &mut self.region, self.hierarchy.as_mut());
-        if let Some(report) = self.rule_state.due_report(topology!(self), &mut self.alerting, cx.now) {
-            self.replication.publish(cx, system::channel(rules_report::CHANNEL), report);
+        if let Some((report, scope)) = self.rule_state.due_report(topology!(self), &mut self.alerting, cx.now) {
+            self.replication.publish_scoped(cx, system::channel(rules_report::CHANNEL), report, scope);
         }
     }
+}
+
+/// A report goes as far as its gateway is known, so that a change of rules does not make every gateway of a fleet write
+/// to all others. It goes everywhere if it is about alarms, or replaces one that was.
+fn scope_of_report(replica: &Replica, key: &Key, report: &RulesReport) -> Scope {
+    let mut elsewhere = replica.shared_entries(key, Share::Global).filter_map(|entry| entry.value.read().ok());
+    if report.is_about_alarms() || elsewhere.any(|it: RulesReport| it.is_about_alarms()) {
+        return Scope::Global;
+    }
+    replica.get(&Key::new(key.origin.clone(), system::node_channel())).map_or(Scope::Global, |entry| entry.scope)
 }
 
 /// The rules of a document, if their number is higher than this one.
@@ -362,7 +370,7 @@ fn firing_by_rule(alarms: Option<&Alarms>) -> BTreeMap<String, u64> {
 
 fn members_for(topology: Topology<'_>, set: &RuleSet) -> Vec<(NodeId, RegionId)> {
     if set.needs_members() {
-        topology.replication.members().map(|(node, info)| (node.clone(), info.region)).collect()
+        topology.replication.members().map(|(node, info)| (node.clone(), info.region.clone())).collect()
     } else {
         Vec::new()
     }

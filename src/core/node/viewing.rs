@@ -19,7 +19,6 @@ use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, Mem
 impl Node {
     /// A plain copy of what this node knows, as of now.
     pub fn view(&self, now: Now) -> View {
-        let members: Vec<(&NodeId, NodeInfo)> = self.replication.members().collect();
         View {
             cluster: self.sessions.cluster(),
             waiting_for: self.sessions.waiting_for(),
@@ -28,8 +27,8 @@ impl Node {
             group: group_view(self.topology()),
             in_region: self.group().is_some(),
             top: top_view(self.topology(), &self.quiet),
-            regions: region_views(self.topology(), &self.quiet, &self.metering, now, &labels(&members)),
-            members: member_views(self.topology(), now, members),
+            regions: region_views(self.topology(), &self.quiet, &self.metering, now),
+            members: member_views(self.topology(), now),
             entries: self.replica().len(),
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
             converged: self.replication.converged(),
@@ -111,13 +110,8 @@ fn top_view(topology: Topology<'_>, quiet: &Quiet) -> Option<GroupView> {
 }
 
 /// All regions: our own from its group, the others from what their leaders publish and global documents name.
-fn region_views(
-    topology: Topology<'_>,
-    quiet: &Quiet,
-    metering: &Metering,
-    now: Now,
-    labels: &BTreeMap<RegionId, String>,
-) -> Vec<RegionView> {
+fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now: Now) -> Vec<RegionView> {
+    let labels = labels(topology);
     let own = group_view(topology);
     let own = RegionView {
         id: topology.params.region.clone(),
@@ -184,9 +178,11 @@ fn region_views(
 }
 
 /// The display label of each region. The most recently started node wins.
-fn labels(members: &[(&NodeId, NodeInfo)]) -> BTreeMap<RegionId, String> {
-    let announced =
-        members.iter().filter_map(|(_, info)| Some((info.start, &info.region, info.region_label.as_ref()?)));
+fn labels(topology: Topology<'_>) -> BTreeMap<RegionId, String> {
+    let announced = topology
+        .replica()
+        .members()
+        .filter_map(|(_, info)| Some((info.start, &info.region, info.region_label.as_ref()?)));
     let mut announced: Vec<_> = announced.filter(|(_, _, label)| check_label(label).is_ok()).collect();
     announced.sort();
     announced.into_iter().map(|(_, region, label)| (region.clone(), label.to_string())).collect()
@@ -219,7 +215,7 @@ fn group_view(topology: Topology<'_>) -> GroupView {
     }
 }
 
-fn member_views(topology: Topology<'_>, now: Now, members: Vec<(&NodeId, NodeInfo)>) -> Vec<MemberView> {
+fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
     // For other regions: what their leaders have published, or else what the top has committed.
     let top = topology.top().map(|top| top.newest().header());
     let own = topology.group().map(Group::voters);
@@ -236,22 +232,23 @@ fn member_views(topology: Topology<'_>, now: Now, members: Vec<(&NodeId, NodeInf
             (own, None) => own.as_ref().is_some_and(|own| own.contains(&identity)),
         }
     };
-    members
-        .into_iter()
+    topology
+        .replica()
+        .members()
         .map(|(node, info)| {
             let own = *node == topology.me.node;
             let state = topology.replication.liveness_of(node).unwrap_or(Liveness::Dead);
             MemberView {
-                voter: votes(node, &info),
+                voter: votes(node, info),
                 queries: info.supports(Feature::Queries),
                 node: node.clone(),
                 store: info.store,
-                region: info.region,
-                addr: info.addr,
-                api: info.api,
+                region: info.region.clone(),
+                addr: info.addr.clone(),
+                api: info.api.clone(),
                 regional: info.regional,
                 wants_metered: info.metered.is_some(),
-                version: info.version,
+                version: info.version.clone(),
                 key: info.key,
                 liveness: if own { Liveness::Alive } else { state },
                 entries: topology.replica().count_of(node),

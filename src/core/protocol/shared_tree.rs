@@ -266,7 +266,7 @@ fn can_share_a_tree(replication: &Replication, members_min: usize) -> bool {
 }
 
 fn is_local_and_alive(replication: &Replication, node: &NodeId) -> bool {
-    replication.local_info_of(node).is_some_and(|info| is_alive(replication, node, &info))
+    replication.local_info_of(node).is_some_and(|info| is_alive(replication, node, info))
 }
 
 fn is_alive(replication: &Replication, node: &NodeId, info: &NodeInfo) -> bool {

@@ -229,7 +229,7 @@ impl<'a> Topology<'a> {
             if !self.reported_hub(node, entry).is_some_and(is_alive) {
                 return None;
             }
-            let region = self.replication.info_of(node)?.region;
+            let region = self.replication.info_of(node)?.region.clone();
             Some((region, (node.clone(), report)))
         };
         self.replica().of_channel(system::UPLINK).filter_map(uplink).collect()
@@ -278,8 +278,9 @@ impl<'a> Topology<'a> {
                 .find(|(_, voters)| voters.iter().any(|voter| voter.node == *node))
                 .map(|(region, _)| region.clone())
         };
-        let known =
-            |node| roster.last_region_of(node).cloned().or_else(|| Some(self.replication.info_of(node)?.region));
+        let known = |node| {
+            roster.last_region_of(node).cloned().or_else(|| Some(self.replication.info_of(node)?.region.clone()))
+        };
         // A key without a region belongs to the region of the gateway that admitted it.
         known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
     }

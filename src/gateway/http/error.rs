@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use tokio::task::JoinError;
 
 use crate::api::model::{ApiError, ApiErrorBody};
 use axum::http::header::RETRY_AFTER;
@@ -96,6 +97,12 @@ impl From<AskError> for Failure {
             AskError::Stopped => Self::new(StatusCode::SERVICE_UNAVAILABLE, "stopped", error.to_string()),
             AskError::TimedOut(_) => Self::new(StatusCode::GATEWAY_TIMEOUT, "timeout", error.to_string()),
         }
+    }
+}
+
+impl From<JoinError> for Failure {
+    fn from(error: JoinError) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string())
     }
 }
 

@@ -6,7 +6,7 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
-use sensorctl_core::system::SystemValue;
+use sensorctl_core::system::NodeInfo;
 
 /// The regions of all gateways that have published theirs.
 #[derive(Clone, Debug, Default)]
@@ -15,8 +15,7 @@ pub struct Regions(BTreeMap<NodeId, RegionId>);
 impl Regions {
     /// The regions that a node currently knows.
     pub fn known_to(node: &Node) -> Self {
-        let announced = node.replica().of_channel(system::NODE);
-        Self(announced.filter_map(|(origin, entry)| Some((origin.clone(), region_in(entry)?))).collect())
+        Self(node.replica().members().map(|(origin, info)| (origin.clone(), info.region.clone())).collect())
     }
 
     /// Takes note of an entry that changed; true if a gateway is in another region than was known.
@@ -24,19 +23,12 @@ impl Regions {
         if key.channel.as_str() != system::NODE {
             return false;
         }
-        let Some(region) = region_in(entry) else { return false };
+        let Ok(NodeInfo { region, .. }) = entry.value.read() else { return false };
         self.0.insert(key.origin.clone(), region.clone()) != Some(region)
     }
 
     /// The region of a gateway, if it has published one.
     pub fn get(&self, origin: &NodeId) -> Option<&RegionId> {
         self.0.get(origin)
-    }
-}
-
-fn region_in(entry: &Entry) -> Option<RegionId> {
-    match system::understand(&system::node_channel(), &entry.value) {
-        Ok(SystemValue::Node(info)) => Some(info.region),
-        _ => None,
     }
 }

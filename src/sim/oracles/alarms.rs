@@ -105,7 +105,9 @@ impl Alarms {
     pub(crate) fn on_received(&mut self, notification: &Notification, region: &RegionId) {
         let Notification { alarm, to, .. } = notification;
         let key = (region.clone(), (alarm.rule.clone(), alarm.about.clone()), to.clone());
-        if let Some(number) = alarm.number.filter(|_| !notification.id.is_empty()) {
+        if !notification.id.is_empty()
+            && let Some(number) = alarm.number
+        {
             self.told.insert(((region.clone(), number), to.clone()));
         }
         if notification.unconfirmed && alarm.state == State::Ringing {

@@ -43,7 +43,7 @@ impl AgreedRules {
             let has_all_rules = header.fused.as_ref().is_some_and(|fused| fused.members.is_none());
             return if has_all_rules { Err(format!("{at} repeats the rules that it names by hash")) } else { Ok(()) };
         }
-        let expected = set.fusion(&Rules::default(), &[])?;
+        let expected = set.fusion(&Rules::default(), &[]).map_err(|why| why.to_string())?;
         match header.fused.as_ref().filter(|fused| fused.params.sensors != expected.params().sensors) {
             Some(_) => Err(format!("{at} names rules {}, and its estimates were made with others", set.number)),
             None => Ok(()),

@@ -206,7 +206,7 @@ pub(super) fn with_rules(
 ) -> Result<Fused, EstimateError> {
     let origins: BTreeSet<&str> = readings.iter().map(|(key, _)| key.origin.as_str()).collect();
     let fused = document.estimates_with(set, |node| origins.contains(node));
-    fused.map(Option::unwrap_or_default).map_err(EstimateError::Mismatch)
+    fused.map(Option::unwrap_or_default).map_err(|why| EstimateError::Mismatch(why.to_string()))
 }
 
 /// Recomputes a document's estimates from its readings and parameters. Returns their number.

@@ -42,7 +42,7 @@ enum SourceVerb {
 
 #[derive(Args)]
 pub struct TryArgs {
-    /// File with [[sources]]; it need not have anything else
+    /// File with `[[sources]]`; it need not have anything else
     #[arg(value_name = "FILE", value_parser = values::path())]
     file: PathBuf,
     #[command(flatten)]

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a missing value neither ends, restarts nor fires an episode.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::alarm::about::{About, SEVERAL_TIMES, Sight};
 use crate::alarm::judge::{Alarm, State, is_zero, next_state};
 use crate::alarm::look::{Finding, Findings, Scene, Verdict, of_groups_with, of_reading};
-use crate::alarm::rule::Checked;
+use crate::alarm::rule::{Checked, group_names};
 use crate::fusion::groups::Groups;
 use crate::fusion::params::Rules;
 use crate::id::{NodeId, RegionId};
@@ -128,8 +129,9 @@ impl Limits {
 
     /// Whether a rule on groups, or else one on sensors, needs a sensor's readings.
     pub(crate) fn watch(&self, key: &Key, as_group: bool) -> bool {
+        let groups = LazyCell::new(|| if as_group { group_names(&self.fusion, key) } else { Vec::new() });
         let mut rules = self.rules.iter().filter(|rule| rule.watches_groups() == as_group);
-        !key.channel.is_system() && rules.any(|rule| rule.watches_sensor(&self.region, key, &self.fusion))
+        !key.channel.is_system() && rules.any(|rule| rule.watches_sensor_in(&self.region, key, &self.fusion, &groups))
     }
 
     /// The last time at which a reading is current.

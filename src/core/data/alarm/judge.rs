@@ -4,6 +4,7 @@
 //! and is no all-clear.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,7 @@ use crate::alarm::about::{About, Cause, NO_VALUE, Sight};
 use crate::alarm::contradiction::Contradiction;
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::AlarmConfig;
-use crate::alarm::rule::{Checked, Rule, Severity};
+use crate::alarm::rule::{Checked, Severity};
 use crate::id::{ClusterId, NodeId};
 use crate::state::entry::Value;
 use crate::time::Wall;
@@ -54,7 +55,7 @@ pub struct Alarms {
     /// rule set.
     #[serde(skip)]
     #[doc(hidden)]
-    pub agreed: Vec<Rule>,
+    pub agreed: Arc<[Checked]>,
     /// The units of limits whose rules state none, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]

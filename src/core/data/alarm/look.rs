@@ -165,7 +165,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
         }
     }
     for (at, rule) in rules.iter().enumerate() {
-        match &rule.of {
+        match &*rule.of {
             Of::Groups(_) => {}
             Of::Sensors(pattern) => {
                 let region = scene.region.as_str();
@@ -278,7 +278,8 @@ const EXCURSION_ESTIMATES_MAX: usize = 2000;
 #[doc(hidden)]
 pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Reading)]) -> Findings {
     let mut found = Findings::new();
-    let mut groups = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups()).then(|| before.groups());
+    let needs_groups = !changes.is_empty() && rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
+    let mut groups = needs_groups.then(|| before.groups());
     let mut estimates = 0;
     for (key, reading) in changes {
         let mut findings = of_reading(rules, Checked::is_instant, key, reading, before);

@@ -81,7 +81,8 @@ impl Alarms {
                 && Some(ours.since) <= theirs.over
                 && ours.over.or(ours.evidence).is_none_or(|until| theirs.since <= until)
         };
-        match self.alarms.iter_mut().filter(|_| theirs.ended == Some(Ending::Past)).find(overlaps) {
+        let is_past = theirs.ended == Some(Ending::Past);
+        match if is_past { self.alarms.iter_mut().find(overlaps) } else { None } {
             Some(ours) => theirs.told.into_keys().for_each(|receiver| _ = ours.told.entry(receiver).or_default()),
             None => _ = self.insert(theirs, active, now),
         }

@@ -197,15 +197,22 @@ impl Mark {
 impl Alarms {
     /// The effective rules: the agreed ones and those of files. If two files use one name, the one changed last wins.
     pub fn rules(&self) -> Vec<Checked> {
-        let with_units = |(name, rule): (&str, &Rule)| {
-            let mut checked = rule.clone().check().ok()?;
-            checked.units = self.units.get(name).cloned().unwrap_or_default();
-            Some(checked)
+        let of_files = self.rules_of_files().filter_map(|rule| Some((&rule.name, rule.clone().check().ok()?)));
+        let agreed = self.agreed.iter().map(|rule| (&rule.rule().name, rule.clone()));
+        let with_units = |(name, mut rule): (&String, Checked)| {
+            rule.units = self.units.get(name).cloned().unwrap_or_default();
+            rule
         };
-        self.counting().into_iter().filter_map(with_units).collect()
+        of_files.chain(agreed).collect::<BTreeMap<_, _>>().into_iter().map(with_units).collect()
     }
 
+    /// The effective rules by name.
     pub(crate) fn counting(&self) -> BTreeMap<&str, &Rule> {
+        let all = self.rules_of_files().chain(self.agreed.iter().map(Checked::rule));
+        all.map(|rule| (rule.name.as_str(), rule)).collect()
+    }
+
+    fn rules_of_files(&self) -> impl Iterator<Item = &Rule> {
         let mut newest: BTreeMap<&str, (Wall, &Rule)> = BTreeMap::new();
         for (since, rule) in
             self.said.values().flat_map(|announced| announced.rules.iter().map(|rule| (announced.since, rule)))
@@ -215,8 +222,7 @@ impl Alarms {
                 *existing = (since, rule);
             }
         }
-        let of_files = newest.into_values().map(|(_, rule)| rule).take(RULES_MAX);
-        of_files.chain(&self.agreed).map(|rule| (rule.name.as_str(), rule)).collect()
+        newest.into_values().map(|(_, rule)| rule).take(RULES_MAX)
     }
 
     /// Applies a gateway's receipt.
@@ -364,6 +370,7 @@ mod tests {
         let both = ["anna", "bert"];
         let (new, old) = (said(9, vec![rule(5.0, &["bert"])], &both), said(8, vec![rule(5.0, &["anna"])], &both));
         let to = |agreed: Vec<Rule>| {
+            let agreed = agreed.into_iter().map(|rule| rule.check().unwrap()).collect();
             let mut alarms = Alarms { agreed, ..ringing([("a", new.clone()), ("b", old.clone())]) };
             alarms.address(&[node("a"), node("b")]);
             alarms.letters("").map(|letter| letter.to).collect::<Vec<_>>()

@@ -1,5 +1,7 @@
 //! An `[[alarm]]` rule: its subjects, condition and receivers.
 
+use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use glob::Pattern as Glob;
@@ -128,21 +130,23 @@ pub struct RuleError {
     pub why: String,
 }
 
-/// A rule that can be applied.
+/// A rule that can be applied. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Checked {
-    rule: Rule,
-    pub(super) of: Of,
+    rule: Arc<Rule>,
+    pub(super) of: Arc<Of>,
     pub(super) wrong: Wrong,
     /// Whether its subject must exist in the evaluating region. With several regions it may be in another.
     pub(super) is_expected: bool,
+    /// Whether it is an agreed rule that names the regions in which it applies.
+    pub(crate) is_regional: bool,
     /// The units of the limits if the rule states none: one per dimension.
     pub(crate) units: Vec<String>,
 }
 
 impl PartialEq for Checked {
     fn eq(&self, other: &Self) -> bool {
-        self.rule == other.rule && self.units == other.units
+        (Arc::ptr_eq(&self.rule, &other.rule) || self.rule == other.rule) && self.units == other.units
     }
 }
 
@@ -186,8 +190,13 @@ impl Names {
     }
 
     pub(super) fn matches(&self, name: &str) -> bool {
-        self.glob.matches_with(name, OPTIONS)
+        self.one.as_deref().map_or_else(|| self.glob.matches_with(name, OPTIONS), |one| one == name)
     }
+}
+
+/// The names of the groups that rules put a sensor into.
+pub(super) fn group_names<'a>(fusion: &'a Rules, key: &'a Key) -> Vec<Cow<'a, str>> {
+    fusion.groups_of(&key.origin, &key.channel).map(|(name, _)| name).collect()
 }
 
 fn refuse(key: &'static str, why: impl Into<String>) -> RuleError {
@@ -230,7 +239,14 @@ impl Rule {
             return Err(refuse("unit", "is empty; write the unit of the limit, or leave it out"));
         }
         self.check_escalation()?;
-        Ok(Checked { rule: self, of, wrong, is_expected: true, units: Vec::new() })
+        Ok(Checked {
+            rule: self.into(),
+            of: of.into(),
+            wrong,
+            is_expected: true,
+            is_regional: false,
+            units: Vec::new(),
+        })
     }
 
     fn check_escalation(&self) -> Result<(), RuleError> {
@@ -343,8 +359,8 @@ impl Checked {
 
     /// The rule's subject if it names exactly one, which may not exist.
     pub fn one(&self) -> Option<About> {
-        let Rule { sensor, quantity, .. } = &self.rule;
-        match &self.of {
+        let Rule { sensor, quantity, .. } = &*self.rule;
+        match &*self.of {
             Of::Groups(names) => {
                 Some(About { group: Some(names.one.clone()?), quantity: quantity.clone(), ..About::default() })
             }
@@ -362,7 +378,7 @@ impl Checked {
     /// region if the rule names a gateway for which `is_here` returns true.
     #[doc(hidden)]
     pub fn among_regions(self, is_here: impl Fn(&str) -> bool) -> Self {
-        let is_expected = matches!(&self.of, Of::Sensors(pattern) if pattern.only_node().is_some_and(is_here));
+        let is_expected = matches!(&*self.of, Of::Sensors(pattern) if pattern.only_node().is_some_and(is_here));
         Self { is_expected, ..self }
     }
 
@@ -379,7 +395,7 @@ impl Checked {
     /// Whether a subject in this region fits its pattern.
     #[doc(hidden)]
     pub fn matches(&self, region: &RegionId, about: &About) -> bool {
-        match &self.of {
+        match &*self.of {
             Of::Groups(_) => match (&about.group, &about.quantity) {
                 (Some(group), Some(quantity)) => self.watches_group(group, true, quantity),
                 _ => false,
@@ -396,14 +412,25 @@ impl Checked {
     /// Whether a sensor's readings can affect this rule, given the groups in `fusion`.
     #[doc(hidden)]
     pub fn watches_sensor(&self, region: &RegionId, key: &Key, fusion: &Rules) -> bool {
-        match &self.of {
+        let groups = if self.watches_groups() { group_names(fusion, key) } else { Vec::new() };
+        self.watches_sensor_in(region, key, fusion, &groups)
+    }
+
+    /// Like [`Checked::watches_sensor`], given the sensor's [`group_names`].
+    pub(super) fn watches_sensor_in(
+        &self,
+        region: &RegionId,
+        key: &Key,
+        fusion: &Rules,
+        groups: &[Cow<'_, str>],
+    ) -> bool {
+        match &*self.of {
             Of::Sensors(pattern) => pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()),
             Of::Groups(names) => {
-                let mut groups = fusion.groups_of(&key.origin, &key.channel);
                 fusion.params().derived.iter().any(|rule| names.matches(&rule.name))
                     || names.one.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
                     || names.one.as_deref() == Some(region.as_str())
-                    || groups.any(|(name, _)| names.matches(&name))
+                    || groups.iter().any(|name| names.matches(name))
             }
             Of::Gateways(_) | Of::Regions(_) => false,
         }
@@ -411,21 +438,21 @@ impl Checked {
 
     /// Whether it needs estimates of groups.
     pub fn watches_groups(&self) -> bool {
-        matches!(self.of, Of::Groups(_))
+        matches!(*self.of, Of::Groups(_))
     }
 
     /// Whether the rule watches this quantity of a group. A group without a rule is named after its region, and needs
     /// an exact match.
     #[doc(hidden)]
     pub fn watches_group(&self, name: &str, has_rule: bool, quantity: &str) -> bool {
-        let Of::Groups(names) = &self.of else { return false };
+        let Of::Groups(names) = &*self.of else { return false };
         let is_named = if has_rule { names.matches(name) } else { names.one.as_deref() == Some(name) };
         is_named && self.rule.quantity.as_deref().is_none_or(|wanted| is_meant(wanted, quantity))
     }
 
     /// Whether it watches gateways or regions, and needs no readings.
     pub fn watches_gateways(&self) -> bool {
-        matches!(self.of, Of::Gateways(_) | Of::Regions(_))
+        matches!(*self.of, Of::Gateways(_) | Of::Regions(_))
     }
 }
 

@@ -232,7 +232,7 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
         let partial = Partial::of(region.clone(), part.share);
         estimate(key.subject(Some(region), part.unit), &partial, &terms, at).naming(REJECTED_MAX)
     });
-    let params = rules.params().clone();
+    let params = rules.recorded();
     Fused { params, members: None, estimates: estimated.collect(), omitted: *omitted, of: BTreeMap::new() }
 }
 
@@ -295,7 +295,7 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
         }
         estimate(key.subject(None, unit), &partial, &terms, at).naming(REJECTED_MAX)
     });
-    let params = rules.params().clone();
+    let params = rules.recorded();
     let estimates = estimates.collect();
     let omitted = count.saturating_sub(ESTIMATES_MAX) as u64 + twice;
     Fused { params, members: None, estimates, omitted, of: BTreeMap::new() }

@@ -12,7 +12,7 @@ use crate::fusion::document::Fused;
 use crate::hlc::{Hlc, Stamp};
 use crate::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
 use crate::ledger::rules::RuleSet;
-use crate::ledger::shared::Shared;
+use crate::shared::Shared;
 use crate::time::Wall;
 use crate::voters::{Voters, VotersError};
 

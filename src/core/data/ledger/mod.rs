@@ -6,9 +6,8 @@ pub mod body;
 pub mod difference;
 pub mod document;
 pub(crate) mod epoch;
-mod shared;
 #[doc(hidden)]
 pub mod rules;
-mod rules_body;
+pub(crate) mod rules_body;
 #[doc(hidden)]
 pub mod rules_report;

@@ -6,15 +6,16 @@
 //! Invariant: each change has the next number, and a number means one set in a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::alarm::rule::Rule;
+use crate::alarm::rule::{Checked, Rule};
 use crate::alarm::silence::Silence;
 use crate::fusion::derived::DerivedRule;
-use crate::fusion::params::{GroupRule, Rules, SensorRule};
+use crate::fusion::params::{GroupRule, RuleError, Rules, SensorRule};
 use crate::id::{NodeId, RegionId};
 use crate::ledger::body::Body;
 use crate::pattern::{OPTIONS, Pattern};
@@ -31,6 +32,21 @@ const CHANGES_MAX: usize = 20;
 const HISTORY_BYTES_MAX: usize = 16 * 1024;
 /// A pattern that no gateway's name matches.
 const NO_GATEWAY: &str = "@none";
+
+/// Why a set cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum RuleSetError {
+    #[error("{kind} {name:?}: {why}")]
+    Table { kind: String, name: String, why: serde_json::Error },
+    #[error("derived {0:?}: it is computed in every region; remove `regions`")]
+    DerivedInRegions(String),
+    #[error("this version knows no [[{0}]]")]
+    UnknownKind(String),
+    #[error(transparent)]
+    Fusion(#[from] RuleError),
+    #[error("its rules are missing")]
+    Missing,
+}
 
 /// One version of the agreed rules. The default, number 0, is that of a cluster that has none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -108,8 +124,12 @@ impl Table {
         self.kind == other.kind && self.regions == other.regions && self.keys == other.keys
     }
 
-    fn read<T: DeserializeOwned>(&self) -> Result<T, String> {
-        T::deserialize(&self.keys).map_err(|error| format!("{} {:?}: {error}", self.kind, self.name()))
+    fn read<T: DeserializeOwned>(&self) -> Result<T, RuleSetError> {
+        T::deserialize(&self.keys).map_err(|why| RuleSetError::Table {
+            kind: self.kind.clone(),
+            name: self.name().to_owned(),
+            why,
+        })
     }
 }
 
@@ -174,18 +194,25 @@ impl RuleSet {
         self.tables.iter().any(|table| table.kind == GROUP && !table.regions.is_empty())
     }
 
-    /// The alarms of a region.
-    ///
-    /// # Errors
-    /// If one cannot be read.
-    pub fn alarms(&self, region: &RegionId) -> Result<Vec<Rule>, String> {
-        self.tables.iter().filter(|table| table.kind == ALARM && table.applies_in(region)).map(Table::read).collect()
+    /// The readable alarms of all regions.
+    pub fn alarms(&self) -> impl Iterator<Item = Rule> {
+        self.tables.iter().filter(|table| table.kind == ALARM).filter_map(|table| table.read().ok())
     }
 
-    /// The readable alarms of a region that have one of these names.
-    pub(crate) fn alarms_named(&self, region: &RegionId, names: &BTreeSet<&str>) -> Vec<Rule> {
-        let is_named = |table: &&Table| table.kind == ALARM && table.applies_in(region) && names.contains(table.name());
-        self.tables.iter().filter(is_named).filter_map(|table| table.read().ok()).collect()
+    /// The alarms of a region whose names are wanted, and that this version can apply.
+    pub(crate) fn checked_alarms(
+        &self,
+        region: &RegionId,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Arc<[Checked]>, RuleSetError> {
+        let mut alarms = Vec::new();
+        for table in self.tables.iter().filter(|it| it.kind == ALARM && it.applies_in(region) && is_wanted(it.name())) {
+            if let Ok(mut rule) = table.read::<Rule>()?.check() {
+                rule.is_regional = !table.regions.is_empty();
+                alarms.push(rule);
+            }
+        }
+        Ok(alarms.into())
     }
 
     /// The fusion rules of a gateway whose file says `local`. Agreed rules come first, and replace those of the same name.
@@ -194,23 +221,35 @@ impl RuleSet {
     ///
     /// # Errors
     /// If a table is of a newer version, or the rules are refused.
-    pub fn fusion(&self, local: &Rules, members: &[(NodeId, RegionId)]) -> Result<Rules, String> {
+    pub fn fusion(&self, local: &Rules, members: &[(NodeId, RegionId)]) -> Result<Rules, RuleSetError> {
+        self.narrow(&self.fusion_in_all_regions(local)?, members)
+    }
+
+    /// Narrows the groups of [`RuleSet::fusion_in_all_regions`] to the `members` of their regions.
+    pub(super) fn narrow(&self, rules: &Rules, members: &[(NodeId, RegionId)]) -> Result<Rules, RuleSetError> {
+        if !self.needs_members() {
+            return Ok(rules.clone());
+        }
+        let mut groups = rules.params().groups.clone();
+        for (group, table) in groups.iter_mut().zip(self.tables.iter().filter(|table| table.kind == GROUP)) {
+            narrow_group(group, &table.regions, members);
+        }
+        Ok(rules.with_gateways_of(&groups)?)
+    }
+
+    /// The fusion rules as if no group named regions.
+    pub(super) fn fusion_in_all_regions(&self, local: &Rules) -> Result<Rules, RuleSetError> {
         let mut groups = Vec::<GroupRule>::new();
         let mut sensors = Vec::<SensorRule>::new();
         let mut derived = Vec::<DerivedRule>::new();
         for table in &self.tables {
             match table.kind.as_str() {
                 DERIVED if table.regions.is_empty() => derived.push(table.read()?),
-                DERIVED => {
-                    return Err(format!(
-                        "derived {:?}: it is computed in every region; remove `regions`",
-                        table.name()
-                    ));
-                }
-                GROUP => groups.push(narrowed_group(table.read()?, &table.regions, members)),
+                DERIVED => return Err(RuleSetError::DerivedInRegions(table.name().to_owned())),
+                GROUP => groups.push(table.read()?),
                 SENSOR => sensors.extend(narrowed_sensors(table.read()?, &table.regions)),
                 ALARM => {}
-                other => return Err(format!("this version knows no [[{other}]]")),
+                other => return Err(RuleSetError::UnknownKind(other.to_owned())),
             }
         }
         let mut params = local.params().clone();
@@ -220,13 +259,13 @@ impl RuleSet {
         params.derived.splice(..0, derived);
         params.groups.splice(..0, groups);
         params.sensors.splice(..0, sensors);
-        Rules::new(params).map_err(|error| error.to_string())
+        Ok(Rules::new(params)?)
     }
 }
 
-fn narrowed_group(mut rule: GroupRule, regions: &BTreeSet<RegionId>, members: &[(NodeId, RegionId)]) -> GroupRule {
+fn narrow_group(rule: &mut GroupRule, regions: &BTreeSet<RegionId>, members: &[(NodeId, RegionId)]) {
     if regions.is_empty() {
-        return rule;
+        return;
     }
     let globs: Vec<_> = rule.nodes.iter().filter_map(|text| glob::Pattern::new(text).ok()).collect();
     let is_named =
@@ -236,7 +275,6 @@ fn narrowed_group(mut rule: GroupRule, regions: &BTreeSet<RegionId>, members: &[
     if rule.nodes.is_empty() {
         rule.nodes.push(NO_GATEWAY.to_owned());
     }
-    rule
 }
 
 fn narrowed_sensors(rule: SensorRule, regions: &BTreeSet<RegionId>) -> Vec<SensorRule> {

@@ -4,27 +4,30 @@
 //! Released versions refuse that kind of table, so they keep their rules and report it.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
+use crate::alarm::rule::Checked;
 use crate::fusion::document::Fused;
 use crate::fusion::params::Rules;
 use crate::id::{GroupId, Hash, NodeId, RegionId};
 use crate::ledger::body::Body;
 use crate::ledger::document::Document;
-use crate::ledger::rules::{Change, Piece, RuleSet, SENSOR, Table};
-use crate::ledger::shared::Shared;
+use crate::ledger::rules::{Change, Piece, RuleSet, RuleSetError, SENSOR, Table};
 use crate::pattern::Pattern;
+use crate::shared::Shared;
 
 /// The kind and the only key of a reference's table.
 const KIND: &str = "rules.by_hash";
 const KEY: &str = "hash";
 
-/// Sets and their fusion rules. Each takes megabytes, and one process may run hundreds of gateways.
+/// Sets, their fusion rules and their alarms. Each takes megabytes, and one process may run hundreds of gateways.
 static SETS: Shared<RuleSet> = Shared::new();
 static COMPILED: Shared<Rules> = Shared::new();
+static ALARMS: Shared<[Checked]> = Shared::new();
 
 /// The text of a body. A change of silences leaves it as it is.
 #[derive(Serialize, Deserialize)]
@@ -32,6 +35,24 @@ struct Contents<T, P> {
     tables: T,
     /// [`Change::before`], by the number of the change.
     before: BTreeMap<u64, P>,
+}
+
+/// A set as one gateway applies it.
+#[derive(Clone, Debug)]
+pub(crate) struct Compiled {
+    /// Its fusion rules with those of the file.
+    pub fusion: Arc<Rules>,
+    pub alarms: Arc<[Checked]>,
+    /// Held so that the cache has it when the members change.
+    _in_all_regions: Arc<Rules>,
+}
+
+impl Compiled {
+    /// The rules of a gateway's file alone.
+    pub(crate) fn of_file(fusion: &Rules) -> Self {
+        let fusion = Arc::new(fusion.clone());
+        Self { fusion: fusion.clone(), alarms: Arc::default(), _in_all_regions: fusion }
+    }
 }
 
 impl RuleSet {
@@ -85,16 +106,33 @@ impl RuleSet {
         Some(set)
     }
 
-    /// Like [`RuleSet::fusion`]. The tables of a body are compiled once, as long as the result is in use.
-    pub(crate) fn shared_fusion(&self, local: &Rules, members: &[(NodeId, RegionId)]) -> Result<Arc<Rules>, String> {
-        let Some(body) = &self.body else { return self.fusion(local, members).map(Arc::new) };
-        let id = Hash::of(format!("{} {:?} {members:?}", body.hash(), local.params()).as_bytes());
-        if let Some(known) = COMPILED.find(id) {
-            return Ok(known);
-        }
-        let rules = Arc::new(self.fusion(local, members)?);
-        COMPILED.offer(id, &rules);
-        Ok(rules)
+    /// The set as a gateway of `region` applies it. The tables of a body are compiled once, as long as the result is in
+    /// use. When only `members` change, only the groups are compiled again.
+    pub(crate) fn compile(
+        &self,
+        local: &Rules,
+        region: &RegionId,
+        members: &[(NodeId, RegionId)],
+    ) -> Result<Compiled, RuleSetError> {
+        let file = local.params();
+        let in_all_regions = self.cached(&COMPILED, file, || self.fusion_in_all_regions(local).map(Arc::new))?;
+        let fusion = self.cached(&COMPILED, (file, members), || self.narrow(&in_all_regions, members).map(Arc::new))?;
+        Ok(Compiled { fusion, alarms: self.shared_alarms(region)?, _in_all_regions: in_all_regions })
+    }
+
+    /// The alarms of a region that this version can apply.
+    pub(crate) fn shared_alarms(&self, region: &RegionId) -> Result<Arc<[Checked]>, RuleSetError> {
+        self.cached(&ALARMS, region, || self.checked_alarms(region, |_| true))
+    }
+
+    fn cached<T: ?Sized>(
+        &self,
+        cache: &Shared<T>,
+        key: impl Debug,
+        make: impl FnOnce() -> Result<Arc<T>, RuleSetError>,
+    ) -> Result<Arc<T>, RuleSetError> {
+        let Some(body) = &self.body else { return make() };
+        cache.find_or_make(Hash::of(format!("{} {key:?}", body.hash()).as_bytes()), make)
     }
 }
 
@@ -114,10 +152,10 @@ impl Document {
         &self,
         set: Option<&RuleSet>,
         has_readings: impl Fn(&str) -> bool,
-    ) -> Result<Option<Fused>, String> {
+    ) -> Result<Option<Fused>, RuleSetError> {
         let Some(mut fused) = self.header().fused.as_deref().cloned() else { return Ok(None) };
         let Some(members) = fused.members.take() else { return Ok(Some(fused)) };
-        let set = set.ok_or("its rules are missing")?;
+        let set = set.ok_or(RuleSetError::Missing)?;
         let region = match &self.header().group {
             GroupId::Region(region) => Some(region),
             GroupId::Top => None,
@@ -130,8 +168,8 @@ impl Document {
         };
         let tables = set.tables.iter().filter(|table| table.kind != SENSOR || may_match(table)).cloned().collect();
         let members: Vec<_> = members.into_iter().filter_map(|node| Some((node, region?.clone()))).collect();
-        let local = Rules::new(fused.params).map_err(|error| error.to_string())?;
-        fused.params = RuleSet { tables, ..RuleSet::default() }.fusion(&local, &members)?.params().clone();
+        let local = Rules::new(fused.params)?;
+        fused.params = RuleSet { tables, ..RuleSet::default() }.fusion(&local, &members)?.to_params();
         Ok(Some(fused))
     }
 }

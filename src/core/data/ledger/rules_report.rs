@@ -62,6 +62,13 @@ pub struct RulesReport {
     pub(crate) degraded: bool,
 }
 
+impl RulesReport {
+    /// Whether it says more than which rules its gateway uses.
+    pub(crate) fn is_about_alarms(&self) -> bool {
+        *self != Self { number: self.number, refused: self.refused.clone(), file: self.file.clone(), ..Self::default() }
+    }
+}
+
 /// Alarm rules that are ineffective in a region: they match nothing, or cannot reach a receiver.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -23,7 +23,7 @@ use crate::state::sketch;
 use crate::state::sketch::{Sketch, Symbol};
 use crate::system;
 use crate::system::SystemChannel;
-use crate::system::{ForgetChannel, SystemValue};
+use crate::system::{ForgetChannel, NodeInfo, SystemValue};
 use crate::time::Wall;
 
 /// The result of merging an entry that a peer sent.
@@ -129,6 +129,18 @@ impl Replica {
     /// The newest entry of a key, unless it is forgotten.
     pub fn get(&self, key: &Key) -> Option<&Entry> {
         self.held(key).filter(|entry| !self.hides(key.borrowed(), entry))
+    }
+
+    /// What a gateway has published about itself.
+    #[doc(hidden)]
+    pub fn member(&self, node: &NodeId) -> Option<&NodeInfo> {
+        self.by_origin.get(node)?.info()
+    }
+
+    /// All gateways that have published something about themselves, in the order of their names.
+    #[doc(hidden)]
+    pub fn members(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
+        self.by_origin.iter().filter_map(|(origin, origin_entries)| Some((origin, origin_entries.info()?)))
     }
 
     /// A gateway's value on a system channel.

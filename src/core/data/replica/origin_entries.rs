@@ -3,14 +3,20 @@
 //! They are kept in short sorted vectors. A tree of the standard library leaves a third of its slots empty, which costs
 //! too much memory in a simulation with thousands of replicas.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::cmp::Ordering;
 use std::iter;
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::id::Channel;
+use crate::id::{Channel, Hash};
+use crate::shared::Shared;
 use crate::state::entry::Entry;
+use crate::system::{self, NodeInfo};
+
+/// Decoded `@node` values. In a process with a thousand gateways, each knows all others.
+static NODE_INFOS: Shared<NodeInfo> = Shared::new();
 
 /// An entry with its channel and fingerprint.
 #[derive(Clone, Debug)]
@@ -29,6 +35,8 @@ pub(super) struct OriginEntries {
     last: Cell<(u32, u32)>,
     /// Bloom filter of the items' fingerprints. It lets a search skip most origins with few entries.
     filter: u64,
+    /// The value of its `@node` entry, decoded when it is first needed.
+    info: OnceCell<Option<Arc<NodeInfo>>>,
 }
 
 /// Row and index of a channel's item. `Err` if there is none, with the place where it belongs.
@@ -59,6 +67,15 @@ impl OriginEntries {
         self.find(channel).ok().map(|slot| self.at(slot))
     }
 
+    /// What the origin has published about itself.
+    pub(super) fn info(&self) -> Option<&NodeInfo> {
+        let decode = || {
+            let value = &self.get(&system::node_channel())?.entry.value;
+            NODE_INFOS.find_or_make(Hash::of(value.as_str().as_bytes()), || value.read().map(Arc::new)).ok()
+        };
+        self.info.get_or_init(decode).as_deref()
+    }
+
     /// The item at an occupied slot.
     pub(super) fn at(&self, (row, at): (usize, usize)) -> &Item {
         &self.rows[row][at]
@@ -75,6 +92,9 @@ impl OriginEntries {
 
     /// Puts an item at the slot that [`OriginEntries::find`] returned. Returns the replaced item.
     pub(super) fn put(&mut self, slot: Slot, item: Item) -> Option<Item> {
+        if item.channel.as_str() == system::NODE {
+            self.info.take();
+        }
         let old = match slot {
             Ok((row, at)) => Some(std::mem::replace(&mut self.rows[row][at], item)),
             Err((row, at)) => {
@@ -103,6 +123,7 @@ impl OriginEntries {
             taken.extend(row.extract_if(.., |item| gone(item)));
         }
         if !taken.is_empty() {
+            self.info.take();
             (0..self.rows.len()).rev().for_each(|row| self.compact_row(row));
         }
         taken

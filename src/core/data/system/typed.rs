@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 
 use crate::alarm::post::{AlarmConfig, Letters, Marks, ReceiverStates};
 use crate::ledger::rules_report::{self, RulesReport};
-use crate::system::{self, Chains, CheckpointRef, Health, LeaderClaim, NodeInfo, Turn, UplinkReport};
+use crate::system::{self, Chains, CheckpointRef, Health, LeaderClaim, Turn, UplinkReport};
 
 /// A value that gateways publish on one fixed system channel. `Replica::system` reads it.
 pub trait SystemChannel: Serialize + DeserializeOwned {
@@ -28,7 +28,6 @@ system_channels! {
     LeaderClaim => system::LEADER,
     Letters => system::TELL,
     Marks => system::TOLD,
-    NodeInfo => system::NODE,
     // A part of the report, which is cheaper to decode.
     ReceiverStates => rules_report::CHANNEL,
     RulesReport => rules_report::CHANNEL,

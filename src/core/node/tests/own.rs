@@ -209,7 +209,7 @@ fn a_replacement_announces_its_store_again_if_the_lost_one_has_a_later_stamp() {
 
     let mut world = World::new(&THREE);
     world.pass(SECONDS(20));
-    let announced = |world: &World, at: &str| world.nodes[at].replica().system::<NodeInfo>(&name("gw-1")).unwrap();
+    let announced = |world: &World, at: &str| world.nodes[at].replica().member(&name("gw-1")).unwrap().clone();
     let current = announced(&world, "gw-1");
     // A reading's stamp is later than that of `@node`, but not ahead of the gateway's clock.
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(1.0, world.now.wall))];

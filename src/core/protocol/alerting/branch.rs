@@ -149,7 +149,10 @@ pub(super) fn has_evidence(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
 
 /// When the gateway that an alarm reports as lost has started again. Its outage has ended by then.
 pub(super) fn restart_of_subject(inputs: &Inputs<'_>, alarm: &Alarm) -> Option<Wall> {
-    let gateway = alarm.about.gateway.as_deref().filter(|_| alarm.violation().cause == Some(Cause::Lost))?;
+    if alarm.violation().cause != Some(Cause::Lost) {
+        return None;
+    }
+    let gateway = alarm.about.gateway.as_deref()?;
     Some(inputs.info(&NodeId::new(gateway).ok()?)?.start.wall()).filter(|start| alarm.since < *start)
 }
 

@@ -231,7 +231,7 @@ impl Evaluator {
         }
         // Ticks are one interval apart: leave slack, so that the next tick does not just miss the deadline.
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
-        self.presence.apply(inputs, &evaluation.rules, &mut evaluation.found);
+        self.presence.apply(&evaluation.rules, &mut evaluation.found);
         let intake = Intake::new(inputs, &mut evaluation);
         let replayed = std::mem::take(&mut self.replayed);
         if let Some(branch) = &mut self.branch {
@@ -287,7 +287,7 @@ fn merge(alarms: &mut Alarms, inputs: &Inputs<'_>, incidents: &Incidents, now: W
 fn rules_here(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<Checked> {
     let is_here = |name: &str| inputs.local_members().any(|node| node.as_str() == name);
     let adapted = |rule: Checked| {
-        if inputs.has_other_regions && !inputs.is_for_this_region(&rule) { rule.among_regions(is_here) } else { rule }
+        if inputs.has_other_regions && !rule.is_regional { rule.among_regions(is_here) } else { rule }
     };
     alarms.rules().into_iter().map(adapted).collect()
 }
@@ -385,7 +385,7 @@ fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWa
     let reached: BTreeSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
     let mut warnings = RuleWarnings::default();
     for (_, rule) in evaluation.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(WARNINGS_MAX) {
-        let list = if inputs.is_for_this_region(rule) { &mut warnings.unmatched_here } else { &mut warnings.unmatched };
+        let list = if rule.is_regional { &mut warnings.unmatched_here } else { &mut warnings.unmatched };
         list.insert(rule.rule().name.clone());
     }
     let unreachable = evaluation.rules.iter().map(Checked::rule).filter_map(|rule| {

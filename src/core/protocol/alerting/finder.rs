@@ -178,7 +178,7 @@ impl Finder {
     /// Takes the rules as the leader applies them. If they have changed, the newest readings are checked again.
     fn update_limits(&mut self, now: Now, inputs: &Inputs<'_>) {
         let Alarms { said, units, .. } = inputs.committed;
-        let agreed = inputs.agreed_rules.to_vec();
+        let agreed = inputs.agreed_rules.clone();
         let mut known = Alarms { said: said.clone(), units: units.clone(), agreed, ..Alarms::default() };
         if self.has_uncommitted_config {
             inputs.update_configs(&mut known);

@@ -292,7 +292,7 @@ impl Incidents {
 fn incident_of(home: &RegionId, notification: &Notification) -> Incident {
     let Notification { region, to, id, alarm, .. } = notification;
     // The number of an unconfirmed alarm means nothing outside its branch.
-    let alarm = Alarm { number: alarm.number.filter(|_| !id.is_empty()), ..alarm.clone() };
+    let alarm = Alarm { number: if id.is_empty() { None } else { alarm.number }, ..alarm.clone() };
     Incident::new(region.as_ref().unwrap_or(home), to, &alarm)
 }
 
@@ -309,8 +309,9 @@ fn key_of(incident: &Incident) -> IncidentKey {
 /// The last request of this gateway that a committed document of each region has.
 fn last_merged(inputs: &Inputs<'_>) -> BTreeMap<RegionId, u64> {
     let reports = inputs.reports_with("resumed");
-    let mut merged: Vec<_> =
-        reports.filter_map(|(node, _, it)| Some((*it.resumed.get(inputs.me())?, inputs.info(node)?.region))).collect();
+    let mut merged: Vec<_> = reports
+        .filter_map(|(node, _, it)| Some((*it.resumed.get(inputs.me())?, inputs.info(node)?.region.clone())))
+        .collect();
     merged.sort();
     merged.into_iter().map(|(id, region)| (region, id)).collect()
 }
@@ -321,7 +322,7 @@ fn firing_by_region(inputs: &Inputs<'_>) -> BTreeMap<RegionId, BTreeMap<u32, boo
     let mut reports: Vec<_> = inputs.reports_with("firing").collect();
     reports.sort_by_key(|(node, written, _)| (inputs.is_alive(node), *written));
     let firing = |(node, _, report): (_, _, RulesReport)| {
-        Some((inputs.info(node)?.region, report.firing?.into_iter().collect()))
+        Some((inputs.info(node)?.region.clone(), report.firing?.into_iter().collect()))
     };
     reports.into_iter().filter_map(firing).collect()
 }

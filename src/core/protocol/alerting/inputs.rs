@@ -1,16 +1,15 @@
 //! What alerting may read of the rest of the node.
 
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::alarm::judge::{Alarm, Alarms};
 use crate::alarm::post::AlarmConfig;
-use crate::alarm::rule::{Checked, Rule};
+use crate::alarm::rule::Checked;
 use crate::alerting::Fact;
 use crate::fusion::params::Rules;
 use crate::id::{Index, NodeId, RegionId, Voter};
-use crate::ledger::rules::{ALARM, RuleSet, Table};
+use crate::ledger::rules::RuleSet;
 use crate::ledger::rules_report::RulesReport;
 use crate::params::Params;
 use crate::replica::Replica;
@@ -39,11 +38,9 @@ pub(crate) struct Inputs<'a> {
     pub accepted: &'a Alarms,
     /// The agreed rules, their alarms for this region, and the fusion rules in effect.
     pub rule_set: &'a RuleSet,
-    pub agreed_rules: &'a [Rule],
+    pub agreed_rules: Arc<[Checked]>,
     pub fusion: &'a Arc<Rules>,
     pub has_other_regions: bool,
-    /// The agreed alarms that name this region, once they are needed.
-    pub named_here: OnceCell<BTreeSet<String>>,
 }
 
 /// Who leads the region.
@@ -101,8 +98,8 @@ impl Inputs<'_> {
         }
     }
 
-    pub(super) fn info(&self, node: &NodeId) -> Option<NodeInfo> {
-        self.replica.system(node)
+    pub(super) fn info(&self, node: &NodeId) -> Option<&NodeInfo> {
+        self.replica.member(node)
     }
 
     /// Whether a gateway is believed to be alive. Suspects count as alive.
@@ -112,31 +109,19 @@ impl Inputs<'_> {
 
     /// The regions in which a gateway is believed to be alive.
     pub(super) fn live_regions(&self) -> BTreeSet<RegionId> {
-        self.replica
-            .system_values::<NodeInfo>()
-            .filter(|(node, _)| self.is_alive(node))
-            .map(|(_, it)| it.region)
-            .collect()
+        self.replica.members().filter(|(node, _)| self.is_alive(node)).map(|(_, it)| it.region.clone()).collect()
     }
 
     /// The gateways of this region that have an entry, by name.
     pub(super) fn local_members(&self) -> impl Iterator<Item = &NodeId> {
-        self.replica.of_channel(system::NODE).map(|(node, _)| node).filter(|node| !self.cluster.is_remote(node))
+        self.replica.members().map(|(node, _)| node).filter(|node| !self.cluster.is_remote(node))
     }
 
     /// Whether an operator has removed a gateway, or had it forgotten.
     pub(super) fn is_removed(&self, node: &NodeId) -> bool {
         let is_forgotten = || self.replica.of_channel(system::forget_channel(node).as_str()).next().is_some();
         !self.is_alive(node)
-            && (self.roster.removed_names().contains(node)
-                || (self.entry(node, system::NODE).is_none() && is_forgotten()))
-    }
-
-    /// Whether a rule is an agreed one that names this region.
-    pub(super) fn is_for_this_region(&self, rule: &Checked) -> bool {
-        let is_named = |table: &&Table| table.kind == ALARM && table.regions.contains(&self.params.region);
-        let names = || self.rule_set.tables.iter().filter(is_named).map(|table| table.name().to_owned()).collect();
-        self.named_here.get_or_init(names).contains(&rule.rule().name)
+            && (self.roster.removed_names().contains(node) || (self.info(node).is_none() && is_forgotten()))
     }
 
     /// The live gateways that have receivers, those of this region first.
@@ -177,7 +162,7 @@ impl Inputs<'_> {
 
     /// Whether a gateway of a region has written an entry after this time.
     pub(super) fn has_run_since(&self, region: &RegionId, time: Wall) -> bool {
-        let mut members = self.replica.system_values::<NodeInfo>().filter(|(_, info)| info.region == *region);
+        let mut members = self.replica.members().filter(|(_, info)| info.region == *region);
         members.any(|(node, _)| self.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > time))
     }
 
@@ -190,9 +175,7 @@ impl Inputs<'_> {
             }
             alarms.said.insert(node.clone(), config);
         }
-        if alarms.agreed != self.agreed_rules {
-            alarms.agreed = self.agreed_rules.to_vec();
-        }
+        alarms.agreed.clone_from(&self.agreed_rules);
         alarms.said.retain(|node, config| {
             let is_empty = config.rules.is_empty() && config.sends.is_empty();
             !is_empty && (self.entry(node, system::ALARMS).is_some() || !self.is_removed(node))

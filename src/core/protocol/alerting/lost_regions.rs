@@ -39,7 +39,7 @@ pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: W
     }
     for (region, table) in &mut tables {
         let names: BTreeSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
-        table.agreed = inputs.rule_set.alarms_named(region, &names);
+        table.agreed = inputs.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
         let others = inputs.reports_with("omitted_incidents").filter(|(node, ..)| *node != inputs.me());
         table.omitted = others.map(|(.., report)| report.omitted_incidents).fold(0, u64::saturating_add);
         table.said.clone_from(&inputs.committed.said);

@@ -225,7 +225,9 @@ impl Alerting {
         let table = if *region == inputs.params.region { own } else { lost.entry(region.clone()).or_default() };
         let Some(alarm) = table.alarms.iter().find(|alarm| alarm.fires_as(number)) else { return false };
         let incident = Incident::unsent(region, "", &Alarm { seen: Some(now.wall), ..alarm.clone() });
-        if let Some(branch) = self.evaluator.branch.as_mut().filter(|_| *region == inputs.params.region) {
+        if *region == inputs.params.region
+            && let Some(branch) = &mut self.evaluator.branch
+        {
             branch.alarms.see(incident.alarm.handle(), now.wall);
         }
         self.incidents.add(incident);

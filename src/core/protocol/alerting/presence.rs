@@ -129,7 +129,7 @@ impl Presence {
 
     /// Adjusts the findings about gateways and regions for subjects whose status is unknown, and for losses that
     /// another region reports.
-    pub(super) fn apply(&self, inputs: &Inputs<'_>, rules: &[Checked], found: &mut Findings) {
+    pub(super) fn apply(&self, rules: &[Checked], found: &mut Findings) {
         let unknown = Finding::new(Verdict::Unknown, Sight::default());
         for ((at, about), finding) in found.iter_mut().filter(|((at, _), _)| rules[*at].watches_gateways()) {
             if rules[*at].rule().when == Some(When::Unhealthy) {
@@ -140,7 +140,7 @@ impl Presence {
                 None => continue,
                 Some((Status::Present, _)) => Verdict::Right,
                 Some((Status::Lost, Reporter::ThisRegion)) => Verdict::Wrong,
-                Some((Status::Lost, Reporter::Another)) if inputs.is_for_this_region(&rules[*at]) => Verdict::Wrong,
+                Some((Status::Lost, Reporter::Another)) if rules[*at].is_regional => Verdict::Wrong,
                 Some((Status::Lost, _)) => Verdict::Between,
                 Some((Status::Unknown | Status::Closed, _)) => Verdict::Unknown,
             };

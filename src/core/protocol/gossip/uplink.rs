@@ -19,7 +19,7 @@ use crate::replica::{Replica, Share};
 use crate::state::entry::{Entry, Key, KeyRef, KeyedEntry};
 use crate::state::filter::Filter;
 use crate::system;
-use crate::system::{NodeInfo, TopClaim, policy};
+use crate::system::{TopClaim, policy};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
@@ -84,14 +84,14 @@ fn count_stale(claim: &TopClaim) -> usize {
     claim.outline.as_ref().map_or(0, |outline| outline.stale.len())
 }
 
-fn region_of(replica: &Replica, node: &NodeId) -> Option<RegionId> {
-    Some(replica.system::<NodeInfo>(node)?.region)
+fn region_of<'a>(replica: &'a Replica, node: &NodeId) -> Option<&'a RegionId> {
+    Some(&replica.member(node)?.region)
 }
 
 /// The entries that a site and its hub share, with their fingerprints.
 fn shared<'a>(replica: &'a Replica, site: &RegionId) -> impl Iterator<Item = (u64, KeyRef<'a>)> {
-    let members = replica.of_channel(system::NODE).map(|(node, _)| node);
-    let members: BTreeSet<&NodeId> = members.filter(|node| region_of(replica, node).as_ref() == Some(site)).collect();
+    let members: BTreeSet<&NodeId> =
+        replica.members().filter(|(_, it)| it.region == *site).map(|(node, _)| node).collect();
     let global = replica.fingerprints(Share::Global).map(|(fingerprint, key, _)| (fingerprint, key));
     global.filter(move |(_, key)| policy(key.channel).reaches_sites || members.contains(key.origin))
 }
@@ -235,7 +235,7 @@ impl Uplinks {
                 system::TOP => std::mem::replace(&mut uplink.top, top) != top || stale < uplink.stale,
                 system::NODE => uplink.suspected.remove(&key.origin),
                 _ if suspect.as_ref().is_some_and(|suspect| uplink.suspected.contains(suspect)) => true,
-                _ => home.as_ref() == Some(&uplink.site),
+                _ => home == Some(&uplink.site),
             };
             *uplink.keys.entry(key.clone()).or_default() |= confirm && uplink.is_own;
             if is_urgent {

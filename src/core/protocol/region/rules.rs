@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::archive::Archive;
 use crate::fusion::document::Fused;
-use crate::fusion::params::{FusionParams, Rules};
+use crate::fusion::params::Rules;
 use crate::id::NodeId;
 use crate::ledger::rules::RuleSet;
 
@@ -21,7 +21,7 @@ pub(crate) struct DocumentRules {
 pub(crate) enum Recorded {
     All,
     /// The rules of the file and the region's gateways, since it names the agreed rules by hash.
-    File(FusionParams, Vec<NodeId>),
+    File(Vec<NodeId>),
     /// It has no estimates: they were made with a large set other than its own.
     Nothing,
 }
@@ -36,9 +36,7 @@ impl DocumentRules {
         self.set.iter().for_each(|set| archive.cache_rules(set));
         let fused = match self.recorded {
             Recorded::All => fused,
-            Recorded::File(params, members) => {
-                fused.map(|it| Box::new(Fused { params, members: Some(members), ..*it }))
-            }
+            Recorded::File(members) => fused.map(|it| Box::new(Fused { members: Some(members), ..*it })),
             Recorded::Nothing => None,
         };
         (self.set.map(|set| set.in_document()), fused)

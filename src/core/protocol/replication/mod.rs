@@ -173,16 +173,13 @@ impl Replication {
     }
 
     /// All known nodes, from their `@node` entries.
-    pub(crate) fn members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
-        self.replica.system_values()
+    pub(crate) fn members(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
+        self.replica.members()
     }
 
     /// The known nodes of our region.
-    pub(crate) fn local_members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
-        // Decoding an entry is much slower than this check.
-        let near = self.replica.of_channel(system::NODE).filter(|(node, _)| !self.gossip.is_foreign(node));
-        let near = near.filter_map(|(node, entry)| Some((node, entry.value.read::<NodeInfo>().ok()?)));
-        near.filter(|(_, info)| info.region == self.params.region)
+    pub(crate) fn local_members(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
+        self.members().filter(|(_, info)| info.region == self.params.region)
     }
 
     /// True if the node is known to be of another region.
@@ -191,12 +188,12 @@ impl Replication {
     }
 
     /// A node's published `@node` information.
-    pub(crate) fn info_of(&self, node: &NodeId) -> Option<NodeInfo> {
-        self.replica.system(node)
+    pub(crate) fn info_of(&self, node: &NodeId) -> Option<&NodeInfo> {
+        self.replica.member(node)
     }
 
     /// Like `info_of`, but only for nodes of our region.
-    pub(crate) fn local_info_of(&self, node: &NodeId) -> Option<NodeInfo> {
+    pub(crate) fn local_info_of(&self, node: &NodeId) -> Option<&NodeInfo> {
         self.info_of(node).filter(|info| info.region == self.params.region)
     }
 
@@ -229,8 +226,7 @@ impl Replication {
 
     /// True if the cluster has other regions, or is configured to have them.
     pub(crate) fn has_other_regions(&self) -> bool {
-        self.params.initial_voters.len() > 1
-            || self.replica.of_channel(system::NODE).any(|(node, _)| self.is_remote(node))
+        self.params.initial_voters.len() > 1 || self.members().any(|(node, _)| self.is_remote(node))
     }
 
     /// Our store belongs to a cluster.
@@ -479,9 +475,7 @@ impl Replication {
     /// True if this node asks a suspect directly (L3). For suspects of other regions only voters do, or every node
     /// would dial each leader that dies.
     fn probes_directly(&self, node: &NodeId, part: Part) -> bool {
-        let published = self.replica.get(&Key::new(node.clone(), system::node_channel()));
-        let info = published.and_then(|entry| entry.value.read::<NodeInfo>().ok());
-        part.votes || info.is_none_or(|info| info.region == self.params.region)
+        part.votes || self.info_of(node).is_none_or(|info| info.region == self.params.region)
     }
 
     fn on_life(&mut self, cx: &mut Cx<'_>, node: &NodeId, state: Life, why: SuspicionCause) {

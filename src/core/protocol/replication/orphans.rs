@@ -43,7 +43,7 @@ impl Replication {
         let gets_batches = |info: &NodeInfo| !self.gossip.is_metered() || info.region == self.params.region;
         let starts: Vec<(NodeId, Hlc)> = self
             .replica
-            .system_values::<NodeInfo>()
+            .members()
             .filter(|(origin, info)| **origin != self.me.node && info.signs && gets_batches(info))
             .map(|(origin, info)| (origin.clone(), info.start))
             .collect();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::coverage::{self, Answered, Holders, info_of};
+use crate::coverage::{self, Answered, Holders};
 use crate::history::keepers_among;
 use crate::id::NodeId;
 use crate::keeping::Watermark;
@@ -84,16 +84,16 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         .group()
         .into_iter()
         .flat_map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect::<Vec<_>>());
-    members.extend(voters.filter(|voter| info_of(node, voter).is_none()));
+    members.extend(voters.filter(|voter| node.replica().member(voter).is_none()));
     // The same holds for the other gateways of a closed cluster, whose roster does not expire.
     let is_flat = node.topology().count_regions() <= 1 && node.params().initial_voters.contains_key(home);
     let admitted = node.roster().members().into_iter().filter(|(_, region)| region.map_or(is_flat, |it| it == home));
-    members.extend(admitted.map(|(gateway, _)| gateway.clone()).filter(|gateway| info_of(node, gateway).is_none()));
+    members.extend(
+        admitted.map(|(gateway, _)| gateway.clone()).filter(|gateway| node.replica().member(gateway).is_none()),
+    );
     // After a restart, other regions give back the `@node` of a gateway that is cut off, but not its `@history`.
-    let described = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
-    let keeps_history =
-        |it: &&NodeId| info_of(node, it).is_some_and(|info| info.region == *home && info.confirms && !info.left);
-    members.extend(described.filter(keeps_history).cloned());
+    let described = node.replica().members().filter(|(_, info)| info.region == *home && info.confirms && !info.left);
+    members.extend(described.map(|(gateway, _)| gateway.clone()));
     // Until a gateway has joined, it does not know whether its disk is new or has replaced a lost one.
     let has_joined = node.group().is_some();
     if !has_joined {
@@ -104,7 +104,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         stored.entry(chain.node.clone()).or_default().push((holder, chain));
     }
     // A released gateway lets its `@history` expire while it seals nothing.
-    let known = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
+    let known = node.replica().members().map(|(origin, _)| origin);
     let mut origins: BTreeSet<NodeId> = members.iter().chain(known).chain(stored.keys()).cloned().collect();
     let removed = node.roster().removed_names();
     let mut forgotten = removed.clone();
@@ -136,7 +136,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         }
         let liveness = node.liveness_of(&origin);
         let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
-        let info = info_of(node, &origin);
+        let info = node.replica().member(&origin).cloned();
         let lost_disk = disk_losses.get(&origin).map(|&at| {
             let seen = |it: &NodeId| last_seen.get(it).copied().max(watermarks.get(it).map(|mark| mark.time));
             let is_unseen = |it: &&NodeId| seen(it).is_none_or(|seen| seen < at + HANDED_OVER_WITHIN);

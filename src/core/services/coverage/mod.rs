@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::is_correction_chain;
 use crate::id::{NodeId, StoreId};
 use crate::node::Node;
-use crate::system::{self, Chain, Chains, NodeInfo};
+use crate::system::{self, Chain, Chains};
 use crate::time::Wall;
 
 pub use inquiry::{Coverage, Inquiry, Source, sources};
@@ -66,13 +66,9 @@ pub fn held(node: &Node) -> Vec<(NodeId, Chain)> {
     chains.flat_map(|(holder, chains)| chains.into_iter().map(|chain| (holder.clone(), chain))).collect()
 }
 
-fn info_of(node: &Node, gateway: &NodeId) -> Option<NodeInfo> {
-    node.replica().system(gateway)
-}
-
 /// False if a gateway is known to be of another region.
 fn is_near(node: &Node, gateway: &NodeId) -> bool {
-    info_of(node, gateway).is_none_or(|info| info.region == node.params().region)
+    node.replica().member(gateway).is_none_or(|info| info.region == node.params().region)
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::delivery::table::node_info;
 use crate::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
 use crate::history::{History, REPLACED_AFTER};
 use crate::hlc::Hlc;
@@ -121,7 +120,7 @@ impl Chains {
             state.remember_pieces(history, &progress);
             state.restarting = may_be_restarting(node, table, owner).then(|| state.restarting.unwrap_or(now));
             // If all gateways were down, only the owner may know what it has sent last.
-            let is_unknown = !table.entries.contains_key(owner) && node_info(node, owner).is_none();
+            let is_unknown = !table.entries.contains_key(owner) && node.replica().member(owner).is_none();
             let grace = if is_unknown { REPLACED_AFTER } else { RESTART_GRACE };
             let is_reserved = state.restarting.is_some_and(|since| now.since(since) < grace);
             let mut candidates = [owner].into_iter().chain(history.keepers_of(owner));

@@ -69,10 +69,10 @@ pub(super) fn is_due(published: &OutputProgress, current: &OutputProgress, age: 
 pub fn differing_settings(node: &Node, channel: &Channel, ours: &OutputSettings) -> Vec<(NodeId, &'static str)> {
     let entries = node.replica().iter().filter(|(key, _)| key.channel.as_str().starts_with(system::OUTPUT));
     let differing = entries.filter_map(|(key, entry)| {
-        let info = node_info(node, key.origin).filter(|info| info.region == node.params().region)?;
+        let info = node.replica().member(key.origin).filter(|info| info.region == node.params().region)?;
         let output_progress: OutputProgress = entry.value.read().ok()?;
         if output_progress.state != SenderState::Running
-            || !is_current(node, key.origin, &info, &output_progress, entry.stamp)
+            || !is_current(node, key.origin, info, &output_progress, entry.stamp)
         {
             return None;
         }
@@ -90,10 +90,6 @@ pub fn differing_settings(node: &Node, channel: &Channel, ours: &OutputSettings)
     differing.collect()
 }
 
-pub(super) fn node_info(node: &Node, of: &NodeId) -> Option<NodeInfo> {
-    node.replica().system(of)
-}
-
 /// Whether the writer of an entry is alive, and has written the entry since its last start.
 fn is_current(node: &Node, writer: &NodeId, info: &NodeInfo, output_progress: &OutputProgress, stamp: Hlc) -> bool {
     let is_of_this_start = output_progress.start.map_or(stamp >= info.start, |start| start == info.start);
@@ -105,7 +101,7 @@ impl Table {
     pub fn of(node: &Node, channel: &Channel) -> Self {
         let entries = node.replica().of_channel(channel.as_str()).filter_map(|(origin, entry)| {
             let output_progress = entry.value.read().ok()?;
-            let is_current = is_current(node, origin, &node_info(node, origin)?, &output_progress, entry.stamp);
+            let is_current = is_current(node, origin, node.replica().member(origin)?, &output_progress, entry.stamp);
             Some((origin, output_progress, is_current))
         });
         Self::from_entries(channel, node.cluster(), entries)

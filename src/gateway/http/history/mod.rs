@@ -9,7 +9,6 @@ pub(super) mod replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::http::StatusCode;
 use tokio::sync::Semaphore;
 
 use crate::api::model::{CopyWatermark, HistoryPage};
@@ -79,9 +78,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         deleted.retain(|node, _| own.pattern.matches_node(&region(node), node.as_str()));
         (read(&own, &region, &store, tails), deleted)
     };
-    let ((mut rows, next), deleted) = task::spawn_blocking(read)
-        .await
-        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
+    let ((mut rows, next), deleted) = task::spawn_blocking(read).await?;
     let damaged = damaged(api, &request);
     // Only minute means remain of a damaged block. Drop them, since other gateways have the raw readings.
     rows.retain(|(_, row)| {

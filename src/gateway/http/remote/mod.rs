@@ -21,8 +21,7 @@ use crate::http::state::Api;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
 use sensorctl_core::queries::PART_BYTES_MAX;
-use sensorctl_core::state::entry::Key;
-use sensorctl_core::system::{self, Feature, NodeInfo};
+use sensorctl_core::system::{Feature, NodeInfo};
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::QueryError;
 
@@ -146,5 +145,5 @@ pub(super) async fn json<T: DeserializeOwned>(
 
 /// What a gateway has published about itself.
 pub(super) fn info_of(node: &Node, of: &NodeId) -> Option<NodeInfo> {
-    node.replica().get(&Key::new(of.clone(), system::node_channel()))?.value.read().ok()
+    node.replica().member(of).cloned()
 }

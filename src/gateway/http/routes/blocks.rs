@@ -196,6 +196,5 @@ fn no_replica_answers(chain: &Voter) -> Failure {
 
 /// Reads from disk without blocking other tasks.
 async fn read<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
-    let done = task::spawn_blocking(read).await;
-    done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))
+    Ok(task::spawn_blocking(read).await?)
 }

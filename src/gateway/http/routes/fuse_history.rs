@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -86,9 +85,7 @@ pub(super) async fn band(
         patterns(&rules, &wanted).iter().map(|text| parse_pattern(Some(text))).collect::<Result<Vec<_>, _>>()?;
     let (replay, mut silent) = load(&api, &patterns, &spans, first..until, None, members(rules, &wanted)).await?;
     let estimate = move || estimates(replay, &wanted, &spans, first, until);
-    let mut estimates: Vec<PastEstimate> = task::spawn_blocking(estimate)
-        .await
-        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))?;
+    let mut estimates: Vec<PastEstimate> = task::spawn_blocking(estimate).await?;
     let missing = survey.silent_names();
     // This gateway has at most a part of those regions' readings.
     estimates.retain(|past| past.estimate.region.as_ref().is_none_or(|region| !missing.contains(region)));

@@ -12,7 +12,7 @@ use crate::api::endpoints;
 use crate::api::rfc3339;
 use crate::api::rules::{AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
 use crate::config::did_you_mean;
-use crate::config::rules::{self, saved};
+use crate::config::rules::{self, RulesFile, saved};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
@@ -28,6 +28,7 @@ use sensorctl_core::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENS
 use sensorctl_core::node::Node;
 use sensorctl_core::system;
 use sensorctl_core::view::Liveness;
+use sensorctl_runtime::task;
 
 /// Maximum further rules per `PATCH`. Each is compared with all agreed rules.
 const EDITS_MAX: usize = 1000;
@@ -65,9 +66,8 @@ pub(super) async fn replace(
     apply(&api, &Change::begin(&api, &caller, query).await?, wanted).await.map(Json)
 }
 
-async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<RulesApplied, Failure> {
-    let parse = |text: &str, name| rules::parse(text, name).map_err(Failure::bad_request);
-    let mut file = parse(&wanted.text, "rules")?;
+async fn apply(api: &Api, change: &Change<'_>, mut wanted: ReplaceRules) -> Result<RulesApplied, Failure> {
+    let mut file = parse(std::mem::take(&mut wanted.text), "rules").await?;
     let base = &change.base.tables;
     let resolved = resolve_names(api, base, &mut file.tables).await?;
     let retained = if wanted.mode == Some(ReplaceMode::Keep) { saved::kept(base, &file) } else { Vec::new() };
@@ -76,7 +76,7 @@ async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<R
         Some(ReplaceMode::Keep) | None => saved::after_apply(base, &file, &retained),
     };
     if !retained.is_empty() {
-        let checked = parse(&rules::render(&tables), "the file with the saved rules");
+        let checked = parse(rules::render(&tables), "the file with the saved rules").await;
         checked.map_err(|failure| failure.hint("--prune removes the rules that commands and the page have saved"))?;
     }
     let same = ReplaceRules { text: saved::render_file(&file.tables, file.complete_at), ..wanted };
@@ -92,6 +92,11 @@ async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<R
         outcome => outcome?,
     };
     Ok(RulesApplied { warnings, kept: saved::names(&retained), ..applied })
+}
+
+/// The rules of a fleet take a second to parse, which must not hold up other tasks.
+async fn parse(text: String, name: &'static str) -> Result<RulesFile, Failure> {
+    task::spawn_blocking(move || rules::parse(&text, name)).await?.map_err(Failure::bad_request)
 }
 
 /// Resolves the words and labels in alarms. An alarm that is agreed as it stands keeps its meaning.
@@ -140,7 +145,7 @@ async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failu
     let (receivers, regions) = api.node.inspect(receivers).await?;
     let tables = tables.iter().filter(|table| table.kind != SENSOR).cloned().collect();
     let set = RuleSet { tables, ..RuleSet::default() };
-    let fusion = set.fusion(&api.node.params().fusion, &[]).map_err(RefusedCommand::Rules)?;
+    let fusion = set.fusion(&api.node.params().fusion, &[]).map_err(|why| RefusedCommand::Rules(why.to_string()))?;
     let is_group = |name: &str| {
         name.contains(['*', '?', '['])
             || fusion.rule_of(name).is_some()
@@ -148,7 +153,7 @@ async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failu
             || regions.iter().any(|it| it.id.as_str() == name)
     };
     let mut warnings = Vec::new();
-    for alarm in regions.iter().flat_map(|region| set.alarms(&region.id).unwrap_or_default()) {
+    for alarm in set.alarms() {
         let lacking = alarm.send.iter().filter(|name| !receivers.contains(name)).map(|name| ("receiver", name));
         for (what, name) in lacking.chain(alarm.group.iter().filter(|name| !is_group(name)).map(|name| ("group", name)))
         {

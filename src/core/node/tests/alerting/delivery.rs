@@ -1,6 +1,8 @@
 //! Senders, receivers that fail or are outside their hours, and the heartbeat.
 
 use super::*;
+use crate::ledger::rules::RuleSet;
+use crate::ledger::rules_report;
 
 #[test]
 fn an_alarm_of_a_site_is_sent_after_days_without_the_hub() {
@@ -242,4 +244,30 @@ fn a_restarted_sender_gives_a_site_time_to_reassign_its_request() {
     fleet.world.pass(Duration::from_millis(2900));
     assert_eq!(fleet.states(0), []);
     assert_eq!(fleet.states(3), [State::Ringing]);
+}
+
+#[test]
+fn other_regions_know_a_gateway_without_a_vote_only_if_it_has_receivers() {
+    let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], warm(), |params| {
+        params.scope = Scope::Region;
+        params.consensus.voters_max = 3;
+        params.alarms.sends.extend((params.node.as_str() == "gw-4").then(|| "boss".to_owned()));
+    });
+    for (node, store) in [("gw-4", 10), ("gw-5", 11)] {
+        fleet.world.start_at(node, "hub", &fleet.voters, store, &["gw-1".to_owned()]);
+    }
+    // What they have published before they knew their role expires.
+    fleet.world.pass(3 * RETAIN);
+    let set = RuleSet::default().next(Vec::new(), fleet.world.now.wall, String::new(), String::new());
+    fleet.world.insist("gw-1", &Command::ApplyRules { set: set.into() });
+    fleet.world.pass(SECONDS(20));
+    for channel in [system::NODE, rules_report::CHANNEL] {
+        let has =
+            |at: &str, of| fleet.world.nodes[at].replica().get(&Key::new(name(of), system::channel(channel))).is_some();
+        assert_eq!(
+            [has("shop-1", "gw-4"), has("shop-1", "gw-5"), has("gw-1", "gw-5")],
+            [true, false, true],
+            "{channel}"
+        );
+    }
 }

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::http::StatusCode;
-
 use crate::api::events::Event;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
@@ -39,8 +37,7 @@ pub(super) async fn estimates(
         };
         (worthy(groups.subjects().into_iter().map(explain).collect(), false), missing)
     };
-    let done = task::spawn_blocking(estimate).await;
-    done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))
+    Ok(task::spawn_blocking(estimate).await?)
 }
 
 /// Rewinds the gateways and leaders of the current view to `at`. Anything without an event is assumed unchanged.

@@ -12,33 +12,38 @@ use crate::id::Hash;
 const CLEAN_AT_LEAST: usize = 64;
 
 /// Weak references to items, by hash.
-pub(super) struct Shared<T>(Mutex<Table<T>>);
+pub(crate) struct Shared<T: ?Sized>(Mutex<Table<T>>);
 
-struct Table<T> {
+struct Table<T: ?Sized> {
     items: BTreeMap<Hash, Weak<T>>,
     /// The size that triggers the next purge.
     clean_at: usize,
 }
 
-impl<T> Shared<T> {
+impl<T: ?Sized> Shared<T> {
     /// An empty table.
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self(Mutex::new(Table { items: BTreeMap::new(), clean_at: CLEAN_AT_LEAST }))
     }
 
     /// The item with this hash, if it is still alive.
-    pub(super) fn find(&self, hash: Hash) -> Option<Arc<T>> {
+    pub(crate) fn find(&self, hash: Hash) -> Option<Arc<T>> {
         self.table().items.get(&hash)?.upgrade()
     }
 
     /// Registers an item for as long as it is alive.
-    pub(super) fn offer(&self, hash: Hash, item: &Arc<T>) {
+    pub(crate) fn offer(&self, hash: Hash, item: &Arc<T>) {
         let mut table = self.table();
         table.items.insert(hash, Arc::downgrade(item));
         if table.items.len() >= table.clean_at {
             table.items.retain(|_, item| item.strong_count() > 0);
             table.clean_at = (2 * table.items.len()).max(CLEAN_AT_LEAST);
         }
+    }
+
+    /// The item with this hash, which is made and registered unless it is alive.
+    pub(crate) fn find_or_make<E>(&self, hash: Hash, make: impl FnOnce() -> Result<Arc<T>, E>) -> Result<Arc<T>, E> {
+        self.find(hash).map_or_else(|| make().inspect(|item| self.offer(hash, item)), Ok)
     }
 
     fn table(&self) -> MutexGuard<'_, Table<T>> {
