@@ -20,7 +20,7 @@ use crate::fusion::params::Rules;
 use crate::hierarchy::Hierarchy;
 use crate::id::{Index, NodeId, RegionId, RequestId};
 use crate::ledger::document::Document;
-use crate::ledger::rules::RuleSet;
+use crate::ledger::rules::{RuleSet, RuleSetError};
 use crate::ledger::rules_body::Compiled;
 use crate::ledger::rules_report;
 use crate::ledger::rules_report::RulesReport;
@@ -127,8 +127,21 @@ impl RuleState {
         if self.refused.as_ref().is_some_and(|(number, _)| *number == set.number) {
             return None;
         }
-        let compiled = set.compile(&topology.params.fusion, &topology.params.region, members);
+        let compiled = self.try_compile(topology.params, set, members);
         compiled.map_err(|why| self.refused = Some((set.number, why.to_string().chars().take(300).collect()))).ok()
+    }
+
+    /// A change of alarms or silences leaves the fusion rules as they are, which in a fleet take long to compile.
+    fn try_compile(
+        &self,
+        params: &Params,
+        set: &RuleSet,
+        members: &[(NodeId, RegionId)],
+    ) -> Result<Compiled, RuleSetError> {
+        if members == self.members && set.fusion_tables().eq(self.set.fusion_tables()) {
+            return Ok(self.applied.with_alarms(set.shared_alarms(&params.region)?));
+        }
+        set.compile(&params.fusion, &params.region, members)
     }
 
     /// The rules for the next document of the region, or of the top: the newest that it may have (N2).
@@ -220,7 +233,7 @@ impl RuleState {
         if set.body.is_some() && !outdated.is_empty() {
             return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
         }
-        let compiled = set.compile(&params.fusion, &params.region, &members_for(topology, &set));
+        let compiled = self.try_compile(params, &set, &members_for(topology, &set));
         self.proposed = Some(compiled.map_err(|why| RefusedCommand::Rules(why.to_string()))?);
         self.pending = Some((request, set));
         Ok(())

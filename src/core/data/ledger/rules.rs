@@ -189,6 +189,11 @@ impl RuleSet {
         self.tables.iter().any(|table| table.kind == kind && table.name() == name && counts(table))
     }
 
+    /// All tables but the alarms.
+    pub(crate) fn fusion_tables(&self) -> impl Iterator<Item = &Table> {
+        self.tables.iter().filter(|table| table.kind != ALARM)
+    }
+
     /// Whether its fusion rules depend on which gateways a region has.
     pub(crate) fn needs_members(&self) -> bool {
         self.tables.iter().any(|table| table.kind == GROUP && !table.regions.is_empty())

@@ -53,6 +53,10 @@ impl Compiled {
         let fusion = Arc::new(fusion.clone());
         Self { fusion: fusion.clone(), alarms: Arc::default(), _in_all_regions: fusion }
     }
+
+    pub(crate) fn with_alarms(&self, alarms: Arc<[Checked]>) -> Self {
+        Self { alarms, ..self.clone() }
+    }
 }
 
 impl RuleSet {
