@@ -59,13 +59,18 @@ pub(super) async fn send_lines(cx: &Context, batches: mpsc::Receiver<Vec<u8>>) -
 async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
     let client = cx.client()?.pinned().await?.0;
     let response = client.command(&lines::empty_stream().with("ack", "mirrored"), DISK_TIMEOUT).await;
-    if response.is_err_and(|error| error.message.contains("is not one of")) {
+    if response.is_err_and(|error| lacks_mirrored(&error.message)) {
         print_note(
             "this gateway runs an older version: until the next full hour the rows are stored only on its own disk",
         );
         return Ok("disk");
     }
     Ok("mirrored")
+}
+
+/// Whether this is how those releases refuse `ack=mirrored`: with a list of their levels.
+fn lacks_mirrored(refusal: &str) -> bool {
+    refusal.contains("memory, disk, peers=K")
 }
 
 /// A reading in the gateway's input format. For a value that is null, the gateway would add a note of its own.
@@ -104,4 +109,15 @@ pub(super) fn write_line(Row { time_ms, channel, reading, .. }: &Row, time: &str
     };
     serde_json::to_writer(&mut *into, &line).expect("a reading serializes to JSON");
     into.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusal_of_the_first_releases_is_recognized() {
+        assert!(lacks_mirrored("ack \"mirrored\" is none of memory, disk, peers=K, checkpoint"));
+        assert!(!lacks_mirrored("this gateway's disk is behind"));
+    }
 }
