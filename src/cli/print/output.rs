@@ -277,10 +277,13 @@ fn without_sigma(value: f64) -> String {
         return "0".to_owned();
     }
     if (SMALL..LARGE).contains(&value.abs()) {
-        return trimmed(&format!(
-            "{value:.*}",
-            (5 - magnitude(value)).clamp(if value.abs() < 1e5 { 0 } else { 3 }, DECIMALS_MAX) as usize
-        ));
+        let places = (5 - magnitude(value)).clamp(if value.abs() < 1e5 { 0 } else { 3 }, DECIMALS_MAX) as usize;
+        // Most values need no rounding, and their shortest form takes a fraction of the time.
+        let shortest = value.to_string();
+        if value.abs() < 1e5 && shortest.split_once('.').is_none_or(|(_, decimals)| decimals.len() <= places) {
+            return shortest;
+        }
+        return trimmed(&format!("{value:.places$}"));
     }
     let text = format!("{value:.5e}");
     let (digits, power) = text.split_once('e').unwrap_or((&text, "0"));
@@ -359,6 +362,7 @@ mod tests {
         assert_eq!(value_text(8_123_456_789.0, None), "8123456789");
         assert_eq!(value_text(1_234_567.891, None), "1234567.891");
         assert_eq!(value_text(0.0, None), "0");
+        assert_eq!([100.0, -21.4567, 21.45678].map(|value| value_text(value, None)), ["100", "-21.4567", "21.4568"]);
         assert_eq!(value_text(1234.0, Some(100.0)), "1234 ± 100");
         assert_eq!(value_text(0.000_123_456_7, None), "0.000123457");
         assert_eq!(duration_ms(1500), "1.5 s");

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::api::model::HistoryRow;
+use crate::api::history_page::{PageRow, TimeTexts};
 
 /// The first line.
 pub const HEADER: &str = "time,node,region,channel,value,unit,sigma,quality,note,min,max,last,count\n";
@@ -17,17 +17,13 @@ pub fn header(has_summaries: bool) -> Vec<u8> {
     format!("{}{more}\n", HEADER.trim_end()).into_bytes()
 }
 
-/// Appends a line for each row.
-pub fn write(rows: &[HistoryRow], into: &mut Vec<u8>) {
-    write_in(rows, None, into);
-}
-
-/// The same, with the further columns of summaries if the zone of their spans is given.
-#[doc(hidden)]
-pub fn write_in(rows: &[HistoryRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
+/// Appends a line for each row, with the further columns of summaries if the zone of their spans is given.
+pub fn write(rows: &[PageRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
     let mut csv = csv::Writer::from_writer(into);
     let mut digits = Vec::new();
-    for row in rows {
+    let mut times = TimeTexts::default();
+    for PageRow { time, value, template: row } in rows {
+        let time = times.of(*time);
         let mut write = || {
             let mut number = |csv: &mut csv::Writer<_>, number: Option<f64>| {
                 digits.clear();
@@ -37,10 +33,8 @@ pub fn write_in(rows: &[HistoryRow], zone: Option<&TimeZone>, into: &mut Vec<u8>
             let text = |csv: &mut csv::Writer<_>, text: Option<&str>| {
                 csv.write_field(cell(text.unwrap_or_default()).as_bytes())
             };
-            [&row.time, &row.node, &row.region, &row.channel]
-                .into_iter()
-                .try_for_each(|it| text(&mut csv, Some(it)))?;
-            number(&mut csv, row.value)?;
+            [time, &row.node, &row.region, &row.channel].into_iter().try_for_each(|it| text(&mut csv, Some(it)))?;
+            number(&mut csv, *value)?;
             text(&mut csv, row.unit.as_deref())?;
             number(&mut csv, row.sigma)?;
             [Some(&*row.quality), row.note.as_deref()].into_iter().try_for_each(|it| text(&mut csv, it))?;
@@ -52,7 +46,7 @@ pub fn write_in(rows: &[HistoryRow], zone: Option<&TimeZone>, into: &mut Vec<u8>
             [row.excluded, row.marked].into_iter().try_for_each(|it| csv.write_field(count(it)))?;
             number(&mut csv, row.coverage)?;
             let local = |time: Timestamp| zone.to_datetime(time).strftime("%Y-%m-%d %H:%M:%S").to_string();
-            csv.write_record([row.time.parse().map(local).unwrap_or_default()])
+            csv.write_record([time.parse().map(local).unwrap_or_default()])
         };
         write().expect("writing to a Vec cannot fail");
     }
@@ -75,20 +69,18 @@ fn cell(text: &str) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::model::HistoryRow;
+    use sensorctl_core::time::Wall;
 
     #[test]
     fn numbers_are_exact_and_texts_stay_texts() {
         let (unit, note) = (Some("=1+1".into()), Some("a, b\n".into()));
-        let row = HistoryRow {
-            time: "t".into(),
-            value: Some(-0.1 - 0.2),
-            unit,
-            note,
-            count: Some(2),
-            ..HistoryRow::default()
-        };
+        let row = HistoryRow { value: Some(-0.1 - 0.2), unit, note, count: Some(2), ..HistoryRow::default() };
         let mut text = Vec::new();
-        write(&[row], &mut text);
-        assert_eq!(String::from_utf8(text).unwrap(), "t,,,,-0.30000000000000004,'=1+1,,,\"a, b\\n\",,,,2\n");
+        write(&[PageRow::new(Wall::default(), row)], None, &mut text);
+        assert_eq!(
+            String::from_utf8(text).unwrap(),
+            "1970-01-01T00:00:00.000Z,,,,-0.30000000000000004,'=1+1,,,\"a, b\\n\",,,,2\n"
+        );
     }
 }

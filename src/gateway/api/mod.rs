@@ -17,11 +17,15 @@ pub mod fleet;
 #[doc(hidden)]
 pub mod history_csv;
 #[doc(hidden)]
+pub mod history_page;
+#[doc(hidden)]
 pub mod import;
 pub mod model;
 #[doc(hidden)]
 pub mod outputs;
 pub mod overview;
+#[doc(hidden)]
+pub mod packed;
 #[doc(hidden)]
 pub mod probes;
 #[doc(hidden)]

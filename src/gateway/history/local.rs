@@ -7,9 +7,8 @@ mod summaries;
 
 use std::collections::BTreeMap;
 
-use crate::api::model::HistoryRow;
-use crate::api::rfc3339;
-use crate::history::rows::{reading_row, stored_row};
+use crate::api::history_page::PageRow;
+use crate::history::rows::{ReadingRows, stored_row};
 use crate::spans::Spans;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::message::history::HistoryReturn;
@@ -40,7 +39,7 @@ pub(crate) struct HistoryRequest {
     pub has_struck_values: bool,
 }
 
-pub(crate) type Rows = Vec<(Wall, HistoryRow)>;
+pub(crate) type Rows = Vec<PageRow>;
 
 /// Returns a page's rows, and the start time of the next page, if any.
 pub(crate) fn read(
@@ -205,34 +204,25 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
         let Some(lacking) = request.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
         let part;
         (part, at) = reader.finest(from, request.until, lacking.min(PART_RECORDS));
-        // Rows take five times the memory of samples, so convert only the samples that the page needs, and convert them
-        // in order, which leaves nothing to move when the page is sorted.
         let mut found = in_order_of_time(&part.samples);
         if found.len() > lacking + 1 {
-            at = later(found[lacking].1.time, 1);
+            at = later(found[lacking].0, 1);
         }
-        found.truncate(found.partition_point(|(_, sample)| sample.time < at));
-        let sources: Vec<_> = part.samples.keys().map(|source| (source, region(&source.0))).collect();
+        found.truncate(found.partition_point(|(time, ..)| *time < at));
+        let mut sources: Vec<_> = part.samples.keys().map(|it| ReadingRows::new(it, region(&it.0))).collect();
         rows.reserve(found.len());
-        for same_time in found.chunk_by(|a, b| a.1.time == b.1.time) {
-            let time = rfc3339(same_time[0].1.time);
-            for (index, sample) in same_time {
-                let (source, region) = &sources[*index];
-                let mut row = reading_row(source, region, time.clone(), sample);
-                if sample.is_struck() && !request.has_struck_values {
-                    row.value = None;
-                }
-                rows.push((sample.time, row));
+        for (_, index, sample) in found {
+            let mut row = sources[index].of(sample);
+            if sample.is_struck() && !request.has_struck_values {
+                row.value = None;
             }
+            rows.push(row);
         }
         for (table, kind) in part.rows {
             for (source, stored) in table {
                 let region = region(&source.0);
                 rows.extend(
-                    stored
-                        .into_iter()
-                        .filter(|row| row.from < at)
-                        .map(|row| (row.from, stored_row(&source, &region, &row, kind))),
+                    stored.into_iter().filter(|row| row.from < at).map(|row| stored_row(&source, &region, &row, kind)),
                 );
             }
         }
@@ -240,13 +230,13 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
     (rows, None)
 }
 
-/// All samples, each with the index of its source.
-fn in_order_of_time(series: &Series) -> Vec<(usize, &Sample)> {
+/// All samples, each with its time and the index of its source. Sorting then need not look into the samples.
+fn in_order_of_time(series: &Series) -> Vec<(Wall, usize, &Sample)> {
     let mut all = Vec::with_capacity(series.values().map(Vec::len).sum());
     for (index, samples) in series.values().enumerate() {
-        all.extend(samples.iter().map(|sample| (index, sample)));
+        all.extend(samples.iter().map(|sample| (sample.time, index, sample)));
     }
-    all.sort_by_key(|(_, sample)| sample.time);
+    all.sort_by_key(|(time, ..)| *time);
     all
 }
 
@@ -261,11 +251,11 @@ impl Part {
 /// Truncates rows to a page. Rows with equal times stay together, exceeding the limit if the page would otherwise be
 /// empty.
 fn cut_off(mut rows: Rows, limit: usize, more: Option<Wall>) -> (Rows, Option<Wall>) {
-    rows.sort_unstable_by_key(|(time, _)| *time);
-    let next = rows[limit].0;
-    let fits = rows.partition_point(|(time, _)| *time < next);
-    let end = if fits == 0 { rows.partition_point(|(time, _)| *time <= next) } else { fits };
-    let next = rows.get(end).map(|(time, _)| *time).or(more);
+    rows.sort_unstable_by_key(|row| row.time);
+    let next = rows[limit].time;
+    let fits = rows.partition_point(|row| row.time < next);
+    let end = if fits == 0 { rows.partition_point(|row| row.time <= next) } else { fits };
+    let next = rows.get(end).map(|row| row.time).or(more);
     rows.truncate(end);
     (rows, next)
 }

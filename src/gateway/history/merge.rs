@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::api::history_page::PageRow;
 use crate::api::model::HistoryRow;
 use crate::history::local::{HistoryRequest, Rows};
 use crate::history::rows::stored_length;
@@ -40,16 +41,15 @@ pub(crate) fn merge(
     let end = next.unwrap_or(request.until);
     let mut rows = Rows::new();
     for (mut page, _) in pages {
-        // Rows are large, and there is often only one page.
-        if rows.is_empty() { rows = page } else { rows.append(&mut page) }
+        rows.append(&mut page);
     }
-    rows.retain(|(time, _)| next.is_none_or(|next| *time < next));
+    rows.retain(|row| next.is_none_or(|next| row.time < next));
     if request.every.is_some() {
         keep_best(&mut rows, |_| ());
     } else {
         keep_best(&mut rows, stored_length);
         drop_covered_means(&mut rows, end);
-        rows.dedup_by(|(at, a), (bt, b)| (&*at, &a.node, &a.channel) == (&*bt, &b.node, &b.channel));
+        rows.dedup_by(|a, b| is_same_reading(a, b));
     }
     Ok((rows, next))
 }
@@ -66,8 +66,13 @@ fn mean_across(pages: &[(Rows, Option<Wall>)], time: Wall) -> Option<Wall> {
     pages.iter().enumerate().filter_map(of_page).min()
 }
 
-fn span((time, row): &(Wall, HistoryRow)) -> Option<Range<Wall>> {
-    Some(*time..*time + stored_length(row)?)
+fn span(row: &PageRow) -> Option<Range<Wall>> {
+    Some(row.time..row.time + stored_length(&row.template)?)
+}
+
+/// Whether two rows have the same time and source. Neighbours mostly differ in the channel, so it is compared first.
+fn is_same_reading(a: &PageRow, b: &PageRow) -> bool {
+    a.time == b.time && a.template.channel == b.template.channel && a.template.node == b.template.node
 }
 
 /// Sorts the rows, and keeps one for each time, channel and `class`: that of the gateway that knows the most.
@@ -77,27 +82,28 @@ fn keep_best<T: Ord>(rows: &mut Rows, class: impl Fn(&HistoryRow) -> T) {
         let coverage = row.coverage.map(f64::to_bits);
         row.count.map(|count| (count.saturating_add(struck), struck, row.excluded, &row.valid_until, coverage))
     }
-    rows.sort_by(|(at, a), (bt, b)| {
-        let by_rank = || (class(a), Reverse(knowledge(a))).cmp(&(class(b), Reverse(knowledge(b))));
-        (at, &a.node, &a.channel).cmp(&(bt, &b.node, &b.channel)).then_with(by_rank)
+    rows.sort_by(|a, b| {
+        let by_rank = |a, b| (class(a), Reverse(knowledge(a))).cmp(&(class(b), Reverse(knowledge(b))));
+        a.key().cmp(&b.key()).then_with(|| by_rank(&a.template, &b.template))
     });
-    rows.dedup_by(|(at, a), (bt, b)| (&*at, &a.node, &a.channel, class(a)) == (&*bt, &b.node, &b.channel, class(b)));
+    rows.dedup_by(|a, b| is_same_reading(a, b) && class(&a.template) == class(&b.template));
 }
 
 /// Drops the means that finer rows replace. Nothing is known from `end` on, so there one finer row is enough.
 fn drop_covered_means(rows: &mut Rows, end: Wall) {
     // Minutes come first, so that a reading does not count twice for its hour.
-    let mut lengths: Vec<_> = rows.iter().filter_map(|(_, row)| stored_length(row)).collect();
+    let mut lengths: Vec<_> = rows.iter().filter_map(|row| stored_length(&row.template)).collect();
     lengths.sort_unstable();
     lengths.dedup();
     for length in lengths {
         let mut finer = BTreeMap::<(u64, &str, &str), u64>::new();
         let slot = |time: Wall| time.as_millis() / length.as_millis() as u64;
-        for (time, row) in rows.iter().filter(|(_, row)| stored_length(row) < Some(length)) {
+        for PageRow { time, template: row, .. } in rows.iter().filter(|row| stored_length(&row.template) < Some(length))
+        {
             let sum = finer.entry((slot(*time), &row.node, &row.channel)).or_default();
             *sum = sum.saturating_add(readings_in(row));
         }
-        let is_covered = |(time, row): &(Wall, HistoryRow)| {
+        let is_covered = |PageRow { time, template: row, .. }: &PageRow| {
             let found = finer.get(&(slot(*time), row.node.as_str(), row.channel.as_str()));
             let counted = row.count.unwrap_or(0).saturating_add(row.excluded.unwrap_or(0));
             stored_length(row) == Some(length) && found.is_some_and(|found| *found >= counted || *time + length > end)
@@ -123,13 +129,13 @@ mod tests {
     }
 
     fn readings(seconds: &[u64]) -> Rows {
-        seconds.iter().map(|second| (at(*second), HistoryRow::default())).collect()
+        seconds.iter().map(|second| PageRow::new(at(*second), HistoryRow::default())).collect()
     }
 
     fn means(length: &str, all: &[(u64, u64)]) -> Rows {
         let note = Some(format!("no reading: the mean of 2 in this {length}, which are no longer kept"));
         let row = |count| HistoryRow { count: Some(count), note: note.clone(), ..HistoryRow::default() };
-        all.iter().map(|(second, count)| (at(*second), row(*count))).collect()
+        all.iter().map(|(second, count)| PageRow::new(at(*second), row(*count))).collect()
     }
 
     /// The second and the count of each row, and the second of the next page.
@@ -147,7 +153,7 @@ mod tests {
         };
         let (rows, next) = merge(&request, pages)?;
         let second = |time: Wall| time.as_millis() / 1000;
-        Ok((rows.into_iter().map(|(time, row)| (second(time), row.count)).collect(), next.map(second)))
+        Ok((rows.into_iter().map(|row| (second(row.time), row.template.count)).collect(), next.map(second)))
     }
 
     #[test]

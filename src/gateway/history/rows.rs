@@ -1,8 +1,10 @@
 //! Turns samples and summaries into the rows of `GET /v1/history`.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::history_page::PageRow;
 use crate::api::model::HistoryRow;
 use crate::api::rfc3339;
 use sensorctl_core::fusion::kind::Kind as Quantity;
@@ -17,16 +19,40 @@ const OUTSIDE_ONE_IN: u64 = 10;
 /// A span that cuts a rollup is marked if that is longer than one part in this many of the span.
 const CUT_ONE_IN: u64 = 100;
 
-fn blank((node, channel): &Source, region: &str, time: String) -> HistoryRow {
+fn blank((node, channel): &Source, region: &str) -> HistoryRow {
     let node = node.as_str().to_owned();
     let channel = channel.written().into_owned();
-    HistoryRow { time, node, region: region.to_owned(), channel, ..HistoryRow::default() }
+    HistoryRow { node, region: region.to_owned(), channel, ..HistoryRow::default() }
 }
 
-/// The row of a sample, whose time is already formatted.
-pub(super) fn reading_row(source: &Source, region: &str, time: String, sample: &Sample) -> HistoryRow {
+/// Makes the rows of one channel's samples.
+pub(super) struct ReadingRows<'a> {
+    source: &'a Source,
+    region: String,
+    /// The newest template, and the sample that it was made from.
+    last: Option<(&'a Sample, Arc<HistoryRow>)>,
+}
+
+impl<'a> ReadingRows<'a> {
+    pub(super) fn new(source: &'a Source, region: String) -> Self {
+        Self { source, region, last: None }
+    }
+
+    /// The row of a sample. It shares the template of the previous one if only time and value differ.
+    pub(super) fn of(&mut self, sample: &'a Sample) -> PageRow {
+        let Sample { time, value, sigma, unit, quality, note, declared } = sample;
+        self.last.take_if(|(last, _)| {
+            last.sigma.map(f64::to_bits) != sigma.map(f64::to_bits)
+                || (&last.unit, &last.quality, &last.note, &last.declared) != (unit, quality, note, declared)
+        });
+        let (_, template) =
+            self.last.get_or_insert_with(|| (sample, Arc::new(reading_template(self.source, &self.region, sample))));
+        PageRow { time: *time, value: *value, template: Arc::clone(template) }
+    }
+}
+
+fn reading_template(source: &Source, region: &str, sample: &Sample) -> HistoryRow {
     HistoryRow {
-        value: sample.value,
         unit: sample.unit.as_deref().map(str::to_owned),
         // The sigma of a tombstone is a flag.
         sigma: if sample.is_struck() { None } else { sample.sigma },
@@ -35,18 +61,18 @@ pub(super) fn reading_row(source: &Source, region: &str, time: String, sample: &
         struck: sample.is_struck().then_some(1),
         interval_s: sample.declared.interval_s,
         kind: sample.declared.kind,
-        ..blank(source, region, time)
+        ..blank(source, region)
     }
 }
 
 /// A stored minute or hour, in place of readings that are no longer kept.
-pub(super) fn stored_row(source: &Source, region: &str, row: &Row, length: Kind) -> HistoryRow {
+pub(super) fn stored_row(source: &Source, region: &str, row: &Row, length: Kind) -> PageRow {
     let mut history_row = summary_row(source, region, row, Profile::default(), Notes::default());
     let length = if length == Kind::Hour { "hour" } else { "minute" };
     let count = history_row.count.unwrap_or(0);
     let note = format!("no reading: the mean of {count} in this {length}, which are no longer kept");
     history_row.note = Some(history_row.note.map_or_else(|| note.clone(), |more| format!("{note}; {more}")));
-    history_row
+    PageRow::new(row.from, history_row)
 }
 
 /// The length of a [`stored_row`], also of a released version. `None` for a reading.
@@ -64,7 +90,7 @@ pub(super) fn span_row(
     span: Range<Wall>,
     until: Wall,
     pruned_ms: u64,
-) -> HistoryRow {
+) -> PageRow {
     let end = span.end.min(until);
     let row = summarizer.row(Some(end));
     let length_ms = end.millis_after(row.from).unsigned_abs().max(1);
@@ -82,12 +108,12 @@ pub(super) fn span_row(
         notes.warn(&format!("only whole {length} are left, and the span begins or ends within one"));
     }
     let held_ms = row.detail.unwrap_or_default().held_ms;
-    HistoryRow {
-        time: rfc3339(span.start),
+    let history_row = HistoryRow {
         coverage: Some((held_ms as f64 / length_ms as f64 * 1e4).round().min(1e4) / 1e4),
         valid_until: row.values.as_ref().and(summarizer.valid_until()).map(rfc3339),
         ..summary_row(source, region, &row, profile, notes)
-    }
+    };
+    PageRow::new(span.start, history_row)
 }
 
 /// The time of a counter's last value before a span, if readings are missing since, so that the increase includes that
@@ -113,7 +139,7 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
         excluded: Some(row.missing),
         struck: (tally.struck > 0).then_some(tally.struck),
         interval_s: detail.declared.interval_s,
-        ..blank(source, region, rfc3339(row.from))
+        ..blank(source, region)
     };
     if let Some(values) = &row.values {
         // The mark comes first, as in the note of a reading.

@@ -323,7 +323,9 @@ impl History {
         let Some(Block { header, payload: Some(payload), .. }) = self.load(entry) else { return table };
         let row_ms = if entry.kind == Kind::Hour { HOUR } else { 60_000 };
         let take = |source: Source, mut rows: Vec<Row>| {
-            rows.iter_mut().for_each(|row| row.detail = row.detail.or_else(|| Some(Detail::assumed(row, row_ms))));
+            for row in rows.iter_mut().filter(|row| row.detail.is_none()) {
+                row.detail = Some(Detail::assumed(row, row_ms));
+            }
             let rows = self.lengthened(&source, rows, entry.kind, length);
             table.insert(source, rows);
         };

@@ -17,6 +17,7 @@ use crate::verbs::get::json_document::JsonDocument;
 use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::history_csv;
+use sensorctl_shell::api::history_page::{Page, PageRow};
 use sensorctl_shell::api::model::{HistoryPage, HistoryRow};
 use sensorctl_shell::api::request::Call;
 
@@ -48,6 +49,8 @@ pub struct Pages<'a> {
     notes: Vec<String>,
     /// Whether rows without readings are kept.
     has_all_rows: bool,
+    /// False once a gateway has refused `format=packed`.
+    asks_packed: bool,
 }
 
 impl<'a> Pages<'a> {
@@ -64,6 +67,7 @@ impl<'a> Pages<'a> {
             missing_since: BTreeMap::new(),
             notes: Vec::new(),
             has_all_rows: false,
+            asks_packed: true,
         }
     }
 
@@ -72,14 +76,25 @@ impl<'a> Pages<'a> {
         Self { has_all_rows: true, ..self }
     }
 
+    /// Asks for pages of so many rows.
+    pub(crate) fn with_limit(self, rows: usize) -> Self {
+        Self { question: self.question.with("limit", rows), ..self }
+    }
+
     /// The next page; `None` after the last.
     ///
     /// # Errors
     /// If the gateway does not answer.
     pub async fn next(&mut self) -> Result<Option<HistoryPage>, CliError> {
+        Ok(self.next_shared().await?.map(Page::into_plain))
+    }
+
+    /// Like [`next`](Self::next), without a copy of its template for each row.
+    pub(crate) async fn next_shared(&mut self) -> Result<Option<Page>, CliError> {
         let Some(since) = self.next.take() else { return Ok(None) };
-        let mut page = self.client.get(&self.question.clone().with("since", since), TIMEOUT).await?;
-        page.rows.retain(|row| self.has_all_rows || row.has_readings());
+        let Page { head: page, mut rows } = Page::try_from(self.fetch(&since).await?)
+            .map_err(|error| CliError::because("this version of sensorctl does not understand the answer", &error))?;
+        rows.retain(|row| self.has_all_rows || row.template.has_readings());
         self.next.clone_from(&page.next);
         self.silent.extend(page.silent.iter().filter(|node| !self.silent.contains(node)).cloned().collect::<Vec<_>>());
         for (name, since) in &page.missing_since {
@@ -91,7 +106,19 @@ impl<'a> Pages<'a> {
                 self.notes.push(note.clone());
             }
         }
-        Ok(Some(page))
+        Ok(Some(Page { head: page, rows }))
+    }
+
+    async fn fetch(&mut self, since: &str) -> Result<HistoryPage, CliError> {
+        let question = self.question.clone().with("since", since);
+        if self.asks_packed {
+            match self.client.get(&question.clone().with("format", "packed"), TIMEOUT).await {
+                // Released gateways know no such format, or no such parameter.
+                Err(error) if error.message.contains("format") => self.asks_packed = false,
+                answer => return answer,
+            }
+        }
+        self.client.get(&question, TIMEOUT).await
     }
 
     /// Lists the unresponsive gateways, each with the time from which its readings may be missing.
@@ -123,13 +150,15 @@ pub(super) async fn run(
     let mut has_rows = false;
     let mut columns = Vec::new();
     let zone = past.every.as_ref().map(|_| past.begin.unwrap_or(since.into()).zone());
-    while let Some(mut page) = pages.next().await? {
-        page.rows.retain(|row| selection.includes(&row.region, &row.node, &row.channel));
+    while let Some(mut page) = pages.next_shared().await? {
+        page.rows.retain(|PageRow { template: row, .. }| selection.includes(&row.region, &row.node, &row.channel));
         let mut out = std::io::stdout().lock();
-        struck += page.rows.iter().filter_map(|row| row.struck).sum::<u64>();
+        struck += page.rows.iter().filter_map(|row| row.template.struck).sum::<u64>();
         has_rows |= !page.rows.is_empty();
         match cx.format {
             Format::Table | Format::Wide => {
+                let mut page = page.into_plain();
+                show_times(&mut page.rows);
                 if !any {
                     columns = columns_of(&page);
                 }
@@ -137,15 +166,16 @@ pub(super) async fn run(
                 let rows = if any { table.split_once('\n').map(|(_, rows)| rows) } else { Some(&*table) };
                 rows.map_or(Ok(()), |rows| writeln!(out, "{rows}"))?;
             }
-            Format::Json => out.write_all(json.add(page).as_bytes())?,
+            Format::Json => out.write_all(json.add(page.into_plain()).as_bytes())?,
             Format::Ndjson => {
+                let rows = page.into_plain().rows;
                 let lines: String =
-                    page.rows.iter().map(|row| output::json_line("sensorctl/history/v1", row) + "\n").collect();
+                    rows.iter().map(|row| output::json_line("sensorctl/history/v1", row) + "\n").collect();
                 out.write_all(lines.as_bytes())?;
             }
             Format::Csv => {
                 let mut text = if any { Vec::new() } else { history_csv::header(zone.is_some()) };
-                history_csv::write_in(&page.rows, zone.as_ref(), &mut text);
+                history_csv::write(&page.rows, zone.as_ref(), &mut text);
                 out.write_all(&text)?;
             }
         }
@@ -182,6 +212,14 @@ pub(super) async fn conclude(pages: &Pages<'_>, pattern: &str, is_empty: bool) -
     Err(CliError::silent(Kind::Unreachable))
 }
 
+/// Puts the times as people read them, once for all rows that share one.
+fn show_times(rows: &mut [HistoryRow]) {
+    for same_time in rows.chunk_by_mut(|a, b| a.time == b.time) {
+        let shown = time::date_time(&same_time[0].time);
+        same_time.iter_mut().for_each(|row| row.time.clone_from(&shown));
+    }
+}
+
 /// The table columns for this first page. If more pages follow, includes every column that they may need.
 fn columns_of(first: &HistoryPage) -> Vec<Column<HistoryRow>> {
     if first.every_ms.is_none() {
@@ -200,7 +238,7 @@ fn columns_of(first: &HistoryPage) -> Vec<Column<HistoryRow>> {
 }
 
 const COLUMNS: &[Column<HistoryRow>] = &[
-    text("time", |row| time::date_time(&row.time)),
+    text("time", |row| row.time.clone()),
     text("node", |row| row.node.clone()),
     text("channel", |row| row.channel.clone()),
     number("value", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
@@ -215,7 +253,7 @@ fn mean(row: &HistoryRow) -> String {
 }
 
 const ROLLUP_COLUMNS: &[Column<HistoryRow>] = &[
-    text("from", |row| time::date_time(&row.time)),
+    text("from", |row| row.time.clone()),
     text("node", |row| row.node.clone()),
     text("channel", |row| row.channel.clone()),
     number("mean", mean),
@@ -226,3 +264,38 @@ const ROLLUP_COLUMNS: &[Column<HistoryRow>] = &[
     number("covers", |row| or_dash(row.coverage.map(|share| format!("{}%", (share * 100.0).floor())))),
     wide(text("region", |row| row.region.clone())),
 ];
+
+#[cfg(test)]
+mod tests {
+    use axum::extract::RawQuery;
+    use axum::http::StatusCode;
+    use axum::routing::get;
+    use axum::{Json, Router};
+    use serde_json::json;
+
+    use super::*;
+    use crate::client::Target;
+
+    #[tokio::test]
+    async fn a_gateway_that_refuses_packed_pages_is_asked_for_plain_ones() {
+        let released = async |RawQuery(query): RawQuery| {
+            if query.unwrap_or_default().contains("format=") {
+                let error = json!({"kind": "bad_request", "message": "format \"packed\" is neither json nor csv"});
+                return (StatusCode::BAD_REQUEST, Json(json!({"error": error})));
+            }
+            let row = json!({"time": "2024-01-01T00:00:00.000Z", "node": "gw-1", "region": "main", "channel": "a",
+                "value": 1.5, "quality": "good"});
+            let page =
+                json!({"schema": "", "answered_by": "gw-1", "since": "", "until": "", "rows": [row], "silent": []});
+            (StatusCode::OK, Json(page))
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(Target { addrs: vec![listener.local_addr().unwrap().to_string()], cluster: None });
+        tokio::spawn(axum::serve(listener, Router::new().route("/v1/history", get(released))).into_future());
+        let past = PastArgs { begin: None, until: None, every: None };
+
+        let page = Pages::new(&client, "a", &past, Timestamp::UNIX_EPOCH).next().await.unwrap().unwrap();
+
+        assert_eq!((&*page.rows[0].time, page.rows[0].value), ("2024-01-01T00:00:00.000Z", Some(1.5)));
+    }
+}

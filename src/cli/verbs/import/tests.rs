@@ -167,7 +167,7 @@ fn exported(node: &str, channel: &str, reading: &Reading, count: Option<u64>) ->
         "unit": reading.unit, "sigma": reading.sigma, "quality": reading.quality, "note": reading.note, "count": count,
     });
     let mut line = Vec::new();
-    history_csv::write(&[serde_json::from_value::<HistoryRow>(row).unwrap()], &mut line);
+    history_csv::write(&[serde_json::from_value::<HistoryRow>(row).unwrap().try_into().unwrap()], None, &mut line);
     String::from_utf8(line).unwrap()
 }
 

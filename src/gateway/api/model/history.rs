@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::api::packed::Packed;
 use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::reading::{Quality, SeriesKind};
@@ -27,6 +28,11 @@ pub struct HistoryPage {
     pub every_ms: Option<u64>,
     /// The readings or their aggregates.
     pub rows: Vec<HistoryRow>,
+    /// With `format=packed`: the template, time and value of each row. `rows` are then the templates.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub packed: Option<Packed>,
     /// Ask again with this as `since` for more; null if that is all.
     pub next: Option<String>,
     /// Gateways for whose readings no replica could be reached.

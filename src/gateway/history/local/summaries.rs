@@ -277,7 +277,7 @@ impl Page<'_> {
             let pruned_ms = std::mem::take(&mut progress.pruned_ms);
             let region = (self.region)(&source.0);
             let row = span_row(source, &region, &progress.summarizer, start..end, self.request.until, pruned_ms);
-            self.rows.push((start, row));
+            self.rows.push(row);
             progress.summarizer.restart(end);
             progress.is_open = holds(&progress.summarizer, self.request, self.spans);
             progress.is_open

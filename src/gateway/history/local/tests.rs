@@ -1,6 +1,8 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::api::model::HistoryRow;
+use crate::api::rfc3339;
 use sensorctl_core::fusion::params::{FusionParams, Rules};
 use sensorctl_core::id::{Hash, RegionId, StoreId, Voter};
 use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
@@ -95,8 +97,10 @@ impl Past {
             let tails = vec![HistoryReturn { chain: self.chain.clone(), pieces: self.tail.clone() }];
             let mut rows;
             (rows, next) = read(&request, &|_| "main".to_owned(), &self.store, tails);
-            rows.sort_by_key(|(time, row)| (*time, row.channel.clone()));
-            all.extend(rows.into_iter().map(|(_, row)| row));
+            rows.sort_by(|a, b| a.key().cmp(&b.key()));
+            let plain =
+                |row: PageRow| HistoryRow { time: rfc3339(row.time), value: row.value, ..(*row.template).clone() };
+            all.extend(rows.into_iter().map(plain));
         }
         all
     }
@@ -108,7 +112,7 @@ impl Past {
 
 #[test]
 fn a_page_ends_between_two_times() {
-    let at = |time: &u64| (Wall::from_millis(*time), HistoryRow::default());
+    let at = |time: &u64| PageRow::new(Wall::from_millis(*time), HistoryRow::default());
     let times = |rows: &[u64], limit| {
         let (rows, next) = cut_off(rows.iter().map(at).collect(), limit, Some(Wall::from_millis(99)));
         (rows.len(), next.map(Wall::as_millis))
@@ -116,6 +120,22 @@ fn a_page_ends_between_two_times() {
     assert_eq!(times(&[1, 2, 2, 3], 2), (1, Some(2)), "both of one time come on the next page");
     assert_eq!(times(&[2, 2, 2, 3], 1), (3, Some(3)), "more than a page of one time");
     assert_eq!(times(&[2, 2, 2], 1), (3, Some(99)));
+}
+
+#[test]
+fn readings_share_a_template_only_while_all_but_time_and_value_is_equal() {
+    let (source, plain) = samples("a", "K", [(0, 1.0), (1, 2.0)].into_iter()).pop_first().unwrap();
+    let second = || plain[1].clone();
+    let shares = |next: Sample| {
+        let mut rows = ReadingRows::new(&source, "main".to_owned());
+        Arc::ptr_eq(&rows.of(&plain[0]).template, &rows.of(&next).template)
+    };
+    assert!(shares(second()));
+    assert!(!shares(Sample { sigma: Some(0.1), ..second() }));
+    assert!(!shares(Sample { unit: None, ..second() }));
+    assert!(!shares(Sample { quality: Quality::Bad, ..second() }));
+    assert!(!shares(Sample { note: Some("door open".into()), ..second() }));
+    assert!(!shares(Sample { declared: Declared { interval_s: Some(60), kind: None }, ..second() }));
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::Semaphore;
 
+use crate::api::history_page::{Page, PageRow};
 use crate::api::model::{CopyWatermark, HistoryPage};
 use crate::api::rfc3339;
 use crate::history::local::{HistoryRequest, read};
@@ -30,7 +31,7 @@ use sensorctl_runtime::task;
 static READERS: Semaphore = Semaphore::const_new(2);
 
 /// A page of the requested history; with `here`, only locally stored data.
-pub(super) async fn page(api: &Api, requested: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
+pub(super) async fn page(api: &Api, requested: HistoryRequest, here: bool) -> Result<Page, Failure> {
     let former_regions = if here { Vec::new() } else { moved::matching(api, &requested) };
     let mut page = page_by_present_regions(api, requested.clone(), here).await?;
     for former in &former_regions {
@@ -44,7 +45,7 @@ pub(super) async fn page(api: &Api, requested: HistoryRequest, here: bool) -> Re
 }
 
 /// Like `page`, but treats each gateway as if it had always been in its current region.
-async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
+async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool) -> Result<Page, Failure> {
     let _queued = api
         .history_queries
         .try_acquire()
@@ -81,7 +82,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
     let ((mut rows, next), deleted) = task::spawn_blocking(read).await?;
     let damaged = damaged(api, &request);
     // Only minute means remain of a damaged block. Drop them, since other gateways have the raw readings.
-    rows.retain(|(_, row)| {
+    rows.retain(|PageRow { template: row, .. }| {
         request.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
     });
     let mut covered_until = BTreeMap::new();
@@ -101,7 +102,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
     for (name, since) in losses::matching(api, &request, here).await? {
         answers.missing.entry(name).and_modify(|known| *known = since.min(*known)).or_insert(since);
     }
-    rows.retain(|(_, row)| !answers.superseded.contains(&row.node));
+    rows.retain(|row| !answers.superseded.contains(&row.template.node));
     answers.pages.insert(0, (rows, next));
     let (rows, next) = match merge(&request, answers.pages) {
         Ok(page) => page,
@@ -109,20 +110,22 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
             return Box::pin(page_by_present_regions(api, HistoryRequest { limit, ..request }, here)).await;
         }
     };
-    Ok(HistoryPage {
+    let head = HistoryPage {
         schema: HistoryPage::SCHEMA.to_owned(),
         answered_by: api.node.params().node.to_string(),
         since: rfc3339(request.since),
         until: rfc3339(request.until),
         every_ms: request.every.as_ref().map(Spans::millis),
-        rows: rows.into_iter().map(|(_, row)| row).collect(),
+        rows: Vec::new(),
+        packed: None,
         next: next.map(rfc3339),
         silent: answers.missing.keys().cloned().collect(),
         missing_since: answers.missing.into_iter().map(|(name, since)| (name, rfc3339(since))).collect(),
         covered_until,
         watermarks,
         notes: answers.notes,
-    })
+    };
+    Ok(Page { head, rows })
 }
 
 /// The gateways whose locally lost blocks may belong in the response.

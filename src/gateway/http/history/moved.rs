@@ -1,6 +1,8 @@
 //! The history of gateways that changed region. It moves with them, but belongs to the region in which it was measured.
 
-use crate::api::model::HistoryPage;
+use std::sync::Arc;
+
+use crate::api::history_page::{Page, PageRow};
 use crate::history::local::HistoryRequest;
 use crate::history::parse_time;
 use crate::http::error::Failure;
@@ -35,28 +37,32 @@ pub(super) fn request(requested: &HistoryRequest, former: &FormerRegion) -> Resu
 }
 
 /// Merges the current region's response into the page. API times sort lexicographically.
-pub(super) fn merge(page: &mut HistoryPage, mut other: HistoryPage, former: &FormerRegion) {
-    other.rows.iter_mut().for_each(|row| row.region = former.region.to_string());
-    page.rows.splice(..0, other.rows);
-    page.next = page.next.take().into_iter().chain(other.next).min();
-    if let Some(next) = &page.next {
-        page.rows.retain(|row| row.time < *next);
+pub(super) fn merge(Page { head, rows }: &mut Page, mut other: Page, former: &FormerRegion) {
+    other.rows.iter_mut().for_each(|row| label(row, former));
+    rows.splice(..0, other.rows);
+    head.next = head.next.take().into_iter().chain(other.head.next).min();
+    if let Some(next) = head.next.as_deref().and_then(parse_time) {
+        rows.retain(|row| row.time < next);
     }
-    page.rows.sort_by(|a, b| (&a.time, &a.node, &a.channel).cmp(&(&b.time, &b.node, &b.channel)));
-    page.rows.dedup_by(|a, b| (&a.time, &a.node, &a.channel) == (&b.time, &b.node, &b.channel));
-    for (name, since) in other.missing_since {
-        if page.missing_since.get(&name).is_none_or(|known| since < *known) {
-            page.missing_since.insert(name, since);
+    rows.sort_by(|a, b| a.key().cmp(&b.key()));
+    rows.dedup_by(|a, b| a.key() == b.key());
+    for (name, since) in other.head.missing_since {
+        if head.missing_since.get(&name).is_none_or(|known| since < *known) {
+            head.missing_since.insert(name, since);
         }
     }
-    page.silent = page.missing_since.keys().cloned().collect();
+    head.silent = head.missing_since.keys().cloned().collect();
 }
 
 /// Labels rows with the region that their gateway was in at the time.
-pub(super) fn relabel(page: &mut HistoryPage, former: &FormerRegion) {
-    for row in page.rows.iter_mut().filter(|row| row.node == former.node.as_str()) {
-        if parse_time(&row.time).is_some_and(|time| former.period.contains(&time)) {
-            row.region = former.region.to_string();
+pub(super) fn relabel(page: &mut Page, former: &FormerRegion) {
+    for row in &mut page.rows {
+        if row.template.node == former.node.as_str() && former.period.contains(&row.time) {
+            label(row, former);
         }
     }
+}
+
+fn label(row: &mut PageRow, former: &FormerRegion) {
+    Arc::make_mut(&mut row.template).region = former.region.to_string();
 }

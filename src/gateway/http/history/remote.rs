@@ -9,6 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::net::TcpStream;
 
 use crate::api::endpoints;
+use crate::api::history_page::PageRow;
 use crate::api::model::HistoryPage;
 use crate::api::request::Call;
 use crate::api::rfc3339;
@@ -191,7 +192,7 @@ fn watermarks(page: &HistoryPage) -> BTreeMap<NodeId, Watermark> {
 
 fn rows(page: HistoryPage) -> Page {
     (
-        page.rows.into_iter().filter_map(|row| Some((parse_time(&row.time)?, row))).collect(),
+        page.rows.into_iter().filter_map(|row| PageRow::try_from(row).ok()).collect(),
         page.next.as_deref().and_then(parse_time),
     )
 }

@@ -53,7 +53,7 @@ pub(in crate::http) async fn load(
                     now: period.end,
                     has_struck_values: false,
                 };
-                let page = page(api, request, false).await?;
+                let page = page(api, request, false).await?.into_plain();
                 missing.extend(page.silent);
                 for record in page.rows.into_iter().filter_map(Record::of) {
                     if takes(&record)? {

@@ -15,6 +15,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::history_csv;
+use crate::api::history_page::Page;
 use crate::api::model::HistoryPage;
 use crate::config::Span;
 use crate::history::local::HistoryRequest;
@@ -43,7 +44,7 @@ pub(super) struct HistoryQuery {
     /// The time zone of days, weeks and months; UTC without it.
     tz: Option<String>,
     limit: Option<usize>,
-    /// `json`, or `csv` for all pages in one answer.
+    /// `json`, `csv` for all pages in one answer, or `packed` for JSON with templates and binary times and values.
     format: Option<String>,
     /// Give struck readings with their values.
     #[serde(default)]
@@ -53,31 +54,43 @@ pub(super) struct HistoryQuery {
     here: bool,
 }
 
+enum Format {
+    Json,
+    Csv,
+    Packed,
+}
+
 pub(super) async fn history(
     State(api): State<Api>,
     Query(query): Query<HistoryQuery>,
     headers: HeaderMap,
 ) -> Result<JsonOrCsv<HistoryPage>, Failure> {
-    let is_csv = match query.format.as_deref() {
-        None => headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/csv")),
-        Some(format @ ("json" | "csv")) => format == "csv",
-        Some(other) => return Err(Failure::bad_request(format!("format {other:?} is neither json nor csv"))),
+    let format = match query.format.as_deref() {
+        None if headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/csv")) => Format::Csv,
+        None | Some("json") => Format::Json,
+        Some("csv") => Format::Csv,
+        Some("packed") => Format::Packed,
+        Some(other) => return Err(Failure::bad_request(format!("format {other:?} is not json, csv or packed"))),
     };
     let here = query.here;
     let request = parse_query(query, present(&api).await?)?;
     let first = page(&api, request.clone(), here).await?;
-    if is_csv { csv(api, request, here, first).map(JsonOrCsv::Csv) } else { Ok(JsonOrCsv::Json(first)) }
+    match format {
+        Format::Json => Ok(JsonOrCsv::Json(first.into_plain())),
+        Format::Csv => csv(api, request, here, first).map(JsonOrCsv::Csv),
+        Format::Packed => Ok(JsonOrCsv::Json(first.into_packed())),
+    }
 }
 
 /// Streams all pages as the client consumes them. CSV cannot flag missing data, so the response is then aborted.
-fn csv(api: Api, request: HistoryRequest, here: bool, first: HistoryPage) -> Result<Body, Failure> {
-    let lines = |page: HistoryPage, spans: Option<&Spans>, mut text: Vec<u8>| {
+fn csv(api: Api, request: HistoryRequest, here: bool, first: Page) -> Result<Body, Failure> {
+    let lines = |Page { head: page, rows }, spans: Option<&Spans>, mut text: Vec<u8>| {
         if !page.silent.is_empty() {
             let why = format!("no replica returns the readings of {}", page.silent.join(", "));
             return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why)
                 .hint("format=json returns the remaining readings"));
         }
-        history_csv::write_in(&page.rows, spans.map(Spans::zone).as_ref(), &mut text);
+        history_csv::write(&rows, spans.map(Spans::zone).as_ref(), &mut text);
         Ok((text, page.next.and_then(|next| moment(&next, Wall::default()))))
     };
     let (text, next) = lines(first, request.every.as_ref(), history_csv::header(request.every.is_some()))?;
