@@ -5,6 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::harness::Cluster;
+use crate::single_gateway::SingleGateway;
 
 /// The values of a pattern, as this gateway answers.
 fn values(c: &Cluster, node: &str, pattern: &str, more: &[&str]) -> Vec<f64> {
@@ -190,6 +191,32 @@ fn undoing_an_import_leaves_what_an_overlapping_one_had_stored() {
         import(&c, "gw-1", &[4.0, 4.1, 4.2, 4.3], flags);
     }
     assert_eq!(values(&c, "gw-1", "level", &[]), [4.0, 4.1]);
+}
+
+#[test]
+fn a_table_is_written_again_unless_it_was_acknowledged_and_is_still_stored_as_it_is() {
+    let gateway = SingleGateway::start("[[units]]\nchannels = [\"ruled/*\"]\nunit = \"m\"\nreplace = true\n");
+    let c = Cluster::prepare();
+    let file = c.home.path().join("table.csv").display().to_string();
+    let is_skipped = |unit: &str, more: &[&str]| {
+        fs::write(&file, format!("time,level ({unit})\n2024-01-01T00:00Z,4\n2024-01-01T00:01Z,5\n")).unwrap();
+        let output = c.run(&[&["import", &file, "--node", &gateway.api, "-o", "json"], more].concat());
+        assert!(output.status.success(), "{output:?}");
+        let reply: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!((&reply["taken"], &reply["ack"]), (&json!(2), &json!("mirrored")));
+        String::from_utf8_lossy(&output.stderr).contains("all readings are stored already")
+    };
+    assert_eq!([(); 3].map(|()| is_skipped("m", &[])), [false, true, true]);
+    assert_eq!([(); 2].map(|()| is_skipped("cm", &[])), [false, true], "another unit");
+
+    fs::remove_dir_all(c.home.path().join("home/imports")).unwrap();
+    assert!(!is_skipped("cm", &[]), "no receipt");
+
+    let strike = ["history", "strike", "level", "--since", "2024-01-01T00:01Z", "--until", "2024-01-02T00:00Z"];
+    c.ok(&[&strike[..], &["--node", &gateway.api]].concat());
+    assert!(!is_skipped("cm", &[]), "one is struck out");
+    assert_eq!(values(&c, &gateway.api, "level", &[]), [4.0, 5.0]);
+    assert_eq!([(); 2].map(|()| is_skipped("m", &["--prefix", "ruled/"])), [false, false], "a rule for units");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::api::model::StreamReply;
+use crate::api::packed::{Entry, Packed};
 use crate::formats::Readings;
 use crate::formats::json::{BATCH_MAX, PushReading};
 use sensorctl_core::id::Channel;
@@ -29,11 +30,19 @@ pub struct ImportBatch {
     #[schemars(with = "Vec<Map<String, Value>>")]
     declared: Vec<Declared>,
     /// Each is the index of a template, milliseconds since 1970, and the value.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<Vec<Option<f64>>>")]
     readings: Vec<(u32, u64, Option<f64>)>,
-    /// The last template of each channel.
+    /// More of the same, in base64: a `u32`, a `u64` and an `f64` for each, little-endian, with NaN for no value.
+    #[serde(default)]
+    #[schemars(with = "String")]
+    packed: Packed,
+    /// The last template of each channel, and the reading that it was made from.
     #[serde(skip)]
-    last: Lookup<Channel, u32>,
+    last: Lookup<Channel, (u32, Reading)>,
+    /// What new templates declare.
+    #[serde(skip)]
+    declarations: Lookup<Channel, Declared>,
 }
 
 /// The response to an [`ImportBatch`].
@@ -44,6 +53,9 @@ pub struct ImportReply {
     /// If the batch has no readings: the channels of its templates whose kind a rule sets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kind_by_rule: Vec<String>,
+    /// If the batch has no readings: the channels of its templates that `[[units]]` of the gateway names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unit_by_rule: Vec<String>,
 }
 
 /// Why a batch is refused. None of its readings is stored.
@@ -63,25 +75,31 @@ pub enum BatchError {
 }
 
 impl ImportBatch {
+    /// An empty batch for channels with these intervals and kinds.
+    pub fn new(declarations: Lookup<Channel, Declared>) -> Self {
+        Self { declarations, ..Self::default() }
+    }
+
     /// Adds a reading of this time.
     pub fn add(&mut self, channel: &Channel, time: Wall, reading: &Reading) {
-        let fits = |index: &u32| {
-            let template = &self.templates[*index as usize];
-            template.unit == reading.unit
-                && template.sigma == reading.sigma
-                && template.note == reading.note
-                && template.quality.as_deref() == Some(reading.quality.as_str())
-                && self.declared[*index as usize] == Declared::of(reading)
+        let fits = |last: &Reading| {
+            last.unit == reading.unit
+                && last.sigma == reading.sigma
+                && last.note == reading.note
+                && last.quality == reading.quality
         };
-        let index = self.last.get(channel).copied().filter(fits).unwrap_or_else(|| self.add_template(channel, reading));
-        self.readings.push((index, time.as_millis(), reading.value));
+        let template = match self.last.get(channel) {
+            Some((index, last)) if fits(last) => *index,
+            _ => self.add_template(channel, reading),
+        };
+        self.packed.push(Entry { template, time, value: reading.value });
     }
 
     /// Adds a template without a reading. Returns its index.
     pub fn add_template(&mut self, channel: &Channel, reading: &Reading) -> u32 {
         let index = self.templates.len() as u32;
-        self.last.insert(channel.clone(), index);
-        self.declared.push(Declared::of(reading));
+        self.last.insert(channel.clone(), (index, reading.clone()));
+        self.declared.push(self.declarations.get(channel).copied().unwrap_or_default());
         self.templates.push(PushReading {
             channel: channel.to_string(),
             value: reading.value.map(Into::into),
@@ -98,12 +116,14 @@ impl ImportBatch {
 
     /// True if the batch must be sent before more readings are added.
     pub fn is_full(&self) -> bool {
-        self.readings.len() >= READINGS_MAX || self.templates.len() >= TEMPLATES_MAX
+        self.packed.count() >= READINGS_MAX || self.templates.len() >= TEMPLATES_MAX
     }
 
     /// Returns the body of a request, and leaves the batch empty.
     pub fn take_json(&mut self) -> Vec<u8> {
-        serde_json::to_vec(&std::mem::take(self)).expect("readings are JSON")
+        let body = serde_json::to_vec(self).expect("readings are JSON");
+        *self = Self::new(std::mem::take(&mut self.declarations));
+        body
     }
 
     /// The templates and the readings of a request.
@@ -111,8 +131,9 @@ impl ImportBatch {
     /// # Errors
     /// What is wrong with the first invalid one.
     pub fn read(body: &[u8], now: Wall) -> Result<(Readings, Readings), BatchError> {
-        let Self { templates, declared, readings, .. } = serde_json::from_slice(body)?;
-        if readings.len().max(templates.len()) > BATCH_MAX {
+        let Self { templates, declared, readings, packed, .. } = serde_json::from_slice(body)?;
+        let count = readings.len() + packed.count();
+        if count.max(templates.len()) > BATCH_MAX {
             return Err(BatchError::TooLarge);
         }
         let mut templates: Readings = templates
@@ -120,15 +141,51 @@ impl ImportBatch {
             .map(|it| it.check(now).map_err(BatchError::InvalidTemplate))
             .collect::<Result<_, _>>()?;
         templates.iter_mut().zip(declared).for_each(|((_, template), declared)| declared.apply(template));
-        let latest = (now + FAST_MAX).as_millis();
-        let mut all = Readings::with_capacity(readings.len());
-        for (index, time_ms, value) in readings {
+        let latest = now + FAST_MAX;
+        let listed =
+            readings.into_iter().map(|(template, ms, value)| Entry { template, time: Wall::from_millis(ms), value });
+        let mut all = Readings::with_capacity(count);
+        for Entry { template: index, time, value } in listed.chain(packed.entries()) {
             let (channel, template) = templates.get(index as usize).ok_or(BatchError::UnknownTemplate { index })?;
-            if time_ms > latest {
+            if time > latest {
                 return Err(BatchError::Future { channel: channel.clone(), now });
             }
-            all.push((channel.clone(), Reading { value, time: Wall::from_millis(time_ms), ..template.clone() }));
+            all.push((channel.clone(), Reading { value, time, ..template.clone() }));
         }
         Ok((templates, all))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Wall = Wall::from_millis(1_700_000_000_000);
+
+    #[test]
+    fn the_listed_readings_of_released_clients_mean_the_same_as_packed_ones() {
+        let listed = br#"{"templates": [{"channel": "a", "value": 1.5}], "readings": [[0, 7, 1.5], [0, 8, -2]]}"#;
+        let mut batch = ImportBatch::default();
+        for (ms, value) in [(7, 1.5), (8, -2.0)] {
+            batch.add(&"a".parse().unwrap(), Wall::from_millis(ms), &Reading::new(value, Wall::default()));
+        }
+        let (_, packed) = ImportBatch::read(&batch.take_json(), NOW).unwrap();
+        assert_eq!(packed.len(), 2);
+        assert_eq!(ImportBatch::read(listed, NOW).unwrap().1, packed);
+    }
+
+    #[test]
+    fn every_batch_declares_its_channels_and_is_checked_as_a_whole() {
+        let channel: Channel = "a".parse().unwrap();
+        let mut declarations = Lookup::default();
+        declarations.insert(channel.clone(), Declared { interval_s: Some(900), kind: None });
+        let mut batch = ImportBatch::new(declarations);
+        let mut read = |count, time| {
+            (0..count).for_each(|_| batch.add(&channel, time, &Reading::new(1.0, Wall::default())));
+            ImportBatch::read(&batch.take_json(), NOW)
+        };
+        assert!(matches!(read(BATCH_MAX + 1, NOW), Err(BatchError::TooLarge)));
+        assert!(matches!(read(1, Wall::from_millis(u64::MAX)), Err(BatchError::Future { .. })));
+        assert_eq!(read(1, NOW).unwrap().1[0].1.interval_s, Some(900));
     }
 }

@@ -28,6 +28,11 @@ pub struct RawUnitRule {
 pub struct UnitRules(Arc<[(Pattern, RawUnitRule)]>);
 
 impl UnitRules {
+    /// Whether any rule names this channel.
+    pub(crate) fn matches(&self, channel: &Channel) -> bool {
+        self.0.iter().any(|(pattern, _)| pattern.matches("", "", &channel.written()))
+    }
+
     /// Gives unitless readings the unit of the first matching rule. An existing unit stays unless a rule replaces it.
     pub fn apply(&self, readings: &mut [(Channel, Reading)]) {
         if self.0.is_empty() {

@@ -47,6 +47,8 @@ const ZIP: &[u8] = b"PK\x03\x04";
 pub struct Cells<'a> {
     record: &'a ByteRecord,
     layout: &'a Layout,
+    /// Whether a cell has several lines.
+    has_line_breaks: bool,
 }
 
 impl Cells<'_> {
@@ -56,6 +58,7 @@ impl Cells<'_> {
     }
 
     /// A cell as the file has it.
+    #[inline]
     pub(crate) fn bytes(&self, column: usize) -> &[u8] {
         self.record.get(column).unwrap_or_default()
     }
@@ -82,7 +85,7 @@ impl Cells<'_> {
             line.split(|byte| *byte == self.layout.delimiter).count() >= self.layout.width
                 && line.iter().any(u8::is_ascii_digit)
         };
-        has_line_breaks(self.record) && self.record.iter().any(|cell| cell.split(is_end).skip(1).any(is_row))
+        self.has_line_breaks && self.record.iter().any(|cell| cell.split(is_end).skip(1).any(is_row))
     }
 
     /// Whether no cell has a text.
@@ -176,8 +179,8 @@ impl LineEnd {
     }
 
     /// The line on which the last record began. The reader reports only where it stopped: after a `\n` or a `\r`.
-    fn line<R: Read>(self, csv: &csv::Reader<R>, record: &ByteRecord, rows: usize) -> u64 {
-        let inside = line_feeds(record);
+    /// `inside` counts the line feeds in its cells.
+    fn line<R: Read>(self, csv: &csv::Reader<R>, inside: u64, rows: usize) -> u64 {
         match self {
             Self::Lf => csv.position().line() - inside - 1,
             Self::CrLf => csv.position().line() - inside,
@@ -278,13 +281,13 @@ impl Table {
         if let Some(sheet) = &self.sheet {
             return Workbook::open(&self.path)?.rows(sheet, |line, record| {
                 rows += 1;
-                rows <= layout.rows || take(line, Cells { record, layout })
+                rows <= layout.rows || take(line, Cells { record, layout, has_line_breaks: has_line_breaks(record) })
             });
         }
         let input = open(&self.path)?;
         // The last line may be unterminated.
         let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
-        let mut csv = reader(layout.delimiter, input.chain(end).take(ROW_BYTES_MAX));
+        let mut csv = reader(layout.delimiter, QuoteWatch::new(input.chain(end)).take(ROW_BYTES_MAX));
         let mut record = ByteRecord::new();
         let mut flux = None;
         loop {
@@ -303,9 +306,10 @@ impl Table {
                 flux = flux::Tables::of(&record);
                 continue;
             }
-            let line = layout.end.line(&csv, &record, rows);
+            let has_line_breaks = csv.get_ref().get_ref().has_quotes && has_line_breaks(&record);
+            let line = layout.end.line(&csv, if has_line_breaks { line_feeds(&record) } else { 0 }, rows);
             if flux.as_mut().is_none_or(|flux| flux.align(&mut record))
-                && !take(line, Cells { record: &record, layout })
+                && !take(line, Cells { record: &record, layout, has_line_breaks })
             {
                 return Ok(());
             }
@@ -376,6 +380,26 @@ impl Table {
         // No delimiter can cut a cell of a workbook in two, so no row is too wide.
         let layout = Layout { delimiter: b',', rows, width: usize::MAX, end: LineEnd::Lf };
         Ok((Self { path: path.to_owned(), sheet: Some(name), layout }, header))
+    }
+}
+
+/// Notes whether a quote has been read. Until then no cell has a line break, which saves a search in each row.
+struct QuoteWatch<R> {
+    input: R,
+    has_quotes: bool,
+}
+
+impl<R> QuoteWatch<R> {
+    fn new(input: R) -> Self {
+        Self { input, has_quotes: false }
+    }
+}
+
+impl<R: Read> Read for QuoteWatch<R> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(bytes)?;
+        self.has_quotes = self.has_quotes || memchr::memchr(b'"', &bytes[..count]).is_some();
+        Ok(count)
     }
 }
 

@@ -16,6 +16,7 @@ use crate::formats::{Readings, arrival};
 use crate::intake::diagnosis::Diagnoser;
 use sensorctl_core::event::{Ack, Command, Reply};
 use sensorctl_core::history::History;
+use sensorctl_core::id::Channel;
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
@@ -75,6 +76,11 @@ impl Intake {
     /// Returns this intake with rules that assign units to readings that have none.
     pub(crate) fn with_units(self, units: crate::config::units::UnitRules) -> Self {
         Self { units, ..self }
+    }
+
+    /// Whether a rule may change the unit of this channel's readings.
+    pub(crate) fn has_unit_rule(&self, channel: &Channel) -> bool {
+        self.units.matches(channel)
     }
 
     /// Submits a client's readings to the node, in order. The reply comes once they reach the `ack` level.

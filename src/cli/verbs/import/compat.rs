@@ -33,7 +33,7 @@ pub(super) fn read_lines(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -
                 if time.0 != row.time_ms {
                     time = (row.time_ms, rfc3339(wall(row.time_ms)));
                 }
-                write_line(&row, &time.1, &mut batch);
+                write_line(row, &time.1, &mut batch);
                 rows += 1;
             }
             Err(_) => skipped += 1,

@@ -114,7 +114,7 @@ impl Conflicts {
                     && let Ok(channel) = channels.binary_search(&&row.channel)
                     && hash((channel, row.time_ms)) % shares == share
                 {
-                    seen.push((channel as u32, row.time_ms, fingerprint(&row)));
+                    seen.push((channel as u32, row.time_ms, fingerprint(row)));
                 }
                 true
             })?;
@@ -136,7 +136,7 @@ fn find_rows(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Con
     source.read(|row| {
         let is_other = |row: &Row| rows.first().is_none_or(|first| fingerprint(first) != fingerprint(row));
         let row = row.ok().filter(|row| row.time_ms == time_ms && row.channel == *channel && is_other(row));
-        rows.extend(row);
+        rows.extend(row.cloned());
         rows.len() < 2
     })?;
     let rows: [Row; 2] = rows.try_into().map_err(|_| CheckError::Changed)?;
@@ -180,7 +180,7 @@ fn fingerprint(row: &Row) -> u32 {
     hash((numbers, &reading.unit, reading.quality, &reading.note)) as u32
 }
 
-fn hash(value: impl Hash) -> u64 {
+pub(super) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()

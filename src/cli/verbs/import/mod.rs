@@ -5,15 +5,17 @@ mod plan;
 mod steps;
 mod kinds;
 mod conflicts;
+mod imported;
 mod stored;
 mod overlap;
+mod receipt;
 mod upload;
 mod compat;
 mod undo;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -27,18 +29,20 @@ use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
 use crate::verbs::put::lines;
 use sensorctl_core::id::Channel;
-use sensorctl_core::lookup::Lookup;
 use sensorctl_core::series::Declared;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 use sensorctl_shell::api::import::ImportBatch;
+use sensorctl_shell::api::model::StreamReply;
 use sensorctl_shell::formats::logger::{LoggerError, Options, Settings};
 use sensorctl_shell::formats::times::{Order, zone_named};
 
 use conflicts::CheckError;
+use imported::Imported;
 use kinds::KindArg;
 use overlap::Overlap;
 use plan::Plan;
+use receipt::Receipt;
 use source::Source;
 
 /// Batches that are read ahead.
@@ -125,7 +129,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     let checked = checked.await.map_err(|error| CliError::because("reading the file", &error))?;
     let (mut source, mut plan, refused) = checked.map_err(|error| describe(&error))?;
     if args.undo {
-        let read = task::spawn_blocking(move || undo::Imported::of(&mut source, |_| true));
+        let read = task::spawn_blocking(move || Imported::of(&mut source, |_| Some(Declared::default())));
         let imported = read
             .await
             .map_err(|error| CliError::because("reading the file", &error))?
@@ -149,63 +153,96 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     }
     let client = cx.client()?.pinned().await?.0;
     let is_compact = upload::is_supported(&client).await;
-    let doubtful = plan.channels.iter().filter(|planned| kinds::doubt(planned).is_some());
-    let doubtful: Vec<Channel> = doubtful.filter_map(|planned| Channel::new(&planned.channel).ok()).collect();
+    // A released gateway does not say whether it has rules for units, which may have changed since the last import.
+    let mut may_skip = false;
     if is_compact {
-        kinds::settle(&mut plan, &upload::with_kind_by_rule(&client, &doubtful).await?)?;
-    } else if !doubtful.is_empty() || !args.kind.is_empty() {
+        let channels: Vec<Channel> = plan.channels().filter_map(|name| Channel::new(name).ok()).collect();
+        let by_rule = upload::by_rule(&client, &channels).await?;
+        kinds::settle(&mut plan, &by_rule.kind)?;
+        may_skip = by_rule.unit.is_empty();
+    } else if plan.channels.iter().any(|planned| kinds::doubt(planned).is_some()) || !args.kind.is_empty() {
         print_note("this gateway runs an older version, which stores no kinds: set `kind` in a rule");
     }
-    let mut source = check_stored(cx, &client, source, &plan, args.replace).await?;
+    let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
+    let record = Overlap::path(cx, &writer.node, &plan);
+    let (source, is_stored) = check_stored(&client, &writer.node, &record, source, &plan, args.replace).await?;
+    let receipt = Receipt::beside(&record);
+    if receipt.take() && is_stored && may_skip {
+        receipt.give();
+        print_note("all readings are stored already, so nothing was written");
+        lines::report(cx, &StreamReply { taken: plan.readings, ack: "mirrored".to_owned(), ..writer })?;
+        return refused.end();
+    }
+    if write(cx, &client, source, &plan, is_compact, &args.file).await? > refused.0 {
+        return Err(CliError::failed(format!("{} has changed since it was checked", args.file.display()))
+            .hint("import it again when nothing writes to it"));
+    }
+    if is_compact {
+        receipt.give();
+    }
+    refused.end()
+}
+
+/// Sends all readings of the table, and reports the result. Returns how many rows cannot be read.
+async fn write(
+    cx: &Context,
+    client: &Client,
+    mut source: Source,
+    plan: &Plan,
+    is_compact: bool,
+    file: &Path,
+) -> Result<u64, CliError> {
     let declarations = plan.declarations();
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
     let reader = task::spawn_blocking(move || {
         if is_compact {
-            read_batches(&mut source, &declarations, &batches)
+            read_batches(&mut source, ImportBatch::new(declarations), &batches)
         } else {
             compat::read_lines(&mut source, &batches)
         }
     });
     let sent = if is_compact {
-        upload::send(&client, waiting).await.and_then(|reply| lines::report(cx, &reply))
+        upload::send(client, waiting).await.and_then(|reply| lines::report(cx, &reply))
     } else {
         compat::send_lines(cx, waiting).await
     };
     let skipped = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let skipped = skipped.map_err(|error| describe(&error))?;
-    sent?;
-    if skipped > refused.0 {
-        return Err(CliError::failed(format!("{} has changed since it was checked", args.file.display()))
-            .hint("import it again when nothing writes to it"));
-    }
-    refused.end()
+    let skipped = skipped.map_err(|error| CliError::usage(format!("{}: {error}", file.display())))?;
+    sent.map(|()| skipped)
 }
 
-/// Compares the table with what the gateway has stored for the same channels and times.
+/// Compares the table with what the gateway has stored for the same channels and times, and saves the overlap in
+/// `record`. Also returns whether every reading is stored as the table has it.
 async fn check_stored(
-    cx: &Context,
     client: &Client,
+    node: &str,
+    record: &Path,
     mut source: Source,
     plan: &Plan,
     replace: bool,
-) -> Result<Source, CliError> {
-    let Some(period) = plan.period() else { return Ok(source) };
-    let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
+) -> Result<(Source, bool), CliError> {
+    let Some(period) = plan.period() else { return Ok((source, false)) };
     // A token may be allowed to write and not to read.
-    let stored = stored::channels(client, &writer.node, &period).await.unwrap_or_else(|error| {
+    let known = stored::channels(client, node, &period).await.unwrap_or_else(|error| {
         print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
         BTreeSet::new()
     });
-    let record = Overlap::path(cx, &writer.node, plan);
-    if !plan.channels().any(|channel| stored.contains(channel)) {
-        Overlap::default().save(&record);
-        return Ok(source);
+    if !plan.channels().any(|channel| known.contains(channel)) {
+        Overlap::default().save(record);
+        return Ok((source, false));
     }
-    let read = task::spawn_blocking(move || (undo::Imported::of(&mut source, |name| stored.contains(name)), source));
+    let are_all_known = plan.channels().all(|channel| known.contains(channel));
+    let declarations = plan.declarations();
+    let wanted = move |channel: &Channel| {
+        known.contains(&*channel.written()).then(|| declarations.get(channel).copied().unwrap_or_default())
+    };
+    let read = task::spawn_blocking(move || (Imported::of(&mut source, wanted), source));
     let (imported, source) = read.await.map_err(|error| CliError::because("reading the file", &error))?;
     let imported = imported.map_err(|error| CliError::usage(error.to_string()))?;
-    stored::confirm(client, &writer.node, &imported, Overlap::load(&record), replace).await?.save(&record);
-    Ok(source)
+    let stored = stored::compare(client, node, &imported, Overlap::load(record)).await?;
+    stored::confirm(&stored, replace)?;
+    stored.overlap.save(record);
+    Ok((source, are_all_known && stored.identical == imported.count()))
 }
 
 /// Rows that cannot be read.
@@ -234,17 +271,13 @@ impl Refused {
 /// Reads the file into the bodies of requests. Returns how many rows cannot be read.
 fn read_batches(
     source: &mut Source,
-    declarations: &Lookup<Channel, Declared>,
+    mut batch: ImportBatch,
     batches: &mpsc::Sender<Vec<u8>>,
 ) -> Result<u64, LoggerError> {
-    let mut batch = ImportBatch::default();
     let mut skipped = 0;
     let outcome = source.read(|row| {
         match row {
-            Ok(mut row) => {
-                declarations.get(&row.channel).copied().unwrap_or_default().apply(&mut row.reading);
-                batch.add(&row.channel, wall(row.time_ms), &row.reading);
-            }
+            Ok(row) => batch.add(&row.channel, wall(row.time_ms), &row.reading),
             Err(_) => skipped += 1,
         }
         !batch.is_full() || batches.blocking_send(batch.take_json()).is_ok()

@@ -24,7 +24,7 @@ use sensorctl_shell::api::rfc3339;
 pub(super) struct Plan {
     schema: &'static str,
     /// Number of readings.
-    readings: u64,
+    pub readings: u64,
     /// Times of the earliest and the latest reading.
     first: Option<String>,
     last: Option<String>,
@@ -94,7 +94,7 @@ impl Plan {
         let mut span: Option<(i64, i64)> = None;
         let mut conflicts = Conflicts::default();
         source.read(|row| {
-            match &row {
+            match row {
                 Ok(row) => {
                     let index = conflicts.add(row);
                     if index == channels.len() {

@@ -52,7 +52,7 @@ impl Source {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(super) fn read(&mut self, mut take: impl FnMut(Result<Row, RefusedRow>) -> bool) -> Result<(), LoggerError> {
+    pub(super) fn read(&mut self, mut take: impl FnMut(Result<&Row, RefusedRow>) -> bool) -> Result<(), LoggerError> {
         let latest_ms = latest_ms();
         let check = |row: &Row| {
             let line = row.line;
@@ -65,7 +65,7 @@ impl Source {
             row.reading.check().map_err(|error| RefusedRow::Invalid { line, error })
         };
         self.logger.read_rows(|row| {
-            if let Ok(row) = &row
+            if let Ok(row) = row
                 && let Err(why) = check(row)
             {
                 return take(Err(why));

@@ -3,6 +3,7 @@ use tempfile::NamedTempFile;
 
 use super::compat::write_line;
 use super::conflicts::Conflicts;
+use super::imported::Comparison;
 use super::source::Row;
 use super::*;
 use sensorctl_core::reading::{Quality, Reading};
@@ -129,6 +130,59 @@ fn a_column_gives_the_quality_of_its_row() {
     assert_eq!(qualities, [Quality::Good, Quality::Bad, Quality::Uncertain]);
 }
 
+#[test]
+fn a_reading_keeps_nothing_of_the_one_before() {
+    let table = "time,sensor,value,unit,quality\n1700000000,a,1,K,bad\n1700000001,a,2,K,\n1700000002,a,3,,\n\
+        1700000003,a,4 hPa,,\n1700000004,a,5,,\n";
+    let (_file, source) = opened(table, &[]);
+    let rows = all(&mut source.unwrap());
+    let units: Vec<_> = rows.iter().map(|row| row.reading.unit.as_deref()).collect();
+    assert_eq!(units, [Some("K"), Some("K"), None, Some("hPa"), None]);
+    let are_good: Vec<_> = rows.iter().map(|row| row.reading.quality.is_good() && row.reading.note.is_none()).collect();
+    assert_eq!(are_good, [false, true, true, true, true]);
+}
+
+#[test]
+fn sensors_may_change_their_order() {
+    let names = ["a", "b", "a", "b", "b", "c", "a", "c", "b"];
+    let rows: String = (0..).zip(names).map(|(at, name)| format!("{},{name},{at}\n", 1_700_000_000 + at)).collect();
+    let expected: Vec<_> = (0..).zip(names).map(|(at, name)| format!("{name} {at}")).collect();
+    assert_eq!(checked(&format!("time,sensor,value\n{rows}"), &[]).unwrap(), expected);
+}
+
+#[test]
+fn a_row_with_several_lines_has_the_number_of_its_first_however_late_the_first_quote_comes() {
+    let rows: String = (0..2000).map(|row| format!("{},1.5,\n", 1_700_000_000 + row)).collect();
+    let (_file, source) =
+        opened(&format!("time,a,remark\n{rows}1700002000,1.5,\"door\nopen\"\n1700002001,1.5,\n"), &[]);
+    let lines: Vec<u64> = all(&mut source.unwrap()).iter().map(|row| row.line).collect();
+    assert_eq!(lines[1999..], [2001, 2002, 2004]);
+}
+
+#[test]
+fn a_stored_reading_is_identical_only_if_writing_it_again_changes_nothing() {
+    let (_file, source) = opened("time,a (K)\n1700000000,1.5\n", &[]);
+    let imported = Imported::of(&mut source.unwrap(), |_| Some(Declared::default())).unwrap();
+    let text = |text: &str| Some(text.to_owned());
+    let same = || HistoryRow { channel: "a".into(), unit: text("K"), quality: "good".into(), ..HistoryRow::default() };
+    let marked = |note| HistoryRow { quality: "uncertain".into(), note: text(note), ..same() };
+    for (stored, is_identical) in [
+        (same(), true),
+        (marked("spike: it jumps"), true),
+        (marked("stuck: it stands still"), true),
+        (marked("range: it is impossible"), false),
+        (HistoryRow { quality: "bad".into(), ..same() }, false),
+        (HistoryRow { unit: None, ..same() }, false),
+        (HistoryRow { sigma: Some(0.1), ..same() }, false),
+        (HistoryRow { interval_s: Some(60), ..same() }, false),
+        (HistoryRow { count: Some(1), ..same() }, false),
+    ] {
+        let found = imported.compare(1_700_000_000_000, Some(1.5), &stored);
+        assert_eq!(found, Comparison::Same { index: 0, is_identical }, "{stored:?}");
+    }
+    assert_eq!(imported.compare(1_700_000_000_000, Some(2.5), &same()), Comparison::Different);
+}
+
 fn line(row: &Row) -> Vec<u8> {
     let mut line = Vec::new();
     write_line(row, &rfc3339(wall(row.time_ms)), &mut line);
@@ -146,7 +200,7 @@ fn opened(table: &str, sensor_columns: &[&str]) -> (NamedTempFile, Result<Source
 fn all(source: &mut Source) -> Vec<Row> {
     let mut rows = Vec::new();
     let read = source.read(|row| {
-        rows.push(row.unwrap());
+        rows.push(row.unwrap().clone());
         true
     });
     read.map(|()| rows).unwrap()

@@ -27,14 +27,23 @@ pub(crate) async fn is_supported(client: &Client) -> bool {
     attempt(client, &ImportBatch::default().take_json()).await.is_ok()
 }
 
-/// Those of the channels whose kind a rule of the gateway sets.
-pub(super) async fn with_kind_by_rule(client: &Client, channels: &[Channel]) -> Result<BTreeSet<String>, CliError> {
-    let mut found = BTreeSet::new();
+/// The channels to which a gateway applies rules.
+#[derive(Default)]
+pub(super) struct ByRule {
+    pub kind: BTreeSet<String>,
+    pub unit: BTreeSet<String>,
+}
+
+/// Asks for which of these channels the gateway has rules.
+pub(super) async fn by_rule(client: &Client, channels: &[Channel]) -> Result<ByRule, CliError> {
+    let mut found = ByRule::default();
     let mut batch = ImportBatch::default();
     for (left, channel) in (0..channels.len()).rev().zip(channels) {
         batch.add_template(channel, &Reading::new(0.0, Wall::default()));
         if left == 0 || batch.is_full() {
-            found.extend(attempt(client, &batch.take_json()).await?.kind_by_rule);
+            let reply = attempt(client, &batch.take_json()).await?;
+            found.kind.extend(reply.kind_by_rule);
+            found.unit.extend(reply.unit_by_rule);
         }
     }
     Ok(found)

@@ -25,7 +25,7 @@ use sensorctl_core::time::Wall;
 
 use cell::{Content, DecimalMarks};
 use header::{Header, Kind};
-use rows::{Device, Field, RawCells, UnreadableCause, has_digit, time_text};
+use rows::{Device, Field, RawCells, Spelling, UnreadableCause, has_digit, time_text};
 use series::Series;
 
 #[doc(hidden)]
@@ -136,7 +136,7 @@ pub struct Logger {
     /// The index of each device, by the identifying names in a row.
     device_names: BTreeMap<String, usize>,
     /// The same, by each way in which the file writes these names.
-    spellings: Lookup<RawCells, usize>,
+    spellings: Lookup<RawCells, Spelling>,
     /// The column or sensor of each channel.
     origins: BTreeMap<Channel, String>,
 }
@@ -192,9 +192,10 @@ impl Logger {
     /// If the file cannot be read.
     pub fn read(&mut self, mut take: impl FnMut(Result<Reading, String>) -> bool) -> Result<(), String> {
         let read = self.read_rows(|row| match row {
-            Ok(Row { line, time_ms, channel, reading }) => reading
-                .value
-                .is_none_or(|value| take(Ok(Reading { line, time_ms, channel, value, unit: reading.unit }))),
+            Ok(Row { line, time_ms, channel, reading }) => reading.value.is_none_or(|value| {
+                let unit = reading.unit.clone();
+                take(Ok(Reading { line: *line, time_ms: *time_ms, channel: channel.clone(), value, unit }))
+            }),
             Err(error) => take(Err(error.to_string())),
         });
         read.map_err(|error| error.to_string())
@@ -205,21 +206,32 @@ impl Logger {
     /// # Errors
     /// If the file cannot be read.
     #[doc(hidden)]
-    pub fn read_rows(&mut self, mut take: impl FnMut(Result<Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
+    pub fn read_rows(&mut self, mut take: impl FnMut(Result<&Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
         self.each_row(&mut take)
     }
 
     /// The non-generic body of [`Logger::read_rows`]: compiled once, with the optimizations of this crate.
-    fn each_row(&mut self, take: &mut dyn FnMut(Result<Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
+    fn each_row(&mut self, take: &mut dyn FnMut(Result<&Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
         let is_recording = matches!(self.header.kind, Kind::Recording);
         self.fields(|field| match field {
             Field::Cell { series, .. } if !is_recording && !series.is_read() => true,
             Field::Cell { content: Content::Nothing(_), .. } if !is_recording => true,
             Field::Cell { line, time_ms, series, unit, content, quality } => {
-                take(match reading_of(content, unit.map(str::to_owned), series).map(|it| with_quality(it, quality)) {
-                    Ok(reading) => Ok(Row { line, time_ms, channel: series.channel.clone(), reading }),
-                    Err(cause) => Err(UnreadableRow { line, cause }),
-                })
+                let last = &mut series.row.reading;
+                match content {
+                    Content::Number { value, unit: None, .. }
+                        if quality.is_empty() && last.quality.is_good() && last.unit.as_deref() == unit =>
+                    {
+                        last.value = Some(value);
+                    }
+                    content => match reading_of(content, unit.map(str::to_owned), series) {
+                        Ok(reading) => series.row.reading = with_quality(reading, quality),
+                        Err(cause) => return take(Err(UnreadableRow { line, cause })),
+                    },
+                }
+                series.row.line = line;
+                series.row.time_ms = time_ms;
+                take(Ok(&series.row))
             }
             Field::ExportRow(row) => take(Ok(row)),
             Field::Broken(why) => take(Err(why)),

@@ -28,25 +28,41 @@ pub(super) struct Device {
 /// What a pass knows of the previous row.
 #[derive(Default)]
 struct Cursor {
+    /// The columns with the identifying names.
+    name_columns: Vec<usize>,
+    /// Room for the names of a row.
+    names: RawCells,
     /// Whether any row so far had a time.
     has_data: bool,
     time: RawCells,
     /// What `time` means.
     moment: Option<Moment>,
-    time_before: RawCells,
-    names: RawCells,
+    /// The position of its names among the spellings.
+    spelling: Option<usize>,
+}
+
+/// One way in which the file writes the names of a device.
+pub(super) struct Spelling {
+    device: usize,
+    /// The position of the spelling that last followed it. Sensors mostly take turns, or come one after the other.
+    next: usize,
 }
 
 /// Some cells of a row as the file has them. Comparing these is much faster than decoding them.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct RawCells(Vec<u8>);
+pub(super) struct RawCells(Vec<Vec<u8>>);
 
 impl RawCells {
-    fn set(&mut self, cells: &Cells<'_>, columns: impl Iterator<Item = usize>) {
-        self.0.clear();
-        for cell in columns.map(|column| cells.bytes(column)) {
-            self.0.extend_from_slice(&cell.len().to_ne_bytes());
-            self.0.extend_from_slice(cell);
+    fn set(&mut self, cells: &Cells<'_>, columns: &[usize]) {
+        self.0.resize_with(columns.len(), Vec::new);
+        self.0.iter_mut().zip(columns).for_each(|(raw, column)| cells.bytes(*column).clone_into(raw));
+    }
+
+    #[inline]
+    fn are(&self, cells: &Cells<'_>, columns: &[usize]) -> bool {
+        match (&self.0[..], columns) {
+            ([raw], [column]) => raw == cells.bytes(*column),
+            (all, _) => all.iter().map(Vec::as_slice).eq(columns.iter().map(|column| cells.bytes(*column))),
         }
     }
 }
@@ -56,7 +72,7 @@ pub(super) enum Field<'a> {
     /// A cell of a column of values.
     Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<&'a str>, content: Content, quality: &'a str },
     /// A row of an export.
-    ExportRow(Row),
+    ExportRow(&'a Row),
     /// A parse error.
     Broken(UnreadableRow),
 }
@@ -126,7 +142,8 @@ impl Logger {
         for device in &mut self.devices {
             device.passes = Passes::default();
         }
-        let mut cursor = Cursor::default();
+        let name_columns = self.header.columns.keys.iter().map(|key| key.column).collect();
+        let mut cursor = Cursor { name_columns, ..Cursor::default() };
         let mut fatal = None;
         self.table.clone().rows(|line, cells| {
             let outcome = self.row(line, &cells, &mut cursor, &mut each);
@@ -160,21 +177,23 @@ impl Logger {
             );
         };
         cursor.has_data = true;
-        cursor.names.set(cells, self.header.columns.keys.iter().map(|key| key.column));
-        let index = match self.spellings.get(&cursor.names) {
-            Some(index) => *index,
+        let spelling = match self.known_spelling(cells, cursor) {
+            Some(spelling) => spelling,
             None => {
-                let names: Vec<Cow<'_, str>> =
-                    self.header.columns.keys.iter().map(|key| cells.text(key.column)).collect();
+                let names: Vec<Cow<'_, str>> = cursor.name_columns.iter().map(|column| cells.text(*column)).collect();
                 if let Err(why) = self.check_names(&names) {
                     return Ok(each(broken(UnreadableCause::SensorName(why))));
                 }
-                let index = self.device_named(&names, cells)?;
-                self.spellings.insert(cursor.names.clone(), index);
-                index
+                let device = self.device_named(&names, cells)?;
+                let position = self.spellings.count();
+                self.spellings.insert(cursor.names.clone(), Spelling { device, next: position });
+                position
             }
         };
-        let device = &mut self.devices[index];
+        if let Some(previous) = cursor.spelling.replace(spelling) {
+            self.spellings.value_at(previous).next = spelling;
+        }
+        let device = &mut self.devices[self.spellings.value_at(spelling).device];
         for (column, first) in self.header.identifiers.iter().zip(&device.identifiers) {
             let name = &self.header.names[*column];
             let here = cells.text(*column);
@@ -218,9 +237,12 @@ impl Logger {
             if export.is_struck(cells) {
                 return Ok(true);
             }
-            let row = |reading| Row { line, time_ms, channel: device.series[0].channel.clone(), reading };
+            let row = |reading| Row { line, time_ms, channel: device.series[0].row.channel.clone(), reading };
             let reading = export.reading(cells, content).map_err(UnreadableCause::Export);
-            return Ok(each(reading.map(row).map_or_else(broken, Field::ExportRow)));
+            return Ok(match reading {
+                Ok(reading) => each(Field::ExportRow(&row(reading))),
+                Err(cause) => each(broken(cause)),
+            });
         }
         let columns = &self.header.columns;
         let unit = columns.unit.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
@@ -234,11 +256,23 @@ impl Logger {
         }))
     }
 
+    /// The position of a row's names among the spellings. If they are new, they are left in the cursor.
+    #[inline]
+    fn known_spelling(&self, cells: &Cells<'_>, cursor: &mut Cursor) -> Option<usize> {
+        let all = self.spellings.items();
+        if let Some(expected) = cursor.spelling.map(|previous| all[previous].1.next)
+            && all[expected].0.are(cells, &cursor.name_columns)
+        {
+            return Some(expected);
+        }
+        cursor.names.set(cells, &cursor.name_columns);
+        self.spellings.position(&cursor.names)
+    }
+
     /// The time of a row. It is parsed once for neighbouring rows that share it.
     fn moment(&self, cells: &Cells<'_>, cursor: &mut Cursor) -> Option<Moment> {
-        std::mem::swap(&mut cursor.time, &mut cursor.time_before);
-        cursor.time.set(cells, self.header.columns.times.iter().copied());
-        if cursor.time != cursor.time_before {
+        if !cursor.time.are(cells, &self.header.columns.times) {
+            cursor.time.set(cells, &self.header.columns.times);
             let text = time_text(&self.header.columns, cells);
             cursor.moment =
                 if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };

@@ -1,11 +1,15 @@
 //! Statistics of one channel's cells, which decide whether they are readings.
 
+use crate::formats::logger::Row;
 use crate::formats::logger::cell::Content;
 use sensorctl_core::id::Channel;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::time::Wall;
 
 /// The cells of one channel.
 pub(super) struct Series {
-    pub channel: Channel,
+    /// Its channel and its last reading. Most of the next ones differ only in line, time and value.
+    pub row: Row,
     /// Its column or sensor, as the table names it.
     pub header: String,
     /// Whether `N` and `E` are points of the compass here.
@@ -23,7 +27,8 @@ impl Series {
     pub(super) fn new(channel: Channel, header: String) -> Self {
         let name = header.to_lowercase();
         let may_be_direction = ["wind", "dir", "bearing", "heading"].iter().any(|word| name.contains(word));
-        Self { channel, header, may_be_direction, numbers: 0, switches: 0, words: 0, odd: None, rounded: None }
+        let row = Row { line: 0, time_ms: 0, channel, reading: Reading::new(0.0, Wall::from_millis(0)) };
+        Self { row, header, may_be_direction, numbers: 0, switches: 0, words: 0, odd: None, rounded: None }
     }
 
     /// Counts one more cell.

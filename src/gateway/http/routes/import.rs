@@ -23,12 +23,18 @@ pub(super) async fn import(
     let (templates, readings) = ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)?;
     let taken = readings.len() as u64;
     let mut kind_by_rule = Vec::new();
+    let mut unit_by_rule = Vec::new();
     if taken == 0 {
         let rules = api.node.rules().get();
         let params = api.node.params();
-        let channels = templates.into_iter().map(|(channel, _)| channel);
-        let with_rule = channels.filter(|channel| rules.kind_by_rule(&params.region, &params.node, channel).is_some());
-        kind_by_rule.extend(with_rule.map(|channel| channel.to_string()));
+        for (channel, _) in &templates {
+            if rules.kind_by_rule(&params.region, &params.node, channel).is_some() {
+                kind_by_rule.push(channel.to_string());
+            }
+            if api.intake.has_unit_rule(channel) {
+                unit_by_rule.push(channel.to_string());
+            }
+        }
     } else {
         match answer(api.intake.import(readings).await?, TIMEOUT).await? {
             Reply::Refused { why: why @ RefusedCommand::DiskBehind } => return Err(Failure::busy(why.to_string())),
@@ -44,5 +50,5 @@ pub(super) async fn import(
         refused: 0,
         ended: "all was read".to_owned(),
     };
-    Ok(Json(ImportReply { written, kind_by_rule }))
+    Ok(Json(ImportReply { written, kind_by_rule, unit_by_rule }))
 }
