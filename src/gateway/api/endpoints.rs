@@ -101,7 +101,8 @@ endpoints! {
     READINGS: GET "/v1/readings", READER => Readings as "sensorctl/get/v1";
     /// past readings, or their summaries. With `struck=true`, struck readings have their values. Days are counted in
     /// the time zone `tz`, by default UTC. For the next page, pass the answer's `next` as `since`. `format=csv` streams
-    /// all pages, and breaks off if a part is missing
+    /// all pages, and breaks off if a part is missing. With `format=packed`, `rows` are templates without time and
+    /// value, and `packed` has the rows as in `POST /v1/history/import`
     HISTORY: GET "/v1/history", READER => HistoryPage as "sensorctl/history/v1";
     /// this gateway's copies of readings that are not yet sealed into a block, in packed form; for backups
     TAILS: GET "/v1/history/tails", READER => Tails as "sensorctl/history-tails/v1";
@@ -162,8 +163,9 @@ endpoints! {
     /// writes readings in InfluxDB's line protocol, plain or as gzip, like InfluxDB 2
     INFLUX_2_WRITE: POST "/api/v2/write", WRITER, Raw => Raw;
     /// writes up to 10,000 readings of the past as with `ack=mirrored`: `{"templates": [READING], "readings": [[INDEX,
-    /// MILLISECONDS, VALUE]]}`. `"declared": [{"interval_s": 900, "kind": "sum"}]` describes the sensor of each
-    /// template. Only the newest reading of each channel is published as a live reading
+    /// MILLISECONDS, VALUE]]}`. In place of `readings`, `"packed"` is base64 of 20 bytes for each: the same three as
+    /// little-endian `u32`, `u64` and `f64`, with NaN for no value. `"declared": [{"interval_s": 900, "kind": "sum"}]`
+    /// describes the sensor of each template. Only the newest reading of each channel is published as a live reading
     IMPORT: POST "/v1/history/import", WRITER, Raw => ImportReply;
     /// takes one JSON object per line and writes each as it arrives, for as long as the request stays open
     WRITE_STREAM: POST "/v1/readings/stream", WRITER, Raw => Raw;
