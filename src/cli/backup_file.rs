@@ -53,9 +53,6 @@ pub enum BackupError {
 }
 
 /// Parses a checkpoint's document, and its readings if they follow it.
-///
-/// # Errors
-/// What is damaged.
 pub fn read(text: &str) -> Result<(Document, Option<Body>), BackupError> {
     let (first, readings) = text.split_once('\n').unwrap_or((text, ""));
     if text.ends_with('\n')

@@ -57,9 +57,6 @@ pub fn measured(text: &str) -> Result<Measured, ValueError> {
 }
 
 /// Parses a cluster name, which is also the name of the cluster's folder.
-///
-/// # Errors
-/// A message that lists the allowed characters.
 pub(crate) fn cluster_name(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
@@ -70,9 +67,6 @@ pub(crate) fn cluster_name(text: &str) -> Result<String, String> {
 }
 
 /// Reads a number that has no unit of its own.
-///
-/// # Errors
-/// See [`measured`].
 pub fn number(text: &str) -> Result<f64, ValueError> {
     match measured(text)? {
         Measured { value, unit: None } => Ok(value),
@@ -81,9 +75,6 @@ pub fn number(text: &str) -> Result<f64, ValueError> {
 }
 
 /// Parses seconds from a plain number or a duration with a unit.
-///
-/// # Errors
-/// Why the text is neither a number nor a duration.
 pub fn seconds(text: &str) -> Result<f64, String> {
     let number = || number(text).ok();
     text.parse::<Span>().map(|span| span.0.as_secs_f64()).or_else(|why| number().ok_or(why))

@@ -273,9 +273,6 @@ pub struct RuleWarning {
 
 impl Rules {
     /// Reads the patterns and checks the numbers.
-    ///
-    /// # Errors
-    /// [`RuleError`] names the first rule that is wrong.
     pub fn new(params: FusionParams) -> Result<Self, RuleError> {
         if !(Edition::FIRST..=Edition::NEWEST).contains(&params.edition) {
             let why = format!("edition {} is newer than this program; take a newer one", params.edition.0);

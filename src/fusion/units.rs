@@ -42,9 +42,6 @@ impl Conversion {
     pub const IDENTITY: Self = Self { scale: 1.0, offset: 0.0 };
 
     /// Finds the conversion between two units. The same unit converts to itself, whether the table knows it or not.
-    ///
-    /// # Errors
-    /// [`UnitError`] names both if they measure different things, or the table does not know one of them.
     pub fn between(from: Option<&str>, to: &str) -> Result<Self, UnitError> {
         let from = from.unwrap_or_default().trim();
         if from == to.trim() {

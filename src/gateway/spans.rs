@@ -46,9 +46,6 @@ impl Spans {
     }
 
     /// Reads a length such as `5m`, `1d`, `1w`, `1mo` or `1y`, and the name of a time zone.
-    ///
-    /// # Errors
-    /// A description of the accepted forms.
     pub fn parse(every: &str, zone: Option<&str>) -> Result<Self, SpansError> {
         let (number, unit) = every.trim().split_at(every.trim().find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
         let count = number.parse::<u32>().ok().filter(|count| (1..=1200).contains(count));

@@ -27,9 +27,6 @@ impl Default for Options<'_> {
 }
 
 /// Writes or replaces a file, durably.
-///
-/// # Errors
-/// See [`replace_with`].
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_with(path, bytes, &Options::default())
 }
@@ -79,9 +76,6 @@ fn temporary_path(path: &Path) -> PathBuf {
 }
 
 /// Creates an owner-only directory. An existing empty directory is restricted too, if permitted.
-///
-/// # Errors
-/// If it cannot be made.
 pub fn create_private_dir(dir: &Path) -> io::Result<()> {
     if let Some(parent) = dir.parent() {
         fs::create_dir_all(parent)?;

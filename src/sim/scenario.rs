@@ -256,9 +256,6 @@ impl Scenario {
     }
 
     /// Checks that the scenario can be run.
-    ///
-    /// # Errors
-    /// [`ScenarioError`] names the field that is out of range.
     pub fn check(&self) -> Result<(), ScenarioError> {
         let ranges = [
             ("regions", self.regions as f64, 1.0, 1000.0, "1 to 1000"),

@@ -71,9 +71,6 @@ fn is_accent(c: char) -> bool {
 const LABEL_MAX: usize = 100;
 
 /// Validates a display label, which allows more characters than a name: `Kühlhaus Nord`.
-///
-/// # Errors
-/// What is wrong with it, for people.
 pub fn check_label(label: &str) -> Result<(), String> {
     if let Some(control) = label.chars().find(|c| c.is_control()) {
         return Err(format!("has {control:?} in it; a label is one line of text"));

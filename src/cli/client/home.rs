@@ -143,9 +143,6 @@ impl Home {
     }
 
     /// Saves a local cluster.
-    ///
-    /// # Errors
-    /// If its directory cannot be written.
     pub(crate) fn save_cluster(&self, cluster: &LocalCluster) -> Result<(), CliError> {
         // The configuration in it may have secrets.
         write_json_as(&self.cluster_dir(&cluster.name).join("cluster.json"), cluster, 0o600)
@@ -160,18 +157,12 @@ impl Home {
     }
 
     /// Saves the contexts, readable only by this user if they contain tokens.
-    ///
-    /// # Errors
-    /// If the directory cannot be written.
     pub(crate) fn save_contexts(&self, contexts: &Contexts) -> Result<(), CliError> {
         let mode = if contexts.tokens.is_empty() { PUBLIC_MODE } else { 0o600 };
         write_json_as(&self.0.join("contexts.json"), contexts, mode)
     }
 
     /// Makes a cluster the default.
-    ///
-    /// # Errors
-    /// If the directory cannot be written.
     pub(crate) fn make_current(&self, name: &str) -> Result<(), CliError> {
         let contexts = self.contexts()?;
         self.save_contexts(&Contexts { current: Some(name.to_owned()), ..contexts })

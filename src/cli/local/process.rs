@@ -26,9 +26,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const START_SLACK_S: u64 = 2;
 
 /// Starts a node in its own process group, so that Ctrl-C reaches only this process.
-///
-/// # Errors
-/// If it cannot be started.
 pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, CliError> {
     let program = std::env::current_exe()?;
     let log = OpenOptions::new().create(true).append(true).open(node.log_file())?;

@@ -115,9 +115,6 @@ pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'
 }
 
 /// Prints a result: `document` as JSON, `items` as its rows in NDJSON and CSV and as a table.
-///
-/// # Errors
-/// If stdout cannot be written.
 pub fn print<T: Serialize>(
     format: Format,
     document: &impl Serialize,
@@ -128,9 +125,6 @@ pub fn print<T: Serialize>(
 }
 
 /// Like `print`, but CSV always has the given fields as columns, even without rows.
-///
-/// # Errors
-/// If stdout cannot be written.
 pub fn print_rows<T: Serialize>(
     format: Format,
     document: &impl Serialize,
@@ -159,9 +153,6 @@ pub(crate) fn print_all_fields<T: Serialize + JsonSchema>(
 }
 
 /// Prints a result with a custom table. `people` renders the table; its argument is true for `-o wide`.
-///
-/// # Errors
-/// If stdout cannot be written.
 pub fn print_with<T: Serialize>(
     format: Format,
     document: &impl Serialize,

@@ -45,9 +45,6 @@ impl<W: FnMut(&NodeId, &Channel) -> bool> Picker<W> {
     }
 
     /// See [`unpack`].
-    ///
-    /// # Errors
-    /// Why the bytes are not valid samples.
     pub fn unpack(&mut self, bytes: &[u8]) -> Result<Series, SeriesError> {
         self.0.unpack(bytes).map(from_current)
     }
@@ -59,9 +56,6 @@ pub fn pack(series: &Series) -> Vec<u8> {
 }
 
 /// See [`current::unpack`].
-///
-/// # Errors
-/// Why the bytes are not valid samples.
 pub fn unpack(bytes: &[u8], wanted: impl FnMut(&NodeId, &Channel) -> bool) -> Result<Series, SeriesError> {
     current::unpack(bytes, wanted).map(from_current)
 }

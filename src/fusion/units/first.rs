@@ -34,9 +34,6 @@ static DIMENSIONS: LazyLock<Vec<(&'static str, Vec<Named>)>> = LazyLock::new(|| 
 });
 
 /// Finds the conversion between two units as edition 1 did.
-///
-/// # Errors
-/// [`UnitError`] names both if they measure different things, or the table does not have one of them.
 pub(crate) fn between(from: Option<&str>, to: &str) -> Result<Conversion, UnitError> {
     let from_text = from.unwrap_or_default();
     if from_text == to || alias(from_text) == alias(to) {

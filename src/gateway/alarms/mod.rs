@@ -227,9 +227,6 @@ impl Notifier {
     }
 
     /// Sends a notification once, after those that wait for the same receiver or together with them.
-    ///
-    /// # Errors
-    /// Why the receiver did not get it.
     pub async fn send(&self, notification: &Notification) -> Result<(), String> {
         let alarm = notification.id.as_str();
         let to = notification.to.as_str();

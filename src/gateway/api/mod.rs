@@ -51,9 +51,6 @@ pub fn rfc3339(wall: Wall) -> String {
 }
 
 /// Reads the name of a checkpoint: its hash, or its index.
-///
-/// # Errors
-/// A description of the accepted forms.
 pub fn hash_or_index(text: &str) -> Result<Result<Hash, Index>, String> {
     if let Ok(index) = text.parse() {
         return Ok(Err(Index(index)));

@@ -15,9 +15,6 @@ pub enum Destination {
 
 impl Destination {
     /// Parses a URL. Errors do not quote it, since it may contain a password.
-    ///
-    /// # Errors
-    /// What is wrong with the address.
     pub fn parse(url: &str) -> Result<Self, String> {
         let Some(rest) = url.strip_prefix("s3://") else {
             let path = if url.contains("://") { PathBuf::new() } else { paths::expand(url)? };

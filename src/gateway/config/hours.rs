@@ -19,9 +19,6 @@ pub(crate) struct Hours {
 
 impl Hours {
     /// Reads the settings `hours`, `days` and `time_zone`. Each may be empty.
-    ///
-    /// # Errors
-    /// The setting that is wrong, and why.
     pub(crate) fn parse(hours: &str, days: &[String], zone: &str) -> Result<Self, (&'static str, String)> {
         let range = hours.split_once('-').and_then(|(from, until)| Some((minutes(from)?, minutes(until)?)));
         let (from, until) = match range {

@@ -78,17 +78,11 @@ pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path)
 }
 
 /// Persists the settings that a gateway received on joining.
-///
-/// # Errors
-/// If the data directory cannot be written.
 pub fn write(dir: &Path, welcome: &Welcome) -> io::Result<()> {
     write_with(dir, welcome, false)
 }
 
 /// Like `write`, and also records whether the gateway's token marks its uplink as `metered`.
-///
-/// # Errors
-/// If the data directory cannot be written.
 #[doc(hidden)]
 pub fn write_with(dir: &Path, welcome: &Welcome, metered: bool) -> io::Result<()> {
     let voters = welcome.voters.iter();

@@ -69,9 +69,6 @@ pub(super) fn resolve(text: &str, folder: &Path) -> Result<PathBuf, ExpandError>
 }
 
 /// Where the file or program of a source is: in the working directory, or else beside the file that names it.
-///
-/// # Errors
-/// See [`expand`].
 pub fn of_source(text: &str, folder: &Path) -> Result<PathBuf, String> {
     find(text, folder).map_err(|error| error.to_string())
 }
@@ -86,9 +83,6 @@ pub(super) fn find(text: &str, folder: &Path) -> Result<PathBuf, ExpandError> {
 }
 
 /// Expands a command-line path that the shell left unexpanded, as in `--data-dir=~/data`.
-///
-/// # Errors
-/// See [`expand`].
 pub fn given(path: PathBuf) -> Result<PathBuf, String> {
     match path.to_str() {
         Some(text) => resolve(text, Path::new("")).map_err(|error| error.to_string()),

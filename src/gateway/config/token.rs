@@ -64,9 +64,6 @@ impl TokenSource {
     }
 
     /// The token.
-    ///
-    /// # Errors
-    /// Why no usable join token is available.
     pub fn read(&self) -> Result<Token, String> {
         let text = match self {
             Self::Text(text) => text.clone(),

@@ -29,9 +29,6 @@ impl Folder {
     }
 
     /// Writes a file or replaces it, in a folder below this one. It is durable when this returns.
-    ///
-    /// # Errors
-    /// The cause and a remedy.
     pub async fn put(&self, below: &str, name: &str, bytes: Vec<u8>) -> Result<(), String> {
         let below = self.dir.join(below);
         let fresh = self.fresh.clone();
@@ -48,9 +45,6 @@ impl Folder {
     }
 
     /// Asks whether files can be written.
-    ///
-    /// # Errors
-    /// The cause and a remedy.
     pub async fn find(&self) -> Result<(), String> {
         let fresh = self.fresh.clone();
         self.run(move || {

@@ -16,9 +16,6 @@ pub enum Login {
 
 impl Login {
     /// Reads the files that the settings name, which may have been replaced since the last time.
-    ///
-    /// # Errors
-    /// If one cannot be read.
     pub(crate) fn from_config(config: &OutputConfig) -> Result<Self, SecretError> {
         let credentials = config.credentials();
         Ok(match credentials.token()? {

@@ -59,9 +59,6 @@ pub type Will<'a> = (&'a str, &'a str);
 
 impl Link {
     /// Connects as `id`. Up to `inbox` messages may wait to be read; then the connection waits too.
-    ///
-    /// # Errors
-    /// Why there is no connection.
     pub async fn open(broker: &Broker, id: &str, will: Option<Will<'_>>, inbox: usize) -> Result<Self, String> {
         let mut options = options(broker, id).map_err(|error| error.to_string())?;
         if let Some((topic, payload)) = will {

@@ -170,9 +170,6 @@ struct Round<'a> {
 
 impl Link {
     /// Connects as `name`.
-    ///
-    /// # Errors
-    /// Why there is no connection.
     pub async fn open(server: &Server, login: &Login, name: &str) -> Result<Self, String> {
         Self::open_any(std::slice::from_ref(server), login, None, name).await.map_err(|error| error.to_string())
     }

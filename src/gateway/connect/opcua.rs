@@ -72,9 +72,6 @@ struct PendingValues {
 
 impl Link {
     /// Connects to `url` at this host and port, with a user and password or anonymously.
-    ///
-    /// # Errors
-    /// Why there is no connection.
     pub async fn open(url: &str, at: (&str, u16), login: Option<(String, String)>) -> Result<Self, String> {
         let late = |_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs());
         // The library does not say in words why it cannot connect.
@@ -151,9 +148,6 @@ impl Link {
     }
 
     /// The changes since the last call, by item index.
-    ///
-    /// # Errors
-    /// Why the connection has ended.
     pub async fn hear(&mut self) -> Result<Vec<(usize, DataChange)>, String> {
         loop {
             let values = std::mem::take(&mut *self.news.values.lock().unwrap_or_else(PoisonError::into_inner));

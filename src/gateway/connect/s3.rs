@@ -70,9 +70,6 @@ impl Bucket {
     }
 
     /// Writes a file, or the same one again.
-    ///
-    /// # Errors
-    /// Why the object was not stored.
     pub async fn put(&self, key: &str, bytes: Vec<u8>, _now: Wall) -> Result<(), String> {
         let path = Path::parse(key).map_err(|error| error.to_string())?;
         let store = self.store().map_err(|error| error.to_string())?;
@@ -80,9 +77,6 @@ impl Bucket {
     }
 
     /// Checks that the bucket exists and accepts the credentials. Write permission shows only on a write.
-    ///
-    /// # Errors
-    /// Why the bucket cannot be used.
     pub async fn find(&self, _now: Wall) -> Result<(), String> {
         let store = self.store().map_err(|error| error.to_string())?;
         match store.get(&Path::from(PROBE_KEY)).await.map_err(|error| error.to_string()) {

@@ -47,9 +47,6 @@ impl Target {
     }
 
     /// An authenticated request to the target.
-    ///
-    /// # Errors
-    /// If a password cannot be read.
     pub(crate) fn authenticated_post(&self, url: Url) -> Result<RequestBuilder, SecretError> {
         let request = self.client.post(url);
         Ok(match Login::from_config(&self.config)? {

@@ -85,9 +85,6 @@ pub(crate) fn metric_of(line: &str) -> &str {
 }
 
 /// Parses a line; `None` if it is empty or a comment.
-///
-/// # Errors
-/// What is wrong with the line.
 pub fn read(line: &str) -> Result<Option<Sample>, String> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {

@@ -148,9 +148,6 @@ pub(crate) enum PushError {
 
 impl PushReading {
     /// The reading, checked; `now` is its time if it brings none.
-    ///
-    /// # Errors
-    /// What is wrong with the reading.
     pub fn check(self, now: Wall) -> Result<(Channel, Reading), String> {
         self.validate(now).map_err(|error| error.to_string())
     }

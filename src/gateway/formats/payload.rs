@@ -136,9 +136,6 @@ impl Known for () {}
 pub(crate) struct BrokenJson(serde_json::Error);
 
 /// Reads JSON in which devices may have written `nan` and the like. A message that is no object and no list is one text.
-///
-/// # Errors
-/// Why the text is not valid JSON.
 pub(crate) fn parse(text: &str) -> Result<Value, BrokenJson> {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\0' || c == '\u{FEFF}');
     // A line of a log may begin with `[INFO]`.

@@ -28,9 +28,6 @@ pub(crate) enum ExampleError {
 
 impl Profiles {
     /// Adds a profile of the user, and runs its examples.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub(crate) fn add(&mut self, name: &str, text: &str) -> Result<(), AddProfileError> {
         let own = self.add_unchecked(name, text)?;
         check(&own.1, self)

@@ -473,9 +473,6 @@ impl Passes {
 }
 
 /// A zone by its name, `Europe/Berlin`, or its distance from UTC, `+01:00`.
-///
-/// # Errors
-/// A description of the accepted forms.
 pub fn zone_named(text: &str) -> Result<TimeZone, String> {
     if let (at, Some(offset)) = zone(&format!("0:0 {text}"))
         && at == "0:0"

@@ -38,9 +38,6 @@ const NOTHING: &[&str] = &[
 ];
 
 /// Reads a text that is one number, with or without a name before it and a unit behind it.
-///
-/// # Errors
-/// Why the text is no value.
 pub fn read(text: &str) -> Result<ParsedValue, String> {
     parse(text).map_err(|error| error.to_string())
 }
@@ -59,9 +56,6 @@ pub enum NumberError {
 }
 
 /// [`read`] with a typed error.
-///
-/// # Errors
-/// Why the text is not a number with an optional unit.
 pub fn parse(text: &str) -> Result<ParsedValue, NumberError> {
     let text = text.trim();
     if NOTHING.contains(&text.to_lowercase().as_str()) {

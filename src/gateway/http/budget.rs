@@ -62,9 +62,6 @@ impl Buffer {
     }
 
     /// Appends bytes.
-    ///
-    /// # Errors
-    /// As for [`Buffer::reserve`].
     pub(super) fn push(&mut self, part: &[u8]) -> Result<(), Failure> {
         let needed = self.bytes.len() + part.len();
         if needed > self.bytes.capacity() {

@@ -31,9 +31,6 @@ pub struct OldKey {
 }
 
 /// The key that a gateway presents from now on, and the old key that it replaces.
-///
-/// # Errors
-/// [`IdentityError`] if a key cannot be loaded or created.
 pub fn identity(dir: &Path, roster: &Roster) -> Result<(Identity, Option<OldKey>), IdentityError> {
     let own = Identity::open(dir)?;
     match Identity::next(dir)?.filter(|next| roster.gateway(&next.key()).is_some()) {

@@ -21,9 +21,6 @@ pub(super) struct Reply {
 }
 
 /// Sends a request, and reads about `bytes_max` of its answer.
-///
-/// # Errors
-/// If there is no answer.
 pub(super) async fn exchange(request: Result<RequestBuilder, SecretError>, bytes_max: usize) -> Result<Reply, Down> {
     let failed = |error: reqwest::Error| Down { timed_out: error.is_timeout(), ..explain(&error.without_url()).into() };
     let request = request.map_err(|error| Down::from(error.to_string()))?;

@@ -48,9 +48,6 @@ pub(super) struct Influx {
 
 impl Influx {
     /// Does not connect yet.
-    ///
-    /// # Errors
-    /// What is wrong with the settings.
     pub(super) fn new(config: OutputConfig, clock: Clock) -> Result<Self, TargetError> {
         let target = Target::from_config(config)?;
         let (write, make) = addresses(&target.url);

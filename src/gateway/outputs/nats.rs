@@ -35,9 +35,6 @@ pub(super) struct Nats {
 
 impl Nats {
     /// Does not connect yet. `gateway` will identify the client.
-    ///
-    /// # Errors
-    /// What is wrong with the settings.
     pub(super) fn new(config: OutputConfig, gateway: &str) -> Result<Self, OpenError> {
         let servers = config.urls().map(|url| server(url, &config.ca_file)).collect::<Option<_>>();
         let name = format!("sensorctl {gateway}");

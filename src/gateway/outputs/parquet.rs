@@ -38,9 +38,6 @@ enum Target {
 
 impl Parquet {
     /// Writes nothing yet. `me` is this gateway.
-    ///
-    /// # Errors
-    /// What is wrong with the address.
     pub(super) fn new(config: &OutputConfig, me: &str, clock: Clock) -> Result<Self, OpenError> {
         let target = match Destination::parse(&config.url).map_err(OpenError::Destination)? {
             Destination::Folder(dir) => Target::Folder(Folder::new(dir, me)),

@@ -31,9 +31,6 @@ pub(super) struct Prometheus {
 
 impl Prometheus {
     /// Does not connect yet.
-    ///
-    /// # Errors
-    /// What is wrong with the settings.
     pub(super) fn new(config: OutputConfig) -> Result<Self, TargetError> {
         let target = Target::from_config(config)?;
         let mut write = target.url.clone();

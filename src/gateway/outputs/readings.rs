@@ -90,9 +90,6 @@ impl Reader {
     }
 
     /// Writes the file of one block, a recent one if there is any. Returns `None` if no block can be read now.
-    ///
-    /// # Errors
-    /// Why the destination takes nothing now.
     pub(crate) async fn write_file(
         self,
         queue: &mut FileQueue,

@@ -98,9 +98,6 @@ impl Transfer {
     }
 
     /// Sends part of the pending data. Returns whether another round could send more immediately.
-    ///
-    /// # Errors
-    /// Why the target accepts nothing now.
     pub(super) async fn round(
         &mut self,
         mut tasks: Vec<ChainTask>,

@@ -69,9 +69,6 @@ pub(super) async fn run(config: HttpSource, feed: &Feed) {
 }
 
 /// The numbers of a page.
-///
-/// # Errors
-/// Why the page yields no numbers.
 fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall, feed: &Feed) -> Result<Decoded, PageError> {
     if page.len() > JSON_BYTES_MAX {
         return Err(PageError::TooLarge);

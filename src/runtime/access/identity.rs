@@ -64,33 +64,21 @@ pub struct Identity {
 
 impl Identity {
     /// Loads the key from the data directory `dir`, creating both on first use.
-    ///
-    /// # Errors
-    /// [`IdentityError`] if the key cannot be loaded or created.
     pub fn open(dir: &Path) -> Result<Self, IdentityError> {
         Self::open_or_make(dir, IDENTITY_FILE)
     }
 
     /// The next key, if a rotation is pending.
-    ///
-    /// # Errors
-    /// See [`Identity::open`].
     pub fn next(dir: &Path) -> Result<Option<Self>, IdentityError> {
         Self::read_from(dir.join(NEXT_FILE))
     }
 
     /// Opens the next key, and makes it if there is none.
-    ///
-    /// # Errors
-    /// See [`Identity::open`].
     pub fn make_next(dir: &Path) -> Result<Self, IdentityError> {
         Self::open_or_make(dir, NEXT_FILE)
     }
 
     /// Replaces the current key with the next one.
-    ///
-    /// # Errors
-    /// If the directory cannot be written.
     pub fn take_next(dir: &Path) -> io::Result<()> {
         fs::rename(dir.join(NEXT_FILE), dir.join(IDENTITY_FILE))?;
         file::sync_dir(dir)

@@ -19,9 +19,6 @@ const FILE: &str = "owner.secret";
 const SECRET_BYTES: usize = 32;
 
 /// Writes the secret into a data directory, unless there is one.
-///
-/// # Errors
-/// If the directory cannot be written.
 pub fn prepare(dir: &Path) -> io::Result<()> {
     if read(dir).is_some() {
         return Ok(());

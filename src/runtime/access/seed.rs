@@ -13,9 +13,6 @@ use sensorctl_core::roster::{Change, Roster};
 const SEED_FILE: &str = "roster.json";
 
 /// Writes a roster into a data directory, in place of the one that may be there.
-///
-/// # Errors
-/// If the directory cannot be written.
 pub fn write(dir: &Path, roster: &Roster) -> io::Result<()> {
     let lines: Vec<Change> = roster.lines().map(|(about, line)| (*about, line.clone())).collect();
     let text = serde_json::to_string_pretty(&lines).expect("lines are JSON");
@@ -23,9 +20,6 @@ pub fn write(dir: &Path, roster: &Roster) -> io::Result<()> {
 }
 
 /// Replaces a file in a data directory atomically, even across a power failure.
-///
-/// # Errors
-/// If the directory cannot be written.
 pub fn replace(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     file::create_private_dir(dir)?;
     file::replace(&dir.join(name), bytes)

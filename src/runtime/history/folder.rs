@@ -95,9 +95,6 @@ impl Folder {
     }
 
     /// Replaces the file atomically. The old content goes to `aside`.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub(super) fn replace(&self, name: &str, bytes: &[u8], aside: Option<&str>) -> io::Result<()> {
         let Self::Disk { dir, depth } = self else {
             return self.remove(name).and_then(|()| self.write_at(name, 0, bytes));
@@ -109,9 +106,6 @@ impl Folder {
     }
 
     /// Deletes the file.
-    ///
-    /// # Errors
-    /// Any I/O error.
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
         match self {
             Self::Disk { dir, .. } => fs::remove_file(dir.join(name)),

@@ -31,9 +31,6 @@ pub fn periods(dir: &Path) -> Vec<Range<Wall>> {
 
 /// Records the period lost by a gateway that joined with an empty disk. That includes a metered gateway: nothing tells
 /// how much of its history has reached the hub.
-///
-/// # Errors
-/// If the directory cannot be written.
 pub fn on_joined(dir: &Path, welcome: &Welcome) -> io::Result<()> {
     let roster: Roster = welcome.roster.iter().cloned().collect();
     match roster.replaced_alone(&welcome.node, &welcome.voters) {
@@ -43,9 +40,6 @@ pub fn on_joined(dir: &Path, welcome: &Welcome) -> io::Result<()> {
 }
 
 /// Records that a gateway without replicas begins again on an empty disk.
-///
-/// # Errors
-/// If the directory cannot be written.
 pub fn on_replaced(dir: &Path, now: Wall) -> io::Result<()> {
     write(dir, &[Wall::default()..now])
 }
@@ -54,9 +48,6 @@ pub fn on_replaced(dir: &Path, now: Wall) -> io::Result<()> {
 ///
 /// `earlier` has the periods of the disks that were lost before the backup. They stay lost, since a backup does not say
 /// how much of them was restored.
-///
-/// # Errors
-/// If the directory cannot be written.
 pub fn on_restored(dir: &Path, backed_up: Wall, earlier: &[Range<Wall>]) -> io::Result<()> {
     let mut periods = periods(dir);
     let Some(index) = periods.iter().position(|lost| lost.contains(&backed_up)) else { return Ok(()) };

@@ -52,9 +52,6 @@ pub(super) struct Driver {
 }
 
 /// Gives an input to a node: at once if it is short, nothing waits in `queue` and the node is idle, or else through `queue`.
-///
-/// # Errors
-/// [`AskError::Stopped`] if the node has stopped.
 pub(super) async fn submit(
     driver: &Weak<Mutex<Driver>>,
     queue: &mpsc::Sender<Input>,

@@ -78,9 +78,6 @@ impl NodeHandle {
     }
 
     /// Queues a command after all earlier ones; [`answer`] waits for the reply.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if it has stopped.
     pub async fn order(&self, command: Command) -> Result<oneshot::Receiver<Reply>, AskError> {
         let (answer, answered) = oneshot::channel();
         submit(&self.driver, &self.inputs, Input::Ask { command, answer }).await?;
@@ -88,9 +85,6 @@ impl NodeHandle {
     }
 
     /// Inspects the node between two events. Keep it short: it blocks the node.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if it has stopped.
     pub async fn inspect<T: Send + 'static>(
         &self,
         inspect: impl FnOnce(&Node, Now) -> T + Send + 'static,
@@ -104,9 +98,6 @@ impl NodeHandle {
     }
 
     /// A snapshot of the node's state.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if it has stopped.
     pub async fn view(&self) -> Result<View, AskError> {
         self.inspect(Node::view).await
     }
@@ -117,9 +108,6 @@ impl NodeHandle {
     }
 
     /// Submits readings of local sensors.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if the node has stopped.
     pub async fn sense(&self, readings: Vec<(Channel, Reading)>) -> Result<(), AskError> {
         let event = Input::Event(Event::Sensed { readings });
         self.inputs.send(event).await.map_err(|_| AskError::Stopped)
@@ -131,9 +119,6 @@ impl NodeHandle {
     }
 
     /// Publishes this gateway's progress on an output.
-    ///
-    /// # Errors
-    /// [`AskError::Stopped`] if the node has stopped.
     pub async fn serving(&self, channel: Channel, output_progress: OutputProgress) -> Result<(), AskError> {
         let event = Input::Event(Event::Serving { channel, serving: output_progress });
         self.inputs.send(event).await.map_err(|_| AskError::Stopped)

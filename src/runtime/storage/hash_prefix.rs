@@ -15,9 +15,6 @@ const SEARCHED_MAX: u64 = 1_000_000;
 
 /// Finds the checkpoint of a ledger whose hash begins with `text`. The inner error says why `text` identifies no
 /// checkpoint.
-///
-/// # Errors
-/// [`ReadError`] if the disk fails.
 pub fn find(storage: &Storage, group: &GroupId, text: &str) -> Result<Result<Position, String>, ReadError> {
     let text = text.to_lowercase();
     if !(DIGITS_MIN..64).contains(&text.len()) || !text.chars().all(|c| c.is_ascii_hexdigit()) {

@@ -89,9 +89,6 @@ impl Storage {
     }
 
     /// Like `open`, with this durability.
-    ///
-    /// # Errors
-    /// See [`Storage::open`].
     pub fn open_to(dir: &Path, depth: Depth) -> Result<Opened, OpenError> {
         crate::file::create_private_dir(dir).map_err(|error| io_error(dir, error))?;
         let lock = Arc::new(lock(dir)?);

@@ -75,9 +75,6 @@ impl Storage {
 
     /// The fusion rules with which a checkpoint's estimates of these readings were made. `None` if it has no estimates,
     /// or its rules are not stored or are of a newer version.
-    ///
-    /// # Errors
-    /// [`ReadError`] if the disk fails.
     #[doc(hidden)]
     pub fn fusion_rules(&self, document: &Document, readings: &[(Key, Entry)]) -> Result<Option<Rules>, ReadError> {
         let body = document.rules_body().map(|hash| self.body(&hash)).transpose()?.flatten();
@@ -88,9 +85,6 @@ impl Storage {
     }
 
     /// Whether the body with this hash is stored.
-    ///
-    /// # Errors
-    /// [`ReadError::Store`] if the disk fails.
     pub fn holds_body(&self, hash: &Hash) -> Result<bool, ReadError> {
         if let Some(memory) = self.memory() {
             return Ok(memory.bodies.contains_key(hash));
@@ -101,17 +95,11 @@ impl Storage {
     }
 
     /// The committed position at `index` of a group's ledger.
-    ///
-    /// # Errors
-    /// [`ReadError`] if the disk fails or the entry is corrupt.
     pub fn position(&self, group: &GroupId, index: Index) -> Result<Option<Position>, ReadError> {
         Ok(self.positions(group, index, index)?.pop())
     }
 
     /// Committed positions of a group's ledger between two indices, both included, ascending.
-    ///
-    /// # Errors
-    /// [`ReadError`] if the disk fails or an entry is corrupt.
     pub fn positions(&self, group: &GroupId, from: Index, to: Index) -> Result<Vec<Position>, ReadError> {
         if from > to {
             return Ok(Vec::new());
@@ -135,9 +123,6 @@ impl Storage {
     }
 
     /// The newest committed position of a group's ledger on disk.
-    ///
-    /// # Errors
-    /// [`ReadError`] if the disk fails or the entry is corrupt.
     pub fn newest(&self, group: &GroupId) -> Result<Option<Position>, ReadError> {
         if let Some(memory) = self.memory() {
             return Ok(memory.positions(group, Index(0)..=Index(u64::MAX)).next_back());

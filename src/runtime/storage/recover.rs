@@ -76,9 +76,6 @@ pub enum RecoverError {
 
 impl Storage {
     /// Renames the store in `dir`, if there is one, so that the node begins on an empty one.
-    ///
-    /// # Errors
-    /// If the directory cannot be written.
     pub fn set_aside(dir: &Path) -> io::Result<Option<PathBuf>> {
         let path = dir.join(open::STORE_FILE);
         if path.exists() { open::set_aside(dir, &path, "old").map(Some) } else { Ok(None) }

@@ -23,9 +23,6 @@ pub enum LogFormat {
 }
 
 /// Sends logs to stderr. `filter` is a level or a tracing filter such as `info,sensorctl::shell=debug`.
-///
-/// # Errors
-/// What is wrong with the filter.
 pub fn init(filter: &str, format: LogFormat) -> Result<(), String> {
     let filter =
         EnvFilter::try_new(with_crate_targets(filter)).map_err(|error| format!("log level {filter:?}: {error}"))?;

@@ -67,9 +67,6 @@ enum Answer {
 
 /// Asks the issuer of `token` to admit `identity`, under the name `node` if given. Returns the response, the responding
 /// address, and the local address as seen from there.
-///
-/// # Errors
-/// [`JoinError`] says what to do.
 pub async fn join(
     token: &Token,
     node: Option<NodeId>,

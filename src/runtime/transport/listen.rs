@@ -45,9 +45,6 @@ impl From<MemoryListener> for Listener {
 }
 
 /// Binds `addr`; `what` names the port in the error: `peer` or `API`.
-///
-/// # Errors
-/// [`ListenError`] says what to do.
 pub async fn listen(what: &'static str, addr: &str) -> Result<TcpListener, ListenError> {
     TcpListener::bind(addr).await.map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => ListenError::Taken { what, addr: addr.to_owned() },

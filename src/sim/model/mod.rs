@@ -87,9 +87,6 @@ pub enum BoundsError {
 
 impl Bounds {
     /// Checks that the model can search within these limits.
-    ///
-    /// # Errors
-    /// [`BoundsError`] says which limit must change.
     pub fn check(&self) -> Result<(), BoundsError> {
         match self.regions > 1 {
             true if self.voters > 3 => Err(BoundsError::Voters(self.voters)),

@@ -98,9 +98,6 @@ pub struct Actor<'a> {
 
 impl Oracles {
     /// A gateway has written a record to its disk.
-    ///
-    /// # Errors
-    /// [`Violation`] if a rule is broken.
     pub fn durable(&mut self, actor: Actor<'_>, record: &Record) -> Result<(), Violation> {
         match record {
             Record::Hard(group, hard) => {
@@ -142,9 +139,6 @@ impl Oracles {
     }
 
     /// A gateway sends a message.
-    ///
-    /// # Errors
-    /// [`Violation`] if a rule is broken.
     pub fn sent(&mut self, actor: Actor<'_>, message: &Message) -> Result<(), Violation> {
         match message {
             Message::Agreement(message) => self.said(actor, message),
@@ -212,9 +206,6 @@ impl Oracles {
     }
 
     /// A gateway emits a notice.
-    ///
-    /// # Errors
-    /// [`Violation`] if a rule is broken.
     pub fn told(&mut self, actor: Actor<'_>, notice: &Notice) -> Result<(), Violation> {
         self.hierarchy.told(actor.voter, notice);
         match notice {
@@ -237,9 +228,6 @@ impl Oracles {
     }
 
     /// A gateway says that a document is committed.
-    ///
-    /// # Errors
-    /// [`Violation`] if a rule is broken.
     pub fn committed(&mut self, group: &GroupId, at: Position) -> Result<(), Violation> {
         if by_oracle("C9 ledger", self.ledger.committed(group, at))? {
             return Ok(());

@@ -172,9 +172,6 @@ impl Reading {
     }
 
     /// Checks the constraints that the types cannot express.
-    ///
-    /// # Errors
-    /// [`ReadingError`] names the field that is wrong.
     pub fn check(&self) -> Result<(), ReadingError> {
         for (field, value) in [("value", self.value), ("sigma", self.sigma), ("step", self.step)] {
             if let Some(value) = value.filter(|v| !v.is_finite()) {

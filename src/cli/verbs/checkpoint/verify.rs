@@ -122,9 +122,6 @@ pub enum LedgerError {
 }
 
 /// Verifies the ledger of the queried gateway's region, or reports where it breaks.
-///
-/// # Errors
-/// If the gateway does not answer.
 pub async fn ledger(cx: &Context, region: Option<&str>) -> Result<Result<Ledger, LedgerError>, CliError> {
     let mut chain = Chain::default();
     let outcome =

@@ -82,9 +82,6 @@ impl<'a> Pages<'a> {
     }
 
     /// The next page; `None` after the last.
-    ///
-    /// # Errors
-    /// If the gateway does not answer.
     pub async fn next(&mut self) -> Result<Option<HistoryPage>, CliError> {
         Ok(self.next_shared().await?.map(Page::into_plain))
     }

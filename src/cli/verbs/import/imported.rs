@@ -50,9 +50,6 @@ pub(super) enum Comparison {
 
 impl Imported {
     /// Reads the channels for which `wanted` has a declaration.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     pub(super) fn of(source: &mut Source, wanted: impl Fn(&Channel) -> Option<Declared>) -> Result<Self, LoggerError> {
         // `None` for a channel that is not wanted.
         let mut channels = Lookup::<Channel, Option<Column>>::default();

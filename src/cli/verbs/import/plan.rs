@@ -176,9 +176,6 @@ impl Plan {
     }
 
     /// Prints the plan.
-    ///
-    /// # Errors
-    /// If stdout cannot be written.
     pub(super) fn print(&self, cx: &Context) -> Result<(), CliError> {
         output::print(cx.format, self, &self.channels, COLUMNS)?;
         if cx.format.is_for_people() {

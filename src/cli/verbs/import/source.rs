@@ -49,9 +49,6 @@ impl Source {
     }
 
     /// Passes each reading to `take` until it returns false. Rows that a gateway would reject are passed as errors.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     pub(super) fn read(&mut self, mut take: impl FnMut(Result<&Row, RefusedRow>) -> bool) -> Result<(), LoggerError> {
         let latest_ms = latest_ms();
         let check = |row: &Row| {
@@ -95,9 +92,6 @@ impl Source {
     }
 
     /// The columns that may tell apart the sensors of two lines, the likeliest first.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     pub(super) fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, LoggerError> {
         self.logger.distinguishing_columns(lines)
     }

@@ -50,9 +50,6 @@ pub(super) struct Stored {
 }
 
 /// Compares a table with the history. If it was imported before, the overlap has only rows that are also in `earlier`.
-///
-/// # Errors
-/// If the gateway does not answer.
 pub(super) async fn compare(
     client: &Client,
     node: &str,

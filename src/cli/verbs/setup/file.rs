@@ -174,9 +174,6 @@ pub(super) enum HostError {
 }
 
 /// Reads the address of a machine, without a port.
-///
-/// # Errors
-/// A message that shows the expected format.
 pub(super) fn host(text: &str) -> Result<String, HostError> {
     let text = text.trim().trim_start_matches('[').trim_end_matches(']');
     match text.parse::<IpAddr>() {

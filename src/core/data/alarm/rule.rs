@@ -205,9 +205,6 @@ fn refuse(key: &'static str, why: impl Into<String>) -> RuleError {
 
 impl Rule {
     /// Checks the rule and reads its patterns.
-    ///
-    /// # Errors
-    /// [`RuleError`] names the first setting that is wrong.
     pub fn check(self) -> Result<Checked, RuleError> {
         self.check_texts()?;
         let of = self.of()?;

@@ -34,9 +34,6 @@ pub struct Silence {
 
 impl Silence {
     /// Checks its texts and times.
-    ///
-    /// # Errors
-    /// [`RuleError`] names the first field that is wrong.
     pub fn check(&self) -> Result<(), RuleError> {
         let texts = [("alarm", Some(&self.alarm)), ("about", self.about.as_ref()), ("comment", Some(&self.comment))];
         for (key, text) in texts.into_iter().filter_map(|(key, text)| Some((key, text?))) {

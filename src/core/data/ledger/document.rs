@@ -246,9 +246,6 @@ impl Document {
     }
 
     /// Makes the first document of a cluster that goes on from a checkpoint of another, which it names as parent.
-    ///
-    /// # Errors
-    /// See [`Document::genesis`].
     pub fn recovered_genesis(
         name: &str,
         voters: BTreeMap<RegionId, Vec<Voter>>,
@@ -286,9 +283,6 @@ impl Document {
     }
 
     /// Reads a document from bytes of unknown origin.
-    ///
-    /// # Errors
-    /// [`DocumentError`] says what is wrong with them.
     pub fn parse(bytes: &str) -> Result<Self, DocumentError> {
         if bytes.len() > DOCUMENT_BYTES_MAX {
             return Err(DocumentError::TooLong(bytes.len()));

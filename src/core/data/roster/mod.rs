@@ -396,9 +396,6 @@ impl Roster {
     }
 
     /// Like [`Roster::admit`], with a choice of how a newcomer without a name gets one.
-    ///
-    /// # Errors
-    /// As for [`Roster::admit`].
     pub(crate) fn admit_naming(
         &self,
         newcomer: &Newcomer,

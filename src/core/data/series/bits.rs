@@ -104,9 +104,6 @@ impl<'a> Reader<'a> {
     }
 
     /// The unread bytes.
-    ///
-    /// # Errors
-    /// See [`Reader::check`].
     pub(super) fn rest(&self) -> Result<&'a [u8], SeriesError> {
         self.bytes.get(self.at.div_ceil(8)..).ok_or(SeriesError::Cut)
     }

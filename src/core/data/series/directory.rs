@@ -111,9 +111,6 @@ pub(super) struct Entry {
 
 impl Contents {
     /// Reads a directory from the front of the slice. Allocates in proportion to the input.
-    ///
-    /// # Errors
-    /// [`SeriesError`] if it is invalid or truncated.
     pub(super) fn take(bytes: &mut &[u8]) -> Result<Self, SeriesError> {
         let mut bits = Reader::new(bytes);
         let mut labels = Vec::new();

@@ -93,9 +93,6 @@ pub fn pack(series: &Series) -> Vec<u8> {
 /// Reads the samples of the wanted channels; the others cost no more than their names.
 ///
 /// Any bytes are safe to read. Memory is bounded by their number: 2^18 samples, and four more for each byte.
-///
-/// # Errors
-/// [`SeriesError`] says why the bytes are not valid samples.
 pub fn unpack(bytes: &[u8], wanted: impl FnMut(&NodeId, &Channel) -> bool) -> Result<Series, SeriesError> {
     payload::unpack(bytes, wanted)
 }
@@ -108,9 +105,6 @@ pub fn pack_rows(table: &Table) -> Vec<u8> {
 }
 
 /// Reads the rows of the wanted channels, as [`unpack`] does samples.
-///
-/// # Errors
-/// [`SeriesError`] says why the bytes are not valid rows.
 pub fn unpack_rows(bytes: &[u8], mut wanted: impl FnMut(&NodeId, &Channel) -> bool) -> Result<Table, SeriesError> {
     let mut table = Table::new();
     each_rows(bytes, &mut wanted, None, |source, rows| drop(table.insert(source, rows)))?;
@@ -133,9 +127,6 @@ pub fn each_samples(
 }
 
 /// Like [`each_samples`], but for rows.
-///
-/// # Errors
-/// As [`unpack_rows`].
 #[doc(hidden)]
 pub fn each_rows(
     bytes: &[u8],

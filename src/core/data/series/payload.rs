@@ -48,9 +48,6 @@ pub(super) trait Record: Dated + Clone {
     fn put_numbers(records: &[Self], bits: &mut Writer);
 
     /// Reads the numbers into blank records.
-    ///
-    /// # Errors
-    /// [`SeriesError`] if the bytes are invalid.
     fn take_numbers(records: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError>;
 }
 
@@ -97,9 +94,6 @@ pub(super) fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
 }
 
 /// Reads the records of the wanted channels. Others are skipped without validation.
-///
-/// # Errors
-/// [`SeriesError`] if the payload is invalid or truncated.
 pub(super) fn unpack<R: Record>(
     bytes: &[u8],
     wanted: impl FnMut(&NodeId, &Channel) -> bool,

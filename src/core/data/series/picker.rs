@@ -20,9 +20,6 @@ impl<W: FnMut(&NodeId, &Channel) -> bool> Picker<W> {
     }
 
     /// Reads samples, as [`unpack`](super::unpack) does.
-    ///
-    /// # Errors
-    /// [`SeriesError`] says why the bytes are not valid samples.
     pub fn unpack(&mut self, bytes: &[u8]) -> Result<Series, SeriesError> {
         payload::channels(bytes, |contents, entry| self.classify(contents, entry), None)?.collect()
     }

@@ -230,9 +230,6 @@ impl Message {
     }
 
     /// Reads the content of one frame. Unknown fields are ignored.
-    ///
-    /// # Errors
-    /// [`DecodeError`] says what is wrong with it.
     pub fn decode(frame: &[u8]) -> Result<Self, DecodeError> {
         if frame == KEEPALIVE {
             return Ok(SessionMessage::Keepalive(Keepalive {}).into());

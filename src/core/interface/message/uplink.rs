@@ -59,9 +59,6 @@ impl UplinkBatch {
     }
 
     /// Decodes the messages, up to `bytes_max` bytes in total.
-    ///
-    /// # Errors
-    /// What is wrong with the batch.
     pub fn messages(&self, bytes_max: usize) -> Result<Vec<Message>, String> {
         if self.data.is_empty() {
             return Ok(Vec::new());

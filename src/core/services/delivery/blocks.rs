@@ -13,15 +13,9 @@ use crate::time::Wall;
 /// Where blocks are read from. Its methods may block.
 pub trait BlockStore {
     /// A block, with or without its payload.
-    ///
-    /// # Errors
-    /// If the header cannot be read.
     fn header(&self, chain: &Voter, number: u64) -> Result<Block, Unavailable>;
 
     /// The payload of a block.
-    ///
-    /// # Errors
-    /// If the payload cannot be read.
     fn payload(&self, chain: &Voter, number: u64) -> Result<Vec<u8>, Unavailable>;
 }
 

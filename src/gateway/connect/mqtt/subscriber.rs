@@ -43,9 +43,6 @@ pub(crate) struct Subscriber {
 
 impl Subscriber {
     /// Connects as `id`. If the session `is_persistent`, the broker queues messages of QoS 1 until `id` comes back.
-    ///
-    /// # Errors
-    /// Why there is no connection.
     pub(crate) async fn open(broker: &Broker, id: &str, is_persistent: bool) -> Result<Self, ConnectError> {
         let mut options = options(broker, id)?;
         options.set_clean_session(!is_persistent).set_ack_mode(AckMode::Manual);

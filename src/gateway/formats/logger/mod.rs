@@ -151,9 +151,6 @@ impl Logger {
     }
 
     /// Scans a table, which may also be a recording or the output of `get -o csv`.
-    ///
-    /// # Errors
-    /// As [`Logger::open`].
     #[doc(hidden)]
     pub fn open_with(path: &Path, options: Options) -> Result<Self, LoggerError> {
         Self::new(path, options, true)
@@ -187,9 +184,6 @@ impl Logger {
     }
 
     /// Passes each reading or parse error to `take`, until it returns false.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     pub fn read(&mut self, mut take: impl FnMut(Result<Reading, String>) -> bool) -> Result<(), String> {
         let read = self.read_rows(|row| match row {
             Ok(Row { line, time_ms, channel, reading }) => reading.value.is_none_or(|value| {
@@ -202,9 +196,6 @@ impl Logger {
     }
 
     /// As [`Logger::read`], with the quality, sigma and note of each reading.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     #[doc(hidden)]
     pub fn read_rows(&mut self, mut take: impl FnMut(Result<&Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
         self.each_row(&mut take)
@@ -239,9 +230,6 @@ impl Logger {
     }
 
     /// The columns that may tell apart the sensors of two lines with the same time, the likeliest first.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
     #[doc(hidden)]
     pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, LoggerError> {
         let mut rows: Vec<Vec<String>> = Vec::new();

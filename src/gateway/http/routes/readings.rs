@@ -152,9 +152,6 @@ pub(crate) struct Acknowledged {
 }
 
 /// Parses the requested acknowledgement level and timeout.
-///
-/// # Errors
-/// What is wrong with the query.
 pub(crate) fn acknowledged(query: PushQuery) -> Result<Acknowledged, Failure> {
     let text = query.ack.unwrap_or_else(|| "memory".to_owned());
     let ack = parse_ack(&text)?;

@@ -40,9 +40,6 @@ impl ExistingFile {
 }
 
 /// The length and SHA-256 of a file's first bytes, at most `length` of them.
-///
-/// # Errors
-/// Why it cannot be read.
 pub(super) fn head(path: &Path, length: u64) -> io::Result<(u64, String)> {
     let mut bytes = Vec::new();
     File::open(path)?.take(length).read_to_end(&mut bytes)?;

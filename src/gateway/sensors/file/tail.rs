@@ -61,9 +61,6 @@ impl<'a> Tail<'a> {
     }
 
     /// Sends new readings. Returns true if data older than the last poll remains.
-    ///
-    /// # Errors
-    /// Why the file cannot be read.
     pub(super) async fn read(&mut self) -> io::Result<bool> {
         let found = match ExistingFile::inspect_path(&self.path).await {
             Ok(found) => found,

@@ -62,9 +62,6 @@ impl<'a> Models<'a> {
     }
 
     /// Adds a reading for each point with a value, and an error for each model that cannot be read.
-    ///
-    /// # Errors
-    /// Why no model can be read.
     pub(super) async fn read(
         &mut self,
         device: &Device,
