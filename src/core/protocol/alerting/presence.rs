@@ -69,6 +69,8 @@ pub(super) struct Presence {
     health: BTreeMap<NodeId, Finding>,
     /// The receivers whose senders are all in other regions, and whether one of those is within reach.
     delegated: BTreeMap<String, bool>,
+    /// When the newest alarm about a lost subject of another region began. Senders within reach have run since.
+    newest_remote_loss: Option<Wall>,
     timers: BTreeMap<Timer, Mono>,
 }
 
@@ -150,11 +152,11 @@ impl Presence {
     /// Whether an alarm goes to a receiver of its rule.
     pub(super) fn is_due(&self, inputs: &Inputs<'_>, alarm: &Alarm, receiver: &str) -> bool {
         let about = &alarm.about;
-        let is_remote =
-            || about.other_region.is_some() || gateway_of(about).is_some_and(|it| inputs.cluster.is_remote(&it));
         // After the link is back, an alarm about the other side rings on until its subject has shown that it runs.
         let is_lost = || self.status_of(about).is_none_or(|(status, _)| status != Status::Unknown);
-        self.delegated.get(receiver).is_none_or(|is_reachable| !is_remote() || (*is_reachable && is_lost()))
+        let is_surveyed = alarm.sight.cause != Some(Cause::Lost) || Some(alarm.since) <= self.newest_remote_loss;
+        let is_reachable = self.delegated.get(receiver);
+        is_reachable.is_none_or(|is_reachable| !is_remote(inputs, about) || (*is_reachable && is_surveyed && is_lost()))
     }
 
     /// Whether a subject is a site that is closed for a season, or one of its gateways.
@@ -178,6 +180,10 @@ impl Presence {
 
 fn gateway_of(about: &About) -> Option<NodeId> {
     NodeId::new(about.gateway.as_deref()?).ok()
+}
+
+fn is_remote(inputs: &Inputs<'_>, about: &About) -> bool {
+    about.other_region.is_some() || gateway_of(about).is_some_and(|node| inputs.cluster.is_remote(&node))
 }
 
 /// A hash of a problem's words up to its first number or its explanation, which change while it lasts.
@@ -334,9 +340,14 @@ impl Survey<'_> {
         }
         let senders = alarms.said.iter().filter(|(_, config)| !config.sends.is_empty());
         let (remote, local): (Vec<_>, Vec<_>) = senders.partition(|(node, _)| inputs.cluster.is_remote(node));
+        let remote_losses = self.lost_since.iter().filter(|(about, _)| is_remote(inputs, about));
+        let newest_loss = remote_losses.map(|(_, since)| *since).max();
+        self.result.newest_remote_loss = newest_loss;
         for (node, config) in remote {
             // Alarms about the other side end within this time after the link is back.
-            let is_reachable = inputs.is_alive(node) && self.has_lasted(Timer::Connected(node.clone()), CONNECT_WITHIN);
+            let is_connected = inputs.is_alive(node) && self.has_lasted(Timer::Connected(node.clone()), CONNECT_WITHIN);
+            // A cut takes the gateways of the other side one by one, so the sender must have run after the loss.
+            let is_reachable = is_connected && self.gateway(node, None, newest_loss) == Status::Present;
             for name in config.sends.iter().filter(|name| !local.iter().any(|(_, it)| it.sends.contains(*name))) {
                 *self.result.delegated.entry(name.clone()).or_default() |= is_reachable;
             }

@@ -60,6 +60,25 @@ fn a_site_that_was_cut_off_does_not_report_the_others_through_their_receiver() {
 }
 
 #[test]
+fn a_site_does_not_report_the_hub_through_a_sender_that_it_loses_a_moment_later() {
+    let regions: &[(&str, &[&str])] = &[("hub", &THREE), ("shop", &["shop-1"])];
+    for (rule, delay) in lost_rules().into_iter().flat_map(|rule| [1, 3, 6].map(|delay| (rule.clone(), delay))) {
+        let mut fleet = Fleet::with(regions, rule, |params| params.retain = SECONDS(3600));
+        fleet.world.pass(SECONDS(30));
+        for (lost, seconds) in [(&THREE[1..], delay), (&THREE[..], 100)] {
+            let is_cut = move |from: &str, to: &str| from == "shop-1" && lost.contains(&to);
+            fleet.world.tamper =
+                Box::new(move |from, to, message| (!is_cut(from, to) && !is_cut(to, from)).then_some(message));
+            fleet.world.pass(SECONDS(seconds));
+        }
+        fleet.world.tamper = losing_entries(|_| false);
+        fleet.world.pass(SECONDS(120));
+        let lost: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        assert!(lost.len() == 2 && lost.iter().all(|about| about.starts_with("shop")), "{delay} s: {lost:?}");
+    }
+}
+
+#[test]
 fn a_sensor_is_silent_for_longer_than_its_reading_is_retained() {
     let mut fleet = Fleet::new(SINGLE, silent(300));
     fleet.put("gw-1", 1.0);
