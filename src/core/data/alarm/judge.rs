@@ -168,7 +168,7 @@ pub enum Ending {
     RuleRemoved,
     /// Its subject was removed, or was acknowledged as missing.
     Gone,
-    /// Its subject has an alarm with another cause now.
+    /// Its subject has an alarm with another cause, or under another reader's name.
     Replaced,
     /// The violation was found afterwards, in readings that arrived late. It says nothing about the current state.
     Past,
@@ -318,7 +318,7 @@ impl Alarms {
     pub fn judge(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
         let indices: BTreeMap<&str, usize> =
             rules.iter().enumerate().map(|(at, rule)| (rule.rule().name.as_str(), at)).collect();
-        self.keep_subject_names(rules, &mut found);
+        self.keep_subject_names(rules, &mut found, now);
         let finding: BTreeSet<usize> = found.keys().map(|(at, _)| *at).collect();
         let on = self.alarms.iter().filter(|alarm| alarm.is_on());
         let ringing: BTreeSet<usize> = on.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
@@ -394,17 +394,25 @@ impl Alarms {
         );
     }
 
-    /// Gives each sensor that several gateways read the name under which it has an alarm.
-    fn keep_subject_names(&self, rules: &[Checked], found: &mut Findings) {
-        let active = self.active();
-        let is_active = |at: usize, about: &About| active.contains(&(rules[at].rule().name.as_str(), about));
+    /// Gives each sensor that several gateways read the name under which it has an alarm. A sensor that got alarms under
+    /// several names, while its readers were not known to share it, keeps the one that fired first.
+    fn keep_subject_names(&mut self, rules: &[Checked], found: &mut Findings, now: Wall) {
+        let active = self.alarms.iter().filter(|alarm| alarm.is_on());
+        let ranks: BTreeMap<_, _> =
+            active.map(|it| ((it.rule.as_str(), &it.about), (it.rang.is_none(), it.rang, it.since))).collect();
+        let mut duplicates = BTreeSet::new();
         let shared: Vec<_> = found.extract_if(.., |_, finding| !finding.aliases.is_empty()).collect();
         for ((at, about), finding) in shared {
-            let mut names: Vec<&About> = finding.aliases.iter().filter(|alias| is_active(at, alias)).collect();
-            if names.is_empty() || is_active(at, &about) {
-                names.push(&about);
-            }
-            found.extend(names.into_iter().map(|name| ((at, name.clone()), finding.clone())));
+            let rule = rules[at].rule().name.as_str();
+            let names = finding.aliases.iter().chain([&about]);
+            let mut alarmed: Vec<_> = names.filter_map(|name| Some((*ranks.get(&(rule, name))?, name))).collect();
+            alarmed.sort();
+            duplicates.extend(alarmed.iter().skip(1).map(|(_, name)| (rule, (*name).clone())));
+            let name = alarmed.first().map_or(&about, |(_, name)| name).clone();
+            found.insert((at, name), finding);
+        }
+        if !duplicates.is_empty() {
+            self.end_where(now, |it| duplicates.contains(&(&it.rule, it.about.clone())).then_some(Ending::Replaced));
         }
     }
 

@@ -209,6 +209,21 @@ fn a_probe_that_two_gateways_read_has_one_alarm_and_outlasts_either() {
 }
 
 #[test]
+fn two_alarms_become_one_once_their_sensors_are_known_to_be_one_probe() {
+    let mut fleet = Fleet::new(FLAT, warm());
+    let mut read = |node: &str, device: &str| {
+        let reading = Reading { device: Some(device.into()), ..Reading::new(9.0, fleet.world.now.wall) };
+        fleet.put_reading(node, "temp", reading);
+        fleet.world.pass(SECONDS(5));
+        let told = fleet.world.told.drain(..);
+        told.map(|(_, it)| (it.alarm.about.to_string(), it.alarm.ended)).collect::<Vec<_>>()
+    };
+    assert_eq!(read("gw-3", "probe"), [("gw-3:temp".to_owned(), None)]);
+    assert_eq!(read("gw-2", "another"), [("gw-2:temp".to_owned(), None)]);
+    assert_eq!(read("gw-2", "probe"), [("gw-2:temp".to_owned(), Some(Ending::Replaced))]);
+}
+
+#[test]
 fn a_limit_keeps_its_first_unit_through_a_restart() {
     let mut fleet = Fleet::new(SINGLE, Rule { above: None, below: Some(2.0), ..warm() });
     for (value, unit, expected) in [(8.0, "°C", 0), (46.4, "°F", 0), (26.6, "°F", 1)] {
