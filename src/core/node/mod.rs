@@ -233,6 +233,7 @@ impl Node {
         if self.replication.drop_future_entries(&mut cx) {
             self.region.retract_readings();
         }
+        self.replication.announce_clock_step(&cx);
         self.dispatch(&mut cx, event);
         self.settle(&mut cx);
         if self.deadline() <= now.mono {

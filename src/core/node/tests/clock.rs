@@ -123,6 +123,18 @@ fn the_clock_of_a_neighbour_that_has_gone_counts_no_more() {
 }
 
 #[test]
+fn a_neighbour_learns_at_once_that_a_clock_was_set() {
+    let mut world = World::empty();
+    world.configure = Box::new(|params| params.gossip.repair_interval = SECONDS(3600));
+    let pair = ["gw-1", "gw-2"];
+    (1..).zip(pair).for_each(|(store, node)| world.start(node, &pair, store));
+    let offset = |w: &World| w.nodes["gw-1"].view(w.now).condition.clock_offset_ms;
+    world.run_until(SECONDS(20), |w| offset(w) == Some(0) && w.committed("gw-1").is_some());
+    world.ahead.insert("gw-2".into(), SECONDS(60));
+    world.run_until(SECONDS(5), |w| offset(w) == Some(60_000));
+}
+
+#[test]
 fn future_entries_are_refused_counted_and_reported() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.nodes["gw-1"].sessions.peers().len() == 2);

@@ -465,6 +465,11 @@ impl Gossip {
         self.push.shared_tree(now)
     }
 
+    /// Opens a repair with each peer, one after the other.
+    pub(crate) fn repair_with_all(&mut self, cx: &Cx<'_>) {
+        self.repair.start_with_all(cx);
+    }
+
     /// A peer opens or continues a repair.
     fn on_state_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, digest: &StateDigest) {
         let Some(peer) = self.peers.get(&link) else { return };

@@ -212,6 +212,12 @@ impl Repair {
         }
     }
 
+    /// Like [`Repair::start_with`], for every peer.
+    pub(super) fn start_with_all(&mut self, cx: &Cx<'_>) {
+        self.awaiting_first.extend(self.partners.keys());
+        self.schedule_first_repair(cx);
+    }
+
     fn open(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, young: bool) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         self.session += 1;

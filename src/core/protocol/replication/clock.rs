@@ -45,6 +45,8 @@ pub(super) struct Timekeeper {
     held_until: Mono,
     /// True from a forward clock step until the persisted watermark has caught up.
     has_stepped_forward: bool,
+    /// True from a step of our own wall clock until the neighbours are told.
+    pub was_set: bool,
     /// The trusted time at the last event.
     seen: Option<Now>,
 }
@@ -86,6 +88,7 @@ impl Timekeeper {
             mark_due: Mono::ZERO,
             held_until: Mono::ZERO,
             has_stepped_forward: false,
+            was_set: false,
             seen: None,
         }
     }
@@ -351,7 +354,8 @@ impl Timekeeper {
 
     /// Reports when our wall clock becomes too wrong to be used, or right again.
     fn evaluate(&mut self, cx: &mut Cx<'_>) {
-        self.wall_offset = wall_offset(cx.raw_now());
+        let before = std::mem::replace(&mut self.wall_offset, wall_offset(cx.raw_now()));
+        self.was_set |= before.abs_diff(self.wall_offset) > self.skew_max.as_millis() as u64;
         self.boot = self.boot_clock(self.wall_offset).copied();
         let off = self.is_skewed(cx.raw_now());
         match (std::mem::replace(&mut self.unused, off), off) {

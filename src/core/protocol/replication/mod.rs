@@ -643,6 +643,14 @@ impl Replication {
         self.clock.on_deadline(cx);
     }
 
+    /// After our wall clock was set, opens a repair with each neighbour, whose digest carries the new time (T4). Otherwise
+    /// a neighbour's median would have our old time until a random repair happens to pair us.
+    pub(crate) fn announce_clock_step(&mut self, cx: &Cx<'_>) {
+        if std::mem::take(&mut self.clock.was_set) {
+            self.gossip.repair_with_all(cx);
+        }
+    }
+
     /// After our clock has stepped back, drops entries of other nodes that are now in the future (T5). Nobody with a
     /// right clock accepts them, and they would win over newer ones. Returns true if there were any. For our own
     /// entries see [`Replication::retract_future_entries`].
