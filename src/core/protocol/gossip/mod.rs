@@ -369,7 +369,7 @@ impl Gossip {
                         self.push.on_start(&origin, info.start);
                     }
                     if way == Mechanism::Uplink {
-                        self.push.on_uplink_entry(&origin);
+                        self.push.on_uplink_entry(link, &origin);
                     } else if marked.is_some() {
                         // The shared tree says nothing about the origin's own (P17).
                     } else if !repaired && !own {

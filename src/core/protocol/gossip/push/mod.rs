@@ -105,6 +105,8 @@ struct Origin {
     missed_at: Mono,
     /// Time of the origin's last start, from its `@node` entry.
     start: Hlc,
+    /// The uplink that last brought its entries here.
+    uplink: Option<LinkId>,
 }
 
 /// Why entries are offered to the neighbours.
@@ -161,6 +163,7 @@ impl Push {
             replaced: None,
             missed_at: Mono::NEVER,
             start: Hlc::ZERO,
+            uplink: None,
         };
         let number = match self.free.pop() {
             Some(number) => {
@@ -270,9 +273,11 @@ impl Push {
     }
 
     /// A new entry of `origin` came over an uplink: its tree begins here from now on (M4).
-    pub(crate) fn on_uplink_entry(&mut self, origin: &NodeId) {
+    pub(crate) fn on_uplink_entry(&mut self, uplink: LinkId, origin: &NodeId) {
         let number = self.number(origin);
-        if self.origins[number as usize].parent.take().is_some() {
+        let origin = &mut self.origins[number as usize];
+        let is_new_uplink = origin.uplink.replace(uplink) != Some(uplink);
+        if origin.parent.take().is_some() || is_new_uplink {
             for push_link in self.push_links.values_mut() {
                 push_link.pruned.clear(number);
             }

@@ -840,3 +840,13 @@ fn a_system_entry_of_another_node_ends_the_pause() {
     world.push.offer(&key, entry.scope, Offer::From { link: LinkId(1), repaired: false }, |_| false);
     assert_eq!(keys(&world.flush(), 2), ["y:@node"]);
 }
+
+#[test]
+fn a_site_that_moves_its_uplink_here_is_pushed_to_neighbours_that_had_pruned_it() {
+    let mut world = World::new(&["a"]);
+    world.push.on_prune(LinkId(1), &Prune { origins: vec![name("site")], all_but: None });
+    let (key, entry) = world.put("site", "t");
+    world.push.on_uplink_entry(LinkId(9), &name("site"));
+    world.push.offer(&key, entry.scope, Offer::From { link: LinkId(9), repaired: false }, |_| false);
+    assert_eq!(world.sent_kinds(), [(1, "SENSOR_UPDATE")]);
+}
