@@ -90,7 +90,8 @@ impl Measured {
         let late = self.uploads.get_mut(&member).into_iter().flatten().map(|(_, spell)| spell);
         for spell in self.spells.get_mut(&member).into_iter().flatten().chain(late) {
             let values = value_at(spell.began, true)..=value_at(spell.to, true);
-            let overlaps = alarm.since <= truth(spell.to) && Some(truth(spell.from)) <= alarm.over;
+            let began = alarm.rang.map_or(alarm.since, |rang| rang.min(alarm.since));
+            let overlaps = began <= truth(spell.to) && Some(truth(spell.from)) <= alarm.over;
             if overlaps || alarm.sight.value.is_some_and(|value| values.contains(&value)) {
                 spell.is_due = false;
             }

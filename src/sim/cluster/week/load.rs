@@ -111,7 +111,8 @@ impl Cluster {
             let member = &self.members[m];
             let Some(node) = member.node.as_ref().filter(|node| takes_readings(node)) else { continue };
             let time = node.believed(member.clock.now(now)).wall;
-            self.note_measured(m, DEVICE, now, value, is_warm);
+            // The device's alarm may have the name of either reader.
+            READERS.into_iter().for_each(|reader| self.note_measured(reader, DEVICE, now, value, is_warm));
             self.write(m, DEVICE, [Reading { device: Some(DEVICE.into()), ..Reading::new(value, time) }]);
         }
     }

@@ -104,7 +104,8 @@ pub(super) fn configure(params: &mut Params, member: usize) {
     params.initial_voters.retain(|region, _| region.as_str() == HUB);
     params.liveness.keepalive_interval = seconds(190);
     params.liveness.silence_max = seconds(410);
-    params.liveness.suspicion_timeout = seconds(210);
+    // Longer than `silence_max`, as by default: a leader notices that it is cut off before it declares anybody dead.
+    params.liveness.suspicion_timeout = seconds(610);
     params.uplink.keepalive_interval = seconds(190);
     params.uplink.silence_max = seconds(410);
     params.gossip.repair_interval = seconds(1200);
