@@ -474,6 +474,20 @@ fn a_pre_vote_is_refused_while_a_leader_is_heard_and_for_what_could_not_be_voted
 }
 
 #[test]
+fn a_candidate_that_is_behind_gets_no_vote_although_its_term_is_adopted() {
+    let mut fixture = Fixture::new('a', "abc");
+    let (group, accepted) = (fixture.group.id().clone(), fixture.group.hard().accepted);
+    fixture.lead('b');
+    assert!(accepted.pair() < fixture.group.hard().accepted.pair());
+    let request = ElectionRequest { group, term: Term(9), candidate: voter('c'), accepted, pre: false };
+    fixture.facts.clear();
+    fixture.with(|group, cx, _| group.on_election_request(cx, &request));
+    let vote =
+        fixture.answer(|said| if let AgreementMessage::ElectionVote(vote) = said { Some(vote.clone()) } else { None });
+    assert_eq!((vote.term, vote.granted, vote.reason), (Term(9), false, Some(Refusal::Behind)), "C3");
+}
+
+#[test]
 fn a_leader_resends_a_proposal_until_committed_and_schedules_the_next() {
     let mut fixture = Fixture::new('a', "abc");
     fixture.lead('b');
