@@ -78,6 +78,7 @@ pub(super) async fn overview(
     };
     let until = at.unwrap_or(now.wall);
     let is_listed = |event: &Event| query.access != Some(false) || !event.is_about_access();
+    let others = if query.here { Vec::new() } else { regions::with_own_readings(&api, None).await? };
     let mut missing = BTreeSet::new();
     let (fused, reasons, saved, events) = match at {
         None => {
@@ -97,8 +98,10 @@ pub(super) async fn overview(
             events.retain(|event| event.time <= then);
             let reasons = standing(events.iter()).into_iter().map(|event| event.text.clone()).collect();
             let newest = events.into_iter().rev().filter(is_listed).take(EVENTS).collect();
-            let estimates;
+            let mut estimates;
             (estimates, missing) = then::estimates(&api, query.here.then_some(&api.node.params().region), at).await?;
+            // These regions draw their own rooms, which must not be counted twice.
+            estimates.retain(|room| others.iter().all(|it| room.estimate.subject.region.as_ref() != Some(&it.id)));
             (estimates, reasons, then::saved(&api, &view, at)?, newest)
         }
     };
@@ -138,7 +141,7 @@ pub(super) async fn overview(
         events,
     };
     if !query.here {
-        add_other_regions(&api, &mut overview, &alarmed, span, at).await?;
+        add_other_regions(&api, &mut overview, others, &alarmed, span, at).await;
     }
     overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
     Ok(Json(overview))
@@ -155,11 +158,11 @@ fn sensors_of(region: Option<&RegionId>) -> Result<Pattern, Failure> {
 async fn add_other_regions(
     api: &Api,
     overview: &mut Overview,
+    others: Vec<regions::Region>,
     alarmed: &BTreeSet<String>,
     span: Duration,
     at: Option<Wall>,
-) -> Result<(), Failure> {
-    let others = regions::with_own_readings(api, None).await?;
+) {
     let span = format!("{}ms", span.as_millis());
     let call =
         |_: &RegionId| endpoints::OVERVIEW.with("here", true).with("span", &span).with_some("at", at.map(rfc3339));
@@ -181,11 +184,12 @@ async fn add_other_regions(
     }
     if overview.rooms.len() > rooms::ROOMS_MAX {
         overview.rooms.sort_by_key(|room| {
-            (!alarmed.contains(&room.group), room.status != "inconsistent", room.rejected.is_empty() && room.stale == 0)
+            // The alarms of other regions are not known here, but their limits are.
+            let is_alarmed = alarmed.contains(&room.group) || rooms::is_outside_limits(room);
+            (!is_alarmed, room.status != "inconsistent", room.rejected.is_empty() && room.stale == 0)
         });
         overview.more_rooms += overview.rooms.split_off(rooms::ROOMS_MAX).len() as u64;
     }
-    Ok(())
 }
 
 /// Parses the requested past time, which requires a history.

@@ -113,6 +113,14 @@ pub(super) fn limits(alarms: &[Checked], estimate: &Estimate) -> Vec<LimitRow> {
     watching.filter_map(row).collect()
 }
 
+/// Whether a room is beyond a limit of an alarm, or has a limit and no value.
+pub(super) fn is_outside_limits(room: &RoomRow) -> bool {
+    let is_outside = |limit: &LimitRow, value: f64| {
+        limit.above.is_some_and(|above| value > above) || limit.below.is_some_and(|below| value < below)
+    };
+    room.limits.iter().any(|limit| room.value.is_none_or(|value| is_outside(limit, value)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,6 +192,14 @@ mod tests {
             sensors.iter().map(|(region, node, channel, value)| (*region, *node, &**channel, *value)).collect();
         let rooms = room_rows(&[], &sensors);
         assert_eq!((rooms.len(), &rooms[ROOMS_MAX - 1].quantity), (ROOMS_MAX, &channels[ROOMS_MAX]));
+    }
+
+    #[test]
+    fn a_room_is_outside_its_limits_beyond_either_or_without_a_value() {
+        let mut room = room_rows(&["t"], &[("eu", "a", "t", 20.0)]).remove(0);
+        room.limits = vec![LimitRow { name: "mild".into(), above: Some(25.0), below: Some(15.0) }];
+        let is_outside = |value| is_outside_limits(&RoomRow { value, ..room.clone() });
+        assert_eq!([Some(20.0), Some(26.0), Some(14.0), None].map(is_outside), [false, true, true, true]);
     }
 
     #[test]
