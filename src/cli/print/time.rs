@@ -136,6 +136,13 @@ impl From<Timestamp> for Since {
 fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
     let today = now.date();
     let at = |time: DateTime| time.to_zoned(now.time_zone().clone()).ok().map(|time| time.timestamp());
+    // Before durations, which `17:55:00` would parse as too.
+    if text.contains(':')
+        && !text.contains('-')
+        && let Ok(time) = text.parse::<Time>()
+    {
+        return at(today.to_datetime(time));
+    }
     if let Ok(ago) = text.parse::<Span>() {
         return now.timestamp().checked_sub(ago.0).ok();
     }
@@ -156,11 +163,7 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
         "noon" => return at(today.at(12, 0, 0, 0)),
         _ => {}
     }
-    let time = || if text.contains(':') && !text.contains('-') { text.parse::<Time>().ok() } else { None };
-    text.parse()
-        .ok()
-        .or_else(|| at(time()?.on(today.year(), today.month(), today.day())))
-        .or_else(|| at(text.parse().ok()?))
+    text.parse().ok().or_else(|| at(text.parse().ok()?))
 }
 
 fn format_time(text: &str, zone: &TimeZone, format: &str) -> String {
@@ -176,6 +179,13 @@ fn format_with_offset(time: Timestamp, zone: &TimeZone, format: &str) -> String 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_with_seconds_is_a_time_of_today() {
+        let now: Zoned = "2026-03-31T12:00+02:00[+02:00]".parse().unwrap();
+        let read = |text| moment_at(text, &now).unwrap().to_string();
+        assert_eq!(["09:30:15", "09:30"].map(read), ["2026-03-31T07:30:15Z", "2026-03-31T07:30:00Z"]);
+    }
 
     #[test]
     fn months_follow_the_local_calendar() {

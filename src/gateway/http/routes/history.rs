@@ -143,7 +143,8 @@ pub(super) fn every(text: Option<&str>, zone: Option<&str>) -> Result<Option<Spa
 
 /// Parses a time: a duration before now, or a date with time and zone.
 pub(super) fn moment(text: &str, now: Wall) -> Option<Wall> {
-    if let Ok(ago) = text.parse::<Span>() {
+    // `17:55:00` would parse as a duration, but means a time of day in an unknown zone.
+    if let Some(ago) = text.parse::<Span>().ok().filter(|_| !text.contains(':')) {
         return Some(before(now, ago.0));
     }
     let time: Timestamp = text.parse().ok()?;
