@@ -132,6 +132,8 @@ async fn query_source(
     };
     match missing.filter(|since| !regions::was_closed(api, &api.node.params().region, *since)) {
         Some(since) if since < request.until => drop(answers.missing.insert(origin.to_string(), since)),
+        // An empty or future period lacks nothing.
+        Some(_) if request.since >= request.until => {}
         Some(since) => answers.notes.push(format!(
             "{origin} has been offline since {}; if it has imported readings since then, they are not included",
             rfc3339(since)
