@@ -118,6 +118,13 @@ pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
             let why = format!("fusion.sensor: no channel has {character:?}, so {:?} matches none", rule.sensors);
             f.warn_at(&["fusion", "sensor", &index.to_string(), "sensors"], why);
         }
+        if let Some(date) = rule.date.as_ref().filter(|_| rule.has_record() && rule.holds_from().is_none()) {
+            let why = format!(
+                "fusion.sensor {:?}: {date:?} is not a date, so the calibration applies to all times; write 2026-01-31",
+                rule.sensors
+            );
+            f.warn_at(&["fusion", "sensor", &index.to_string(), "date"], why);
+        }
     }
     for (index, text) in r.exclude.iter().enumerate() {
         if let Some(character) = impossible(text, is_channel) {
