@@ -65,7 +65,9 @@ fn silence(wanted: &NewSilence, change: &Change<'_>) -> Result<Silence, Failure>
 async fn check_names(api: &Api, silence: &Silence, change: &Change<'_>) -> Result<(), Failure> {
     let (rules, view) = api.node.inspect(|node, now| (node.alarm_rules(), node.view(now))).await?;
     let agreed = change.base.tables.iter().filter(|table| table.kind == ALARM).map(|table| table.name());
-    let names: Vec<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(agreed).collect();
+    // Just after a start, the alarms of this gateway's file are in no checkpoint yet.
+    let own = api.node.params().alarms.rules.iter().map(|rule| rule.name.as_str());
+    let names: Vec<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(agreed).chain(own).collect();
     if !names.iter().any(|name| silence.names(name)) {
         let why = format!("no alarm is called {:?}{}", silence.alarm, did_you_mean(&silence.alarm, &names));
         return Err(Failure::not_found(why).hint("write the name of an [[alarm]], or '*' for all"));
