@@ -124,6 +124,21 @@ pub fn print<T: Serialize>(
     print_with(format, document, items, |wide| table(columns, items, wide))
 }
 
+/// Like `print`, for a list that is often empty. CSV then still has a header.
+pub(crate) fn print_list<T: Serialize + JsonSchema>(
+    format: Format,
+    document: &impl Serialize,
+    items: &[T],
+    columns: &[Column<T>],
+) -> Result<(), CliError> {
+    if !items.is_empty() {
+        return print(format, document, items, columns);
+    }
+    let header = fields::of::<T>("");
+    let header: Vec<&str> = header.iter().map(String::as_str).collect();
+    print_rows(format, document, (&header, items), |wide| table(columns, items, wide))
+}
+
 /// Like `print`, but CSV always has the given fields as columns, even without rows.
 pub fn print_rows<T: Serialize>(
     format: Format,

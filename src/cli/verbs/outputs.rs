@@ -114,7 +114,7 @@ fn list(cx: &Context, all: &Outputs) -> Result<(), CliError> {
         return Ok(());
     }
     let document = json!({ "schema": OutputList::SCHEMA, "outputs": rows, "silent": all.silent });
-    output::print(cx.format, &document, &rows, COLUMNS)?;
+    output::print_list(cx.format, &document, &rows, COLUMNS)?;
     if cx.format.is_for_people() {
         for row in &rows {
             row.problems.iter().for_each(|problem| print_note(&format!("{}: {problem}", row.gateway)));

@@ -145,7 +145,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
     if !listed.silent.is_empty() {
         eprintln!("tokens may have been used later at gateways that do not answer: {}", listed.silent.join(", "));
     }
-    output::print(cx.format, &listed, &listed.tokens, COLUMNS)
+    output::print_list(cx.format, &listed, &listed.tokens, COLUMNS)
 }
 
 async fn remove(client: &Client, name: &str) -> Result<(), CliError> {

@@ -30,7 +30,7 @@ pub(super) async fn run(cx: &Context) -> Result<(), CliError> {
     let list = cx.client()?.get(&endpoints::ALARMS, TIMEOUT).await?;
     let people = cx.format.is_for_people();
     if !people || !list.alarms.is_empty() {
-        output::print(cx.format, &list, &list.alarms, COLUMNS)?;
+        output::print_list(cx.format, &list, &list.alarms, COLUMNS)?;
     }
     if people && list.rules == 0 {
         print_note(
