@@ -53,7 +53,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         self.tails = tails;
         if !silent.is_empty() {
             let names = silent.join(", ");
-            self.out.missing.push(format!("readings of the last hour: {names} do not answer, or run an older version"));
+            self.out.missing.push(format!("readings of the last hour of {names} (no answer, or an older version)"));
         }
         let listed = client.get(&endpoints::CHAINS, TIMEOUT).await?;
         let mut unreachable = BTreeSet::new();

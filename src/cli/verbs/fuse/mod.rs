@@ -4,6 +4,7 @@ mod diagnosis;
 pub mod history;
 pub(super) mod subject;
 
+use std::collections::BTreeSet;
 use std::io::{Write as _, stdout};
 use std::time::Duration;
 
@@ -80,6 +81,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         replace_rejected(&mut estimates.estimates, &all.estimates);
     }
     if cx.format.is_for_people() {
+        remove_repeated(&mut estimates.estimates);
         estimates.estimates.sort_by_key(is_automatic);
     }
     if args.explain && args.at.is_none() {
@@ -107,6 +109,13 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     }
     let contradicts = estimates.estimates.iter().any(|row| row.status == INCONSISTENT);
     if contradicts { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
+}
+
+/// Removes the estimate over all regions of each group that has sensors in only one.
+fn remove_repeated(estimates: &mut Vec<EstimateRow>) {
+    let key = |row: &EstimateRow| (row.group.clone(), row.quantity.clone(), row.n, row.stale);
+    let regional: BTreeSet<_> = estimates.iter().filter(|row| row.region.is_some()).map(key).collect();
+    estimates.retain(|row| row.region.is_some() || !regional.contains(&key(row)));
 }
 
 /// An estimate as a row of CSV: each end of its interval also has a column of its own. With `--explain` there is a row
@@ -159,7 +168,7 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
 
 /// Prints a hint if nothing was fused.
 fn hint(estimates: &[EstimateRow]) {
-    if estimates.len() > 1 && estimates.iter().all(|row| row.n + row.stale < 2) {
+    if estimates.len() > 1 && estimates.iter().all(|row| is_automatic(row) && row.n + row.stale < 2) {
         eprintln!(
             "each of these estimates has one sensor: only gateways that have the same channel are fused by default. To fuse others, write \
              a [[fusion.group]] with their channels"

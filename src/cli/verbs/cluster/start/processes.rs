@@ -51,6 +51,7 @@ pub(super) async fn run(
     if let Err(error) = started {
         if !cluster.is_part_of_fleet() || !detach {
             process::stop(&nodes).await;
+            print_note("the gateways were stopped again; their data is kept");
         }
         return Err(error);
     }
