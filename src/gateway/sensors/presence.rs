@@ -69,6 +69,8 @@ pub(super) struct Presence {
     broker_back: Option<Mono>,
     /// The first review with a broker.
     started: Option<Mono>,
+    /// The number of suspended values at the last review.
+    suspended: Option<usize>,
 }
 
 impl Presence {
@@ -141,7 +143,10 @@ impl Presence {
             };
             readings.extend(reading.map(|reading| (channel.clone(), reading)));
         }
-        if readings.iter().any(|(_, reading)| reading.value.is_none()) {
+        // A value that stayed in the file after its suspension would be resumed at the next start, however old.
+        let suspended = Some(tracker.sensors_mut().filter(|(_, known)| !Held::is_not_stored(&known.held)).count());
+        let has_other_count = std::mem::replace(&mut self.suspended, suspended) != suspended;
+        if has_other_count || readings.iter().any(|(_, reading)| reading.value.is_none()) {
             tracker.mark_changed();
         }
         readings

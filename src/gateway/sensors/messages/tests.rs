@@ -266,6 +266,21 @@ async fn a_list_of_another_length_gives_no_values_under_old_names_even_after_a_r
 }
 
 #[tokio::test]
+async fn a_value_from_before_an_outage_that_has_ended_is_not_resumed_after_a_restart() {
+    let mut before = Reader::new();
+    before.expect(&[("tele/h/SENSOR", r#"{"T":33}"#, "h/t 33"), ("tele/h/LWT", "Offline", "h/t bad")]).await;
+    let during = before.feed.tracker().take_changed().unwrap();
+    before.expect(&[("tele/h/SENSOR", r#"{"T":22}"#, "h/t 22")]).await;
+    let after = before.feed.tracker().take_changed().unwrap();
+    for (stored, resumed) in [(during, "h/t 33"), (after, "")] {
+        let mut reader = Reader::new();
+        *reader.feed.tracker() =
+            Tracker::restore(serde_json::from_slice(&stored).unwrap(), Claims::default(), reader.feed.now());
+        reader.expect(&[(WAIT, "5", resumed)]).await;
+    }
+}
+
+#[tokio::test]
 async fn a_pick_by_a_field_follows_its_entry_and_one_by_position_fails() {
     let mut reader = Reader::new();
     let pick = |(path, channel): (&str, &str)| Pick { path: path.into(), channel: channel.into(), unit: String::new() };
