@@ -54,7 +54,10 @@ fn route_query(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, q
         return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::Query(query)) });
     }
     let mut onward = query.clone();
-    let link = match next_hop(topology, &query.to, &query.route, &query.avoid) {
+    // A link that we have asked to close would drop the query, so it is the last choice.
+    let released = topology.replication.gossip().released_peers(cx.now.mono);
+    let hop = |avoid: &[NodeId]| next_hop(topology, &query.to, &query.route, avoid);
+    let link = match hop(&[&query.avoid[..], &released].concat()).or_else(|| hop(&query.avoid)) {
         _ if query.route.len() + query.avoid.len() >= HOPS_MAX => None,
         Some(link) => {
             onward.route.push(me.clone());

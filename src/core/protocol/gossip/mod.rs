@@ -465,6 +465,11 @@ impl Gossip {
         self.push.shared_tree(now)
     }
 
+    /// The peers whose links we have asked to close.
+    pub(crate) fn released_peers(&self, now: Mono) -> Vec<NodeId> {
+        self.overlay.released_peers(now)
+    }
+
     /// Opens a repair with each peer, one after the other.
     pub(crate) fn repair_with_all(&mut self, cx: &Cx<'_>) {
         self.repair.start_with_all(cx);

@@ -203,6 +203,11 @@ impl Overlay {
         }
     }
 
+    /// The peers that have been sent RELEASE, and may still close their links.
+    pub(crate) fn released_peers(&self, now: Mono) -> Vec<NodeId> {
+        self.links.iter().filter(|(_, it)| it.requested_at > now).map(|(_, it)| it.node.clone()).collect()
+    }
+
     fn request_close(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.requested_at = cx.now.mono + REQUESTED_FOR;
