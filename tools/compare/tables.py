@@ -11,6 +11,7 @@ import random
 import socket
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -18,6 +19,10 @@ from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.insert(0, str(Path(__file__).parents[1]))
+from gateways import running  # noqa: E402
 
 SENSORS = [f"room{number // 5}/t{number % 5}" for number in range(50)]
 # A tenth of the sensors.
@@ -88,13 +93,10 @@ def started(program: str, folder: Path) -> Iterator[Gateway]:
             f'[node]\nid = "gw-1"\nlisten = "{free_address()}"\napi = "{api}"\ndata_dir = "{home}/data"\n'
             '[cluster]\nbootstrap = []\n[cluster.voters]\nmain = ["gw-1"]\n'
         )
-        with subprocess.Popen([program, "node", "--config", home / "node.toml"], stderr=subprocess.DEVNULL) as process:
-            try:
-                gateway = Gateway(program, home, api, process.pid)
-                gateway.run("wait")
-                yield gateway
-            finally:
-                process.terminate()
+        with running(program, home, "node", "--config", "node.toml") as process:
+            gateway = Gateway(program, home, api, process.pid)
+            gateway.run("wait")
+            yield gateway
 
 
 def measure_sensorctl(program: str, table: Path, start: datetime, exported_rows: int) -> Figures:
