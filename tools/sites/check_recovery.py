@@ -184,6 +184,8 @@ def main(bed: Fleet) -> None:
 
     hub.add_receiver(bed.folder / "before")
     is_notified(bed.folder / "before", "kiosk-1:freezer/temp", "ringing")
+    kiosk.sensorctl("put", "spare/temp", "77.5", "--ack", "disk")
+    shows(hub, "get kiosk-1:spare/temp --since 1h", "77.5")
     hub.sensorctl("backup", str(bed.folder / "fleet.ndjson"), "--all")
     kiosk.sensorctl("put", "freezer/temp", "-3", "--sigma", "0.1", "--ack", "disk")
     lose_disks(*hubs)
@@ -203,6 +205,8 @@ def main(bed: Fleet) -> None:
     shows(hub, "token ls", "grafana")
     shows(hub, "status", "ringing: freezer warm")
     shows(kiosk, "rules show", "freezer warm")
+    kiosk.sensorctl("history", "strike", "spare/temp", "--since", "1h", "--until", "1s", "--reason", "test")
+    shows(hub, "get kiosk-1:spare/temp --since 1h", "struck out by a correction")
     assert not page.sections, "the page has a section that is not run"
 
 

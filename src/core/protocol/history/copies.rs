@@ -315,7 +315,9 @@ impl History {
     /// after a start it is not yet known which are gone.
     pub(super) fn review_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
         let is_young = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
-        let is_sure = |chain: &Voter, copy: &Copy| !copy.is_recovered || !is_young || self.steady.has(&chain.node);
+        // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
+        let is_present = |node: &NodeId| self.steady.has(node) || self.is_guest(node);
+        let is_sure = |chain: &Voter, copy: &Copy| !copy.is_recovered || !is_young || is_present(&chain.node);
         let lost = self.copies.iter().filter(|(chain, copy)| self.has_begun && is_lost(chain) && is_sure(chain, copy));
         for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {
             self.on_covered(cx, &chain, self.heads.get(&chain).map(|head| head.covers).unwrap_or_default());

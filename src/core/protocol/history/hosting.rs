@@ -39,6 +39,10 @@ impl History {
     pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: Voter, mut chains: Chains) -> bool {
         let node = guest.node.clone();
         let is_new = self.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);
+        if is_new {
+            // A copy of its former store may be here.
+            self.members_due = cx.now.mono;
+        }
         chains.chains.retain(|chain| chain.node == node);
         self.on_chains(cx, &node, &chains);
         is_new
