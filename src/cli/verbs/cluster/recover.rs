@@ -144,6 +144,9 @@ impl Outcome {
             );
         } else if self.is_followed && others > 0 {
             eprintln!("the other gateways that have their disks then follow by themselves, with their history");
+            eprintln!(
+                "start each after the previous one has followed: a majority of them would go on as the old cluster"
+            );
             eprintln!("one that runs an older version needs `sensorctl join TOKEN --rejoin`");
         } else if others > 0 {
             eprintln!("then `sensorctl token gateway --uses {others} --for 7d` prints a line for the other gateways");
