@@ -1,6 +1,7 @@
 //! The readings of a table in memory, to compare stored ones with them.
 
 use std::cell::Cell;
+use std::num::NonZeroU32;
 
 use jiff::Timestamp;
 
@@ -31,7 +32,9 @@ struct Entry {
     /// See [`bits`].
     value: u64,
     /// See [`details`].
-    details: u64,
+    details: u32,
+    /// See [`unit_hash`].
+    unit: Option<NonZeroU32>,
 }
 
 /// How a stored row relates to a table.
@@ -65,7 +68,8 @@ impl Imported {
                 let reading = &row.reading;
                 let is_usable = reading.quality.is_usable(reading.note.as_deref());
                 let details = details(reading.value, reading.unit.as_deref(), reading.sigma, is_usable);
-                column.entries.push(Entry { time_ms: row.time_ms, value: bits(reading.value), details });
+                let unit = unit_hash(reading.value, reading.unit.as_deref());
+                column.entries.push(Entry { time_ms: row.time_ms, value: bits(reading.value), details, unit });
             }
             true
         })?;
@@ -93,8 +97,10 @@ impl Imported {
     pub(super) fn compare(&self, time_ms: i64, value: Option<f64>, row: &HistoryRow) -> Comparison {
         let Some(column) = self.0.get(row.channel.as_str()) else { return Comparison::Absent };
         let Column { declared, entries, .. } = column;
+        let unit = unit_hash(value, row.unit.as_deref());
+        let has_other_unit = |entry: &Entry| entry.unit.zip(unit).is_some_and(|(new, stored)| new != stored);
         match column.position(time_ms) {
-            Some(index) if entries[index].value == bits(value) => {
+            Some(index) if entries[index].value == bits(value) && !has_other_unit(&entries[index]) => {
                 let is_identical = row.count.is_none()
                     && *declared == Declared { interval_s: row.interval_s, kind: row.kind }
                     && entries[index].details == details(value, row.unit.as_deref(), row.sigma, arrived_usable(row));
@@ -137,8 +143,13 @@ fn bits(value: Option<f64>) -> u64 {
 }
 
 /// A hash of what a correction can change besides the value. The gateway fills in the unit of a reading without one.
-fn details(value: Option<f64>, unit: Option<&str>, sigma: Option<f64>, is_usable: bool) -> u64 {
-    hash((value.and(unit), bits(sigma), is_usable))
+fn details(value: Option<f64>, unit: Option<&str>, sigma: Option<f64>, is_usable: bool) -> u32 {
+    hash((value.and(unit), bits(sigma), is_usable)) as u32
+}
+
+/// A hash of the unit of a value, if there are both. The same number in another unit is another value.
+fn unit_hash(value: Option<f64>, unit: Option<&str>) -> Option<NonZeroU32> {
+    NonZeroU32::new(hash(value.and(unit)?) as u32 | 1)
 }
 
 /// Whether a stored reading is usable, or has only a mark of the gateway's diagnosis that writing it again leaves.

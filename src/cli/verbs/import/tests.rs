@@ -181,6 +181,8 @@ fn a_stored_reading_is_identical_only_if_writing_it_again_changes_nothing() {
         assert_eq!(found, Comparison::Same { index: 0, is_identical }, "{stored:?}");
     }
     assert_eq!(imported.compare(1_700_000_000_000, Some(2.5), &same()), Comparison::Different);
+    let in_another_unit = HistoryRow { unit: text("°C"), ..same() };
+    assert_eq!(imported.compare(1_700_000_000_000, Some(1.5), &in_another_unit), Comparison::Different);
 }
 
 fn line(row: &Row) -> Vec<u8> {
