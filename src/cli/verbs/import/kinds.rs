@@ -56,6 +56,14 @@ pub(super) fn apply(plan: &mut Plan, args: &[KindArg]) -> Result<(), CliError> {
             };
             return Err(CliError::usage(why).hint("write --kind COLUMN=KIND; --dry-run lists the columns"));
         }
+        let rising = meant.iter().filter(|it| column.is_none() && it.steps.fall.is_none());
+        let rising: Vec<&str> = rising.map(|it| it.column.as_str()).take(LISTED_MAX).collect();
+        if *kind != SeriesKind::Counter && !rising.is_empty() {
+            print_note(&format!(
+                "--kind also applies to columns that never fall: {}; add --kind COLUMN=counter for a meter's total",
+                rising.join(", ")
+            ));
+        }
         meant.into_iter().for_each(|planned| planned.declared.kind = Some(*kind));
     }
     Ok(())
@@ -69,8 +77,11 @@ pub(super) fn settle(plan: &mut Plan, by_rule: &BTreeSet<String>) -> Result<(), 
     let is_open = |planned: &&mut Planned| doubt(planned).is_some() && !by_rule.contains(&planned.channel);
     let open: Vec<&mut Planned> = plan.channels.iter_mut().filter(is_open).collect();
     let Some(first) = open.first() else { return Ok(()) };
-    let hint =
-        format!("add --kind \"{}=KIND\", or --kind KIND for all such columns. KIND is {MEANINGS}", first.channel);
+    let hint = format!(
+        "add --kind \"{}=KIND\", or --kind KIND for all columns that look like counters, also those that never fall. \
+         KIND is {MEANINGS}",
+        first.channel
+    );
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         let listed: Vec<String> = open.iter().take(LISTED_MAX).filter_map(|planned| doubt(planned)).collect();
         let more =
