@@ -238,6 +238,12 @@ pub(crate) fn find_times(header: &[String], requested: &[String], sample: &[Stri
         let date_time = all.iter().find(|i| !is_only(i, DATE) && !is_only(i, CLOCK));
         return Some(date_time.map_or(vec![date, clock], |date_time| vec![*date_time]));
     }
+    // An export has local times for spreadsheets beside its exact ones.
+    let is_local = |i: &usize| words(&header[*i]).split(' ').any(|word| word == "local");
+    let has_zone = |i: &usize| sample.get(*i).is_some_and(|cell| cell.parse::<jiff::Timestamp>().is_ok());
+    if let Some(exact) = all.iter().copied().find(has_zone).filter(|_| all.iter().any(is_local)) {
+        return Some(vec![exact]);
+    }
     let is_bare = |i: &usize| [DATE, CLOCK].iter().any(|of| of.contains(&&*words(&header[*i])));
     Some(vec![*all.iter().find(|i| !is_bare(i)).or(all.first())?])
 }
@@ -469,6 +475,13 @@ mod tests {
     fn found(header: &str) -> Option<Columns> {
         let header: Vec<Cow<'_, str>> = header.split(';').map(Into::into).collect();
         find(&header, &[])
+    }
+
+    #[test]
+    fn a_time_with_a_zone_is_preferred_to_a_local_one() {
+        let header = ["local_time", "time", "t"].map(str::to_owned);
+        let sample = ["2026-11-01 15:30:00", "2026-11-01T10:00:00.000Z", "1"].map(str::to_owned);
+        assert_eq!(find_times(&header, &[], &sample), Some(vec![1]));
     }
 
     #[test]
