@@ -255,7 +255,7 @@ impl<W: Write> Writer<W> {
                 "does not answer"
             }
         };
-        let copy = until.map_or("no copy of its history".to_owned(), |until| {
+        let copy = until.map_or("no copy of its history, unless the hub keeps one".to_owned(), |until| {
             format!("its history until {}", time::minute_at(until.as_millis()))
         });
         print_note(&format!("region {id} {why}; the file has {copy}"));
