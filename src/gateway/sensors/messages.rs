@@ -34,13 +34,16 @@ const TOPICS_MAX: usize = 64;
 /// Recent ids remembered per topic: fewer than a message counter needs to wrap around.
 const RECENT_IDS: usize = 32;
 
+/// Bounds of [`tolerated_wait`].
+pub(super) const TOLERATED_WAIT_MIN: Duration = Duration::from_secs(60);
+const TOLERATED_WAIT_MAX: Duration = Duration::from_secs(600);
 const REPEATED: &str = "the bridge has started, and repeats it from its cache";
 
 /// How a message has come.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Delivery<'a> {
-    /// Whether it may have waited at the broker for long.
-    pub is_late: bool,
+    /// The longest that it may have waited at the broker.
+    pub waited: Duration,
     /// The MQTT client that has sent it, if that is known.
     pub client: Option<&'a str>,
     /// Whether that client is a broker, which passes on the messages of others.
@@ -170,12 +173,13 @@ impl Messages {
         if let Err(why) = self.check_cache(&origin, &message.payload, &mut decoded, feed) {
             return feed.skip(topic, why);
         }
-        if delivery.is_late && !decoded.has_time {
-            mark_uncertain(&mut decoded, "it has waited at the broker, and has the time of its arrival");
+        if !decoded.has_time {
+            let late = decoded.values.iter_mut().filter(|value| delivery.waited > tolerated_wait(value));
+            mark_uncertain(late, "it has waited at the broker, and has the time of its arrival");
         }
         if self.has_returning_ids(&origin) {
             mark_uncertain(
-                &mut decoded,
+                &mut decoded.values,
                 "shared topic: several devices seem to differ in `id`; name that in `devices_by` of a profile",
             );
         }
@@ -308,7 +312,7 @@ impl Messages {
                 let tracker = feed.tracker();
                 let held = |value: &Measured| Some(tracker.get(&value.channel)?.held.as_ref()?.value);
                 decoded.skip(REPEATED, |value| value.reading.value.is_some() && held(value) == value.reading.value);
-                mark_uncertain(decoded, "its bridge has just started, and may have it from its cache");
+                mark_uncertain(&mut decoded.values, "its bridge has just started, and may have it from its cache");
             }
         }
         Ok(())
@@ -320,8 +324,14 @@ impl Messages {
     }
 }
 
-fn mark_uncertain(decoded: &mut Decoded, why: &str) {
-    for value in decoded.values.iter_mut().filter(|value| value.reading.quality.is_good()) {
+/// How long a value may wait and still take the time of its arrival. A slow sensor's time is no more exact than its
+/// interval, and a reboot must not leave it without a usable value until its next report.
+fn tolerated_wait(value: &Measured) -> Duration {
+    Duration::from_secs(value.reading.interval_s.map_or(0, u64::from)).clamp(TOLERATED_WAIT_MIN, TOLERATED_WAIT_MAX)
+}
+
+fn mark_uncertain<'a>(values: impl IntoIterator<Item = &'a mut Measured>, why: &str) {
+    for value in values.into_iter().filter(|value| value.reading.quality.is_good()) {
         value.reading.quality = Quality::Uncertain;
         value.reading.note = Some(why.to_owned());
     }

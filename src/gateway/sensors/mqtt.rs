@@ -14,7 +14,7 @@ use crate::formats::announced;
 use crate::formats::description::Identity;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
-use crate::sensors::messages::{Delivery, Messages};
+use crate::sensors::messages::{Delivery, Messages, TOLERATED_WAIT_MIN};
 use crate::sensors::presence::REVIEW_INTERVAL;
 use crate::sensors::state_file::StateFile;
 use sensorctl_core::id::NodeId;
@@ -26,8 +26,6 @@ const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A connection that lasts this long counts as stable.
 const STABLE: Duration = Duration::from_secs(10);
-/// After a longer disconnection, queued messages are not treated as current.
-const DISCONNECTED_MAX_MS: i64 = 60_000;
 /// The queue counts as drained after this long without a message, or at the latest after the second duration.
 const QUEUE_GAP: Duration = Duration::from_millis(500);
 const QUEUE_MAX: Duration = Duration::from_secs(30);
@@ -69,8 +67,8 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
                     file.write(&session).await;
                 }
                 let opened = Instant::now();
-                let is_late = link.is_resumed && feed.now().millis_after(connected_until) > DISCONNECTED_MAX_MS;
-                source.listen(&mut link, is_late).await;
+                let offline = Duration::from_millis(feed.now().millis_after(connected_until).max(0).unsigned_abs());
+                source.listen(&mut link, offline).await;
                 connected_until = feed.now();
                 if opened.elapsed() >= STABLE {
                     backoff.reset();
@@ -96,8 +94,9 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Subscribes, and reads until the connection ends. If `is_late`, the first messages have waited for long.
-    async fn listen(&mut self, link: &mut Subscriber, mut is_late: bool) {
+    /// Subscribes, and reads until the connection ends. The broker may have queued messages while we were `offline`.
+    async fn listen(&mut self, link: &mut Subscriber, offline: Duration) {
+        let mut is_late = link.is_resumed && offline > TOLERATED_WAIT_MIN;
         // Subscribe to announcements first, so that the first readings have their units.
         let is_extra = |filter: &&str| self.asks_for_units && !self.topics.iter().any(|own| own == filter);
         let mut unanswered: BTreeSet<&str> =
@@ -143,7 +142,8 @@ impl Source<'_> {
             for incoming in batch {
                 match incoming {
                     Incoming::Message(message, receipt) => {
-                        let delivery = Delivery { is_late: is_late && receipt.is_some(), ..Delivery::default() };
+                        let waited = if is_late && receipt.is_some() { offline } else { Duration::ZERO };
+                        let delivery = Delivery { waited, ..Delivery::default() };
                         self.messages.take(&message, delivery, self.feed).await;
                         receipts.extend(receipt);
                     }

@@ -169,14 +169,14 @@ impl Shared {
 
     async fn take(&self, topic: String, payload: &[u8], age: Age, delivery: Delivery<'_>) {
         let message = IncomingMessage { topic, payload: payload.to_vec(), is_retained: age == Age::Retained };
-        let delivery = Delivery { is_late: age == Age::Queued, ..delivery };
+        let delivery = if age == Age::Queued { Delivery { waited: Duration::MAX, ..delivery } } else { delivery };
         self.messages.lock().await.take(&message, delivery, &self.feed).await;
     }
 }
 
 impl Client {
     fn delivery<'a>(&self, name: &'a str) -> Delivery<'a> {
-        Delivery { is_late: false, client: Some(name), is_relayed: self.replay.is_some() }
+        Delivery { waited: Duration::ZERO, client: Some(name), is_relayed: self.replay.is_some() }
     }
 
     /// Reads the first packet, and lets the client in if it may write.

@@ -139,8 +139,17 @@ async fn a_retained_message_is_no_reading_and_may_call_a_device_offline() {
 
 #[tokio::test]
 async fn a_message_that_has_waited_is_uncertain_unless_it_has_a_time() {
-    let mut reader = Reader { delivery: Delivery { is_late: true, ..Delivery::default() }, ..Reader::new() };
+    let mut reader =
+        Reader { delivery: Delivery { waited: Duration::from_secs(61), ..Delivery::default() }, ..Reader::new() };
     reader.expect(&[("m", "1", "m uncertain"), ("m", r#"{"a":1,"time":"2024-01-01T00:00:00Z"}"#, "m/a 1")]).await;
+}
+
+#[tokio::test]
+async fn a_slow_sensor_is_good_after_a_reboot_and_uncertain_after_a_long_outage() {
+    for (waited_s, expected) in [(180, "a/t 9"), (601, "a/t uncertain")] {
+        let delivery = Delivery { waited: Duration::from_secs(waited_s), ..Delivery::default() };
+        Reader { delivery, ..Reader::new() }.expect(&[("zigbee2mqtt/a", r#"{"t":9}"#, expected)]).await;
+    }
 }
 
 #[tokio::test]
