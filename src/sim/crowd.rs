@@ -471,6 +471,8 @@ fn keep(member: &mut Gateway, record: Record) {
 
 #[cfg(test)]
 mod probe_tests;
+#[cfg(test)]
+mod rules_tests;
 
 #[cfg(test)]
 mod tests {

@@ -2,12 +2,13 @@
 //! regions publish.
 
 use crate::consensus;
+use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
 use crate::hierarchy;
 use crate::hierarchy::Hierarchy;
-use crate::id::{GroupId, Index, LinkId, NodeId, RegionId, Voter};
+use crate::id::{GroupId, Hash, Index, LinkId, NodeId, RegionId, Voter};
 use crate::ledger::document::Document;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, RelayMessage};
@@ -121,12 +122,23 @@ impl Node {
                 let current = self.hierarchy.as_ref().map(|hierarchy| hierarchy.group().newest());
                 self.archive.fetch(cx, content, hash, current, from);
             }
-            consensus::Fact::FetchRules { hash, from } => self.archive.fetch_rules(cx, hash, from),
+            consensus::Fact::FetchRules { hash, from } => self.fetch_top_rules(cx, hash, from),
             consensus::Fact::WantCheckpoint => self.propose_global(cx),
             consensus::Fact::Committed { position, document } => self.on_global_committed(cx, position, &document),
             consensus::Fact::LeadershipChanged => self.on_top_leadership(cx),
             consensus::Fact::ReadReady { request, latest } => cx.reply(request, Reply::Latest { latest }),
             consensus::Fact::ReadFailed { request } => cx.refuse(request, RefusedCommand::Deposed),
+        }
+    }
+
+    /// Fetches the rules of a global document. Without a link to the proposer, they come through our region's leader,
+    /// which has relayed the proposal and fetches them too (N5).
+    fn fetch_top_rules(&mut self, cx: &mut Cx<'_>, hash: Hash, from: NodeId) {
+        let is_linked = |node: &NodeId| self.sessions.link_of(node).is_some();
+        let leader = self.region.group().and_then(Group::leader);
+        match leader.filter(|leader| is_linked(leader) && !is_linked(&from)) {
+            Some(leader) => self.archive.fetch_rules_through(cx, hash, leader.clone(), from),
+            None => self.archive.fetch_rules(cx, hash, from),
         }
     }
 

@@ -98,7 +98,13 @@ impl Archive {
         let key = (Content::Document, hash);
         if !self.fetches.contains_key(&key) && !self.cache.contains(key) {
             self.fetch(cx, Content::Document, hash, Some(base), source);
-            self.fetches.get_mut(&key).into_iter().for_each(|fetch| fetch.fallback = Some(leader.clone()));
+            self.set_fallback(key, leader);
+        }
+    }
+
+    pub(super) fn set_fallback(&mut self, key: Key, fallback: NodeId) {
+        if let Some(fetch) = self.fetches.get_mut(&key) {
+            fetch.fallback = Some(fallback);
         }
     }
 

@@ -22,6 +22,15 @@ impl Archive {
         self.begin_fetch(cx, (Content::Body, hash), base, from, Some(FETCH_TIMEOUT));
     }
 
+    /// Asks `source` for a set that may not have reached it yet, and falls back to `holder`.
+    pub(crate) fn fetch_rules_through(&mut self, cx: &mut Cx<'_>, hash: Hash, source: NodeId, holder: NodeId) {
+        let key = (Content::Body, hash);
+        if !self.fetches.contains_key(&key) {
+            self.fetch_rules(cx, hash, source);
+            self.set_fallback(key, holder);
+        }
+    }
+
     /// Puts the body of a set that this node is about to propose into memory.
     pub(crate) fn cache_rules(&mut self, set: &RuleSet) {
         if let Some(body) = &set.body {
