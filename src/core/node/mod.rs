@@ -70,7 +70,7 @@ use crate::history::History;
 use crate::hlc::Hlc;
 use crate::id::{ClusterId, LinkId, NodeId, PersistSeq, Voter};
 use crate::ledger::body::Body;
-use crate::message::{AccessMessage, Message, SessionMessage};
+use crate::message::{AccessMessage, GossipMessage, Message, SessionMessage};
 use crate::metering::Metering;
 use crate::notice::Notice;
 use crate::params::Params;
@@ -468,6 +468,8 @@ impl Node {
                     self.archive.on_message(cx, &from, message, &self.sessions.peers());
                 }
             }
+            // A link that a query uses is not given up (Q2).
+            Message::Gossip(GossipMessage::Release(_)) if self.queries.is_in_use(link, cx.now.mono) => {}
             Message::Gossip(mut message) if self.accept_message(cx, link, is_in_use, kind) => {
                 if self.access.is_outpost_on(link) {
                     self.verify_entries(cx, link, &mut message);

@@ -44,6 +44,7 @@ pub(super) fn on_message(
         let why = format!("{} is too large, or an outpost sent it in another's name", message.type_name());
         return cx.notice(Notice::Rejected { link, why });
     }
+    queries.on_used(link, cx.now.mono);
     route(cx, topology, queries, message);
 }
 

@@ -4,11 +4,13 @@
 //! one such frame at most (Q3). Which link a query takes is decided by the node.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::id::LinkId;
 use crate::message::QueryMessage;
 use crate::message::query::{Ask, Outcome};
+use crate::time::Mono;
 use crate::vec_map::VecMap;
 
 /// Longest body of a request, and longest part of an answer before it is compressed, in bytes.
@@ -20,10 +22,16 @@ const HEAD_BYTES_MAX: usize = 20 * 1024;
 /// Queue limit per link.
 const WAITING_MAX: usize = 512;
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// For this long after a query or an answer, a link is likely to carry the reply.
+const IN_USE_FOR: Duration = Duration::from_secs(15);
 
-/// The queues of all links that have a frame under way.
 #[derive(Default)]
-pub(crate) struct Queries(VecMap<LinkId, Queue>);
+pub(crate) struct Queries {
+    /// The queues of all links that have a frame under way.
+    queues: VecMap<LinkId, Queue>,
+    /// When each link last carried a query or an answer, in either direction.
+    used: VecMap<LinkId, Mono>,
+}
 
 #[derive(Default)]
 struct Queue {
@@ -36,18 +44,19 @@ impl Queries {
     pub(crate) fn has_room(&self, link: LinkId, message: &QueryMessage) -> bool {
         let fits =
             |queue: &Queue| queue.waiting.len() < WAITING_MAX && queue.bytes + bytes(message) <= WAITING_BYTES_MAX;
-        self.0.get(&link).is_none_or(fits)
+        self.queues.get(&link).is_none_or(fits)
     }
 
     /// Sends a message, now or after those that wait.
     pub(crate) fn send(&mut self, cx: &mut Cx<'_>, link: LinkId, message: QueryMessage) {
-        match self.0.get_mut(&link) {
+        self.on_used(link, cx.now.mono);
+        match self.queues.get_mut(&link) {
             Some(queue) => {
                 queue.bytes += bytes(&message);
                 queue.waiting.push_back(message);
             }
             None => {
-                self.0.insert(link, Queue::default());
+                self.queues.insert(link, Queue::default());
                 cx.send_then_notify(link, message);
             }
         }
@@ -55,19 +64,29 @@ impl Queries {
 
     /// The network has taken what was sent on this link.
     pub(crate) fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
-        let Some(queue) = self.0.get_mut(&link) else { return };
+        let Some(queue) = self.queues.get_mut(&link) else { return };
         match queue.waiting.pop_front() {
             Some(message) => {
                 queue.bytes -= bytes(&message);
                 cx.send_then_notify(link, message);
             }
-            None => drop(self.0.remove(&link)),
+            None => drop(self.queues.remove(&link)),
         }
     }
 
     /// Drops what waits for a link. The requesters time out.
     pub(crate) fn on_link_down(&mut self, link: LinkId) {
-        self.0.remove(&link);
+        self.queues.remove(&link);
+        self.used.remove(&link);
+    }
+
+    pub(crate) fn on_used(&mut self, link: LinkId, now: Mono) {
+        self.used.insert(link, now);
+    }
+
+    /// Whether closing the link might drop a query or its answer.
+    pub(crate) fn is_in_use(&self, link: LinkId, now: Mono) -> bool {
+        self.used.get(&link).is_some_and(|used| now < *used + IN_USE_FOR)
     }
 }
 

@@ -48,6 +48,28 @@ fn without_a_direct_link_a_query_and_its_answer_pass_a_third_gateway() {
 }
 
 #[test]
+fn a_link_is_not_released_while_an_answer_may_come() {
+    for (from, to) in [(0, 1), (1, 0)] {
+        let mut world = World::new(&THREE);
+        (4..=12).for_each(|n| world.start(&format!("gw-{n}"), &THREE, n));
+        world.pass(SECONDS(20));
+        let peers = world.nodes["gw-12"].sessions.peers();
+        let ends = ["gw-12", peers.iter().map(NodeId::as_str).find(|peer| !THREE.contains(peer)).unwrap()];
+        let link = world.nodes[ends[0]].sessions.link_of(&name(ends[1])).unwrap();
+        let survives_release = |world: &mut World| {
+            let message = GossipMessage::Release(crate::message::gossip::Release {}).into();
+            world.perform(ends[0], Effect::Send { link, message, notify: false });
+            world.drain();
+            world.nodes[ends[0]].sessions.link_of(&name(ends[1])) == Some(link)
+        };
+        send(&mut world, ends[from], QueryMessage::Query(query(ends[to], Vec::new())));
+        assert!(survives_release(&mut world));
+        world.pass(SECONDS(15));
+        assert!(!survives_release(&mut world));
+    }
+}
+
+#[test]
 fn a_query_to_which_no_link_leads_fails_at_once() {
     let mut world = three();
     world.kill("gw-3");
