@@ -58,6 +58,8 @@ pub(super) struct Week {
     /// The last time of a fault that excuses duplicates: any but an orderly restart.
     pub disturbed: u64,
     duty_down_until: u64,
+    /// Whether that outage includes the manager, so that nothing reaches anybody outside office hours.
+    is_manager_down_too: bool,
     /// The downtime of each gracefully stopped gateway, until it restarts.
     stopped: BTreeMap<usize, u64>,
     /// The gateways whose scheduled shutdown has begun, until they restart.

@@ -60,6 +60,7 @@ impl Cluster {
         if rng.chance(CHANCE) && self.week.duty_down_until < now {
             self.trace.remark(now, "sim", format_args!("the receiver is down for {} s", span / SECOND));
             self.week.duty_down_until = now + span;
+            self.week.is_manager_down_too = span.is_multiple_of(2);
             self.note_change();
             self.lasting(Undo::Nothing, span);
         }

@@ -57,7 +57,8 @@ impl Cluster {
     }
 
     fn is_down(&self, receiver: &str) -> bool {
-        receiver == DUTY && self.queue.now() <= self.week.duty_down_until
+        let is_affected = receiver == DUTY || (receiver == MANAGER && self.week.is_manager_down_too);
+        is_affected && self.queue.now() <= self.week.duty_down_until
     }
 
     /// Tells a gateway whether the office is closed, as its driver would.
