@@ -218,9 +218,10 @@ mod tests {
         let mut other = rcgen::CertificateParams::default();
         other.distinguished_name.push(rcgen::DnType::CommonName, "another authority");
         fs::write(&path, pem(other.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der())).unwrap();
-        let refused = WebClient::default().get(&send).await.unwrap_err().why;
+        let client = WebClient::default();
+        let refused = client.get(&send).await.unwrap_err().why;
         assert!(refused.contains("certificate in ca_file") && !refused.contains("ring"), "{refused}");
         fs::write(&path, own).unwrap();
-        assert_eq!(WebClient::default().get(&send).await, Ok(()));
+        assert_eq!(client.get(&send).await, Ok(()), "the file is read again");
     }
 }

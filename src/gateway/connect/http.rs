@@ -9,7 +9,7 @@ use reqwest::{Client, Proxy, Url};
 use rustls::RootCertStore;
 
 use crate::text::chain;
-use crate::tls::{ca_file, pinned};
+use crate::tls::{ca_file, verifier};
 
 /// The scheme of URLs that use TLS.
 const SECURE: &str = "https:";
@@ -38,7 +38,7 @@ pub fn client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, Cli
 /// Like [`client`], through an HTTP proxy unless `proxy` is empty. Loopback and link-local requests bypass the proxy.
 pub(crate) fn client_through(proxy: &str, url: &str, ca_file: &str, timeout: Duration) -> Result<Client, ClientError> {
     let tls = if url.trim_start().get(..SECURE.len()).is_some_and(|start| start.eq_ignore_ascii_case(SECURE)) {
-        ca_file::client_config((!ca_file.is_empty()).then_some(Path::new(ca_file)))?
+        verifier::client_config((!ca_file.is_empty()).then_some(Path::new(ca_file)))?
     } else {
         // A machine may have no authorities at all, and needs none for plain HTTP.
         ca_file::trusting(RootCertStore::empty())
@@ -51,7 +51,7 @@ pub(crate) fn device_client(url: &str, ca_file: &str, timeout: Duration) -> Resu
     if ca_file.is_empty() {
         client(url, "", timeout)
     } else {
-        build(pinned::client_config(Path::new(ca_file))?, "", timeout)
+        build(verifier::device_config(Path::new(ca_file))?, "", timeout)
     }
 }
 

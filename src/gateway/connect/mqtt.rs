@@ -18,7 +18,8 @@ use tokio::time::timeout;
 use crate::config::credentials::{SecretError, SecretFormat};
 use crate::config::mqtt::Broker;
 use crate::text::chain;
-use crate::tls::ca_file::{TrustError, client_config, explain};
+use crate::tls::ca_file::{TrustError, explain};
+use crate::tls::verifier::client_config;
 use sensorctl_runtime::task;
 
 pub(crate) use subscriber::{Incoming, Receipt, Subscriber};

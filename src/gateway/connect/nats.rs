@@ -18,7 +18,8 @@ use tokio::time::timeout;
 
 use crate::config::credentials::SecretError;
 use crate::connect::login::Login;
-use crate::tls::ca_file::{TrustError, client_config, explain};
+use crate::tls::ca_file::{TrustError, explain};
+use crate::tls::verifier::client_config;
 
 /// Timeouts for connecting, and for publishing one batch.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,7 +9,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::tls::ca_file::{client_config, explain};
+use crate::tls::ca_file::explain;
+use crate::tls::verifier::client_config;
 
 /// Characters of an error response that are quoted.
 const EXCERPT_MAX: usize = 300;

@@ -57,22 +57,6 @@ pub enum TrustError {
     NoAuthorities,
 }
 
-/// TLS settings of a client that trusts the authorities in `ca_file` alone, or else those of this machine.
-///
-/// # Errors
-/// If the file is wrong, or this machine trusts no authority.
-pub(crate) fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, TrustError> {
-    let mut store = RootCertStore::empty();
-    store.add_parsable_certificates(match ca_file {
-        Some(file) => read(file)?,
-        None => rustls_native_certs::load_native_certs().certs,
-    });
-    if store.is_empty() {
-        return Err(TrustError::NoAuthorities);
-    }
-    Ok(trusting(store))
-}
-
 /// TLS settings of a client that trusts these authorities.
 pub fn trusting(authorities: RootCertStore) -> ClientConfig {
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();

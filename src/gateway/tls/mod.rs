@@ -3,7 +3,7 @@
 pub mod by_key;
 pub mod ca_file;
 pub mod certificate;
-pub(crate) mod pinned;
+pub(crate) mod verifier;
 
 use rustls::crypto::{CryptoProvider, ring};
 use std::sync::Arc;
