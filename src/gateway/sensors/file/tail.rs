@@ -30,6 +30,8 @@ pub(super) struct Tail<'a> {
     /// The pending durability check.
     sync_request: Option<SyncRequest>,
     requested_at: Instant,
+    /// Whether lines were read that no check covers yet.
+    has_unchecked: bool,
     /// Whether the file was missing at the last poll.
     was_gone: bool,
 }
@@ -56,6 +58,7 @@ impl<'a> Tail<'a> {
             files: VecDeque::new(),
             sync_request: None,
             requested_at: Instant::now(),
+            has_unchecked: false,
             was_gone: false,
         }
     }
@@ -176,11 +179,12 @@ impl<'a> Tail<'a> {
         let _ = task::spawn_blocking(write).await;
     }
 
-    /// Periodically checks whether the readings are durable, so that the next run need not reread them. The check
-    /// follows a read, since a node with nothing new to write would not reply.
+    /// Periodically checks whether the readings are durable, so that the next run need not reread them. That would
+    /// bring back a channel that was forgotten meanwhile.
     async fn poll_disk(&mut self, has_new_data: bool) {
+        self.has_unchecked |= has_new_data;
         let Some(request) = &mut self.sync_request else {
-            if has_new_data
+            if self.has_unchecked
                 && let Some(reading) = self.files.front()
                 && self.requested_at.elapsed() >= self.positions.interval()
             {
@@ -188,6 +192,7 @@ impl<'a> Tail<'a> {
                 let position = reading.position;
                 let offset = reading.whole();
                 self.requested_at = Instant::now();
+                self.has_unchecked = false;
                 self.sync_request = Some(SyncRequest { id, position, offset, answer: self.feed.request_sync().await });
             }
             return;
@@ -199,6 +204,7 @@ impl<'a> Tail<'a> {
         let Some(SyncRequest { id, position, offset, .. }) = self.sync_request.take() else { return };
         let mut positions = self.positions.of(self.name);
         if !is_persisted {
+            self.has_unchecked = true;
             return;
         }
         let Some(reached) = positions.iter().rposition(|saved_position| saved_position.id == id) else { return };
