@@ -83,7 +83,9 @@ impl Alarms {
     pub(crate) fn has_unheard(&self, now: Wall) -> bool {
         self.alarms.iter().filter(|alarm| alarm.state == State::Ringing && !alarm.silenced).any(|alarm| {
             let failed: Vec<&String> = undelivered(alarm, now).map(|(to, _)| to).collect();
-            !failed.is_empty() && !alarm.told.iter().any(|(to, it)| it.is_known() && !failed.contains(&to))
+            // A merge may have brought the receipt of an earlier alarm, whose end the receiver has got since.
+            let knows = |it: &Delivery| it.news > 0 || it.at >= Some(alarm.since);
+            !failed.is_empty() && !alarm.told.iter().any(|(to, it)| knows(it) && !failed.contains(&to))
         })
     }
 
