@@ -255,7 +255,7 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
                 last_heard: topology.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
                 clock_offset_ms: topology.replication.clock_offset_of(now, node),
                 holds: topology.group().and_then(|group| group.holds(node)),
-                ails: topology.replication.problems_of(node),
+                ails: topology.replica().problems_of(node),
             }
         })
         .collect()

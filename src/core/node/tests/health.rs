@@ -45,7 +45,12 @@ fn a_restart_clears_health_problems() {
     world.kill("gw-1");
     let voters = BTreeMap::from([(RegionId::new("main").unwrap(), THREE.map(name).to_vec())]);
     world.restart_in("gw-1", "main", &voters);
-    world.run_until(SECONDS(20), |w| !ails(w, "gw-1", "gw-1").is_empty());
+    let has_entry = |w: &World, node: &str| {
+        w.nodes[node].replica().system::<system::Health>(&name("gw-1")).is_some_and(|it| !it.reasons.is_empty())
+    };
+    world.run_until(SECONDS(20), |w| has_entry(w, "gw-1"));
+    assert!(["gw-1", "gw-3"].iter().all(|node| ails(&world, node, "gw-1").is_empty()));
+    // Older versions show the entry until it is replaced.
     report(&mut world, &[]);
-    world.run_until(SECONDS(5), |w| ails(w, "gw-3", "gw-1").is_empty());
+    world.run_until(SECONDS(5), |w| !has_entry(w, "gw-3"));
 }

@@ -14,7 +14,7 @@ use crate::alarm::rule::{Checked, When};
 use crate::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::id::{NodeId, RegionId};
 use crate::ledger::rules_report::RulesReport;
-use crate::system::{Health, UplinkReport};
+use crate::system::UplinkReport;
 use crate::time::{Mono, Now, Wall};
 use crate::view::Liveness;
 
@@ -438,7 +438,7 @@ impl Survey<'_> {
         let (Some((Status::Present, _)), Some(info)) = (self.result.gateways.get(node), inputs.info(node)) else {
             return;
         };
-        let mut problems = inputs.replica.system::<Health>(node).unwrap_or_default().reasons;
+        let mut problems = inputs.replica.problems_of(node);
         let receivers = inputs.replica.system::<ReceiverStates>(node).unwrap_or_default();
         let mut failing = receivers.unreachable().peekable();
         let is_failing = failing.peek().is_some();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::id::NodeId;
+use crate::replica::Replica;
 use crate::replication::Replication;
 use crate::state::entry::{Key, Value};
 use crate::system;
@@ -14,6 +15,16 @@ const REASONS_MAX: usize = 16;
 const REASON_LENGTH_MAX: usize = 400;
 /// If only numbers have changed, such as how long a disk has been silent, they are published again after this time.
 const NUMBERS_REFRESH: Duration = Duration::from_secs(60);
+
+impl Replica {
+    /// The problems that a node has reported since its last start.
+    pub(crate) fn problems_of(&self, node: &NodeId) -> Vec<String> {
+        let start = self.member(node).map(|info| info.start);
+        let entry = self.get(&Key::new(node.clone(), system::channel(system::HEALTH)));
+        let current = entry.filter(|entry| Some(entry.stamp) >= start);
+        current.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default().reasons
+    }
+}
 
 impl Replication {
     /// Publishes this node's problems, if they have changed.
@@ -26,17 +37,11 @@ impl Replication {
         let published = stored.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default().reasons;
         let is_fresh =
             stored.is_some_and(|entry| cx.now.wall.millis_after(entry.stamp.wall()) < as_millis(NUMBERS_REFRESH));
-        if published == reasons || (is_fresh && without_numbers(&published) == without_numbers(&reasons)) {
+        let is_same = published == reasons || (is_fresh && without_numbers(&published) == without_numbers(&reasons));
+        if is_same && self.replica.problems_of(&self.me.node) == published {
             return;
         }
         self.publish(cx, key.channel, Value::of(&Health { reasons }));
-    }
-
-    /// The problems that a node last reported.
-    pub(crate) fn problems_of(&self, node: &NodeId) -> Vec<String> {
-        let key = Key::new(node.clone(), system::channel(system::HEALTH));
-        let health = self.replica.get(&key).and_then(|entry| entry.value.read::<Health>().ok());
-        health.unwrap_or_default().reasons
     }
 }
 

@@ -138,6 +138,21 @@ fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
 }
 
 #[test]
+fn a_problem_from_before_a_restart_fires_only_if_it_is_reported_again() {
+    let mut fleet = Fleet::with(FLAT, gateways(When::Unhealthy), |params| params.retain = SECONDS(3600));
+    let node = if fleet.world.leader().unwrap() == "gw-2" { "gw-3" } else { "gw-2" };
+    let report = |fleet: &mut Fleet| {
+        fleet.world.queue.push_back((node.into(), Event::Ailing { reasons: vec!["source mq fails".into()] }));
+        fleet.world.drain();
+    };
+    report(&mut fleet);
+    fleet.restart(node);
+    assert_eq!(fleet.states(20), []);
+    report(&mut fleet);
+    assert_eq!(fleet.states(5), [State::Ringing]);
+}
+
+#[test]
 fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
     let of = |group: &str| Rule { sensor: None, group: Some(group.into()), quantity: Some("temp".into()), ..warm() };
     let disagree = Rule { above: None, when: Some(When::Disagree), ..of("main") };
