@@ -26,7 +26,7 @@ use crate::time::Mono;
 use crate::vec_map::VecMap;
 
 use breaks::Breaks;
-use refusals::Refusals;
+use refusals::{FOLLOWS_WITHIN, Refusals};
 
 /// A peer on a link that is ready for use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -466,7 +466,9 @@ impl Sessions {
                 self.facts.push(Fact::Outdone { theirs });
             }
             if is_namesake || dialed.is_some() {
-                self.refusals.note(cx.now.mono, hello.node.clone(), format!("refuses {}: {why}", hello.addr));
+                let may_follow = is_namesake && code == ErrorCode::Cluster && hello.restore() != self.restore;
+                let grace = if may_follow { FOLLOWS_WITHIN } else { Duration::ZERO };
+                self.refusals.note(cx.now.mono, hello.node.clone(), format!("refuses {}: {why}", hello.addr), grace);
             }
             return self.refuse(cx, link, code, why);
         }

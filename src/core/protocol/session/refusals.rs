@@ -8,6 +8,8 @@ use crate::time::Mono;
 
 /// A refusal counts as present for this long. A lost gateway is dialed again at least every ten seconds.
 const REPORTED_FOR: Duration = Duration::from_secs(45);
+/// The gateways of a cluster that was restored follow within this time. Until then their refusals are no problem.
+pub(super) const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
 /// Maximum number of stored refusals. Further ones are only logged.
 const REMEMBERED_MAX: usize = 16;
 
@@ -16,7 +18,15 @@ const REMEMBERED_MAX: usize = 16;
 pub(super) struct Refusals {
     logged: BTreeSet<(NodeId, StoreId)>,
     /// Refusals that an operator must fix, by peer name.
-    recent: BTreeMap<NodeId, (Mono, String)>,
+    recent: BTreeMap<NodeId, Refusal>,
+}
+
+#[derive(Debug)]
+struct Refusal {
+    last: Mono,
+    /// It is reported once it has happened at this time or later.
+    counts_from: Mono,
+    why: String,
 }
 
 impl Refusals {
@@ -25,11 +35,12 @@ impl Refusals {
         self.logged.insert(peer)
     }
 
-    /// Records a mutual refusal that lasts until an operator fixes it.
-    pub(super) fn note(&mut self, now: Mono, peer: NodeId, why: String) {
-        self.recent.retain(|_, (at, _)| now.since(*at) < REPORTED_FOR);
+    /// Records a mutual refusal. If it still happens after the time of `grace`, it lasts until an operator fixes it.
+    pub(super) fn note(&mut self, now: Mono, peer: NodeId, why: String, grace: Duration) {
+        self.recent.retain(|_, it| now.since(it.last) < REPORTED_FOR);
         if self.recent.len() < REMEMBERED_MAX || self.recent.contains_key(&peer) {
-            self.recent.insert(peer, (now, why));
+            let counts_from = self.recent.get(&peer).map_or(now + grace, |it| it.counts_from);
+            self.recent.insert(peer, Refusal { last: now, counts_from, why });
         }
     }
 
@@ -40,12 +51,27 @@ impl Refusals {
 
     /// What was refused lately, and why.
     pub(super) fn recent(&self, now: Mono) -> Vec<String> {
-        let fresh = self.recent.values().filter(|(at, _)| now.since(*at) < REPORTED_FOR);
-        fresh.map(|(_, why)| why.clone()).collect()
+        let fresh = self.recent.values().filter(|it| it.counts_from <= it.last && now.since(it.last) < REPORTED_FOR);
+        fresh.map(|it| it.why.clone()).collect()
     }
 
     /// This store now belongs to another cluster, so all refusals must be re-evaluated.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_with_a_grace_time_is_reported_only_if_it_goes_on() {
+        let at = |seconds: u64| Mono::from_micros(seconds * 1_000_000);
+        let mut refusals = Refusals::default();
+        for (second, reported) in [(100, 0), (110, 0), (130, 1)] {
+            refusals.note(at(second), NodeId::new("shop-1").unwrap(), "another cluster".to_owned(), FOLLOWS_WITHIN);
+            assert_eq!(refusals.recent(at(second + 25)).len(), reported, "after {second} s");
+        }
     }
 }
