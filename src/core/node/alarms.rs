@@ -294,7 +294,12 @@ impl Cluster for ClusterState<'_> {
             listed.find(|(_, voters)| voters.iter().any(|voter| voter.node == *node)).map(|(region, _)| region);
         let roster = self.topology.access.roster();
         let admitted = || roster.keys_of(node).find_map(|key| roster.gateway(&key)?.region.as_ref());
-        voting.or_else(admitted).is_some_and(|region| *region != self.topology.params.region)
+        let region = voting.or_else(admitted).cloned().or_else(|| self.topology.restored_region_of(node));
+        region.is_some_and(|region| region != self.topology.params.region)
+    }
+
+    fn is_restored_here(&self, node: &NodeId) -> bool {
+        self.topology.restored_region_of(node).is_some_and(|region| region == self.topology.params.region)
     }
 
     fn epoch_of(&self, region: &RegionId) -> u64 {

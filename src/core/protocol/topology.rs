@@ -285,6 +285,15 @@ impl<'a> Topology<'a> {
         known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
     }
 
+    /// The region of a gateway that has not run since a restore, and whose readings have come from the backup.
+    pub(crate) fn restored_region_of(&self, node: &NodeId) -> Option<RegionId> {
+        if self.replication.info_of(node).is_some() {
+            return None;
+        }
+        let newest = self.replica().newest_of(node)?.wall();
+        self.region_of(&self.access.roster().last_restore().filter(|restore| newest < restore.at)?.by)
+    }
+
     /// The regions that only the roster knows, with their gateways: after a restore, sites that have not joined again.
     pub(crate) fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
         let mut absent: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();

@@ -57,6 +57,8 @@ pub(crate) trait Cluster {
     fn liveness(&self, node: &NodeId) -> Option<Liveness>;
     /// Whether a gateway is known to be of another region.
     fn is_remote(&self, node: &NodeId) -> bool;
+    /// Whether a gateway is known only by its readings in the backup from which this region was restored.
+    fn is_restored_here(&self, node: &NodeId) -> bool;
     /// The epoch of a region by the newest global document.
     fn epoch_of(&self, region: &RegionId) -> u64;
     /// The gateways to which this one has a link, and when each was last heard on it.

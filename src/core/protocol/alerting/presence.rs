@@ -229,7 +229,8 @@ impl Survey<'_> {
             }
         }
         let roster = inputs.roster.members();
-        let admitted = roster.iter().filter(|(_, region)| region.map_or(!inputs.has_other_regions, |it| it == home));
+        let is_here = |node| !inputs.has_other_regions || inputs.cluster.is_restored_here(node);
+        let admitted = roster.iter().filter(|(node, region)| region.map_or_else(|| is_here(node), |it| it == home));
         members.extend(admitted.map(|(node, _)| (*node).clone()));
         members.extend(inputs.local_members().cloned());
         members.extend(regions.get(home).into_iter().flat_map(|it| &it.voters).map(|voter| voter.node.clone()));
