@@ -6,8 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use crate::alarm::limit_units;
-use crate::alarm::look::{Findings, Scene, add_expired, excursions, look};
+use crate::alarm::look::{ARCHIVE_AGE, Findings, Scene, add_expired, excursions, look_with_units};
 use crate::alarm::rule::Checked;
 use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
 use crate::fusion::params::Rules;
@@ -208,18 +207,17 @@ impl fmt::Debug for Sights {
 
 impl Sights {
     fn evaluate(self) -> Looked {
+        let unless_archive =
+            |entry: &Entry| entry.value.reading().filter(|it| entry.stamp.wall() - ARCHIVE_AGE <= it.time);
         let read = |entries: &[(Key, Entry)]| -> Vec<_> {
-            entries.iter().filter_map(|(key, entry)| Some((key.clone(), entry.value.reading()?))).collect()
+            entries.iter().filter_map(|(key, entry)| Some((key.clone(), unless_archive(entry)?))).collect()
         };
         let readings = read(&self.entries);
         let before = read(&self.before);
         let Self { at, region, fusion: rules, gateways, regions, .. } = &self;
         let scene = Scene { at: *at, region, rules, readings: &readings, gateways, regions };
         let mut rules = self.rules.to_vec();
-        let mut found = look(&rules, &scene);
-        if limit_units::fix(&mut rules, &found) {
-            found = look(&rules, &scene);
-        }
+        let mut found = look_with_units(&mut rules, &scene);
         if !self.expired.is_empty() {
             let still_read: BTreeSet<_> = readings.iter().filter_map(|(_, it)| it.device.as_ref()).collect();
             let mut expired = read(&self.expired);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sensorctl_core::alarm::about::{About, Sight};
 use sensorctl_core::alarm::judge::{Alarms, State};
-use sensorctl_core::alarm::look::{Scene, excursions, look};
+use sensorctl_core::alarm::look::{Scene, excursions, look_with_units};
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::RegionId;
@@ -18,7 +18,7 @@ use sensorctl_shell::history::replay::Replay;
 
 /// The replay of one region.
 pub(super) struct Trial<'a> {
-    rules: &'a [Checked],
+    rules: Vec<Checked>,
     fused: &'a Rules,
     region: RegionId,
     step: Duration,
@@ -48,9 +48,9 @@ pub(super) struct Firing {
 
 impl<'a> Trial<'a> {
     /// An empty replay.
-    pub(super) fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId, step: Duration) -> Self {
+    pub(super) fn new(rules: &[Checked], fused: &'a Rules, region: RegionId, step: Duration) -> Self {
         Self {
-            rules,
+            rules: rules.to_vec(),
             fused,
             region,
             step,
@@ -96,10 +96,10 @@ impl<'a> Trial<'a> {
         let region = &self.region;
         let scene =
             Scene { at, region, rules: self.fused, readings: &readings, gateways: &gateways, regions: &regions };
-        let mut found = look(self.rules, &scene);
-        let passed = excursions(self.rules, &Scene { readings: &self.before, ..scene }, &changes);
-        self.alarms.add_excursions(self.rules, &mut found, passed);
-        self.alarms.judge(self.rules, found, at);
+        let mut found = look_with_units(&mut self.rules, &scene);
+        let passed = excursions(&self.rules, &Scene { readings: &self.before, ..scene }, &changes);
+        self.alarms.add_excursions(&self.rules, &mut found, passed);
+        self.alarms.judge(&self.rules, found, at);
         self.before = readings;
         for alarm in &self.alarms.alarms {
             let Some(number) = alarm.number else { continue };
@@ -128,6 +128,21 @@ mod tests {
     use sensorctl_core::alarm::rule::Rule;
     use sensorctl_shell::api::model::HistoryRow;
     use sensorctl_shell::api::rfc3339;
+
+    #[test]
+    fn a_limit_without_a_unit_keeps_that_of_its_first_sensor() {
+        let rule = Rule { name: "hot".into(), sensor: Some("*".into()), above: Some(35.0), ..Rule::default() };
+        let (rules, fused) = ([rule.check().unwrap()], Rules::default());
+        let mut trial = Trial::new(&rules, &fused, RegionId::new("main").unwrap(), Duration::from_secs(1));
+        for (second, channel, value, unit) in [(1, "a", 20.0, "°C"), (5, "b", 68.0, "°F"), (9, "c", 104.0, "°F")] {
+            let (region, node, time) = ("main".into(), "gw-1".into(), rfc3339(Wall::from_millis(second * 1000)));
+            let row = HistoryRow { region, node, time, channel: channel.into(), ..HistoryRow::default() };
+            trial.put(Record::of(HistoryRow { value: Some(value), unit: Some(unit.into()), ..row }).unwrap());
+        }
+        let fired: Vec<_> =
+            trial.finish(Wall::from_millis(20_000)).into_iter().map(|it| it.about.to_string()).collect();
+        assert_eq!(fired, ["gw-1:c"]);
+    }
 
     #[test]
     fn a_history_with_two_warm_hours_and_a_gap_fires_three_times() {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use sensorctl_core::alarm::about::{About, Cause};
-use sensorctl_core::alarm::look::{Scene, Verdict, look};
+use sensorctl_core::alarm::look::{Scene, Verdict, look_with_units};
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::RegionId;
@@ -23,7 +23,7 @@ type Readings = BTreeMap<Key, Reading>;
 
 /// The minutes of one region.
 pub(super) struct Survey<'a> {
-    rules: &'a [Checked],
+    rules: Vec<Checked>,
     fused: &'a Rules,
     region: RegionId,
     /// The readings at the start of the minute, and the minute's end time.
@@ -35,9 +35,9 @@ pub(super) struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    pub(super) fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId) -> Self {
+    pub(super) fn new(rules: &[Checked], fused: &'a Rules, region: RegionId) -> Self {
         Self {
-            rules,
+            rules: rules.to_vec(),
             fused,
             region,
             before: Readings::new(),
@@ -64,11 +64,12 @@ impl<'a> Survey<'a> {
 
     fn close_minute(&mut self) {
         let at_start = self.verdicts(self.before.clone());
-        let differs = |side: usize| {
+        let mut differs = |side: usize| {
             let extreme = |(key, last, extremes): &(Key, Reading, [Option<f64>; 2])| {
                 (key.clone(), Reading { value: extremes[side].or(last.value), ..last.clone() })
             };
-            self.verdicts(self.before.clone().into_iter().chain(self.minute.iter().map(extreme)).collect()) != at_start
+            let readings = self.before.clone().into_iter().chain(self.minute.iter().map(extreme)).collect();
+            self.verdicts(readings) != at_start
         };
         if differs(0) || differs(1) {
             // Cover the whole minute, even if the period ends within it.
@@ -79,12 +80,14 @@ impl<'a> Survey<'a> {
     }
 
     /// The verdicts that are not OK.
-    fn verdicts(&self, readings: Readings) -> Vec<((usize, About), Verdict, Option<Cause>)> {
+    fn verdicts(&mut self, readings: Readings) -> Vec<((usize, About), Verdict, Option<Cause>)> {
         let readings = &readings.into_iter().collect::<Vec<_>>();
         let gateways = &BTreeMap::new();
         let regions = &BTreeMap::new();
         let scene = Scene { at: self.end, region: &self.region, rules: self.fused, readings, gateways, regions };
-        let found = look(self.rules, &scene).into_iter().filter(|(_, finding)| finding.verdict != Verdict::Right);
+        let found = look_with_units(&mut self.rules, &scene)
+            .into_iter()
+            .filter(|(_, finding)| finding.verdict != Verdict::Right);
         found.map(|(of, finding)| (of, finding.verdict, finding.sight.cause)).collect()
     }
 }

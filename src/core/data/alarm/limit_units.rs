@@ -42,7 +42,7 @@ pub(super) fn convert(rule: &Checked, observation: Sight, is_difference: bool) -
 }
 
 /// Assigns each rule the most common unit of each dimension that is new to it. Returns true if any was assigned.
-pub(crate) fn fix(rules: &mut [Checked], found: &Findings) -> bool {
+pub(super) fn fix(rules: &mut [Checked], found: &Findings) -> bool {
     let mut new: Vec<Vec<&str>> = vec![Vec::new(); rules.len()];
     for ((at, _), finding) in found {
         let rule = &rules[*at];

@@ -20,6 +20,9 @@ use crate::reading::{Quality, Reading};
 use crate::state::entry::Key;
 use crate::time::Wall;
 
+/// Readings that are older than this when they are written are archives, and notify nobody.
+pub(crate) const ARCHIVE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
+
 /// The input of one rule evaluation.
 #[derive(Clone, Debug)]
 pub struct Scene<'a> {
@@ -205,6 +208,13 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
         found.entry(key).or_insert(finding);
     }
     found
+}
+
+/// Like [`look`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
+#[doc(hidden)]
+pub fn look_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
+    let found = look(rules, scene);
+    if limit_units::fix(rules, &found) { look(rules, scene) } else { found }
 }
 
 /// Whether the sensors of an estimate contradict each other. An extreme is also inconsistent if a sensor is beyond its

@@ -32,7 +32,7 @@ mod routing;
 mod backlog;
 #[doc(hidden)]
 pub mod carried;
-pub(crate) mod limit_units;
+mod limit_units;
 mod contradiction;
 mod readers;
 #[doc(hidden)]

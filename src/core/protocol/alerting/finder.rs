@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::alarm::about::{About, Cause};
 use crate::alarm::episode::{Episode, Limits, Series};
 use crate::alarm::judge::Alarms;
+use crate::alarm::look::ARCHIVE_AGE;
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
 use crate::fusion::groups::Groups;
@@ -21,8 +22,6 @@ use crate::time::{Mono, Now, Wall};
 
 /// A reading is late if it is older than this when it arrives.
 const LATE_MIN: Duration = Duration::from_secs(10);
-/// Readings that are older than this are archives, and notify nobody.
-const LATE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Maximum number of readings that wait, and of those evaluated per tick.
 const WAITING_MAX: usize = 200_000;
 const READINGS_PER_TICK: usize = 2000;
@@ -89,7 +88,7 @@ impl Finder {
             return;
         }
         self.follow_clock(now);
-        let mut sorted: Vec<_> = readings.iter().filter(|(_, it)| now.wall - LATE_MAX <= it.time).collect();
+        let mut sorted: Vec<_> = readings.iter().filter(|(_, it)| now.wall - ARCHIVE_AGE <= it.time).collect();
         sorted.sort_by_key(|(channel, reading)| (channel, reading.time));
         for of_channel in sorted.chunk_by(|(a, _), (b, _)| a == b) {
             self.check_channel(now, replica, &Key::new(me.clone(), of_channel[0].0.clone()), of_channel);
