@@ -17,6 +17,7 @@ from fleet import Fleet, Machine, eventually  # noqa: E402
 
 PAGE = Path(__file__).parents[2] / "src/docs/recovery.md"
 RULES = '[[alarm]]\nname = "freezer warm"\nsensor = "**/freezer/temp"\nabove = -15.0\n'
+WARM_SOURCE = '[[sources]]\nkind = "exec"\ncommand = ["/bin/echo", "-2"]\nchannel = "back/freezer/temp"\ninterval = "200ms"\n'
 
 
 class Page:
@@ -76,6 +77,12 @@ def is_notified(inbox: Path, sensor: str, state: str) -> None:
     eventually(look, 120)
 
 
+def alarms_about(machine: Machine, sensor: str) -> list[tuple[str, str | None]]:
+    """The region of each alarm about a sensor, and when it was acknowledged."""
+    alarms = json.loads(machine.attempt("alarms", "-o", "json").stdout)["alarms"]
+    return [(alarm["region"], alarm["seen"]) for alarm in alarms if alarm.get("sensor") == sensor]
+
+
 def lose_disks(*machines: Machine) -> None:
     for machine in machines:
         machine.kill()
@@ -92,7 +99,9 @@ def set_up(bed: Fleet) -> None:
     first, *others = bed.machines
     first.sensorctl("init", "fleet", "--name", first.name, "--region", "hub")
     for machine in others:
-        machine.sensorctl("join", first.token("gateway", "--region", machine.region), "--name", machine.name)
+        # The keys of the hub's gateways name no region, as in the manual.
+        region = [] if machine.region == first.region else ["--region", machine.region]
+        machine.sensorctl("join", first.token("gateway", *region), "--name", machine.name)
     for region in "hub", "shop":
         shows(first, "status", f"{region} .*voters 3/3")
     healthy(*bed.machines)
@@ -186,6 +195,11 @@ def main(bed: Fleet) -> None:
     is_notified(bed.folder / "before", "kiosk-1:freezer/temp", "ringing")
     kiosk.sensorctl("put", "spare/temp", "77.5", "--ack", "disk")
     shows(hub, "get kiosk-1:spare/temp --since 1h", "77.5")
+    shop[0].configure(WARM_SOURCE)
+    hub.sensorctl("alarms", "acknowledge", shows(hub, "alarms", r"(shop:\d+) .*shop-1:back/freezer/temp"))
+    shows(shop[0], "alarms -o json", r'"seen": ?"')
+    acknowledged = alarms_about(shop[0], "shop-1:back/freezer/temp")
+    hubs[1].sensorctl("put", "freezer/temp", "-1", "--ack", "checkpoint")
     hub.sensorctl("backup", str(bed.folder / "fleet.ndjson"), "--all")
     kiosk.sensorctl("put", "freezer/temp", "-3", "--sigma", "0.1", "--ack", "disk")
     lose_disks(*hubs)
@@ -196,9 +210,12 @@ def main(bed: Fleet) -> None:
     hub.add_receiver(bed.folder / "after")
     for state in "ringing", "over":
         is_notified(bed.folder / "after", "shop-1:freezer/temp", state)
+    shows(hub, "alarms", "hub-2:freezer/temp")
+    assert [region for region, _ in alarms_about(hub, "hub-2:freezer/temp")] == ["hub"]
     for machine in hubs[1:]:
         follow_advice(hub, f"remove {machine.name}")
     healthy(hub, shop[0], kiosk)
+    assert alarms_about(shop[0], "shop-1:back/freezer/temp") == acknowledged
     assert regions_of(hub) == {"hub-1": "hub", "shop-1": "shop", "kiosk-1": "kiosk"}
     has_history(hub, *hubs, shop[0], kiosk)
     shows(hub, "get hub-2:door/temp --since 1h", "readings of the lost disk of hub-2")

@@ -82,6 +82,11 @@ impl Finder {
     /// Checks readings that are about to be published.
     pub(super) fn check(&mut self, now: Now, me: &NodeId, replica: &Replica, readings: &[(Channel, Reading)]) {
         if self.limits.is_none() {
+            // By the first tick these readings are published, and all but the last would seem to be late.
+            for (channel, _) in readings {
+                let published = || published_time(replica, &Key::new(me.clone(), channel.clone())).unwrap_or_default();
+                self.newest.entry(channel.clone()).or_insert_with(published);
+            }
             return self.early.extend(readings.iter().take(WAITING_MAX - self.early.len()).cloned());
         }
         if self.limits.as_ref().is_some_and(|limits| limits.rules.is_empty()) {
@@ -107,7 +112,7 @@ impl Finder {
         if !has_limit && !has_group {
             return;
         }
-        let published = || Some(replica.get(key)?.value.reading()?.time);
+        let published = || published_time(replica, key);
         // After the clock was set back, no reading would be newer.
         let newest = self.newest.get(&key.channel).copied().or_else(published).filter(|time| *time <= now.wall);
         for (_, reading) in readings.iter().filter(|(_, reading)| reading.check().is_ok()) {
@@ -189,9 +194,12 @@ impl Finder {
             return;
         }
         let limits = Arc::new(Limits { rules, region: inputs.params.region.clone(), fusion: inputs.fusion.clone() });
-        self.has_forgotten |= self.limits.replace(limits.clone()).is_none() && inputs.index.is_none();
+        if self.limits.replace(limits.clone()).is_some() {
+            self.newest.clear();
+        } else {
+            self.has_forgotten |= inputs.index.is_none();
+        }
         self.started = inputs.started;
-        self.newest.clear();
         let early = std::mem::take(&mut self.early);
         self.check(now, inputs.me(), inputs.replica, &early);
         let followed: BTreeSet<Key> = self.live.open.values().filter_map(|it| it.about.sensor_key()).collect();
@@ -203,6 +211,9 @@ impl Finder {
                 self.live.check_sensor(&limits, &key, &reading, now.wall);
             }
         }
+        // The readings before these were not checked, as in a restored cluster whose rules have only now arrived.
+        let is_new = |it: &&mut Episode| it.about.sensor_key().is_some_and(|key| !followed.contains(&key));
+        self.live.open.values_mut().filter(is_new).for_each(|episode| episode.may_continue = true);
         let is_watched =
             |it: &Episode| limits.rule(&it.rule).is_some_and(|rule| rule.matches(&limits.region, &it.about));
         self.live.open.retain(|_, episode| is_watched(episode));
@@ -285,6 +296,10 @@ impl Finder {
         let found = self.unsorted.ended.iter().chain(self.unsorted.open.values().filter(|it| it.is_due()));
         found.filter(|episode| !is_alarmed(&self.alarmed, episode))
     }
+}
+
+fn published_time(replica: &Replica, key: &Key) -> Option<Wall> {
+    Some(replica.get(key)?.value.reading()?.time)
 }
 
 /// Whether a committed alarm covers a part of an episode.

@@ -36,6 +36,30 @@ fn late_readings_give_one_notification_about_the_past() {
 }
 
 #[test]
+fn the_first_readings_after_a_start_are_one_excursion() {
+    let mut fleet = Fleet::new(SINGLE, warm());
+    fleet.restart("gw-1");
+    for _ in 0..10 {
+        fleet.put("gw-1", 9.0);
+        fleet.world.now = Now {
+            mono: fleet.world.now.mono + Duration::from_millis(50),
+            wall: fleet.world.now.wall + Duration::from_millis(50),
+        };
+    }
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn an_imported_archive_is_no_missing_sensor() {
+    let any = Rule { sensor: Some("**".into()), ..warm() };
+    for rule in [any.clone(), Rule { above: None, when: Some(When::Silent), ..any }] {
+        let mut fleet = Fleet::new(SINGLE, rule);
+        fleet.put_batch("gw-1", &[(1.0, 30 * 24 * 3600)]);
+        assert_eq!(fleet.states(200), [], "neither at once, nor when its entry expires");
+    }
+}
+
+#[test]
 fn an_upload_that_crosses_both_limits_reports_both() {
     for values in [&[5.0, 12.0, 5.0, -1.0, 5.0, 13.0, 5.0][..], &[12.0, -1.0, 5.0]] {
         let mut fleet = Fleet::new(SINGLE, Rule { above: Some(8.0), below: Some(2.0), ..warm() });
