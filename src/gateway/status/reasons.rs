@@ -63,11 +63,11 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
 /// The view without the other regions that are closed for a season. One that still votes stays: the top depends on it.
 fn without_closed(node: &NodeHandle, roster: &Roster, view: &View) -> View {
     let mut view = view.clone();
-    let is_closed = |region: &mut RegionView| {
-        region.id != node.params().region && region.top_voters.is_empty() && roster.is_region_closed(&region.id)
-    };
-    let closed: Vec<_> = view.regions.extract_if(.., is_closed).map(|region| region.id).collect();
-    for member in view.members.extract_if(.., |member| closed.contains(&member.region)) {
+    let voting: Vec<_> = view.regions.iter().filter(|it| !it.top_voters.is_empty()).map(|it| it.id.clone()).collect();
+    let is_closed = |id: &RegionId| *id != node.params().region && !voting.contains(id) && roster.is_region_closed(id);
+    view.regions.retain(|region| !is_closed(&region.id));
+    // After a restore of the hub, a closed site has members and is no region yet.
+    for member in view.members.extract_if(.., |member| is_closed(&member.region)) {
         view.rules_reports.remove(&member.node);
     }
     view
@@ -94,14 +94,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     if view.group.leader.is_none() {
         let unlinked =
             view.members.iter().filter(|it| it.region == params.region && it.voter && it.last_heard.is_none());
-        reasons.extend(unlinked.filter(|it| it.liveness == Liveness::Alive).filter_map(
-            |MemberView { node: name, addr, .. }| {
-                let why = node.dials().why(addr)?;
-                Some(format!(
-                    "voter {name} runs, but its address {addr} does not answer ({why}): check `advertise` in its file"
-                ))
-            },
-        ));
+        reasons.extend(unlinked.filter_map(|voter| unanswered_address(node, view, voter)));
     }
     let is_cut_off = is_cut_off(params, view);
     let voting = |member: &MemberView| if member.voter { "voter " } else { "" };
@@ -175,6 +168,23 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     reasons
 }
 
+/// Names the address of a voter that may run, although this gateway cannot dial it.
+fn unanswered_address(node: &NodeHandle, view: &View, voter: &MemberView) -> Option<String> {
+    let MemberView { node: name, addr, .. } = voter;
+    let why = node.dials().why(addr)?;
+    if voter.liveness == Liveness::Alive {
+        return Some(format!(
+            "voter {name} runs, but its address {addr} does not answer ({why}): check `advertise` in its file"
+        ));
+    }
+    is_cut_off(node.params(), view).then(|| {
+        format!(
+            "the address {addr} of voter {name} does not answer ({why}): if the site has new addresses, its gateways find \
+             each other once the uplink is back"
+        )
+    })
+}
+
 /// What is wrong with the top level, and which regions are silent.
 fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     let Some(top) = &view.top else { return Vec::new() };
@@ -225,7 +235,6 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
             // stale.
             _ if view.quiet && !region.stale => {}
             None => reasons.push(format!("nothing recent has been heard from region {id}")),
-            Some(checkpoint) if view.quiet => reasons.push(silent(duration(age_of(checkpoint, now)))),
             Some(checkpoint) => {
                 reasons.extend(stale(checkpoint, params.consensus.checkpoint_interval_min()).map(silent))
             }

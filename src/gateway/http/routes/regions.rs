@@ -25,8 +25,11 @@ pub(super) async fn set(
     let id = parse_region(&region)?;
     let view = api.node.view().await?;
     let roster = api.keyring.roster();
-    let region =
-        view.regions.iter().find(|region| region.id == id).ok_or_else(|| RefusedCommand::UnknownRegion(id.clone()))?;
+    let region = view.regions.iter().find(|region| region.id == id);
+    // After a restore of the hub, only the roster knows a site that is off.
+    if region.is_none() && !api.node.inspect(|node, _| node.absent_regions()).await?.contains_key(&id) {
+        return Err(RefusedCommand::UnknownRegion(id).into());
+    }
     let first = &api.node.params().initial_voters;
     let mut others = view.regions.iter().filter(|other| other.id != id && !other.top_voters.is_empty());
     let has_other_voter = others.any(|other| roster.may_vote(&other.id, first.contains_key(&other.id)));
@@ -34,7 +37,7 @@ pub(super) async fn set(
     if (votes == Some(false) || closed == Some(true)) && !has_other_voter {
         return refused("is the only one that votes, and a cluster needs one");
     }
-    if votes == Some(true) && region.metered {
+    if votes == Some(true) && region.is_some_and(|region| region.metered) {
         return refused("is metered, and such a region has no vote");
     }
     if votes == Some(true) && closed.unwrap_or_else(|| roster.is_region_closed(&id)) {
