@@ -18,7 +18,7 @@ use crate::sensors::sysfs::{self, Reader, file_name};
 
 /// The family codes with which the serial numbers of thermometers begin.
 const THERMOMETERS: [&str; 5] = ["10-", "22-", "28-", "3b-", "42-"];
-/// A conversion takes 750 ms, and the bus may do one at a time.
+/// A conversion takes 750 ms and may be repeated once. The bus may do one at a time.
 const TIMEOUT_EACH: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(config: W1Source, feed: &Feed) {
@@ -74,7 +74,12 @@ enum ProbeError {
 }
 
 fn read(device: &Path) -> Result<f64, ProbeError> {
-    millidegrees(&file_name(device), &std::fs::read_to_string(device.join("w1_slave"))?)
+    measure(&file_name(device), || std::fs::read_to_string(device.join("w1_slave")))
+}
+
+/// Converts once more after a wrong answer. Long cables garble one now and then, which is no fault of the sensor.
+fn measure(serial: &str, mut convert: impl FnMut() -> std::io::Result<String>) -> Result<f64, ProbeError> {
+    millidegrees(serial, &convert()?).or_else(|_| millidegrees(serial, &convert()?))
 }
 
 fn millidegrees(serial: &str, text: &str) -> Result<f64, ProbeError> {
@@ -99,6 +104,15 @@ fn millidegrees(serial: &str, text: &str) -> Result<f64, ProbeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_two_wrong_answers_in_a_row_are_an_error() {
+        let answer = |check: &str| Ok(format!("72 01 4b 46 7f ff 0e 10 57 : crc=57 {check}\n t=23125\n"));
+        for (checks, expected) in [(["NO", "YES"], Some(23_125.0)), (["NO", "NO"], None)] {
+            let mut checks = checks.into_iter();
+            assert_eq!(measure("28-1", || answer(checks.next().unwrap())).ok(), expected);
+        }
+    }
 
     #[test]
     fn values_that_a_sensor_has_not_measured_are_errors() {
