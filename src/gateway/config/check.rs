@@ -318,6 +318,8 @@ pub(super) fn named_files(resolved: &mut RawNode, folder: Option<&Path>, f: &mut
     for setting in resolved.paths() {
         if let Err(why) = setting.check(folder.is_some()) {
             f.add(&setting.location(), why);
+        } else if setting.has_malformed_token() {
+            f.warn(&setting.location(), "must name a file with the token alone, on one line");
         }
     }
 }

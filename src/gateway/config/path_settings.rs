@@ -12,6 +12,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use crate::config::credentials::SecretFormat;
 use crate::config::paths::{self, ExpandError};
 use crate::tls::ca_file::{self, CaFileError};
 
@@ -118,6 +119,12 @@ impl<'a> PathSetting<'a> {
             PathKind::Authorities => drop(ca_file::read(&path()?)?),
         }
         Ok(())
+    }
+
+    /// Whether it names a token file that has no token, or several lines. No server accepts either.
+    pub(super) fn has_malformed_token(&self) -> bool {
+        let is_malformed = |token: String| token.contains('\n') || (token.is_empty() && self.kind == PathKind::Secret);
+        self.key == "token_file" && SecretFormat::Trimmed.read(&*self.text).is_ok_and(is_malformed)
     }
 }
 

@@ -323,6 +323,17 @@ fn doubts(folder: &Path, name: &str, text: &str) -> String {
 }
 
 #[test]
+fn a_token_file_without_exactly_one_line_causes_a_warning() {
+    let folder = tempfile::tempdir().unwrap();
+    let output = "[[outputs]]\nkind = 'prometheus'\nurl = 'https://db/write'\ntoken_file = 'token'\n";
+    for (token, is_wrong) in [("abc\r\n", false), ("", true), ("abc\ndef\n", true)] {
+        std::fs::write(folder.path().join("token"), token).unwrap();
+        let warnings = doubts(folder.path(), "node.toml", &format!("{MINIMAL}{output}"));
+        assert_eq!(warnings.contains("on one line"), is_wrong, "{token:?}: {warnings}");
+    }
+}
+
+#[test]
 fn the_data_directory_may_lie_in_the_home_directory() {
     let load = |folder: &Path, value: &str| {
         let path = folder.join("node.toml");
