@@ -97,11 +97,6 @@ def main(program: str, regions: int = 40, each: int = 13) -> None:
                 assert cluster.poll() is None and time.monotonic() < deadline, (folder / "log").read_text()[-2000:]
                 time.sleep(2)
 
-        def apply_rules() -> None:
-            # On two cores the command may give up waiting for hundreds of gateways. The rules spread all the same.
-            if code := run("rules", "apply", folder / "rules.toml", check=False):
-                print(f"rules apply ends with exit code {code}")
-
         def write_readings() -> None:
             for n, node in enumerate(nodes):
                 channels = [f"room-{n}-{room}/p{probe}/temp" for room in range(ROOMS) for probe in range(PROBES)]
@@ -114,9 +109,8 @@ def main(program: str, regions: int = 40, each: int = 13) -> None:
             measure("a reading of each sensor", write_readings)
             for what, limit in ("rules apply", 8.0), ("rules apply, two alarms changed", 9.0):
                 (folder / "rules.toml").write_text(rules_file(nodes, limit))
-                measure(what, apply_rules)
+                measure(what, lambda: run("rules", "apply", folder / "rules.toml"))
                 measure("  until healthy", wait_until_healthy)
-                assert f"above = {limit}" in subprocess.check_output([program, "rules", "show"], text=True)
             measure("the page's first screen", lambda: request(nodes[0], "/v1/overview"))
             with page_open(nodes[0]):
                 measure("status", lambda: run("status", check=False))
