@@ -32,6 +32,8 @@ pub(super) struct Joining {
     awaited_top: Option<Hash>,
     awaited_region: Option<Hash>,
     group: Option<JoiningGroup>,
+    /// True if the cluster has been founded already, by a store that this node has lost.
+    is_founding_forbidden: bool,
 }
 
 /// The cluster that this node is about to join.
@@ -246,6 +248,12 @@ impl Joining {
 }
 
 impl Node {
+    /// Keeps a node that has lost its store from founding its cluster again (C11). Call it before the first event.
+    #[doc(hidden)]
+    pub fn forbid_founding(&mut self) {
+        self.joining.is_founding_forbidden = true;
+    }
+
     /// Continues in the groups of which the store has a state.
     pub(super) fn resume(&mut self, cx: &mut Cx<'_>, hard: Vec<(GroupId, HardState)>, documents: &[Document]) {
         self.replication.on_joined();
@@ -272,7 +280,10 @@ impl Node {
                 self.joining.on_cluster_offered(cx, topology!(self), &mut self.archive, cluster, by, standing)
             }
             session::Fact::Complete { voters } => {
-                if self.joining.cluster.is_none() && !replaces_founder(self.topology()) {
+                if self.joining.cluster.is_none()
+                    && !self.joining.is_founding_forbidden
+                    && !replaces_founder(self.topology())
+                {
                     let genesis = Document::genesis(&self.params.cluster, voters);
                     let genesis = genesis.expect("configuration names every initial voter once");
                     self.joining.join(cx, topology!(self), &mut self.archive, genesis, true);

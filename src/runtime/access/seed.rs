@@ -1,7 +1,7 @@
 //! The roster with which a gateway begins: the file `roster.json` in its data directory.
 //!
-//! It is written when a cluster is founded or joined, before the gateway starts. It is never deleted, so that a gateway
-//! with a damaged store still knows peers to recover from.
+//! It is written when a cluster is founded or joined, and then with each change of the roster. So a gateway with a damaged
+//! store still knows the peers to recover from, and the tokens that were removed.
 
 use std::fs::{self};
 use std::io::{self};

@@ -215,6 +215,9 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let storage = opened.storage.clone();
     let (history_worker, stored) = HistoryWorker::start(history.clone(), storage.clone(), inputs.clone());
     let mut node = Node::recover(params.clone(), opened.identity, opened.recovered, seed, clock.now());
+    if node.roster().is_closed() && storage.loss().is_some() {
+        node.forbid_founding();
+    }
     if let Some(signer) = keyring.as_ref().and_then(|keyring| KeySigner::new(keyring.identity())) {
         node.set_signer(Arc::new(signer));
     }
@@ -250,7 +253,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         inputs: local_inputs,
         driver: shared.driver.get_or_init(|| Arc::downgrade(&driver)).clone(),
         watchers,
-        storage,
+        storage: storage.clone(),
         history: history.unwrap_or_else(|| History::none(&params.node)),
         metrics,
         dials,
@@ -268,6 +271,12 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         // Flush pending history writes before the process exits.
         let _ = stored.await;
         drop((accept, stopped));
+        if outcome.is_ok()
+            && storage.dir().is_some()
+            && let Ok(Err(error)) = task::spawn_blocking(move || storage.seal_journal()).await
+        {
+            tracing::warn!(err = error.hint, "cannot seal the journal; the next start replays it");
+        }
         outcome
     };
     (handle, task::spawn(task))

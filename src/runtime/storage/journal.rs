@@ -3,12 +3,12 @@
 //! One commit of the store writes six pages or more of 4 kB, however little changes. A batch in the journal mostly
 //! takes one. The store's own file gets all of them at once when the journal is full, and when the store is opened.
 //!
-//! Each batch is prefixed with its length and checksum. The first checksum is seeded with a number in the store's main
-//! file, and each later one with its predecessor. So leftovers of earlier rounds are never replayed, and the journal
-//! can be overwritten from its start.
+//! The batches between two such commits are a *round*, whose number is in the store's main file. Each batch is prefixed with
+//! its round, length and checksum. The first checksum is seeded with the round's number, and each later one with its
+//! predecessor. So leftovers of earlier rounds are never replayed, and the journal can be overwritten from its start.
 //!
-//! A last batch torn by a crash counts as never written, since it was not acknowledged. A damaged batch followed by a
-//! valid one of the same round was durable, so the store is corrupt.
+//! A last batch torn by a crash counts as never written, since it was not acknowledged. [`JournalError`] lists what no
+//! crash leaves behind. Versions up to 0.1.2 write the same format, but draw each round's number at random.
 //!
 //! Invariant: the store's main file plus its journal contain everything acknowledged as durable.
 
@@ -26,6 +26,25 @@ const BATCH_BYTES_MAX: usize = 32 * 1024;
 /// Round, length, length again, and checksum.
 const HEAD_BYTES: usize = 20;
 const PAGE_BYTES: usize = 4096;
+/// The first batch of each round. It changes nothing: it deletes the empty key, which the table `meta` never has.
+const ROUND_START: [u8; 9] = [0, 0, 0, 0, 0, 0xFF, 0xFF, 0xFF, 0xFF];
+
+/// Why a journal cannot be replayed. In all cases but `Io`, acknowledged writes may be lost.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum JournalError {
+    #[error("its journal is gone")]
+    Missing,
+    #[error("its journal is cut short")]
+    Truncated,
+    /// The beginning is erased, or a batch of this round follows one that cannot be read.
+    #[error("its journal is damaged")]
+    Damaged,
+    /// The journal is of a later round. redb takes a damaged last commit for a torn one, and falls back to the one before.
+    #[error("its file is older than its journal")]
+    StoreIsOlder,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
 
 /// The journal, open for writing.
 #[derive(Debug)]
@@ -33,12 +52,14 @@ pub(super) struct Journal {
     file: File,
     /// Where the next batch goes.
     end: usize,
-    /// Identifies the batches since the journal's last restart.
-    round: u32,
+    /// The number of the present round. Batches have its low 32 bits.
+    round: u64,
     /// Seed of the next batch's checksum.
     chain: u64,
     /// Whether batches are synced.
     syncs: bool,
+    /// The length that the file has on the disk for certain. 0 if the journal is sealed, and takes no batches.
+    durable_len: u64,
 }
 
 impl Journal {
@@ -49,48 +70,71 @@ impl Journal {
         path.into()
     }
 
-    /// Opens a journal with this checksum seed and reads its batches. With `is_new`, creates a missing file.
+    /// Opens the journal of this round and reads its batches.
     ///
-    /// # Errors
-    /// If the file cannot be read or, unless `is_new`, is gone. [`io::ErrorKind::InvalidData`] if a batch is damaged that
-    /// was durable.
-    pub(super) fn open(path: &Path, chain: u64, is_new: bool, syncs: bool) -> io::Result<(Self, Vec<Vec<u8>>)> {
-        let mut file = OpenOptions::new().read(true).write(true).create(is_new).truncate(false).open(path)?;
+    /// `expected_len` is the [`Journal::durable_len`] at the round's start; `None` if an older version began the round.
+    /// With `Some(0)`, a missing file is created.
+    pub(super) fn open(
+        path: &Path,
+        round: u64,
+        expected_len: Option<u64>,
+        syncs: bool,
+    ) -> Result<(Self, Vec<Vec<u8>>), JournalError> {
+        let opened =
+            OpenOptions::new().read(true).write(true).create(expected_len == Some(0)).truncate(false).open(path);
+        let mut file = match opened {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(JournalError::Missing),
+            opened => opened?,
+        };
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        let mut journal = Self { file, end: 0, round: chain as u32, chain, syncs };
-        let mut batches = Vec::new();
-        while let Some(batch) = journal.next_in(&bytes) {
-            batches.push(batch);
+        let mut journal = Self { file, end: 0, round, chain: round, syncs, durable_len: 0 };
+        let mut batches: Vec<Vec<u8>> = std::iter::from_fn(|| journal.next_in(&bytes)).collect();
+        batches.retain(|batch| *batch != ROUND_START);
+        journal.check_rest(&bytes, expected_len.unwrap_or(0) as usize)?;
+        if syncs {
+            journal.preallocate();
         }
-        if journal.has_batch_after_damage(&bytes) {
-            Err(io::ErrorKind::InvalidData.into())
-        } else {
-            Ok((journal, batches))
-        }
+        journal.append(if journal.end == 0 { &ROUND_START } else { &[] })?;
+        journal.durable_len = journal.file.metadata()?.len();
+        Ok((journal, batches))
     }
 
-    /// Whether a valid batch follows the unreadable one. Either length may be correct, as may either the stored or the
-    /// computed checksum.
-    fn has_batch_after_damage(&self, bytes: &[u8]) -> bool {
-        let Some((_, lengths, sum, rest)) = head(bytes.get(self.end..).unwrap_or_default()) else { return false };
-        lengths.iter().filter_map(|length| rest.get(..*length)).any(|batch| {
-            let behind = self.end + HEAD_BYTES + batch.len();
-            [sum, xxh3_64_with_seed(batch, self.chain)]
-                .into_iter()
-                .any(|chain| valid_batch(bytes, behind, self.round, chain).is_some())
-        })
+    /// Fails unless a crash can explain why no more batches can be read.
+    fn check_rest(&self, bytes: &[u8], expected_len: usize) -> Result<(), JournalError> {
+        if bytes.len() < expected_len.min(self.end + HEAD_BYTES + BATCH_BYTES_MAX) {
+            return Err(JournalError::Truncated);
+        }
+        let is_length = |length: &usize| (1..=BATCH_BYTES_MAX).contains(length);
+        if let Some((round, lengths, ..)) = head(bytes) {
+            let later = self.round.wrapping_add(round.wrapping_sub(self.round as u32).into());
+            if later != self.round && valid_batch(bytes, 0, round, later).is_some() {
+                return Err(JournalError::StoreIsOlder);
+            }
+            if expected_len > 0 && !lengths.iter().any(is_length) {
+                return Err(JournalError::Damaged);
+            }
+        }
+        // A batch is written only when its predecessor is durable, so its head alone is proof.
+        let rest = bytes.get(self.end + HEAD_BYTES..).unwrap_or_default();
+        let round = (self.round as u32).to_le_bytes();
+        let mut heads =
+            rest.windows(HEAD_BYTES).filter(|it| it[0] == round[0] && it.starts_with(&round)).filter_map(head);
+        if heads.any(|(_, [length, again], ..)| length == again && is_length(&length)) {
+            return Err(JournalError::Damaged);
+        }
+        Ok(())
     }
 
     fn next_in(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let (batch, sum) = valid_batch(bytes, self.end, self.round, self.chain)?;
+        let (batch, sum) = valid_batch(bytes, self.end, self.round as u32, self.chain)?;
         self.end = self.end + HEAD_BYTES + batch.len();
         self.chain = sum;
         Some(batch.to_vec())
     }
 
     /// Fills the file with zeros to its full length. Syncing a file that grows also writes the file system's own journal.
-    pub(crate) fn preallocate(&self) {
+    fn preallocate(&self) {
         let Ok(metadata) = self.file.metadata() else { return };
         // Page by page, or the kernel would cache and account for it in larger units. On a full disk it stays shorter.
         let mut offsets = (metadata.len()..JOURNAL_BYTES as u64).step_by(PAGE_BYTES);
@@ -99,7 +143,7 @@ impl Journal {
 
     /// Whether a batch of this length fits.
     pub(super) fn takes(&self, length: usize) -> bool {
-        length <= BATCH_BYTES_MAX && self.end + HEAD_BYTES + length <= JOURNAL_BYTES
+        self.durable_len > 0 && length <= BATCH_BYTES_MAX && self.end + HEAD_BYTES + length <= JOURNAL_BYTES
     }
 
     /// Writes a batch after all earlier ones, and returns once all of them are on the disk.
@@ -108,21 +152,42 @@ impl Journal {
     /// If the write fails. The batch may be found by the next start, or not.
     pub(super) fn append(&mut self, batch: &[u8]) -> io::Result<()> {
         if !batch.is_empty() {
-            let sum = xxh3_64_with_seed(batch, self.chain);
-            let length = (batch.len() as u32).to_le_bytes();
-            let bytes = [&self.round.to_le_bytes()[..], &length, &length, &sum.to_le_bytes(), batch].concat();
-            self.file.write_all_at(&bytes, self.end as u64)?;
-            self.end += bytes.len();
-            self.chain = sum;
+            self.write(batch)?;
         }
         if self.syncs { self.file.sync_data() } else { Ok(()) }
     }
 
-    /// Restarts the journal, once the store's main file has all batches and this seed.
-    pub(super) fn restart(&mut self, chain: u64) {
+    fn write(&mut self, batch: &[u8]) -> io::Result<()> {
+        let sum = xxh3_64_with_seed(batch, self.chain);
+        let length = (batch.len() as u32).to_le_bytes();
+        let bytes = [&(self.round as u32).to_le_bytes()[..], &length, &length, &sum.to_le_bytes(), batch].concat();
+        self.file.write_all_at(&bytes, self.end as u64)?;
+        self.end += bytes.len();
+        self.chain = sum;
+        Ok(())
+    }
+
+    /// What the next start may expect of the file's length.
+    pub(super) fn durable_len(&self) -> u64 {
+        self.durable_len
+    }
+
+    /// Takes no more batches, so that the next start needs nothing of later rounds.
+    pub(super) fn seal(&mut self) {
+        self.durable_len = 0;
+    }
+
+    pub(super) fn next_round(&self) -> u64 {
+        self.round.wrapping_add(1)
+    }
+
+    /// Begins the next round, once the store's main file has all batches and that round's number.
+    pub(super) fn restart(&mut self) -> io::Result<()> {
         self.end = 0;
-        self.round = chain as u32;
-        self.chain = chain;
+        self.round = self.next_round();
+        self.chain = self.round;
+        // This needs no sync of its own: it shares a sector with the head of the next batch.
+        self.write(&ROUND_START)
     }
 }
 
@@ -149,38 +214,38 @@ mod tests {
     use super::*;
 
     fn read(path: &Path, chain: u64) -> Vec<Vec<u8>> {
-        Journal::open(path, chain, false, true).unwrap().1
+        Journal::open(path, chain, None, true).unwrap().1
     }
 
     #[test]
     fn batches_are_found_again_and_those_of_earlier_rounds_are_not() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
-        assert!(Journal::open(&path, 1, false, true).is_err());
-        let (mut journal, found) = Journal::open(&path, 1, true, true).unwrap();
+        assert!(Journal::open(&path, 1, None, true).is_err());
+        let (mut journal, found) = Journal::open(&path, 1, Some(0), true).unwrap();
         assert!(found.is_empty());
         for batch in [&b"one"[..], b"", b"two", b"three"] {
             journal.append(batch).unwrap();
         }
         assert_eq!(read(&path, 1), [&b"one"[..], b"two", b"three"]);
         assert!(read(&path, 2).is_empty());
-        journal.restart(2);
+        journal.restart().unwrap();
         // The new record is as long as the first one, so the second one still follows it in the file.
         journal.append(b"new").unwrap();
         assert_eq!(read(&path, 2), [b"new"]);
-        assert!(read(&path, 1).is_empty());
+        assert!(matches!(Journal::open(&path, 1, None, true), Err(JournalError::StoreIsOlder)));
     }
 
     #[test]
     fn a_batch_that_was_cut_short_ends_the_journal_and_the_next_takes_its_place() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
-        let (mut journal, _) = Journal::open(&path, 1, true, true).unwrap();
+        let (mut journal, _) = Journal::open(&path, 1, Some(0), true).unwrap();
         journal.append(b"whole").unwrap();
         journal.append(b"torn").unwrap();
-        let length = std::fs::metadata(&path).unwrap().len();
+        let length = journal.end as u64;
         OpenOptions::new().write(true).open(&path).unwrap().set_len(length - 1).unwrap();
-        let (mut journal, found) = Journal::open(&path, 1, false, true).unwrap();
+        let (mut journal, found) = Journal::open(&path, 1, None, true).unwrap();
         assert_eq!(found, [b"whole"]);
         journal.append(b"next").unwrap();
         assert_eq!(read(&path, 1), [&b"whole"[..], b"next"]);
@@ -190,7 +255,7 @@ mod tests {
     fn a_preallocated_journal_keeps_its_batches_and_its_length() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
-        let (mut journal, _) = Journal::open(&path, 1, true, true).unwrap();
+        let (mut journal, _) = Journal::open(&path, 1, Some(0), true).unwrap();
         journal.append(b"before").unwrap();
         journal.preallocate();
         let length = path.metadata().unwrap().len();
@@ -202,7 +267,7 @@ mod tests {
     #[test]
     fn a_journal_accepts_small_batches_until_it_is_full() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut journal, _) = Journal::open(&dir.path().join("journal"), 1, true, false).unwrap();
+        let (mut journal, _) = Journal::open(&dir.path().join("journal"), 1, Some(0), false).unwrap();
         assert!(journal.takes(BATCH_BYTES_MAX) && !journal.takes(BATCH_BYTES_MAX + 1));
         while journal.takes(1000) {
             journal.append(&[7; 1000]).unwrap();
@@ -214,7 +279,7 @@ mod tests {
     fn a_damaged_durable_batch_is_not_mistaken_for_the_end() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
-        let (mut journal, _) = Journal::open(&path, 1, true, true).unwrap();
+        let (mut journal, _) = Journal::open(&path, 1, Some(0), true).unwrap();
         for batch in [&b"first"[..], b"second", b"last"] {
             journal.append(batch).unwrap();
         }
@@ -224,9 +289,9 @@ mod tests {
             let mut damaged = intact.clone();
             damaged[at] ^= 1;
             std::fs::write(&path, &damaged).unwrap();
-            match Journal::open(&path, 1, false, true) {
+            match Journal::open(&path, 1, None, true) {
                 Ok((_, found)) => assert!(at >= last && found.len() == 2, "byte {at}: {} batches", found.len()),
-                Err(error) => assert!(at < last && error.kind() == io::ErrorKind::InvalidData, "byte {at}: {error}"),
+                Err(error) => assert!(at < last && matches!(error, JournalError::Damaged), "byte {at}: {error}"),
             }
         }
     }

@@ -9,16 +9,17 @@ use std::io;
 use std::path::Path;
 
 use redb::ReadableDatabase;
+use serde::de::DeserializeOwned;
 
-use crate::file;
 use crate::storage::change::{Change, TableId, decode};
-use crate::storage::journal::Journal;
+use crate::storage::journal::{Journal, JournalError};
 use crate::storage::open::{Depth, OpenError, OpenFailure, STORE_FILE, io_error, open_failure};
 use crate::storage::tables::{seal, unseal};
 use crate::storage::{Storage, Writing, tables};
+use crate::{entropy, file};
 
 /// File with the store's layout, readable while another process uses the store.
-const LAYOUT_FILE: &str = "layout";
+pub(super) const LAYOUT_FILE: &str = "layout";
 /// The newest layout without a journal.
 const PLAIN: u32 = 1;
 /// The first layout with compressed values.
@@ -48,54 +49,47 @@ impl Storage {
 
     /// Replays the journal, or creates one in a new store.
     pub(super) fn load_layout(&self, dir: &Path, depth: Depth) -> Result<(), OpenFailure> {
-        let (layout, chain) = {
-            let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
-            let meta = read.open_table(tables::META).map_err(|error| open_failure(dir, error))?;
-            let layout = meta.get(tables::FORMAT).map_err(|error| open_failure(dir, error))?;
-            let chain = meta.get(tables::JOURNAL).map_err(|error| open_failure(dir, error))?;
-            let layout = layout.map(|v| unseal::<u32>("layout", v.value())).transpose()?;
-            (layout.unwrap_or(PLAIN), chain.map(|v| unseal::<u64>("journal", v.value())).transpose()?)
-        };
+        let layout = self.meta(dir, tables::FORMAT)?.unwrap_or(PLAIN);
         let writing = &mut *self.writing.lock().expect("the lock is not poisoned");
         writing.depth = depth;
         writing.layout = layout;
-        match chain {
-            Some(chain) => {
-                writing.journal = Some(self.replay_journal(dir, chain, depth)?);
-            }
+        match self.meta(dir, tables::JOURNAL)? {
+            Some(round) => writing.journal = Some(self.replay_journal(dir, round, depth)?),
             None if layout <= PLAIN => writing.marks.write_each(),
             None => self.begin_journal(dir, writing).map_err(|error| open_failure(dir, error))?,
         }
         write_layout(dir, writing.layout).map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
     }
 
-    fn replay_journal(&self, dir: &Path, chain: u64, depth: Depth) -> Result<Journal, OpenFailure> {
-        let file = Journal::path_of(&dir.join(STORE_FILE));
-        let opened = Journal::open(&file, chain, false, depth == Depth::Disk);
-        let (mut journal, batches) = opened.map_err(|error| match error.kind() {
-            // The missing journal contained the latest acknowledged writes.
-            io::ErrorKind::NotFound => OpenFailure::Corrupt(format!("its journal {} is gone", file.display())),
-            io::ErrorKind::InvalidData => OpenFailure::Corrupt(format!("its journal {} is damaged", file.display())),
-            _ => OpenFailure::Fatal(io_error(dir, error)),
+    fn meta<T: DeserializeOwned>(&self, dir: &Path, name: &str) -> Result<Option<T>, OpenFailure> {
+        let read = || Ok::<_, redb::Error>(self.db().begin_read()?.open_table(tables::META)?.get(name)?);
+        let stored = read().map_err(|error| open_failure(dir, error))?;
+        Ok(stored.map(|stored| unseal(name, stored.value())).transpose()?)
+    }
+
+    fn replay_journal(&self, dir: &Path, round: u64, depth: Depth) -> Result<Journal, OpenFailure> {
+        // An older version leaves this value as it is when it begins a round.
+        let recorded: Option<(u64, u64)> = self.meta(dir, tables::JOURNAL_LEN)?;
+        let expected_len = recorded.filter(|(of_round, _)| *of_round == round).map(|(_, len)| len);
+        let (mut journal, batches) = open_journal(dir, round, expected_len, depth).map_err(|error| match error {
+            JournalError::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
+            damage => OpenFailure::Corrupt(damage.to_string()),
         })?;
         let mut changes = Vec::new();
         for batch in &batches {
             changes.extend(decode(batch).ok_or_else(|| OpenFailure::Corrupt("its journal cannot be read".into()))?);
         }
-        if !changes.is_empty() {
-            self.apply_and_restart(&mut journal, changes).map_err(|error| open_failure(dir, error))?;
-        }
+        self.apply_and_restart(&mut journal, changes).map_err(|error| open_failure(dir, error))?;
         Ok(journal)
     }
 
     /// Gives a store without a journal the newest layout.
     fn begin_journal(&self, dir: &Path, writing: &mut Writing) -> Result<(), redb::Error> {
-        let syncs = writing.depth == Depth::Disk;
-        let (mut journal, _) = Journal::open(&Journal::path_of(&dir.join(STORE_FILE)), 0, true, syncs)?;
-        if syncs {
-            journal.preallocate();
-            file::sync_dir(dir)?;
-        }
+        let (mut journal, _) =
+            open_journal(dir, entropy::seed(), Some(0), writing.depth).map_err(|error| match error {
+                JournalError::Io(error) => error,
+                other => io::Error::other(other),
+            })?;
         self.apply_and_restart(&mut journal, vec![newest_layout()])?;
         writing.journal = Some(journal);
         writing.layout = tables::FORMAT_VERSION;
@@ -117,6 +111,20 @@ impl Storage {
         }
         Ok(write_layout(dir, tables::FORMAT_VERSION)?)
     }
+}
+
+fn open_journal(
+    dir: &Path,
+    round: u64,
+    expected_len: Option<u64>,
+    depth: Depth,
+) -> Result<(Journal, Vec<Vec<u8>>), JournalError> {
+    let syncs = depth == Depth::Disk;
+    let opened = Journal::open(&Journal::path_of(&dir.join(STORE_FILE)), round, expected_len, syncs)?;
+    if syncs {
+        file::sync_dir(dir)?;
+    }
+    Ok(opened)
 }
 
 fn newest_layout() -> Change<'static> {

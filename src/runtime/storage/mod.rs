@@ -16,6 +16,7 @@ mod compression;
 mod guard;
 mod journal;
 mod layout;
+mod loss;
 mod marks;
 mod memory;
 mod open;

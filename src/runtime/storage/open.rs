@@ -4,22 +4,24 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageError};
+use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable};
 
 use crate::storage::guard::guarded;
 use crate::storage::journal::Journal;
+use crate::storage::layout::LAYOUT_FILE;
 use crate::storage::marks::Watermarks;
 use crate::storage::tables::{Corrupt, seal, unseal};
 use crate::storage::unsynced::Unsynced;
-use crate::storage::{Medium, Storage, tables};
+use crate::storage::{Medium, Storage, loss, tables};
 use crate::{entropy, file};
 use sensorctl_core::hard_state::{HardState, HeldBody, Position, Recovered, StoreIdentity};
 use sensorctl_core::id::{ClusterId, GroupId, Hash, Index, NameError, StoreId};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_core::roster::Line;
+use sensorctl_core::roster::{Line, Roster};
 
 /// Bytes of pages that a store keeps in memory.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
@@ -98,6 +100,7 @@ impl Storage {
             Ok(opened) => Ok(opened),
             Err(OpenFailure::Fatal(error)) => Err(error),
             Err(OpenFailure::Corrupt(why)) => {
+                loss::record(dir, &why).map_err(|error| io_error(dir, error))?;
                 let aside = set_aside(dir, &path, "corrupt").map_err(|error| io_error(dir, error))?;
                 match open_store(dir, &path, depth, &lock) {
                     Ok(opened) => Ok(Opened { set_aside: Some((aside, why)), ..opened }),
@@ -138,6 +141,9 @@ impl Storage {
         if let Some(id) = found {
             return Ok(StoreIdentity { id, fresh: false });
         }
+        if loss::had_store(dir) {
+            return Err(OpenFailure::Corrupt("its file is gone or empty".into()));
+        }
         let id = StoreId(entropy::bits());
         let write = self.db().begin_write().map_err(|error| open_failure(dir, error))?;
         {
@@ -156,6 +162,20 @@ impl Storage {
         Ok(StoreIdentity { id, fresh: true })
     }
 
+    pub(super) fn roster(&self, dir: &Path) -> Result<Roster, OpenFailure> {
+        let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
+        let meta = read.open_table(tables::META).map_err(|error| open_failure(dir, error))?;
+        let mut roster = Roster::default();
+        for item in meta.range(tables::ROSTER..).map_err(|error| open_failure(dir, error))? {
+            let (name, line) = item.map_err(|error| open_failure(dir, error))?;
+            let Some(about) = name.value().strip_prefix(tables::ROSTER) else { break };
+            let about =
+                about.parse().map_err(|error: NameError| Corrupt { what: "roster".into(), why: error.to_string() })?;
+            roster.merge([(about, unseal::<Line>("roster", line.value())?)]);
+        }
+        Ok(roster)
+    }
+
     /// Reads the node's persisted state.
     fn recover(&self, dir: &Path) -> Result<Recovered, OpenFailure> {
         let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
@@ -171,13 +191,7 @@ impl Storage {
         let seen = meta.get(tables::LAST_SEEN).map_err(|error| open_failure(dir, error))?;
         // Addresses are hints: damaged ones are learned anew, and no reason to set a store aside.
         recovered.last_seen = seen.and_then(|v| unseal("last seen", v.value()).ok()).unwrap_or_default();
-        for item in meta.range(tables::ROSTER..).map_err(|error| open_failure(dir, error))? {
-            let (name, line) = item.map_err(|error| open_failure(dir, error))?;
-            let Some(about) = name.value().strip_prefix(tables::ROSTER) else { break };
-            let about =
-                about.parse().map_err(|error: NameError| Corrupt { what: "roster".into(), why: error.to_string() })?;
-            recovered.roster.merge([(about, unseal::<Line>("roster", line.value())?)]);
-        }
+        recovered.roster = self.roster(dir)?;
 
         let hard = read.open_table(tables::HARD).map_err(|error| open_failure(dir, error))?;
         for item in hard.iter().map_err(|error| open_failure(dir, error))? {
@@ -266,21 +280,26 @@ pub(super) fn create(dir: &Path, path: &Path, lock: Option<Arc<File>>) -> Result
     }
 }
 
-fn open_store(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Opened, OpenFailure> {
+/// Opens the main file, and verifies the checksums of all its pages.
+fn open_verified(path: &Path, depth: Depth) -> Result<Database, DatabaseError> {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
-    let db = match depth {
-        Depth::Disk => builder.create(path),
-        Depth::System => Unsynced::open(path).and_then(|file| builder.create_with_backend(file)),
+    // redb verifies a file by itself only after a crash.
+    let is_verified = Arc::new(AtomicBool::new(false));
+    let on_repair = is_verified.clone();
+    builder.set_repair_callback(move |_| on_repair.store(true, Ordering::Relaxed));
+    let mut db = match depth {
+        Depth::Disk => builder.create(path)?,
+        Depth::System => builder.create_with_backend(Unsynced::open(path)?)?,
     };
-    let db = db.map_err(|error| match error {
-        DatabaseError::DatabaseAlreadyOpen => OpenFailure::Fatal(OpenError::InUse { dir: dir.to_owned() }),
-        DatabaseError::Storage(StorageError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-            OpenFailure::Corrupt(error.to_string())
-        }
-        DatabaseError::Storage(error) => open_failure(dir, error),
-        error => OpenFailure::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() }),
-    })?;
+    if !is_verified.load(Ordering::Relaxed) {
+        db.check_integrity()?;
+    }
+    Ok(db)
+}
+
+fn open_store(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Opened, OpenFailure> {
+    let db = open_verified(path, depth).map_err(|error| open_failure(dir, error))?;
     let storage = Storage::new(Medium::Disk(db), Some(lock.clone()), Some(dir.to_owned()));
     let identity = storage.claim(dir)?;
     storage.load_layout(dir, depth)?;
@@ -291,6 +310,10 @@ fn open_store(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result
 /// Classifies a redb error by whether replacing the store would fix it.
 pub(super) fn open_failure(dir: &Path, error: impl Into<redb::Error>) -> OpenFailure {
     match error.into() {
+        redb::Error::DatabaseAlreadyOpen => OpenFailure::Fatal(OpenError::InUse { dir: dir.to_owned() }),
+        redb::Error::Io(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
+            OpenFailure::Corrupt(error.to_string())
+        }
         redb::Error::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
         redb::Error::Backend(error) => {
             OpenFailure::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() })
@@ -318,14 +341,17 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
 pub(super) fn set_aside(dir: &Path, path: &Path, why: &str) -> io::Result<PathBuf> {
     let free = (1..).map(|n| dir.join(format!("{STORE_FILE}.{why}-{n}"))).find(|candidate| !candidate.exists());
     let aside = free.expect("an unused suffix exists");
+    // Layout 1 has neither of the other two files.
+    if_exists(fs::remove_file(dir.join(LAYOUT_FILE)))?;
     fs::rename(path, &aside)?;
-    match fs::rename(Journal::path_of(path), Journal::path_of(&aside)) {
-        // Layout 1 has no journal.
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    if_exists(fs::rename(Journal::path_of(path), Journal::path_of(&aside)))?;
     file::sync_dir(dir)?;
     Ok(aside)
+}
+
+/// Takes a missing file for success.
+pub(super) fn if_exists(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 /// A hint for an I/O error.

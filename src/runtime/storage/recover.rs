@@ -9,7 +9,7 @@ use crate::entropy;
 use crate::storage::marks::Watermarks;
 use crate::storage::open::OpenError;
 use crate::storage::tables::seal;
-use crate::storage::{ReadError, Storage, WriteError, open, tables};
+use crate::storage::{ReadError, Storage, WriteError, loss, open, tables};
 use sensorctl_core::hard_state::{HardState, HeldBody, Record};
 use sensorctl_core::id::{ClusterId, GroupId, Index, NodeId, PersistSeq, RegionId, StoreId, Voter};
 use sensorctl_core::ledger::document::Document;
@@ -127,6 +127,7 @@ impl Storage {
         let lock = self.lock.clone();
         drop(self);
         let path = dir.join(open::STORE_FILE);
+        loss::record(&dir, "a restore was interrupted").map_err(|source| open::io_error(&dir, source))?;
         let set_aside = open::set_aside(&dir, &path, "old").map_err(|source| open::io_error(&dir, source))?;
         let fresh = open::create(&dir, &path, lock)?;
         fresh.set_identity(store)?;
@@ -150,6 +151,8 @@ impl Storage {
             records.extend([Record::Body(body), Record::KeepBody(stored)]);
         }
         fresh.commit(vec![(PersistSeq(1), records)])?;
+        fresh.seal_journal()?;
+        fresh.end_loss().map_err(|source| open::io_error(&dir, source))?;
         Ok(Recovered { cluster, readings, set_aside })
     }
 
@@ -171,9 +174,6 @@ impl Storage {
             write.open_table(tables::META)?.insert(tables::STORE_ID, &seal(&id)[..])?;
             Ok(write.commit()?)
         };
-        write().map_err(|error| WriteError {
-            dir: self.dir.as_ref().map_or_else(String::new, |dir| dir.display().to_string()),
-            hint: error.to_string(),
-        })
+        write().map_err(|error| self.write_error(&error))
     }
 }

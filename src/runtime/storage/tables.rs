@@ -34,8 +34,10 @@ pub(super) const CLUSTER: &str = "cluster";
 pub(crate) const CLOCK_MARK: &str = "clock_mark";
 /// The exact high-water mark, and when it was written.
 pub(crate) const CLOCK_NEAR: &str = "clock_near";
-/// The journal's checksum seed: see `journal`.
+/// The journal's round: see `journal`.
 pub(crate) const JOURNAL: &str = "journal";
+/// A round, and the length that the journal's file had at its start; 0 if the journal is sealed.
+pub(crate) const JOURNAL_LEN: &str = "journal_len";
 /// The number of entries in the snapshot of own entries.
 pub(crate) const OWN_SNAPSHOT_LEN: &str = "own_snapshot_len";
 /// Where members were last seen.

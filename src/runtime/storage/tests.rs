@@ -1,3 +1,5 @@
+mod damage;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -193,6 +195,7 @@ fn a_file_of_garbage_is_set_aside() {
     std::fs::write(dir.path().join("store.redb"), vec![0xAB; 100_000]).unwrap();
     let opened = Storage::open(dir.path()).unwrap();
     assert!(opened.set_aside.is_some() && opened.identity.fresh);
+    assert_eq!(opened.storage.loss(), None, "an interrupted first start leaves such a file, and may found its cluster");
 }
 
 #[test]

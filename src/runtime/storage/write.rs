@@ -13,8 +13,8 @@ use crate::storage::journal::Journal;
 use crate::storage::layout::COMPRESSED;
 use crate::storage::open::io_hint;
 use crate::storage::tables::seal;
-use crate::storage::{Storage, Writing, tables};
-use crate::{entropy, task};
+use crate::storage::{Depth, Storage, Writing, tables};
+use crate::task;
 use sensorctl_core::hard_state::Record;
 use sensorctl_core::id::PersistSeq;
 
@@ -83,10 +83,27 @@ impl Storage {
             batches.into_iter().flat_map(|(_, records)| records).for_each(|record| memory.write(record));
             return Ok(());
         }
-        self.persist(&batches).map_err(|error| WriteError {
+        self.persist(&batches).map_err(|error| self.write_error(&error))?;
+        let changes_roster = batches.iter().flat_map(|(_, records)| records).any(|it| matches!(it, Record::Roster(..)));
+        // Hundreds of gateways in one process would each rewrite the file for every newcomer.
+        if changes_roster && self.writing.lock().expect("the lock is not poisoned").depth == Depth::Disk {
+            self.update_seed();
+        }
+        Ok(())
+    }
+
+    /// Moves the journal's batches into the main file, where damage cannot be taken for a torn write. For a clean stop.
+    pub(crate) fn seal_journal(&self) -> Result<(), WriteError> {
+        let Some(journal) = &mut self.writing.lock().expect("the lock is not poisoned").journal else { return Ok(()) };
+        journal.seal();
+        self.apply_and_restart(journal, Vec::new()).map_err(|error| self.write_error(&error))
+    }
+
+    pub(super) fn write_error(&self, error: &redb::Error) -> WriteError {
+        WriteError {
             dir: self.dir.as_ref().map_or_else(String::new, |dir| dir.display().to_string()),
-            hint: hint(&error),
-        })
+            hint: hint(error),
+        }
     }
 
     fn persist(&self, batches: &[(PersistSeq, Vec<Record>)]) -> Result<(), redb::Error> {
@@ -137,11 +154,11 @@ impl Storage {
         journal: &mut Journal,
         mut changes: Vec<Change<'_>>,
     ) -> Result<(), redb::Error> {
-        let chain = entropy::seed();
-        changes.push(Change::put(TableId::Meta, tables::JOURNAL.as_bytes(), seal(&chain)));
+        let round = journal.next_round();
+        changes.push(Change::put(TableId::Meta, tables::JOURNAL.as_bytes(), seal(&round)));
+        changes.push(Change::put(TableId::Meta, tables::JOURNAL_LEN.as_bytes(), seal(&(round, journal.durable_len()))));
         self.apply(&changes, Durability::Immediate)?;
-        journal.restart(chain);
-        Ok(())
+        Ok(journal.restart()?)
     }
 
     /// Applies changes to the main file. A non-durable change is visible at once, and is persisted by the next durable
