@@ -81,7 +81,8 @@ pub async fn join(
             let stream = reach::connect(addr).await?;
             let local = stream.local_addr()?;
             let expected = token.clone();
-            let verifier = Box::new(move |key: &_| expected.is_of(key));
+            let verifier =
+                Box::new(move |key: &_| if expected.is_of(key) { Ok(()) } else { Err(tls::KeyRefusal::Unknown) });
             Ok::<_, io::Error>((tls::call(stream, identity, tls::NEWCOMERS, verifier).await?, local))
         };
         match timeout(DIAL_TIMEOUT, call).await {

@@ -23,7 +23,7 @@ use crate::transport::{
 use crate::waiting::IdleTimer;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::{Hash, LinkId};
-use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
+use sensorctl_core::message::session::ErrorMessage;
 use sensorctl_core::message::{DecodeError, Message, SessionMessage};
 use sensorctl_core::system::Addr;
 
@@ -186,8 +186,8 @@ async fn read_frames<S: Sink>(
                     if let Some(addr) = &dialed {
                         sink.dialed(addr, Err(why.to_owned()));
                     }
-                    if tls::is_denied(&error) {
-                        let error = ErrorMessage { code: ErrorCode::Access, message: why.to_owned() };
+                    if let Some(code) = tls::refusal(&error) {
+                        let error = ErrorMessage { code, message: why.to_owned() };
                         sink.event(Event::Received { link, message: Box::new(SessionMessage::Error(error).into()) })
                             .await;
                     }

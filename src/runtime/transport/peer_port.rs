@@ -75,7 +75,7 @@ impl<S: Sink> PeerPort<S> {
         let keys = sink.keyring().map(|keyring| Keys {
             keyring: keyring.clone(),
             members: tls::server(keyring.identity(), tls::MEMBERS, tls::members(keyring)),
-            newcomers: tls::server(keyring.identity(), tls::NEWCOMERS, Box::new(|_| true)),
+            newcomers: tls::server(keyring.identity(), tls::NEWCOMERS, Box::new(|_| Ok(()))),
             strangers: HandshakeSlots::new(STRANGERS.0, STRANGERS.1),
             neighbours: HandshakeSlots::new(NEIGHBOURS.0, NEIGHBOURS.1),
             known: Arc::default(),

@@ -27,6 +27,7 @@ use tokio_rustls::{TlsConnector, client};
 
 use crate::access::{Identity, Keyring};
 use sensorctl_core::id::Hash;
+use sensorctl_core::message::session::ErrorCode;
 
 /// The first byte of every handshake. A plain frame starts with the high byte of its length, which is smaller.
 pub(super) const HANDSHAKE: u8 = 0x16;
@@ -40,7 +41,15 @@ pub(crate) const NO_TLS: &str = "the server there speaks no TLS, so it is not a 
     older version: check the address";
 
 /// Decides whether a key is accepted.
-type KeyFilter = Box<dyn Fn(&Hash) -> bool + Send + Sync>;
+type KeyFilter = Box<dyn Fn(&Hash) -> Result<(), KeyRefusal> + Send + Sync>;
+
+/// Why a key is not accepted. The peer learns it from the TLS alert.
+pub(super) enum KeyRefusal {
+    /// `access_denied`, which versions up to 0.1.2 send for unknown keys too.
+    Removed,
+    /// `unknown_ca`.
+    Unknown,
+}
 
 /// Accepts any key that passes the predicate, if the peer proves possession.
 struct Verifier {
@@ -103,7 +112,10 @@ pub(super) fn members(keyring: &Arc<Keyring>) -> KeyFilter {
     let keyring = keyring.clone();
     Box::new(move |key| {
         let roster = keyring.roster();
-        !roster.is_closed() || roster.gateway(key).is_some()
+        if !roster.is_closed() || roster.gateway(key).is_some() {
+            return Ok(());
+        }
+        Err(if roster.mentions(key) { KeyRefusal::Removed } else { KeyRefusal::Unknown })
     })
 }
 
@@ -112,9 +124,13 @@ pub(super) fn is_stranger(error: &io::Error) -> bool {
     matches!(of_tls(error), Some(Error::InvalidCertificate(_)))
 }
 
-/// Whether the authenticated peer rejected our key.
-pub(super) fn is_denied(error: &io::Error) -> bool {
-    matches!(of_tls(error), Some(Error::AlertReceived(AlertDescription::AccessDenied)))
+/// How the authenticated peer has refused our key, if it has.
+pub(super) fn refusal(error: &io::Error) -> Option<ErrorCode> {
+    match of_tls(error)? {
+        Error::AlertReceived(AlertDescription::AccessDenied) => Some(ErrorCode::Access),
+        Error::AlertReceived(AlertDescription::UnknownCA) => Some(ErrorCode::UnknownKey),
+        _ => None,
+    }
 }
 
 /// Describes a failed handshake; `None` if the failure is unrelated to the peer's identity.
@@ -127,6 +143,10 @@ pub(super) fn why(error: &io::Error) -> Option<&'static str> {
         Error::AlertReceived(AlertDescription::AccessDenied) => Some(
             "the gateway there does not know the key of this one, which was removed from the cluster or has lost its \
              `identity.pem`: it needs a token, which `sensorctl token gateway` prints on any other gateway",
+        ),
+        Error::AlertReceived(AlertDescription::UnknownCA) => Some(
+            "the gateway there does not know the key of this one, which keeps storing its readings. If that gateway \
+             has lost its data, restore it. Otherwise this one needs a token, which `sensorctl token gateway` prints there",
         ),
         Error::InvalidMessage(_) => Some(NO_TLS),
         _ => None,
@@ -177,11 +197,10 @@ impl TimeProvider for NoTime {
 
 impl Verifier {
     fn verify_key(&self, key: &CertificateDer<'_>) -> Result<(), Error> {
-        if (self.verifier)(&Hash::of(key)) {
-            Ok(())
-        } else {
-            Err(CertificateError::ApplicationVerificationFailure.into())
-        }
+        (self.verifier)(&Hash::of(key)).map_err(|refusal| match refusal {
+            KeyRefusal::Removed => CertificateError::ApplicationVerificationFailure.into(),
+            KeyRefusal::Unknown => CertificateError::UnknownIssuer.into(),
+        })
     }
 
     fn signed(

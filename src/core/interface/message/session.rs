@@ -113,6 +113,9 @@ pub enum ErrorCode {
     Protocol,
     /// A message type this version does not know.
     UnknownType,
+    /// The peer's roster lacks our key, and does not say that it was removed. Only the TLS handshake reports this.
+    #[doc(hidden)]
+    UnknownKey,
     /// A kind of refusal that a newer version knows.
     #[serde(other)]
     Other,

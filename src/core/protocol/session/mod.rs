@@ -200,7 +200,7 @@ impl Sessions {
         self.refused.as_deref()
     }
 
-    /// True if a peer has refused our key while no other link was in use, and none has accepted us since.
+    /// True if a peer has denied us access while no other link was in use, and none has accepted us since.
     pub(crate) fn is_denied(&self) -> bool {
         self.is_denied
     }
@@ -467,7 +467,10 @@ impl Sessions {
             }
             if is_namesake || dialed.is_some() {
                 let may_follow = is_namesake && code == ErrorCode::Cluster && hello.restore() != self.restore;
-                let grace = if may_follow { FOLLOWS_WITHIN } else { Duration::ZERO };
+                // A former hub may have a leader, and would look healthy although it knows of its successor.
+                let is_former_hub =
+                    hello.restore() > self.restore && self.params.initial_voters.contains_key(&self.params.region);
+                let grace = if may_follow && !is_former_hub { FOLLOWS_WITHIN } else { Duration::ZERO };
                 self.refusals.note(cx.now.mono, hello.node.clone(), format!("refuses {}: {why}", hello.addr), grace);
             }
             return self.refuse(cx, link, code, why);
@@ -666,9 +669,11 @@ impl Sessions {
         self.is_denied |= error.code == ErrorCode::Access && self.in_use.values().all(|other| *other == link);
         match error.code {
             // The first denial has the cause. Later handshakes fail in TLS, which gives none.
-            ErrorCode::Access if was_denied => {}
+            ErrorCode::Access | ErrorCode::UnknownKey if was_denied => {}
             ErrorCode::Duplicate => cx.fx.push(Effect::Stop { why: StopReason::Clone(why) }),
-            ErrorCode::Cluster | ErrorCode::Version | ErrorCode::Access => self.refused = Some(why),
+            ErrorCode::Cluster | ErrorCode::Version | ErrorCode::Access | ErrorCode::UnknownKey => {
+                self.refused = Some(why)
+            }
             ErrorCode::Protocol | ErrorCode::UnknownType | ErrorCode::Other => {}
         }
     }
