@@ -112,6 +112,16 @@ impl Audit {
         }
     }
 
+    /// Notes that this gateway gives out its private key. Only its own trail has that: the roster never shrinks, and
+    /// frequent backups would fill it.
+    pub(crate) fn note_key_backup(&self, node: &NodeId, actor: &str, now: Wall) {
+        let kind = "access";
+        let text = format!("a backup with the private key of {node} was made{ACTOR_SEPARATOR}{actor} on {node}");
+        info!(kind, "{text}");
+        let gateway = Some(node.to_string());
+        self.events.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, now);
+    }
+
     /// Notes the changes that are new in the history of these rules.
     pub(crate) fn note_rules(&self, rules: &RuleSet) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);

@@ -2,6 +2,7 @@
 //!
 //! Invariant: no reading of the file that is replaced gets lost, unless retention has deleted it from the cluster.
 
+mod lineage;
 mod previous;
 mod region;
 mod unsealed;
@@ -115,11 +116,20 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     let write = async {
         let roster = if args.no_history { None } else { roster(&client).await? };
         let has_key = roster.as_ref().is_some_and(|roster| roster.key.is_some());
+        if let Some(roster) = &roster
+            && !has_key
+            && is_of_hub(&client, &document, roster).await?
+        {
+            print_note(
+                "warning: the file lacks the hub's private key, so after a restore from it each site has to join again. \
+                 To include the key, run this on the hub's own machine, as an administrator, with the API closed",
+            );
+        }
         let mut file = BufWriter::new(create(&part, has_key)?);
         file.write_all(&bytes)?;
         let mut lines = HistoryWriter::new(&mut file);
         rules.iter().try_for_each(|rules| lines.rules(rules))?;
-        let previous = if args.no_history {
+        let mut previous = if args.no_history {
             if rules.is_some() {
                 lines.finish()?;
             }
@@ -134,6 +144,7 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
         };
         file.flush()?;
         file.get_ref().sync_all()?;
+        previous.compare_ledger_and_key(&client, &document, has_key).await?;
         previous.set_aside_if_needed(&args.file)?;
         std::fs::rename(&part, &args.file)?;
         Ok::<_, CliError>(std::path::absolute(&args.file)?.parent().map_or(Ok(()), file::sync_dir)?)
@@ -152,6 +163,15 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             format!("the backup is written, but could not fetch {}", missing.join("; ")),
         ))
     }
+}
+
+/// Whether the checkpoint is of a first region of a cluster that has sites.
+async fn is_of_hub(client: &Client, checkpoint: &Document, roster: &RosterBackup) -> Result<bool, CliError> {
+    let GroupId::Region(home) = &checkpoint.header().group else { return Ok(false) };
+    let mut regions =
+        roster.lines.values().filter(|line| line.holds()).filter_map(|line| line.place()?.region.as_ref());
+    let has_sites = regions.any(|region| region != home);
+    Ok(has_sites && lineage::genesis(client).await?.is_some_and(|genesis| genesis.header().has_region(home)))
 }
 
 /// Creates a file, which only this user can read if it `is_secret`.

@@ -6,7 +6,10 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::lineage;
 use crate::backup_file::{BackupError, BackupTime, read, read_at, read_with_offsets};
+use crate::client::Client;
+use crate::error::CliError;
 use crate::print::output::print_note;
 use sensorctl_core::id::{GroupId, Hash, RegionId, StoreId, Voter};
 use sensorctl_core::keeping::{Block, Keep};
@@ -14,7 +17,7 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_shell::api::fleet::RosterBackup;
 
-/// What identifies a cluster, also after a restore has changed its id: the keys and stores of its gateways.
+/// Whose history a backup has, also after the ledger was lost: the keys and stores of the gateways.
 pub(super) struct Identity {
     keys: BTreeSet<Hash>,
     stores: BTreeSet<StoreId>,
@@ -52,6 +55,8 @@ struct Backup {
     /// False for a file beside the one that is replaced.
     is_replaced: bool,
     identity: Identity,
+    checkpoint: Document,
+    has_key: bool,
     regions: BTreeMap<RegionId, Section>,
 }
 
@@ -95,12 +100,30 @@ impl Previous {
 
     /// For a new backup that has no history, and so copies nothing.
     pub(super) fn without_history(path: &Path) -> Self {
-        let objection = match Backup::open(path) {
-            Ok(Some(backup)) if !backup.regions.is_empty() => Some("it has a history, unlike the new one".to_owned()),
-            Ok(_) => None,
-            Err(why) => Some(why),
-        };
-        Self { files: Vec::new(), objection }
+        match Backup::open(path) {
+            Ok(backup) => {
+                let has_history = backup.as_ref().is_some_and(|backup| !backup.regions.is_empty());
+                let objection = has_history.then(|| "it has a history, unlike the new one".to_owned());
+                Self { files: backup.into_iter().collect(), objection }
+            }
+            Err(why) => Self { files: Vec::new(), objection: Some(why) },
+        }
+    }
+
+    /// Compares the replaced file with the new one's checkpoint, and with whether that file `has_key`.
+    pub(super) async fn compare_ledger_and_key(
+        &mut self,
+        client: &Client,
+        checkpoint: &Document,
+        has_key: bool,
+    ) -> Result<(), CliError> {
+        let Some(replaced) = self.files.iter().find(|backup| backup.is_replaced) else { return Ok(()) };
+        if !lineage::continues(client, checkpoint, &replaced.checkpoint).await? {
+            self.objection = Some("it has the checkpoint and rules of another ledger".to_owned());
+        } else if replaced.has_key && !has_key {
+            self.objection = Some("it has the hub's private key, unlike the new one".to_owned());
+        }
+        Ok(())
     }
 
     /// Renames the file at `path` if it may have something that the new backup lacks.
@@ -238,7 +261,8 @@ impl Backup {
             }
         }
         let identity = Identity::new(&checkpoint, contents.roster.as_ref(), stores);
-        Ok(Self { file, is_replaced: true, identity, regions })
+        let has_key = contents.roster.is_some_and(|roster| roster.key.is_some());
+        Ok(Self { file, is_replaced: true, identity, checkpoint, has_key, regions })
     }
 
     fn stored(&self, region: &RegionId, chain: &Voter, number: u64) -> Option<StoredBlock> {

@@ -187,6 +187,11 @@ impl Caller {
         proof.is_ok() || !roster.closed().api
     }
 
+    /// Whether the request has come over the gateway links.
+    pub(crate) fn is_forwarded(&self) -> bool {
+        self.forwarded.is_some()
+    }
+
     /// The caller's identity, for the audit trail.
     pub(crate) fn actor(&self) -> String {
         let roster = self.access.keyring.roster();

@@ -1,7 +1,7 @@
 //! `GET /v1/roster`: the gateways of a closed cluster, with their keys, and the roster for backups.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -9,6 +9,7 @@ use serde::Deserialize;
 use crate::api::fleet::RosterBackup;
 use crate::api::model::{GatewayKey, GatewayKeys};
 use crate::api::rfc3339;
+use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::state::Api;
@@ -41,7 +42,8 @@ pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, 
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct BackupQuery {
-    /// Include the gateway's private key, if it belongs to the hub of a fleet whose API is closed.
+    /// Include the gateway's private key, if it belongs to the hub of a fleet whose API is closed. A request that
+    /// another gateway has forwarded never gets it.
     #[serde(default)]
     key: bool,
 }
@@ -49,13 +51,18 @@ pub(super) struct BackupQuery {
 /// The whole roster. It has the hashes of tokens, and no token itself.
 pub(super) async fn backup(
     State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
     Query(query): Query<BackupQuery>,
 ) -> Result<Json<RosterBackup>, Failure> {
     let (params, roster) = (api.node.params(), api.keyring.roster());
     let has_sites = roster.members().values().flatten().any(|region| **region != params.region);
     let is_hub = has_sites && params.initial_voters.contains_key(&params.region);
     // With an open API, every client is an administrator.
-    let key = (query.key && is_hub && roster.closed().api).then(|| api.keyring.identity().pem());
+    let has_key = query.key && is_hub && roster.closed().api && !caller.is_forwarded();
+    if has_key {
+        api.audit.note_key_backup(&params.node, &caller.actor(), api.node.clock().now().wall);
+    }
+    let key = has_key.then(|| api.keyring.identity().pem());
     Ok(Json(RosterBackup { key, ..backup_of(&api, |_| true).0 }))
 }
 
