@@ -32,7 +32,7 @@ use crate::reload::{Receivers, Tasks, Wiring};
 use crate::sensors::Positions;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::problems::Problems;
-use crate::status::reasons;
+use crate::status::{lost_store, reasons};
 use crate::text::chain;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::hard_state::Record;
@@ -184,7 +184,7 @@ impl Gateway {
         let listener = Listener { tcp: Some(tcp), memory };
         let set_aside = opened.set_aside.clone();
         if let Some((path, why)) = &set_aside {
-            warn!(path = %path.display(), err = %why, "the store was corrupt and has been set aside; this node is a new observer");
+            warn!(path = %path.display(), err = %why, "the store was corrupt and has been set aside");
         }
         let me = Voter { node: config.params.node.clone(), store: opened.identity.id };
         let history = config.history_bytes_max.map(|bytes_max| {
@@ -235,7 +235,7 @@ impl Gateway {
             node: node.clone(),
             fuser: fuser.clone(),
             problems: problems.clone(),
-            receivers,
+            receivers: receivers.clone(),
             admission,
             positions,
             sensed: out,
@@ -245,8 +245,10 @@ impl Gateway {
         let weak = Arc::downgrade(&tasks);
         let sources_status: SourcesStatus =
             Arc::new(move || weak.upgrade().map(|tasks| tasks.sources()).unwrap_or_default());
-        let why = set_aside.as_ref().map(|(_, why)| why.clone());
-        let health = Health::new(node.clone(), sources_status.clone(), intake.clone(), problems, why);
+        let health =
+            Health::new(node.clone(), sources_status.clone(), intake.clone(), problems.clone(), node.storage().loss());
+        let events = Events::open(config.data_dir.as_deref());
+        task::spawn(lost_store::watch(node.clone(), problems, receivers, events.clone()));
         let shutdown =
             if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
         let mut output_progress = None;
@@ -256,7 +258,6 @@ impl Gateway {
             let health = health.clone();
             let intake = intake.clone();
             let auth = AuthConfig { gate: origin_check, keyring, access: config.access, door: shutdown.clone() };
-            let events = Events::open(config.data_dir.as_deref());
             if process.is_none() {
                 // Many gateways in one process would constantly watch each other.
                 task::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
@@ -364,11 +365,12 @@ impl Gateway {
     }
 }
 
-/// Adds the seed roster to the store, so that either of them is enough to keep the cluster closed.
+/// Merges the seed roster and the stored one, so that either of them is enough to keep the cluster closed.
 fn merge_seed(dir: &Path, opened: &mut Opened) -> Result<(), StartError> {
     let seed = seed::read(dir).map_err(|source| StartError::Seed { dir: dir.to_owned(), source })?;
     let changes = opened.recovered.roster.merge(seed.into_lines());
     if changes.is_empty() {
+        opened.storage.update_seed();
         return Ok(());
     }
     let records = changes.into_iter().map(|(key, line)| Record::Roster(key, line)).collect();

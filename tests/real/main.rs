@@ -23,6 +23,7 @@ mod harness;
 mod history;
 mod library;
 mod life;
+mod lost_stores;
 mod pages;
 mod readme;
 #[cfg(feature = "lab")]

@@ -134,6 +134,13 @@ struct Fields<'a> {
     acknowledge: Option<&'a str>,
 }
 
+/// Why a gateway cannot send alarms.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Failure {
+    Stop,
+    LostStore,
+}
+
 impl Message {
     /// `acknowledge` is the acknowledgement link.
     pub(super) fn of(notification: &Notification, context: &Context<'_>, acknowledge: Option<&str>) -> Self {
@@ -201,10 +208,14 @@ impl Message {
         Self::of_gateway("test", "test", Severity::default(), &text, gateway, context)
     }
 
-    /// The last message of a gateway that cannot go on.
-    pub(super) fn stop(why: &str, gateway: &str, context: &Context<'_>) -> Self {
-        let text = format!("gateway {gateway} has to stop, and sends no alarms until it runs again: {why}");
-        let mut message = Self::of_gateway("gateway stops", "ringing", Severity::Critical, &text, gateway, context);
+    /// The message of a gateway that cannot send alarms.
+    pub(super) fn failure(failure: Failure, why: &str, gateway: &str, context: &Context<'_>) -> Self {
+        let (name, state) = match failure {
+            Failure::Stop => ("gateway stops", "has to stop, and sends no alarms until it runs again"),
+            Failure::LostStore => ("gateway lost its store", "may miss alarms"),
+        };
+        let text = format!("gateway {gateway} {state}: {why}");
+        let mut message = Self::of_gateway(name, "ringing", Severity::Critical, &text, gateway, context);
         message.fields["cause"] = json!(Cause::Unhealthy);
         message.fields["detail"] = one_line(why).into();
         message

@@ -1,4 +1,4 @@
-//! The last notification of a gateway that has to stop, as on a full disk.
+//! Notifications of a gateway that cannot send alarms: it has to stop, as on a full disk, or has lost its store.
 //!
 //! A service manager starts such a gateway again and again. An empty file, which needs no room, keeps the time of the last
 //! notification.
@@ -14,31 +14,40 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use crate::alarms::Notifier;
-use crate::alarms::message::Message;
+use crate::alarms::message::{Failure, Message};
 use sensorctl_core::id::Hash;
 
 const REPEAT_AFTER: Duration = Duration::from_secs(3600);
 
 impl Notifier {
-    /// Notifies each receiver that is within its hours and was not notified in the last hour. `dir` is the data directory.
+    /// `dir` is the data directory.
     pub(crate) async fn notify_stop(&self, gateway: &str, why: &str, dir: Option<&Path>) {
+        self.notify_failure(Failure::Stop, gateway, why, dir).await;
+    }
+
+    pub(crate) async fn notify_lost_store(&self, gateway: &str, why: &str, dir: Option<&Path>) {
+        self.notify_failure(Failure::LostStore, gateway, why, dir).await;
+    }
+
+    /// Notifies each receiver that is within its hours and was not notified of this failure in the last hour.
+    async fn notify_failure(&self, failure: Failure, gateway: &str, why: &str, dir: Option<&Path>) {
         let on_duty = self.0.receivers.iter().filter(|receiver| {
             receiver.send.heartbeat.is_none()
                 && receiver.send.active_hours().is_none_or(|hours| hours.contains(Timestamp::now()))
         });
         join_all(on_duty.map(|receiver| async move {
             let send = &receiver.send;
-            let markers = dir.map(|dir| markers(dir, &send.name)).unwrap_or_default();
+            let markers = dir.map(|dir| markers(dir, failure, &send.name)).unwrap_or_default();
             if markers.iter().any(|marker| is_recent(marker)) {
                 return;
             }
-            let message = Message::stop(why, gateway, &self.context(send));
+            let message = Message::failure(failure, why, gateway, &self.context(send));
             match timeout(send.attempt_timeout(), receiver.attempt(&[&message])).await {
                 Ok(Ok(())) => touch_first(&markers),
                 Ok(Err(refusal)) => {
-                    warn!(to = send.name, err = %refusal.why, "the notification of the stop was refused")
+                    warn!(to = send.name, err = %refusal.why, "the notification of the failure was refused")
                 }
-                Err(_) => warn!(to = send.name, "the notification of the stop timed out"),
+                Err(_) => warn!(to = send.name, "the notification of the failure timed out"),
             }
         }))
         .await;
@@ -46,9 +55,12 @@ impl Notifier {
 }
 
 /// Paths of the marker file: in the data directory, or in the temporary directory if the former is read-only.
-fn markers(dir: &Path, receiver: &str) -> Vec<PathBuf> {
+fn markers(dir: &Path, failure: Failure, receiver: &str) -> Vec<PathBuf> {
     let absolute = std::path::absolute(dir).unwrap_or_default();
-    let name = format!("sensorctl-stop-{}", Hash::of(format!("{} {receiver}", absolute.display()).as_bytes()).short());
+    let name = format!(
+        "sensorctl-stop-{}",
+        Hash::of(format!("{} {failure:?} {receiver}", absolute.display()).as_bytes()).short()
+    );
     vec![dir.join(&name), std::env::temp_dir().join(name)]
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::api::model::SourceStatus;
 use crate::intake::Intake;
+use crate::status::lost_store;
 use crate::status::problems::Problems;
 use crate::text::duration;
 use sensorctl_core::time::{Mono, Now};
@@ -36,8 +37,6 @@ pub struct Health {
     sources: SourcesStatus,
     intake: Intake,
     outputs: Problems,
-    /// Why the store was replaced at this start, if it was (C11).
-    set_aside: Option<Arc<str>>,
     /// The count of refused future-dated entries, and when it last changed.
     future_refusals: Arc<Mutex<(u64, Mono)>>,
 }
@@ -52,8 +51,10 @@ impl Health {
         outputs: Problems,
         set_aside: Option<String>,
     ) -> Self {
-        let future_refusals = Arc::default();
-        Self { node, sources, intake, outputs, set_aside: set_aside.map(Into::into), future_refusals }
+        if let Some(why) = set_aside {
+            lost_store::show(&outputs, &why);
+        }
+        Self { node, sources, intake, outputs, future_refusals: Arc::default() }
     }
 
     /// Publishes this gateway's problems until its node stops.
@@ -175,9 +176,6 @@ impl Health {
                 reasons
                     .push(format!("refuses readings of {origin} from the future ({count} so far): its clock is fast"));
             }
-        }
-        if let (Some(why), false) = (&self.set_aside, condition.votes) {
-            reasons.push(format!("its store was corrupt and has been set aside ({why})"));
         }
         for source in (self.sources)().iter().filter(|source| !source.ok) {
             let error = source.error.as_deref().unwrap_or("no reading yet");

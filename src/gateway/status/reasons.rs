@@ -22,7 +22,8 @@ const METERED_DELAY: Duration = Duration::from_secs(60);
 
 /// Why this gateway takes no readings yet; `None` if it does.
 pub fn not_ready(node: &NodeHandle, view: &View) -> Option<String> {
-    view.cluster.is_none().then(|| not_joined(node, view))
+    // A gateway that has lost its store takes readings, however long it has to wait for its cluster.
+    (view.cluster.is_none() && node.storage().loss().is_none()).then(|| not_joined(node, view))
 }
 
 /// Why this gateway belongs to no cluster yet.
@@ -76,8 +77,8 @@ fn without_closed(node: &NodeHandle, roster: &Roster, view: &View) -> View {
 /// What is wrong with the cluster as this node sees it.
 fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     let params = node.params();
-    if let Some(why) = not_ready(node, view) {
-        return vec![format!("{}: {why}", params.node)];
+    if view.cluster.is_none() {
+        return vec![format!("{}: {}", params.node, not_joined(node, view))];
     }
     let is_alone = view.members.iter().all(|other| other.node == params.node || other.liveness != Liveness::Alive);
     if is_alone && let Some(why) = view.refused.as_ref() {

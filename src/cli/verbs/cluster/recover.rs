@@ -15,7 +15,7 @@ use crate::verbs::cluster::ClusterName;
 use crate::verbs::node;
 use sensorctl_core::access::USES_MAX;
 use sensorctl_core::hard_state::Record;
-use sensorctl_core::id::{GroupId, Hash, Index, PersistSeq, StoreId};
+use sensorctl_core::id::{GroupId, Hash, Index, NodeId, PersistSeq, StoreId, Voter};
 use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
 use sensorctl_runtime::access::{Identity, seed};
 use sensorctl_runtime::clock::Clock;
@@ -23,11 +23,13 @@ use sensorctl_runtime::history::lost;
 
 use sensorctl_core::ledger::document::Document;
 
-use sensorctl_runtime::storage::{Recovery, Storage, Succession, hash_prefix};
+use sensorctl_runtime::storage::{Opened, Recovery, Storage, Succession, hash_prefix};
 use sensorctl_shell::api::{hash_or_index, rfc3339};
 use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const LATEST: &str = "latest";
+const WITHOUT_STORE: &str =
+    "recover on another gateway, or run `sensorctl restore FILE`. Without either, add --empty to begin anew";
 /// A placeholder store id. A recovered gateway gets a new store, so it owns none of the history's existing chains.
 const NO_STORE: StoreId = StoreId(0);
 
@@ -36,6 +38,9 @@ pub struct RecoverArgs {
     /// Checkpoint to begin with: its index or hash in this gateway's ledger, or a file
     #[arg(long, value_name = "INDEX|FILE", default_value = LATEST)]
     from: String,
+    /// Begin without a checkpoint, and so without rules: for a gateway that has lost its store and has no backup
+    #[arg(long, conflicts_with = "from")]
+    empty: bool,
     /// Gateway of a cluster on this machine whose disk is used [default: the first that has one]
     #[arg(long, value_name = "ID", conflicts_with = "config")]
     on: Option<String>,
@@ -53,15 +58,15 @@ pub(crate) fn from_file(
     config: Option<PathBuf>,
     requested: ClusterName,
 ) -> Result<(), CliError> {
-    run(cx, RecoverArgs { from: file.to_string_lossy().into_owned(), on: None, config, named: requested })
+    run(cx, RecoverArgs { from: file.to_string_lossy().into_owned(), empty: false, on: None, config, named: requested })
 }
 
 pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     let file = Path::new(&args.from);
-    let contents = file.is_file().then(|| backup_file::read_file(file, |_, _| Ok(())));
+    let contents = (!args.empty && file.is_file()).then(|| backup_file::read_file(file, |_, _| Ok(())));
     let contents = contents.transpose().map_err(|why| CliError::failed(format!("{}: {why}", args.from)))?;
     if let Some(path) = &args.config {
-        let outcome = recover(&load_with_environment(path)?, &args.from, contents.as_ref())?;
+        let outcome = recover(&load_with_environment(path)?, &args, contents.as_ref())?;
         eprintln!("start this gateway now");
         outcome.print_next_steps();
         return Ok(());
@@ -80,10 +85,10 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
         None => cluster
             .nodes
             .iter()
-            .find(|node| node.dir.join("data").join("store.redb").exists())
+            .find(|node| has_store(&node.dir.join("data")))
             // Recovering from a file needs no intact disk.
-            .or_else(|| if Path::new(&args.from).is_file() { cluster.nodes.first() } else { None })
-            .ok_or_else(|| CliError::failed("no node of this cluster has a store left"))?,
+            .or_else(|| if args.empty || contents.is_some() { cluster.nodes.first() } else { None })
+            .ok_or_else(|| CliError::failed("no node of this cluster has a store left").hint(WITHOUT_STORE))?,
     };
     for region in contents.iter().flat_map(|contents| &contents.regions) {
         if let Some(node) =
@@ -92,7 +97,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
             Part { file, region: Some(region) }.restore(&load(&node.config_file())?, NO_STORE)?;
         }
     }
-    let outcome = recover(&load(&survivor.config_file())?, &args.from, contents.as_ref())?;
+    let outcome = recover(&load(&survivor.config_file())?, &args, contents.as_ref())?;
     for node in cluster.nodes.iter().filter(|node| node.id != survivor.id) {
         let dir = node.dir.join("data");
         if let Some(aside) = Storage::set_aside(&dir)? {
@@ -104,6 +109,10 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
         outcome.print_next_steps();
     }
     Ok(())
+}
+
+fn has_store(dir: &Path) -> bool {
+    dir.join("store.redb").exists() && Storage::loss_in(dir).is_none()
 }
 
 pub(crate) fn load(path: &Path) -> Result<NodeConfig, CliError> {
@@ -195,8 +204,9 @@ fn roster_of(
     Ok((roster, origin))
 }
 
-/// Makes the gateway the only voter of a new cluster. `contents` are those of the file `from`.
-fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Result<Outcome, CliError> {
+/// Makes the gateway the only voter of a new cluster. `contents` are those of the file `args.from`.
+fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>) -> Result<Outcome, CliError> {
+    let from = args.from.as_str();
     let region = &config.params.region;
     if contents.is_some_and(|contents| contents.regions.contains(region)) {
         return Err(CliError::usage(format!(
@@ -206,15 +216,11 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
     }
     let dir = data_dir(config)?;
     let opened = Storage::open(dir).map_err(|error| CliError::failed(chain(&error)))?;
-    if let Some((aside, why)) = &opened.set_aside {
-        let message =
-            format!("the store in {} is corrupt ({why}) and was set aside as {}", dir.display(), aside.display());
-        return Err(CliError::failed(message).hint("recover on another node, or from an exported file"));
-    }
     let (document, body) = match contents {
         Some(contents) => {
             backup_file::read(&contents.checkpoint).map_err(|why| CliError::failed(format!("{from}: {why}")))?
         }
+        None if args.empty => (empty_checkpoint(&opened, config)?, None),
         None => (find(&opened.storage, config, from)?, None),
     };
     // Comes first: after an interrupted restore, the disk no longer looks new.
@@ -254,18 +260,10 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
         .map_err(|error| CliError::failed(chain(&error)))?;
     let header = document.header();
     eprintln!("RECOVERED under a NEW cluster id {}", done.cluster);
-    eprintln!(
-        "  from checkpoint {} ({}), taken {}",
-        header.index.get(),
-        document.hash().short(),
-        time::date_time(&rfc3339(header.taken_at.time.wall()))
-    );
-    match done.readings {
-        Some(readings) => eprintln!("  with its {readings} readings, and what {} itself had read", params.node),
-        None => eprintln!(
-            "  WITHOUT its readings: they are not held here; only what {} itself had read is kept",
-            params.node
-        ),
+    if args.empty {
+        eprintln!("  WITHOUT rules and alarms: apply them again with `sensorctl rules apply`. History and tokens stay");
+    } else {
+        print_origin(&document, done.readings, &params.node);
     }
     if !restored.blocks.is_empty() {
         eprintln!("  with {} blocks of history from the file", restored.blocks.len());
@@ -297,6 +295,31 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
     Ok(Outcome { roster, is_followed })
 }
 
+fn print_origin(checkpoint: &Document, readings: Option<u64>, node: &NodeId) {
+    let header = checkpoint.header();
+    let taken_at = time::date_time(&rfc3339(header.taken_at.time.wall()));
+    eprintln!("  from checkpoint {} ({}), taken {taken_at}", header.index.get(), checkpoint.hash().short());
+    match readings {
+        Some(readings) => eprintln!("  with its {readings} readings, and what {node} itself had read"),
+        None => eprintln!("  WITHOUT its readings: they are not held here; only what {node} itself had read is kept"),
+    }
+}
+
+/// A document that is in no ledger, for a gateway that has lost its store.
+fn empty_checkpoint(opened: &Opened, config: &NodeConfig) -> Result<Document, CliError> {
+    let params = &config.params;
+    if opened.storage.loss().is_none() {
+        return Err(CliError::usage(format!(
+            "{} has not lost its store, and --empty would drop its rules",
+            params.node
+        ))
+        .hint("leave out --empty"));
+    }
+    let voter = Voter { node: params.node.clone(), store: opened.identity.id };
+    let genesis = Document::genesis(&params.cluster, [(params.region.clone(), vec![voter])].into());
+    Ok(genesis.expect("one voter is a valid set"))
+}
+
 /// Whether the gateway was alone in its region at the time of the backup, and has another disk now. `stored` is the
 /// roster on that disk.
 fn has_lost_only_disk(
@@ -323,7 +346,11 @@ fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<Document, 
     let hash = match hash_or_index(from) {
         _ if from == LATEST => {
             let newest = storage.newest(&group).map_err(failed)?;
-            newest.ok_or_else(|| CliError::failed(format!("{} holds no checkpoint", config.params.node)))?.hash
+            newest
+                .ok_or_else(|| {
+                    CliError::failed(format!("{} holds no checkpoint", config.params.node)).hint(WITHOUT_STORE)
+                })?
+                .hash
         }
         Ok(Ok(hash)) => hash,
         Ok(Err(index)) => position(storage, &group, index)?,
