@@ -73,7 +73,7 @@ fn the_first_of_three_gateways_recovers_from_the_others_and_wakes_nobody() {
 fn a_gateway_stores_while_its_key_is_unknown_and_refuses_once_it_was_removed() {
     let first = first_gateway();
     let second = join(&first, &[]);
-    let key = second.0.path().join("clusters/greenhouse/gw-2/data/identity.pem");
+    let key = second.0.path().join("clusters/greenhouse/nodes/gw-2/data/identity.pem");
     let reasons = || second.json(&["status"])["reasons"].to_string();
     second.ok(&["cluster", "kill", "gw-2"]);
     fs::rename(&key, file(&second, "key")).unwrap();
@@ -139,7 +139,7 @@ fn start(machine: &Machine) {
 }
 
 fn folder(machine: &Machine) -> PathBuf {
-    machine.0.path().join("clusters/greenhouse/gw-1")
+    machine.0.path().join("clusters/greenhouse/nodes/gw-1")
 }
 
 fn file(machine: &Machine, name: &str) -> String {
