@@ -9,8 +9,22 @@ use crate::reading::Reading;
 impl Reading {
     /// Appends the reading as JSON.
     pub fn write_json(&self, into: &mut Vec<u8>) {
-        let Self { value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity, kind: _ } =
-            self;
+        let Self {
+            value,
+            unit,
+            sigma,
+            quality,
+            note,
+            time,
+            step,
+            device,
+            machine,
+            interval_s,
+            quantity,
+            retry_s,
+            queued_s,
+            kind: _,
+        } = self;
         let start = into.len();
         write_field(into, r#","value":"#, value.as_ref());
         write_field(into, r#","unit":"#, unit.as_deref());
@@ -23,6 +37,8 @@ impl Reading {
         write_field(into, r#","machine":"#, machine.then_some(machine));
         write_field(into, r#","interval_s":"#, interval_s.as_ref());
         write_field(into, r#","quantity":"#, quantity.as_deref());
+        write_field(into, r#","retry_s":"#, retry_s.as_ref());
+        write_field(into, r#","queued_s":"#, queued_s.as_ref());
         // Overwrites the first field's leading comma.
         into[start] = b'{';
         into.push(b'}');
@@ -73,11 +89,14 @@ mod tests {
             time: u64,
             machine: bool,
             interval_s: Option<u32>,
+            waits: [Option<u32>; 2],
         ) {
             let (time, device) = (Wall::from_millis(time), device.map(Into::into));
             let quantity = quantity.map(Into::into);
-            let reading =
-                Reading { value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity, kind: None };
+            let [retry_s, queued_s] = if quality.is_good() { [None; 2] } else { waits };
+            let reading = Reading {
+                value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity, retry_s, queued_s, kind: None,
+            };
             let (json, mut written) = (serde_json::to_string(&reading).unwrap(), Vec::new());
             reading.write_json(&mut written);
             prop_assert_eq!(written, json.as_bytes());

@@ -49,6 +49,14 @@ pub struct Reading {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quantity: Option<Arc<str>>,
+    /// For a failed poll: the time until the next one, in seconds.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_s: Option<u32>,
+    /// For a value that is uncertain only because it was queued: the most by which `time` is too late, in seconds.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queued_s: Option<u32>,
     /// How the history summarizes the sensor's values, if a profile or an import says so. Only the history of the
     /// sensor's own gateway needs it, so it is not sent to others.
     #[doc(hidden)]
@@ -160,6 +168,8 @@ impl Reading {
             machine: false,
             interval_s: None,
             quantity: None,
+            retry_s: None,
+            queued_s: None,
             kind: None,
         }
     }

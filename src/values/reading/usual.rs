@@ -71,6 +71,8 @@ impl From<RawReading<'_>> for Reading {
             machine,
             interval_s,
             quantity: quantity.map(Into::into),
+            retry_s: None,
+            queued_s: None,
             kind: None,
         }
     }

@@ -12,6 +12,10 @@ use crate::state::entry::Key;
 pub(crate) const NO_VALUE: &str = "when last known; there is no reliable value now";
 /// The detail of an observation that stands for several excursions.
 pub(crate) const SEVERAL_TIMES: &str = "several times";
+/// The detail of an excursion in queued readings.
+pub(crate) const TIME_UNCERTAIN: &str = "the time is uncertain, since the readings have waited at the broker";
+/// The length to which a detail is cut.
+pub(crate) const DETAIL_CHARS_MAX: usize = 200;
 
 /// The subject of an alarm. One of `group`, `sensor`, `gateway` and `other_region` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -144,7 +148,7 @@ impl Sight {
     /// Whether the value is the last one that was known, since there is none now.
     #[doc(hidden)]
     pub fn is_outdated(&self) -> bool {
-        self.detail.as_deref() == Some(NO_VALUE)
+        self.detail.as_ref().is_some_and(|detail| detail.starts_with(NO_VALUE))
     }
 
     /// Whether a measured value is beyond a limit.

@@ -19,7 +19,7 @@ impl Alarms {
             for (to, delivery) in alarm.told.iter().filter(|(_, delivery)| delivery.news < alarm.news) {
                 // A notification postponed until the receiver's hours must not delay the end of an alarm that the
                 // receiver knows.
-                if !is_missed(alarm, delivery) || delivery.by.is_some() {
+                if !alarm.is_held_from(to) && (!is_missed(alarm, delivery) || delivery.by.is_some()) {
                     backlogs.entry((&alarm.rule, &alarm.about, to)).or_default().push(alarm);
                 }
             }

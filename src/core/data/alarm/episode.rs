@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, SEVERAL_TIMES, Sight};
+use crate::alarm::about::{About, SEVERAL_TIMES, Sight, TIME_UNCERTAIN};
 use crate::alarm::judge::{Alarm, State, is_zero, next_state};
 use crate::alarm::look::{Finding, Findings, Scene, Verdict, of_groups_with, of_reading};
 use crate::alarm::rule::{Checked, group_names};
@@ -86,7 +86,9 @@ impl Episode {
                 last.until = last.until.max(self.until);
                 last.resolved = None;
                 last.raise_peak(self.peak);
-                last.peak.detail = Some(SEVERAL_TIMES.to_owned());
+                if last.peak.detail.as_deref() != Some(TIME_UNCERTAIN) {
+                    last.peak.detail = Some(SEVERAL_TIMES.to_owned());
+                }
             }
             None => episodes.push(self),
         }
@@ -205,7 +207,10 @@ impl Series {
     }
 
     fn apply(&mut self, limits: &Limits, found: Findings, key: &Key, reading: &Reading, lag_ms: u64) {
-        for ((at, about), finding) in found {
+        for ((at, about), mut finding) in found {
+            if reading.queued_s.is_some() {
+                finding.sight.detail = Some(TIME_UNCERTAIN.to_owned());
+            }
             if finding.sight.is_beyond_limit() || !self.open.is_empty() {
                 self.step(&limits.rules[at], about, finding, reading.time, limits.expiry(key, reading), lag_ms);
             }

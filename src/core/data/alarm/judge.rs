@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::{About, Cause, NO_VALUE, Sight};
-use crate::alarm::contradiction::Contradiction;
+use crate::alarm::hovering::{Hover, Subject};
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::AlarmConfig;
 use crate::alarm::rule::{Checked, Severity};
@@ -76,6 +76,10 @@ pub struct Alarms {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub resumed: BTreeMap<NodeId, u64>,
+    /// The subjects that have recently had an alarm near their limit.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub hovering: Vec<(Subject, Hover)>,
 }
 
 pub(crate) fn is_zero(value: &u64) -> bool {
@@ -116,7 +120,7 @@ pub struct Alarm {
     /// Delivery state per receiver, by `[[send]]` name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub told: BTreeMap<String, Delivery>,
-    /// The rule's severity.
+    /// The severity that its rule had when it fired. Alertmanager identifies an alert by it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// Set while a firing alarm has no value: its cause, and the time when the value was lost.
@@ -157,6 +161,18 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub is_unverified: bool,
+    /// Since when its gateway has had a problem that is not in `problems` yet, or its group a failed sensor.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub new_fault: Option<Wall>,
+    /// Whether it has stayed near its limit, and follows another such alarm.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub hovers: bool,
+    /// The receivers for which its latest notification waits while the value hovers.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[doc(hidden)]
+    pub held: BTreeSet<String>,
 }
 
 /// Why an alarm has ended without a good value.
@@ -235,6 +251,7 @@ impl Alarm {
             state: State::Waiting,
             since: finding.since.unwrap_or(now).min(now),
             sight: finding.sight.clone(),
+            severity: rule.rule().severity,
             ..Self::default()
         }
     }
@@ -299,6 +316,11 @@ impl Alarm {
     /// Whether the alarm has ended, and a receiver knows only that it fired.
     pub(super) fn owes_end(&self) -> bool {
         !self.is_on() && self.told.values().any(|delivery| delivery.is_known() && delivery.news < self.news)
+    }
+
+    /// Whether the notification that a receiver would get next is held back.
+    pub(super) fn is_held_from(&self, to: &str) -> bool {
+        self.held.contains(to) && self.told.get(to).is_some_and(|delivery| delivery.news + 1 == self.news)
     }
 
     /// Whether all its receivers know its condition, whether or not they have its end.
@@ -384,7 +406,7 @@ impl Alarms {
             self.alarms.push(alarm);
         }
         let omitted = self.admit(rules, found, now);
-        self.omitted = omitted.iter().sum();
+        self.omitted = omitted.iter().map(|graces| graces.len() as u64).sum();
         self.count_omitted(rules, &omitted, now);
         self.merge_oldest_ends(now);
         debug_assert_eq!(
@@ -423,18 +445,18 @@ impl Alarms {
         });
     }
 
-    /// Opens an alarm for each violation that fits. Returns the number omitted per rule.
-    fn admit(&mut self, rules: &[Checked], found: Findings, now: Wall) -> Vec<u64> {
+    /// Opens an alarm for each violation that fits. Returns the graces of the omitted ones, by rule.
+    fn admit(&mut self, rules: &[Checked], found: Findings, now: Wall) -> Vec<Vec<Duration>> {
         let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
         for alarm in self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow()) {
             *of_rule.entry(alarm.rule.clone()).or_default() += 1;
         }
         let mut total: usize = of_rule.values().sum();
-        let mut omitted = vec![0; rules.len()];
+        let mut omitted = vec![Vec::new(); rules.len()];
         for ((at, about), finding) in found.into_iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong) {
             let own = of_rule.entry(rules[at].rule().name.clone()).or_default();
             if total >= ALARMS_MAX && *own >= RESERVED_PER_RULE {
-                omitted[at] += 1;
+                omitted[at].push(finding.grace);
                 continue;
             }
             total += 1;
@@ -454,17 +476,18 @@ impl Alarms {
 
     /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
     /// like any other alarm of the rule.
-    fn count_omitted(&mut self, rules: &[Checked], omitted: &[u64], now: Wall) {
-        for (rule, count) in rules.iter().zip(omitted) {
+    fn count_omitted(&mut self, rules: &[Checked], omitted: &[Vec<Duration>], now: Wall) {
+        for (rule, graces) in rules.iter().zip(omitted) {
             let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
-            let observation = Sight { value: Some(*count as f64), cause: Some(Cause::Overflow), ..Sight::default() };
-            let finding = match count {
-                0 => Finding::new(Verdict::Right, Sight::default()),
-                _ => Finding::new(Verdict::Wrong, observation),
+            let observation =
+                Sight { value: Some(graces.len() as f64), cause: Some(Cause::Overflow), ..Sight::default() };
+            let finding = match graces.iter().min() {
+                None => Finding::new(Verdict::Right, Sight::default()),
+                Some(&grace) => Finding { grace, ..Finding::new(Verdict::Wrong, observation) },
             };
             let at = match existing {
                 Some(at) => at,
-                None if *count == 0 => continue,
+                None if graces.is_empty() => continue,
                 None => {
                     self.alarms.push(Alarm::begin(rule, About::default(), &finding, now));
                     self.alarms.len() - 1
@@ -516,11 +539,12 @@ impl Alarms {
         self.alarms.iter().filter(|alarm| alarm.is_on()).map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect()
     }
 
-    /// Adds to `found` the excursions that began and ended between two evaluations. Subjects with an active alarm keep
+    /// Adds to `found` the excursions that began and ended between two evaluations. Subjects with a firing alarm keep
     /// their finding in `found`.
     #[doc(hidden)]
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
-        let active = self.active();
+        let firing = self.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+        let firing: BTreeSet<_> = firing.map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect();
         let mut names = BTreeMap::new();
         for ((at, about), finding) in found.iter() {
             names.extend(finding.aliases.iter().map(|alias| ((*at, alias.clone()), (*at, about.clone()))));
@@ -530,8 +554,8 @@ impl Alarms {
             let current = found.get(&key);
             let aliases = current.map(|it| it.aliases.clone()).unwrap_or_default();
             let is_on =
-                aliases.iter().chain([&key.1]).any(|it| active.contains(&(rules[key.0].rule().name.as_str(), it)));
-            if !is_on && current.is_none_or(|now| now.verdict != Verdict::Wrong) {
+                aliases.iter().chain([&key.1]).any(|it| firing.contains(&(rules[key.0].rule().name.as_str(), it)));
+            if !is_on && current.is_none_or(|now| now.verdict != Verdict::Wrong || !now.grace.is_zero()) {
                 found.insert(key, Finding { aliases, ..finding });
             }
         }
@@ -568,10 +592,16 @@ pub(super) fn next_state(state: State, verdict: Verdict, due: Wall, now: Wall) -
 /// Advances an active alarm by one step. Returns false if it is to be dropped.
 fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &mut u64) -> bool {
     let is_ringing = alarm.state == State::Ringing;
-    alarm.severity = rule.rule().severity;
+    if !is_ringing {
+        alarm.severity = rule.rule().severity;
+    }
+    let new_fault = alarm.new_fault.take().unwrap_or(if is_ringing { now } else { Wall::default() });
+    alarm.new_fault = finding.failed_member.and(Some(new_fault));
+    // The sensor that has just failed may be the one for which the alarm fires.
+    let awaits_member = rule.delay().is_zero() && finding.failed_member.is_some_and(|grace| now < new_fault + grace);
     // A clock that was ahead must not keep the alarm from resolving.
     alarm.evidence = alarm.evidence.min(Some(now));
-    let is_outdated = finding.verdict != Verdict::Wrong && alarm.is_newer_than(&finding);
+    let is_outdated = finding.verdict != Verdict::Wrong && (awaits_member || alarm.is_newer_than(&finding));
     let lacked_value = alarm.sight.cause == Some(Cause::CannotTell);
     let verdict = match finding.verdict {
         _ if is_outdated => Verdict::Unknown,
@@ -580,7 +610,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         verdict => verdict,
     };
     let grace = if finding.has_finder { FINDER_GRACE } else { Duration::ZERO };
-    let due = due(alarm.since, rule, finding.contradiction.as_ref(), now) + grace;
+    let due = due(alarm.since, rule, &finding, now) + grace;
     let Some(next) = next_state(alarm.state, verdict, due, now) else { return false };
     match verdict {
         Verdict::Unknown => {}
@@ -593,13 +623,14 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             // It still fires for the earlier cause.
             let cause = alarm.sight.cause;
             let limit = alarm.sight.limit;
-            alarm.sight = Sight { cause, limit, ..finding.sight };
+            let detail = rule.rule().until.map(|until| format!("not yet back at {until}"));
+            alarm.sight = Sight { cause, limit, detail, ..finding.sight };
             alarm.unsure = None;
         }
         Verdict::Wrong if is_ringing && !alarm.is_provisional() && finding.sight.cause != alarm.sight.cause => {
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
             if !lacked_value {
-                note_lost_value(alarm, rule, finding.contradiction.as_ref(), now);
+                note_lost_value(alarm, rule, &finding, now);
             }
         }
         Verdict::Wrong => {
@@ -611,7 +642,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             }
             alarm.sight = finding.sight;
             alarm.unsure = None;
-            note_problems(alarm, finding.problems, now);
+            note_problems(alarm, rule, finding.problems, new_fault, now);
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
             if alarm.is_provisional() {
                 alarm.since = finding.since.unwrap_or(now).min(now);
@@ -642,10 +673,13 @@ pub(crate) fn repeat(alarm: &mut Alarm, rule: &Checked, now: Wall) {
     }
 }
 
-/// When a condition will have lasted for the rule's delay. Never, while it is a contradiction that one reading explains.
-fn due(since: Wall, rule: &Checked, contradiction: Option<&Contradiction>, now: Wall) -> Wall {
-    let may_be_spike = contradiction.is_some_and(|contradiction| contradiction.may_be_spike(since, now));
-    if may_be_spike { Wall::from_millis(u64::MAX) } else { since + rule.delay() }
+/// When a condition will have lasted for the rule's delay, or else for its grace. Never, while it is a contradiction
+/// that one reading explains.
+fn due(since: Wall, rule: &Checked, finding: &Finding, now: Wall) -> Wall {
+    if finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.may_be_spike(since, now)) {
+        return Wall::from_millis(u64::MAX);
+    }
+    since + if rule.delay().is_zero() { finding.grace } else { rule.delay() }
 }
 
 pub(super) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
@@ -658,21 +692,29 @@ pub(super) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
 
 /// A firing alarm keeps its cause and its acknowledgement when it loses its value. It says so after the rule's delay,
 /// and only once, so that a sensor with gaps does not page repeatedly.
-fn note_lost_value(alarm: &mut Alarm, rule: &Checked, contradiction: Option<&Contradiction>, now: Wall) {
+fn note_lost_value(alarm: &mut Alarm, rule: &Checked, finding: &Finding, now: Wall) {
     let Some(cause) = alarm.sight.cause else { return };
     let (_, since) = *alarm.unsure.get_or_insert((cause, now));
-    alarm.sight.detail = Some(NO_VALUE.to_owned());
-    if !alarm.has_reported_gap && due(since, rule, contradiction, now) <= now {
+    alarm.sight.detail =
+        Some(finding.sight.detail.iter().fold(NO_VALUE.to_owned(), |text, why| format!("{text}: {why}")));
+    if !alarm.has_reported_gap && due(since, rule, finding, now) <= now {
         alarm.has_reported_gap = true;
         alarm.notify(now);
     }
 }
 
-/// A further problem of an unhealthy gateway has to be acknowledged too.
-fn note_problems(alarm: &mut Alarm, problems: BTreeSet<u32>, now: Wall) {
-    let known = alarm.problems.len();
-    alarm.problems.extend(problems.into_iter().take(PROBLEMS_MAX.saturating_sub(known)));
-    if alarm.state == State::Ringing && (1..alarm.problems.len()).contains(&known) {
+/// A further problem of an unhealthy gateway has to be acknowledged too, once it has outlasted its grace.
+fn note_problems(alarm: &mut Alarm, rule: &Checked, mut problems: BTreeMap<u32, Duration>, since: Wall, now: Wall) {
+    if alarm.state == State::Waiting || alarm.problems.is_empty() {
+        alarm.problems = problems.into_keys().take(PROBLEMS_MAX).collect();
+        return;
+    }
+    problems.retain(|kind, _| alarm.problems.len() < PROBLEMS_MAX && !alarm.problems.contains(kind));
+    let Some(grace) = problems.values().min() else { return };
+    if rule.delay().is_zero() && now < since + *grace {
+        alarm.new_fault = Some(since);
+    } else {
+        alarm.problems.extend(problems.into_keys());
         alarm.seen = None;
         alarm.notify(now);
     }

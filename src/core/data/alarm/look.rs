@@ -1,15 +1,15 @@
 //! Evaluates rules against groups, sensors and gateways at one instant.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::contradiction::Contradiction;
 use crate::alarm::rule::{Checked, Of, Wrong};
-use crate::alarm::{limit_units, readers};
+use crate::alarm::{gap, hovering, limit_units, readers};
 use crate::fusion::derived::Operation;
-use crate::fusion::estimate::{Contribution, Estimate, Status};
+use crate::fusion::estimate::{COPY, Contribution, Estimate, Status};
 use crate::fusion::groups::{GroupKey, Groups};
 use crate::fusion::kind::Kind;
 use crate::fusion::params::Rules;
@@ -73,8 +73,14 @@ pub struct Finding {
     pub(crate) contradiction: Option<Contradiction>,
     /// The same sensor as other gateways read it.
     pub(crate) aliases: Vec<About>,
-    /// Hashes of the kinds of problems that an unhealthy gateway has.
-    pub(crate) problems: BTreeSet<u32>,
+    /// Hashes of the kinds of problems that an unhealthy gateway has, each with its grace.
+    pub(crate) problems: BTreeMap<u32, Duration>,
+    /// How long the violation has to last if its rule has no `for`.
+    pub(crate) grace: Duration,
+    /// Set if a sensor of the group has failed: how long it has to come back.
+    pub(crate) failed_member: Option<Duration>,
+    /// Whether a small change of a value could change the verdict.
+    pub(crate) is_marginal: bool,
     /// Whether the sensor's own gateway decides if the excursion has lasted.
     pub(crate) has_finder: bool,
 }
@@ -90,7 +96,10 @@ impl Finding {
             contradicted_until: None,
             contradiction: None,
             aliases: Vec::new(),
-            problems: BTreeSet::new(),
+            problems: BTreeMap::new(),
+            grace: Duration::ZERO,
+            failed_member: None,
+            is_marginal: false,
             has_finder: false,
         }
     }
@@ -98,7 +107,8 @@ impl Finding {
     /// The finding about a subject that should exist and has no reading. `last` is what was last known of it.
     pub(super) fn missing(last: &Sight) -> Self {
         let cause = last.cause.filter(|cause| matches!(cause, Cause::Silent | Cause::Lost));
-        blamed(Sight { unit: last.unit.clone(), ..Sight::default() }, cause.unwrap_or(Cause::CannotTell), None)
+        let detail = cause.is_none().then(|| "there is no reading".to_owned());
+        blamed(Sight { unit: last.unit.clone(), detail, ..Sight::default() }, cause.unwrap_or(Cause::CannotTell), None)
     }
 
     /// Sets the evidence. With `must_be_new`, the reading that an alarm fired on does not resolve that alarm.
@@ -125,38 +135,54 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
         let groups = scene.groups();
         let newest = newest_readings(&groups);
         let readings =
-            LazyCell::new(|| scene.readings.iter().map(|(key, reading)| (key, reading)).collect::<BTreeMap<_, _>>());
+            LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
         for (key, _) in groups.subjects().into_iter().filter(|(_, region)| region.is_some()) {
             let (about, naming) = naming(rules, &key, scene.region);
             if naming.is_empty() {
                 continue;
             }
             let estimate = groups.estimate(&key, Some(scene.region), scene.at);
-            let contradiction = is_contradiction(&estimate).then(|| {
-                let (_, parts) = groups.explain(&key, Some(scene.region), scene.at);
-                let current = parts.into_iter().filter(|part| part.reason.as_deref() != Some("stale"));
-                let reading =
-                    |part: Contribution| readings.get(&Key::new(part.sensor.node, part.sensor.channel)).copied();
-                Contradiction::among(current.filter_map(reading))
-            });
+            let parts = LazyCell::new(|| parts(&groups, &key, scene));
+            let sensors = |is_selected: fn(&Contribution) -> bool| -> Vec<&(Key, Reading)> {
+                let selected = parts.iter().filter(|part| is_selected(part)).map(|part| part.sensor.clone());
+                selected.filter_map(|sensor| readings.get(&Key::new(sensor.node, sensor.channel)).copied()).collect()
+            };
+            let current = LazyCell::new(|| sensors(|part| !is_stale(part)));
+            let grace = || gap::grace(sensors(|_| true).iter().filter_map(|(_, reading)| reading.retry_s).max());
+            let has_failed = !estimate.rejected.is_empty() && current.iter().any(|(_, it)| it.quality == Quality::Bad);
             for at in naming {
+                let rule = &rules[at];
+                let is_beyond = |(key, reading): &&(Key, Reading)| shows_excursion(rule, key, reading, scene);
                 // An estimate also changes when the reading of one sensor expires.
                 let time = newest.get(&key).copied().unwrap_or(scene.at);
                 let is_partial = estimate.stale > 0;
                 let mut finding =
-                    Finding { is_partial, ..of_group(&rules[at], &estimate).measured_at(time, is_partial) };
+                    Finding { is_partial, ..of_group(rule, &estimate, || &parts).measured_at(time, is_partial) };
+                finding.failed_member = has_failed.then(grace);
+                if estimate.status != Status::Ok {
+                    finding.sight.detail =
+                        finding.sight.detail.or_else(|| gap::describe_all(&sensors(|_| true), scene));
+                }
                 if finding.sight.value.is_none() {
-                    finding.contradiction.clone_from(&contradiction);
+                    finding.contradiction =
+                        is_contradiction(&estimate).then(|| Contradiction::among(current.iter().map(|it| &it.1)));
+                    let mut doubted =
+                        current.iter().filter(|(_, it)| it.usable_value().is_none() && it.queued_s.is_none());
+                    finding.grace = if estimate.status == Status::Inconsistent || doubted.any(is_beyond) {
+                        Duration::ZERO
+                    } else {
+                        grace()
+                    };
                 }
                 if is_partial && finding.verdict == Verdict::Right {
-                    let (_, parts) = groups.explain(&key, Some(scene.region), scene.at);
-                    let expired = parts.into_iter().filter(|part| part.reason.as_deref() == Some("stale"));
-                    let expired = expired.filter_map(|part| {
-                        let key = Key::new(part.sensor.node, part.sensor.channel);
-                        let reading = *readings.get(&key)?;
-                        Some((key, reading))
-                    });
-                    finding.contradicted_until = contradicted_until(&rules[at], &estimate, expired, scene);
+                    finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
+                }
+                // A queued reading takes its sensor out of the estimate, which is no all-clear.
+                if finding.verdict == Verdict::Right
+                    && !estimate.rejected.is_empty()
+                    && current.iter().filter(|(_, reading)| reading.queued_s.is_some()).any(is_beyond)
+                {
+                    finding.verdict = Verdict::Unknown;
                 }
                 // A failed sensor reports no unit, so it is grouped apart from the others.
                 if key.measures.is_none() && estimate.status == Status::Insufficient {
@@ -226,16 +252,27 @@ fn is_contradiction(estimate: &Estimate) -> bool {
     estimate.status == Status::Inconsistent && !(is_extreme && is_out_of_range)
 }
 
+/// The sensors of a group, sorted by their values.
+fn parts(groups: &Groups, key: &GroupKey, scene: &Scene<'_>) -> Vec<Contribution> {
+    let (_, mut parts) = groups.explain(key, Some(scene.region), scene.at);
+    parts.sort_by(|a, b| a.value.unwrap_or(f64::MIN).total_cmp(&b.value.unwrap_or(f64::MIN)));
+    parts
+}
+
+fn is_stale(part: &Contribution) -> bool {
+    part.reason.as_deref() == Some("stale")
+}
+
 /// The latest expiry time among the `expired` readings that could contradict a good estimate.
-fn contradicted_until<'a>(
+fn contradicted_until(
     rule: &Checked,
     estimate: &Estimate,
-    expired: impl Iterator<Item = (Key, &'a Reading)>,
+    expired: &[&(Key, Reading)],
     scene: &Scene<'_>,
 ) -> Option<Wall> {
     let mut expiries = Vec::new();
     for (key, reading) in expired {
-        let last = of_sensor(rule, &key, reading, &Scene { at: reading.time, ..scene.clone() }).sight;
+        let last = of_sensor(rule, key, reading, &Scene { at: reading.time, ..scene.clone() }).sight;
         let contradicts = match estimate.derived {
             Some(Operation::Maximum) => last.cause == Some(Cause::Above),
             Some(Operation::Minimum) => last.cause == Some(Cause::Below),
@@ -339,7 +376,9 @@ pub(crate) fn of_groups_with(
         naming.retain(|at| is_selected(&rules[*at]));
         if !naming.is_empty() {
             let estimate = groups.estimate(group, Some(scene.region), scene.at);
-            found.extend(naming.into_iter().map(|at| ((at, about.clone()), of_group(&rules[at], &estimate))));
+            let parts = LazyCell::new(|| parts(groups, group, scene));
+            found
+                .extend(naming.into_iter().map(|at| ((at, about.clone()), of_group(&rules[at], &estimate, || &parts))));
         }
     }
     found
@@ -360,6 +399,19 @@ impl Scene<'_> {
         groups
     }
 
+    /// A reading's calibrated value, whatever its quality.
+    pub(super) fn value(&self, key: &Key, reading: &Reading) -> Option<f64> {
+        self.rules.calibrated(self.region, &key.origin, &key.channel, reading).or(reading.value)
+    }
+
+    pub(super) fn is_current(&self, key: &Key, reading: &Reading) -> bool {
+        self.is_within(reading, self.rules.ttl_of(self.region, &key.origin, &key.channel, reading.interval_s))
+    }
+
+    fn is_within(&self, reading: &Reading, age_ms: u64) -> bool {
+        i128::from(self.at.millis_after(reading.time)) < i128::from(age_ms)
+    }
+
     /// Whether this region raises alarms about regions. To avoid duplicates, only the first region that is not lost
     /// does.
     fn begins_for_regions(&self) -> bool {
@@ -368,7 +420,7 @@ impl Scene<'_> {
     }
 }
 
-fn of_group(rule: &Checked, estimate: &Estimate) -> Finding {
+fn of_group<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Contribution]) -> Finding {
     let is_sure = estimate.status == Status::Ok;
     let observation = Sight {
         value: if is_sure { estimate.value } else { None },
@@ -381,49 +433,66 @@ fn of_group(rule: &Checked, estimate: &Estimate) -> Finding {
         (Wrong::Disagree, Status::Ok) => Finding::new(Verdict::Right, observation),
         // No sensors are left to disagree.
         (Wrong::Disagree, Status::Insufficient) => Finding::new(Verdict::Between, observation),
-        _ => by_safe_interval(rule, estimate).unwrap_or_else(|| measured(rule, observation, estimate.is_difference())),
+        (_, Status::Inconsistent) if estimate.kind == Kind::Amount && estimate.derived.is_none() => {
+            of_differing(rule, estimate, parts(), &observation)
+        }
+        _ => measured(rule, observation, estimate.is_difference()),
     }
 }
 
-/// The finding for sensors that contradict each other, if it is the same whichever of them is right.
-fn by_safe_interval(rule: &Checked, estimate: &Estimate) -> Option<Finding> {
-    let is_plain = estimate.kind == Kind::Amount && estimate.derived.is_none();
-    let interval = estimate.interval.filter(|_| is_plain && estimate.status == Status::Inconsistent)?;
-    let of = |value: f64| {
-        let detail = Some("the sensors differ".to_owned());
-        let observation = Sight { value: Some(value), unit: estimate.subject.unit.clone(), detail, ..Sight::default() };
-        measured(rule, observation, estimate.is_difference())
+/// The finding for sensors that contradict each other. It has a value if it is the same whichever of them is right.
+fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], blank: &Sight) -> Finding {
+    let of = |value| measured(rule, Sight { value, ..blank.clone() }, estimate.is_difference());
+    let Some(interval) = estimate.interval else { return of(None) };
+    let voters = parts.iter().filter(|part| !is_stale(part) && part.reason.as_deref() != Some(COPY));
+    let values: Vec<f64> =
+        voters.filter_map(|part| part.value).filter(|it| (interval.lo..=interval.hi).contains(it)).collect();
+    // A group that is too large to list its sensors has only its interval, whose ends nobody has measured.
+    let [low, high] =
+        [values.first().or(Some(&interval.lo)), values.last().or(Some(&interval.hi))].map(|it| of(it.copied()));
+    let is_clear = |end: &Finding| end.verdict == Verdict::Wrong && !end.is_marginal;
+    let is_marginal = (low.is_marginal || high.is_marginal) && !is_clear(&low) && !is_clear(&high);
+    let finding = match low.sight.cause {
+        cause if cause != high.sight.cause => of(None),
+        _ if values.is_empty() => of(estimate.value),
+        // The reading that is nearer to the limit never overstates an excursion.
+        Some(Cause::Above) => low,
+        Some(_) => high,
+        None => [low, high].into_iter().find(|end| end.verdict != Verdict::Right).unwrap_or_else(|| of(estimate.value)),
     };
-    let [low, high] = [interval.lo, interval.hi].map(of);
-    match (low.sight.cause, high.sight.cause) {
-        // The end that is nearer to the limit never overstates an excursion.
-        (Some(Cause::Above), Some(Cause::Above)) => Some(low),
-        (Some(Cause::Below), Some(Cause::Below)) => Some(high),
-        (None, None) => Some(Finding { verdict: low.verdict.max(high.verdict), ..of(estimate.value?) }),
-        _ => None,
-    }
+    Finding { is_marginal, ..finding }
 }
 
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let speaks = reading.value.is_some() && reading.quality != Quality::Bad;
+    let is_queued = reading.queued_s.is_some();
     let observation = Sight { unit: reading.unit.clone(), ..Sight::default() };
-    let known = || {
-        let value = scene.rules.calibrated(scene.region, &key.origin, &key.channel, reading).or(reading.value);
-        Sight { value, sigma: reading.sigma, ..observation.clone() }
-    };
-    let is_within = |limit_ms: u64| i128::from(scene.at.millis_after(reading.time)) < i128::from(limit_ms);
-    let is_current = || is_within(scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s));
+    let known = || Sight { value: scene.value(key, reading), sigma: reading.sigma, ..observation.clone() };
+    let unknown = || Sight { detail: Some(gap::describe(key, reading, scene)), ..observation.clone() };
+    let heard = || Finding::new(if is_queued { Verdict::Unknown } else { Verdict::Right }, known());
+    let is_current = || scene.is_current(key, reading);
     let measured = |rule, observation| measured(rule, observation, units::names_difference(key.channel.as_str()));
+    let grace = gap::grace(reading.retry_s);
     let finding = match rule.wrong {
-        Wrong::Silent if !speaks => blamed(observation, Cause::Silent, None),
-        Wrong::Silent if rule.delay().is_zero() && is_current() => Finding::new(Verdict::Right, known()),
+        Wrong::Silent if !speaks => Finding { grace, ..blamed(unknown(), Cause::Silent, None) },
+        Wrong::Silent if rule.delay().is_zero() && is_current() => heard(),
         // The last reading shows since when the sensor is silent, so the alarm need not wait.
-        Wrong::Silent if is_within(rule.rule().for_ms.max(1)) => Finding::new(Verdict::Right, known()),
+        Wrong::Silent if scene.is_within(reading, rule.rule().for_ms.max(1)) => heard(),
         Wrong::Silent => blamed(known(), Cause::Silent, Some(reading.time)),
         _ if reading.usable_value().is_some() && is_current() => measured(rule, known()),
-        _ => measured(rule, observation),
+        _ if !is_queued && is_current() && shows_excursion(rule, key, reading, scene) => {
+            Finding { grace: Duration::ZERO, ..measured(rule, unknown()) }
+        }
+        _ => Finding { grace, ..measured(rule, unknown()) },
     };
     finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
+}
+
+/// Whether a sensor has measured a value beyond the limit, even if that is doubted.
+fn shows_excursion(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
+    let shown = Sight { value: scene.value(key, reading), unit: reading.unit.clone(), ..Sight::default() };
+    reading.quality != Quality::Bad
+        && measured(rule, shown, units::names_difference(key.channel.as_str())).sight.is_beyond_limit()
 }
 
 /// Whether a value is beyond a limit in the rule's unit too. Its finder may not have known which unit the region chose.
@@ -442,19 +511,21 @@ fn measured(rule: &Checked, observation: Sight, is_difference: bool) -> Finding 
     };
     let observation = limit_units::convert(rule, observation, is_difference);
     let Some(value) = observation.value else { return blamed(observation, Cause::CannotTell, None) };
-    if let Some(limit) = above.filter(|limit| value > *limit) {
-        return blamed(Sight { limit: Some(limit), ..observation }, Cause::Above, None);
-    }
-    if let Some(limit) = below.filter(|limit| value < *limit) {
-        return blamed(Sight { limit: Some(limit), ..observation }, Cause::Below, None);
-    }
+    let is_marginal = [above, below].into_iter().any(|limit| hovering::is_near(&observation, limit));
     let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
-    let verdict = if is_back { Verdict::Right } else { Verdict::Between };
-    Finding::new(verdict, observation)
+    let finding = if above.is_some_and(|limit| value > limit) {
+        blamed(Sight { limit: above, ..observation }, Cause::Above, None)
+    } else if below.is_some_and(|limit| value < limit) {
+        blamed(Sight { limit: below, ..observation }, Cause::Below, None)
+    } else {
+        Finding::new(if is_back { Verdict::Right } else { Verdict::Between }, observation)
+    };
+    Finding { is_marginal, ..finding }
 }
 
 fn blamed(observation: Sight, cause: Cause, since: Option<Wall>) -> Finding {
-    Finding { since, ..Finding::new(Verdict::Wrong, Sight { cause: Some(cause), ..observation }) }
+    let grace = if matches!(cause, Cause::CannotTell | Cause::Silent) { gap::grace(None) } else { Duration::ZERO };
+    Finding { since, grace, ..Finding::new(Verdict::Wrong, Sight { cause: Some(cause), ..observation }) }
 }
 
 #[cfg(test)]

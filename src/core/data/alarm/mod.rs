@@ -16,6 +16,8 @@
 //! - `merge`: brings such alarms into a table.
 //! - `limit_units`: the unit in which a limit counts.
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
+//! - `gap`: why a value is missing, and how long it may be.
+//! - `hovering`: holds back the messages about a value at its limit.
 //! - `readers`: gateways that read the same device.
 //! - [`silence`]: times in which nobody is notified.
 
@@ -34,6 +36,8 @@ mod backlog;
 pub mod carried;
 mod limit_units;
 mod contradiction;
+pub(crate) mod gap;
+pub(crate) mod hovering;
 mod readers;
 #[doc(hidden)]
 pub mod silence;

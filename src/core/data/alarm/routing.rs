@@ -169,9 +169,13 @@ impl<'a> Senders<'a> {
     /// Names a sender for each notification of an alarm that is due.
     fn assign(&self, alarm: &mut Alarm, now: Wall) {
         let is_firing = alarm.state == State::Ringing;
+        let held: Vec<String> = alarm.held.iter().filter(|to| alarm.is_held_from(to)).cloned().collect();
         for (name, delivery) in alarm.told.iter_mut().filter(|(_, delivery)| delivery.news < alarm.news) {
             let is_off_hours = self.is_off_hours(name);
-            if (is_off_hours && (is_firing || !delivery.is_known())) || (is_firing && alarm.silenced) {
+            if (is_off_hours && (is_firing || !delivery.is_known()))
+                || (is_firing && alarm.silenced)
+                || held.contains(name)
+            {
                 delivery.postpone();
                 continue;
             }

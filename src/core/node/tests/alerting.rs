@@ -1,10 +1,13 @@
 //! Alarms through outages, restarts and expiry: none is missed, and none is cleared without evidence.
 
 mod delivery;
+mod grace;
+mod hovering;
 mod lost_site;
 mod minority;
 mod pairs;
 mod presence;
+mod queued;
 mod readings;
 
 use super::top::region;
@@ -29,6 +32,11 @@ struct Fleet {
 impl Fleet {
     fn new(regions: &[(&str, &[&str])], rule: Rule) -> Self {
         Self::with(regions, rule, |_| {})
+    }
+
+    /// A cluster that forgets no reading during a test.
+    fn retaining(regions: &[(&str, &[&str])], rule: Rule) -> Self {
+        Self::with(regions, rule, |params| params.retain = SECONDS(24 * 3600))
     }
 
     fn with(regions: &[(&str, &[&str])], rule: Rule, configure: fn(&mut Params)) -> Self {
@@ -115,6 +123,10 @@ const SITES: &[(&str, &[&str])] = &[("hub", &["gw-1"]), ("shop", &["shop-1"]), (
 
 fn warm() -> Rule {
     Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() }
+}
+
+fn warm_room() -> Rule {
+    Rule { sensor: None, group: Some("main".into()), quantity: Some("temp".into()), ..warm() }
 }
 
 fn warm_anywhere() -> Rule {

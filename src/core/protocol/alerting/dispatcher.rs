@@ -9,7 +9,6 @@ use std::time::Duration;
 use crate::alarm::judge::{Ending, State};
 use crate::alarm::post::{ABROAD_MAX, Letters, Mark, Marks, Notification};
 use crate::alerting::branch::Branch;
-use crate::alerting::flapping::Flapping;
 use crate::alerting::receivers::Receivers;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::cx::Cx;
@@ -46,7 +45,6 @@ pub(super) struct Dispatcher {
     /// The receipts that the alarm's region has not recorded yet.
     unrecorded: BTreeSet<DeliveryId>,
     pub receivers: Receivers,
-    flapping: Flapping,
     /// Whether a firing alarm of another region is waiting for a failing receiver, while no gateway of that region runs
     /// to report this.
     pub has_undelivered_request: bool,
@@ -98,7 +96,6 @@ impl Dispatcher {
         let is_current = *self.index_at_start.get_or_insert(inputs.index) < inputs.index;
         let is_starting = cx.now.mono < *self.first_tick.get_or_insert(cx.now.mono) + START_DELAY;
         self.receivers.review(inputs);
-        self.flapping.expire(cx.now.mono);
         let (mut own, remote) = due(inputs, unconfirmed, is_current);
         if !self.is_stopping {
             request_remote(inputs, remote, facts);
@@ -142,7 +139,6 @@ impl Dispatcher {
         let is_sent = self.is_sent(&notification);
         let is_new_alarm = notification.alarm.state == State::Ringing || notification.alarm.ended == Some(Ending::Past);
         let must_wait = self.receivers.is_waiting(&id.receiver, cx.now.mono)
-            || self.flapping.holds(&notification, cx.now)
             || (is_new_alarm && self.receivers.off_hours.contains(&id.receiver));
         if !is_sent && !must_wait && self.in_flight.insert(id.clone()) {
             if self.receivers.was_reported(&id.receiver, cx.now.mono) {
@@ -175,7 +171,6 @@ impl Dispatcher {
         if outcome.is_err() {
             return;
         }
-        self.flapping.on_sent(notification, now.mono);
         self.receipts.insert(id.clone(), Receipt { mark: notification.mark(now.wall, Ok(())), last_needed: None });
         if id.is_unconfirmed && id.region.is_none() {
             return;

@@ -1,7 +1,7 @@
 //! Checks this gateway's own readings against the limits, one by one (W11).
 //!
-//! A sensor's readings form one series, whatever their age. Those older than its newest reading, and late readings of
-//! groups, form a second series, which gives only alarms about the past.
+//! A sensor's readings form one series, whatever their age. Those older than its newest reading, queued ones, and late
+//! readings of groups form a second series, which gives only alarms about the past.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, Index, NodeId};
-use crate::reading::Reading;
+use crate::reading::{Quality, Reading};
 use crate::replica::Replica;
 use crate::state::entry::Key;
 use crate::time::{Mono, Now, Wall};
@@ -108,7 +108,8 @@ impl Finder {
         let Some(limits) = &self.limits else { return };
         let is_late = |time: Wall| time + LATE_MIN < now.wall;
         let has_limit = limits.watch(key, false);
-        let has_group = is_late(readings[0].1.time) && limits.watch(key, true);
+        let has_group =
+            readings.iter().any(|(_, it)| is_late(it.time) || it.queued_s.is_some()) && limits.watch(key, true);
         if !has_limit && !has_group {
             return;
         }
@@ -130,7 +131,11 @@ impl Finder {
                     }
                 }
             }
-            let (for_sensor, for_groups) = (has_limit && is_older, has_group && is_late(time));
+            // A queued value counts for the past alone.
+            let is_queued = reading.queued_s.is_some() && reading.quality == Quality::Uncertain;
+            let reading = if is_queued { Reading { quality: Quality::Good, note: None, ..reading } } else { reading };
+            let for_sensor = has_limit && (is_older || is_queued);
+            let for_groups = has_group && (is_late(time) || is_queued);
             if for_sensor {
                 self.unsorted.check_sensor(limits, key, &reading, now.wall);
                 self.live.has_changed |= std::mem::take(&mut self.unsorted.has_changed);
@@ -144,7 +149,7 @@ impl Finder {
             if for_sensor || for_groups {
                 self.uploaded.push(Late { key: key.clone(), reading, for_sensor, for_groups });
             }
-            if is_older || is_late(time) {
+            if is_older || is_late(time) || is_queued {
                 self.upload = Some((self.upload.map_or(now.mono, |(first, _)| first), now.mono));
             }
         }
@@ -254,6 +259,7 @@ impl Finder {
             if !is_forced && now.mono < (last + UPLOAD_PAUSE).min(first + UPLOAD_MAX) {
                 return;
             }
+            spread_queued(&mut self.uploaded);
             self.uploaded.sort_by_key(|it| it.reading.time);
             self.sorted = std::mem::take(&mut self.uploaded).into();
             self.groups = None;
@@ -295,6 +301,19 @@ impl Finder {
     pub(super) fn unevaluated(&self) -> impl Iterator<Item = &Episode> {
         let found = self.unsorted.ended.iter().chain(self.unsorted.open.values().filter(|it| it.is_due()));
         found.filter(|episode| !is_alarmed(&self.alarmed, episode))
+    }
+}
+
+/// Estimates the times of queued readings: those of each sensor are spread evenly over the time that they may have waited.
+fn spread_queued(upload: &mut [Late]) {
+    let mut queued: Vec<&mut Late> = upload.iter_mut().filter(|late| late.reading.queued_s.is_some()).collect();
+    queued.sort_by(|a, b| a.key.cmp(&b.key));
+    for of_sensor in queued.chunk_by_mut(|a, b| a.key == b.key) {
+        let waited = Duration::from_secs(of_sensor[0].reading.queued_s.unwrap_or_default().into()).min(ARCHIVE_AGE);
+        let step = waited / of_sensor.len() as u32;
+        for (newer, late) in (0..).zip(of_sensor.iter_mut().rev()) {
+            late.reading.time = late.reading.time - (step * newer + step / 2);
+        }
     }
 }
 

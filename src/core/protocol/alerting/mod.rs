@@ -7,7 +7,7 @@
 //! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the owner adopts them.
 //! - [`replay`]: the readings that the previous owner may not have seen.
 //! - [`branch`]: the table of a gateway without a leader.
-//! - [`dispatcher`], [`receivers`] and [`flapping`]: send notifications, and try again.
+//! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
 //! - [`incidents`]: what this gateway knows and documents may lack, for the owner to merge.
 //! - [`lost_regions`]: repeats and escalates the alarms of regions in which no gateway runs.
 //! - [`shared_backlog`]: resolutions that both sides of a split may send.
@@ -18,7 +18,6 @@ mod branch;
 mod dispatcher;
 mod evaluator;
 mod finder;
-mod flapping;
 mod incidents;
 mod inputs;
 mod intake;

@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Sight};
+use crate::alarm::gap;
 use crate::alarm::judge::{Alarm, Alarms};
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::ReceiverStates;
@@ -39,8 +40,6 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 /// The same for a gateway that has restarted since its alarm began. It reports an outage again only after a request
 /// has timed out and the outage has lasted for another minute.
 const HEALTHY_AFTER_RESTART: Duration = Duration::from_secs(120);
-/// Characters of a gateway's problems that an alarm keeps.
-const DETAIL_CHARS_MAX: usize = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
@@ -451,8 +450,15 @@ impl Survey<'_> {
         let finding = if !problems.is_empty() {
             let detail = Some(problems.join("; ").chars().take(DETAIL_CHARS_MAX).collect());
             let observation = Sight { cause: Some(Cause::Unhealthy), detail, ..Sight::default() };
-            let problems = problems.iter().map(|problem| kind_of(problem)).collect();
-            Finding { problems, ..Finding::new(Verdict::Wrong, observation) }
+            let entries = inputs.replica.of_origin(node).filter(|(_, entry)| entry.value.as_str().contains("retry_s"));
+            let failed_polls: BTreeSet<_> =
+                entries.filter_map(|(_, it)| it.value.reading()).filter_map(|it| it.note.zip(it.retry_s)).collect();
+            // A source gives the same error as its problem and as the note of its readings.
+            let retry_s =
+                |problem: &str| failed_polls.iter().filter(|(error, _)| problem.contains(error)).map(|it| it.1).max();
+            let problems: BTreeMap<_, _> = problems.iter().map(|it| (kind_of(it), gap::grace(retry_s(it)))).collect();
+            let grace = problems.values().copied().min().unwrap_or_default();
+            Finding { problems, grace, ..Finding::new(Verdict::Wrong, observation) }
         } else if !is_failing && self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), delay) {
             Finding::new(Verdict::Right, Sight::default())
         } else {

@@ -354,3 +354,13 @@ fn documents_read_back_what_they_say() {
     let read: Alarms = serde_json::from_str(&newer).unwrap();
     assert_eq!((read.alarms[0].state, read.alarms[0].sight.cause), (State::Unknown, Some(Cause::Unknown)));
 }
+
+#[test]
+fn a_firing_alarm_keeps_its_severity() {
+    let mut alarms = Alarms::default();
+    for (minute, severity) in [(0, Severity::Info), (10, Severity::Warning), (11, Severity::Critical)] {
+        let rules = checked(Rule { severity: Some(severity), ..warm() });
+        alarms.judge(&rules, found(Verdict::Wrong, Some(9.0)), at(minute));
+    }
+    assert_eq!(alarms.alarms[0].severity, Some(Severity::Warning));
+}

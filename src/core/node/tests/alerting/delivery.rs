@@ -48,20 +48,6 @@ fn a_receiver_that_is_away_for_seconds_leaves_no_gateway_unhealthy() {
 }
 
 #[test]
-fn a_value_that_hovers_at_its_limit_is_sent_about_once_a_minute() {
-    let mut fleet = Fleet::new(SINGLE, warm());
-    let mut hover = |times| {
-        for value in [9.0, 1.0].repeat(times) {
-            fleet.put("gw-1", value);
-            fleet.world.pass(SECONDS(3));
-        }
-        fleet.states(0).into_iter().filter(|state| *state == State::Ringing).count()
-    };
-    assert_eq!([hover(10), hover(20)], [10, 2]);
-    assert_eq!(fleet.states(55).last(), Some(&State::Over));
-}
-
-#[test]
 fn a_sender_lists_what_rings_at_its_receiver_also_while_the_site_is_dead() {
     for node in ["gw-1", "shop-1"] {
         let mut fleet = Fleet::with(SITES, warm(), |params| params.retain = SECONDS(3600));

@@ -61,3 +61,48 @@ fn one_spike_does_not_send_a_ringing_alarm_again() {
 fn a_contradiction_without_a_suspect_does_not_wait_for_the_next_reading() {
     assert_eq!(report(&mut begin(warm(), 1.0), good(40.0), 1.0), [Some(Cause::CannotTell)]);
 }
+
+#[test]
+fn an_acknowledged_alarm_of_probes_that_differ_ends_when_both_are_back() {
+    let mut fleet = begin(Rule { until: Some(4.5), for_ms: 10_000, ..warm() }, 1.0);
+    let mut show = |low: f64, high: f64| {
+        for _ in 0..2 {
+            report(&mut fleet, good(low), high);
+        }
+        fleet.world.ask(&fleet.world.leader().unwrap(), Command::SeeAlarm { number: 1 });
+        fleet.world.told.drain(..).next_back().map(|(_, it)| (it.alarm.state, it.alarm.sight.value))
+    };
+    assert_eq!(show(10.5, 14.3), Some((State::Ringing, Some(10.5))));
+    assert_eq!(show(0.5, 4.8), None);
+    assert_eq!(show(0.5, 4.3).unwrap().0, State::Over);
+    assert_eq!(show(14.5, 18.3), Some((State::Ringing, Some(14.5))));
+}
+
+#[test]
+fn cannot_tell_has_the_values_of_the_probes() {
+    let mut fleet = begin(warm(), -20.0);
+    assert_eq!(report(&mut fleet, good(8.0), -20.0), [Some(Cause::CannotTell)]);
+    assert_eq!(fleet.world.told[0].1.alarm.sight.detail.as_deref(), Some("gw-1:temp: 8 °C; gw-2:temp: -20 °C"));
+}
+
+#[test]
+fn one_of_two_probes_that_hovers_at_the_limit_is_sent_twice() {
+    let mut fleet = begin(warm(), 0.0);
+    for value in [5.1, 4.9].repeat(10) {
+        report(&mut fleet, good(value), 0.0);
+    }
+    assert_eq!(fleet.states(0), [State::Ringing, State::Over, State::Ringing]);
+    assert_eq!(report(&mut fleet, good(12.0), 0.0), [None, Some(Cause::CannotTell)]);
+}
+
+#[test]
+fn a_failed_poll_of_the_warm_probe_is_no_all_clear_and_a_dead_probe_delays_none() {
+    let failed = Reading { value: None, quality: Quality::Bad, ..good(0.0) };
+    let mut fleet = begin(warm(), 1.0);
+    for first in [good(40.0), failed.clone(), good(40.0)] {
+        assert_eq!(report(&mut fleet, first, 1.0), [Some(Cause::CannotTell)]);
+    }
+    let mut fleet = begin(warm(), 1.0);
+    report(&mut fleet, failed.clone(), 9.0);
+    assert_eq!(report(&mut fleet, failed, 1.0), [Some(Cause::Above), None]);
+}

@@ -110,7 +110,7 @@ fn a_further_problem_of_a_gateway_has_to_be_acknowledged_too() {
     for (problems, messages) in steps {
         let reasons = problems.iter().map(|problem| (*problem).to_owned()).collect();
         fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons }));
-        assert_eq!(fleet.states(10).len(), messages, "{problems:?}");
+        assert_eq!(fleet.states(50).len(), messages, "{problems:?}");
         assert_eq!(fleet.world.nodes["gw-1"].alarms().unwrap().alarms[0].seen.is_none(), messages == 1);
         fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
     }
@@ -129,7 +129,7 @@ fn the_sensors_of_a_dead_site_do_not_become_those_of_the_hub() {
 fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
     let mut fleet = Fleet::new(SINGLE, gateways(When::Unhealthy));
     fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons: vec!["its disk is full".into()] }));
-    fleet.world.pass(SECONDS(5));
+    fleet.world.pass(SECONDS(50));
     let sight = fleet.world.told.remove(0).1.alarm.sight;
     assert_eq!((sight.cause, sight.detail.as_deref()), (Some(Cause::Unhealthy), Some("its disk is full")));
     fleet.restart("gw-1");
@@ -147,9 +147,9 @@ fn a_problem_from_before_a_restart_fires_only_if_it_is_reported_again() {
     };
     report(&mut fleet);
     fleet.restart(node);
-    assert_eq!(fleet.states(20), []);
+    assert_eq!(fleet.states(60), []);
     report(&mut fleet);
-    assert_eq!(fleet.states(5), [State::Ringing]);
+    assert_eq!(fleet.states(50), [State::Ringing]);
 }
 
 #[test]
@@ -194,6 +194,7 @@ fn without_a_delay_a_sensor_is_silent_once_its_reading_has_expired() {
 #[test]
 fn the_all_clear_for_a_group_that_was_missing_has_no_cause() {
     let mut fleet = Fleet::new(SINGLE, Rule { sensor: None, group: Some("main".into()), ..warm() });
+    fleet.world.pass(SECONDS(45));
     fleet.put("gw-1", 1.0);
     fleet.world.pass(SECONDS(10));
     let causes: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.sight.cause).collect();
@@ -275,7 +276,7 @@ fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hour
     let (mut fleet, _, follower) = pair_with_clocks_ahead(Duration::ZERO);
     fleet.world.ahead.insert(follower.to_owned(), SECONDS(3 * 3600));
     fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + SECONDS(3 * 3600)));
-    fleet.world.pass(SECONDS(60));
+    fleet.world.pass(SECONDS(60 + 45));
     // The follower takes its leader for dead for a moment, and sends an unconfirmed alarm too.
     fleet.world.told.retain(|(_, notification)| !notification.unconfirmed);
     assert_eq!(fleet.states(0), [State::Ringing]);

@@ -228,7 +228,7 @@ fn a_probe_that_two_gateways_read_has_one_alarm_and_outlasts_either() {
         assert_eq!(read(&mut fleet, &["gw-3"], 9.0, 20), []);
         assert_eq!(read(&mut fleet, &["gw-3"], 1.0, 5), [State::Over]);
         assert_eq!(read(&mut fleet, &["gw-3"], 1.0, 90), [], "the reading of gw-2 has expired");
-        assert_eq!(fleet.causes(20), [(Some(Cause::CannotTell), None)]);
+        assert_eq!(fleet.causes(20 + 45), [(Some(Cause::CannotTell), None)]);
     }
 }
 

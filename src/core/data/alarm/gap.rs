@@ -1,0 +1,44 @@
+//! A missing value: why there is none, and how long a rule without `for` waits for the next.
+
+use std::time::Duration;
+
+use crate::alarm::about::DETAIL_CHARS_MAX;
+use crate::alarm::look::Scene;
+use crate::reading::{Quality, Reading};
+use crate::spelling::written;
+use crate::state::entry::Key;
+
+/// The time that a device or a broker has to reconnect.
+const GRACE_MIN: Duration = Duration::from_secs(45);
+/// The time that a poll may take.
+const POLL_MAX: Duration = Duration::from_secs(30);
+
+/// How long a fault may last without an alarm, if the next poll comes after `retry_s` seconds.
+pub(crate) fn grace(retry_s: Option<u32>) -> Duration {
+    GRACE_MIN.max(Duration::from_secs(retry_s.unwrap_or_default().into()) + POLL_MAX)
+}
+
+/// What a sensor shows, and what is wrong with that.
+pub(super) fn describe(key: &Key, reading: &Reading, scene: &Scene<'_>) -> String {
+    let value = match (scene.value(key, reading), reading.quality) {
+        (None, _) | (_, Quality::Bad) => return reading.note.clone().unwrap_or_else(|| "no value".to_owned()),
+        // Single precision hides the rounding errors of a calibration.
+        (Some(value), _) => format!("{} {}", value as f32, reading.unit.as_deref().unwrap_or_default()),
+    };
+    let value = value.trim_end();
+    match &reading.note {
+        _ if !scene.is_current(key, reading) => format!("no reading within its ttl, last {value}"),
+        Some(note) if reading.usable_value().is_none() => format!("{value}, {note}"),
+        _ => value.to_owned(),
+    }
+}
+
+/// The same for the sensors of a group, sorted by their values. Of many, the highest and the lowest ones.
+pub(super) fn describe_all(sensors: &[&(Key, Reading)], scene: &Scene<'_>) -> Option<String> {
+    let (last, others) = sensors.split_last()?;
+    let described = [last].into_iter().chain(others).take(4).map(|(key, reading)| {
+        let text = format!("{}: {}", written(&key.to_string()), describe(key, reading, scene));
+        text.chars().take(DETAIL_CHARS_MAX / sensors.len().min(2)).collect::<String>()
+    });
+    described.reduce(|all, next| if all.len() < DETAIL_CHARS_MAX * 2 / 3 { format!("{all}; {next}") } else { all })
+}

@@ -1,0 +1,102 @@
+//! Rules without `for`: a fault of seconds wakes nobody, and a lasting one or a crossed limit does.
+
+use super::*;
+use crate::reading::Quality;
+
+fn report(fleet: &mut Fleet, problems: &[&str]) {
+    let reasons = problems.iter().map(|problem| (*problem).to_owned()).collect();
+    fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons }));
+}
+
+fn failed(fleet: &Fleet, retry_s: Option<u32>) -> Reading {
+    let note = Some("checksum error".into());
+    Reading { value: None, quality: Quality::Bad, note, retry_s, ..Reading::new(0.0, fleet.world.now.wall) }
+}
+
+fn fail(fleet: &mut Fleet, retry_s: Option<u32>) {
+    fleet.put_reading("gw-1", "temp", failed(fleet, retry_s));
+    report(fleet, &["source probe fails: checksum error"]);
+}
+
+fn cold(rule: Rule) -> Fleet {
+    let mut fleet = Fleet::retaining(SINGLE, rule);
+    fleet.put("gw-1", 1.0);
+    fleet.states(5);
+    fleet
+}
+
+fn rules() -> [Rule; 4] {
+    [warm(), warm_room(), silent(0), gateways(When::Unhealthy)]
+}
+
+#[test]
+fn a_fault_is_sent_with_its_reason_only_if_it_outlasts_the_next_poll() {
+    for (retry_s, seconds) in [(None, 40), (Some(60), 70), (Some(310), 320)] {
+        for rule in rules() {
+            let mut fleet = cold(rule.clone());
+            fail(&mut fleet, retry_s);
+            assert_eq!(fleet.states(seconds), [], "{rule:?} {retry_s:?}");
+            fleet.put("gw-1", 1.0);
+            report(&mut fleet, &[]);
+            assert_eq!(fleet.states(60), []);
+            fail(&mut fleet, retry_s);
+            fleet.world.pass(SECONDS(seconds + 25));
+            assert!(fleet.world.told[0].1.alarm.sight.detail.as_ref().unwrap().ends_with("checksum error"));
+        }
+    }
+}
+
+#[test]
+fn a_rule_with_a_delay_has_no_grace() {
+    for rule in rules() {
+        let mut fleet = cold(Rule { for_ms: 6000, ..rule });
+        fail(&mut fleet, Some(600));
+        assert_eq!(fleet.states(10), [State::Ringing]);
+    }
+}
+
+#[test]
+fn a_short_excursion_between_failed_polls_is_sent_at_once() {
+    for rule in [warm(), warm_room()] {
+        let mut fleet = cold(rule);
+        fail(&mut fleet, Some(10));
+        assert_eq!(fleet.states(10), []);
+        fleet.put("gw-1", 9.0);
+        fleet.world.pass(Duration::from_millis(10));
+        fail(&mut fleet, Some(10));
+        assert_eq!(fleet.causes(4)[0].0, Some(Cause::Above));
+        assert_eq!(fleet.states(30), [], "a ringing alarm has the grace too");
+    }
+}
+
+#[test]
+fn a_doubted_value_has_a_grace_only_within_the_limit() {
+    for (value, messages) in [(600.0, 1), (-600.0, 0)] {
+        for rule in [warm(), warm_room()] {
+            let mut fleet = cold(rule);
+            let doubted = Reading { value: Some(value), quality: Quality::Uncertain, ..failed(&fleet, None) };
+            fleet.put_reading("gw-1", "temp", doubted);
+            assert_eq!(fleet.states(4).len(), messages);
+        }
+    }
+}
+
+#[test]
+fn a_failed_poll_neither_delays_nor_repeats_the_alarm_about_another_problem() {
+    let mut fleet = cold(gateways(When::Unhealthy));
+    fail(&mut fleet, Some(600));
+    report(&mut fleet, &["source probe fails: checksum error", "its disk is full"]);
+    assert_eq!(fleet.states(50), [State::Ringing]);
+    for problems in [&["its disk is full", "source broker fails"][..], &["its disk is full"]].repeat(2) {
+        report(&mut fleet, problems);
+        assert_eq!(fleet.states(30), []);
+    }
+}
+
+#[test]
+fn more_failed_sensors_than_can_be_listed_have_the_grace_too() {
+    let mut fleet = cold(warm_anywhere());
+    let readings = (0..600).map(|i| (Channel::new(&format!("temp{i}")).unwrap(), failed(&fleet, None))).collect();
+    fleet.world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
+    assert_eq!(fleet.states(10), []);
+}

@@ -1,0 +1,46 @@
+//! Values that have waited at a broker, and have the time of their arrival.
+
+use super::*;
+use crate::alarm::about::TIME_UNCERTAIN;
+use crate::reading::Quality;
+
+fn deliver(fleet: &mut Fleet, values: &[f64], queued_s: u32) {
+    for value in values {
+        let reading = Reading::new(*value, fleet.world.now.wall);
+        fleet.put_reading("gw-1", "temp", Reading { quality: Quality::Uncertain, queued_s: Some(queued_s), ..reading });
+        fleet.world.pass(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn a_queued_excursion_is_reported_as_past_if_it_can_have_lasted() {
+    for (for_ms, queued_s, peak, messages) in
+        [(0, 70, 14.0, 1), (600_000, 3600, 14.0, 1), (600_000, 70, 14.0, 0), (0, 70, 4.0, 0)]
+    {
+        for rule in [warm(), warm_room()] {
+            let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms, ..rule });
+            fleet.put("gw-1", 1.0);
+            fleet.states(70);
+            deliver(&mut fleet, &[1.0, peak - 2.0, peak, peak - 1.0, 1.0, peak - 3.0, 1.0], queued_s);
+            fleet.world.pass(SECONDS(30));
+            assert_eq!(fleet.world.told.len(), messages, "{for_ms} {queued_s} {peak}");
+            for (_, Notification { alarm, .. }) in &fleet.world.told {
+                assert_eq!((alarm.ended, alarm.sight.value), (Some(Ending::Past), Some(peak)));
+                assert_eq!(alarm.sight.detail.as_deref(), Some(TIME_UNCERTAIN));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_queued_value_ends_no_alarm() {
+    for rule in [warm(), warm_room(), silent(60)] {
+        let mut fleet = Fleet::retaining(SINGLE, rule);
+        fleet.put("gw-1", 9.0);
+        assert_eq!(fleet.states(70), [State::Ringing]);
+        deliver(&mut fleet, &[9.0, 1.0], 70);
+        assert_eq!(fleet.states(20), []);
+        fleet.put("gw-1", 1.0);
+        assert_eq!(fleet.states(5), [State::Over]);
+    }
+}
