@@ -109,13 +109,13 @@ def check_firing(kinds: set[str], folder: Path) -> set[str]:
         links.add(alert["generatorURL"])
     if "ntfy" in kinds:
         [push] = until("ntfy has the alarm", pushes)
-        assert (push["title"], push["priority"]) == (f"{NAME}, main gw-1:temp", 5), push
+        assert (push["title"], push["priority"]) == (f"{NAME}: gw-1:temp, 9 °C (limit 5)", 5), push
         links.add(push["click"])
     if "email" in kinds:
         until("both addresses have a mail", lambda: len(mails(folder)) == 2)
         for mail in mails(folder):
             assert (mail.defects, mail["MIME-Version"]) == ([], "1.0"), mail
-            assert f"{NAME}, main gw-1:temp, 9 °C above 5, since " in mail.get_content(), mail
+            assert f"{NAME}: gw-1:temp, 9 °C (limit 5); critical alarm " in mail.get_content(), mail
             links.add(mail.get_content().split()[-1])
     return links
 

@@ -10,12 +10,14 @@ use crate::config::receivers::Service;
 
 /// Sorts the waiting messages, the next one first. `failures` says how often one was refused before.
 ///
-/// Urgent messages go first, then those of rules with few messages, so that a storm does not delay a single alarm.
+/// Urgent alarms go first, then those of rules with few messages, so that a storm does not delay a single alarm.
 /// Refused messages go last. Reordering is safe: the node queues only one message per subject at a time.
 pub(super) fn sort<T>(waiting: &mut [(Message, T)], failures: impl Fn(&Message) -> u32) {
     let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
     waiting.iter().for_each(|(message, _)| *of_rule.entry(message.rule.clone()).or_default() += 1);
-    waiting.sort_by_cached_key(|(message, _)| (failures(message), Reverse(message.severity), of_rule[&message.rule]));
+    waiting.sort_by_cached_key(|(message, _)| {
+        (failures(message), message.kind, Reverse(message.severity), of_rule[&message.rule])
+    });
 }
 
 /// How many of these messages go into one request: at least one, unless there is none.

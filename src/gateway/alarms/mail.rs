@@ -15,12 +15,13 @@ use jiff::Timestamp;
 use tokio::sync::Mutex;
 use tracing::warn;
 
+use crate::alarms::Refusal;
 use crate::alarms::message::Message;
 use crate::alarms::services::{and_more, line};
 use crate::config::SendConfig;
 use crate::text::chain;
 
-use backlog::{Deferred, Partial, Progress, WriteError};
+use backlog::{Deferred, Partial, Progress};
 use smtp::{Failure, Mail, mailbox, submit};
 
 pub(super) use backlog::Backlog;
@@ -33,18 +34,6 @@ pub(super) struct Mailer {
     /// Locked while any mail is sent.
     sending: Mutex<()>,
     backlog: Backlog,
-}
-
-/// Why messages have to be sent again.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum MailError {
-    /// A failure that affects all addresses.
-    #[error("{0}")]
-    Server(String),
-    #[error(transparent)]
-    Addresses(RefusedAddresses),
-    #[error("{}", chain(.0))]
-    Backlog(WriteError),
 }
 
 /// The addresses that did not get their last mail, each with the reason.
@@ -67,7 +56,7 @@ impl Mailer {
     ///
     /// # Errors
     /// If no address got the messages, or the backlog cannot be written.
-    pub(super) async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), MailError> {
+    pub(super) async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), Refusal> {
         self.send_deferred(send).await;
         let _only_sender = self.sending.lock().await;
         let mut progress = self.backlog.progress(&send.name).await;
@@ -82,7 +71,7 @@ impl Mailer {
         send: &SendConfig,
         messages: &[&Message],
         progress: &mut Progress,
-    ) -> Result<(), MailError> {
+    ) -> Result<(), Refusal> {
         let partial = &mut progress.partial;
         let now_s = Timestamp::now().as_second();
         let age = |since_s: i64| Duration::from_secs(now_s.abs_diff(since_s));
@@ -109,7 +98,7 @@ impl Mailer {
                         partial.entry(message.identity()).or_insert(first).reached.insert(to.clone());
                     }
                 }
-                Err(Failure::Server(why)) => return Err(MailError::Server(why)),
+                Err(Failure::Server(refusal)) => return Err(refusal),
                 Err(Failure::Address { why, is_permanent: true }) => {
                     rejected.insert(to.clone(), why);
                 }
@@ -117,14 +106,15 @@ impl Mailer {
             }
         }
         if !messages.iter().all(|message| partial.contains_key(&message.identity())) {
+            let is_permanent = deferred.is_empty();
             // The notification stays due and may go to another gateway, so this one would not learn of a recovery.
             rejected.extend(deferred.into_iter().map(|it| (it.to, it.refusal)));
-            return Err(MailError::Addresses(RefusedAddresses(rejected)));
+            return Err(Refusal { is_permanent, ..RefusedAddresses(rejected).to_string().into() });
         }
         for (to, why) in rejected {
             self.backlog.set_rejection(&send.name, &to, Some(why)).await;
         }
-        self.backlog.push(&send.name, deferred).await.map_err(MailError::Backlog)?;
+        self.backlog.push(&send.name, deferred).await.map_err(|error| chain(&error))?;
         for message in messages {
             partial.remove(&message.identity());
         }
@@ -146,7 +136,7 @@ impl Mailer {
                         warn!(to = send.name, address = to, err = %why, "deferred mail is dropped: permanently refused");
                         self.backlog.set_rejection(&send.name, to, Some(why)).await;
                     }
-                    Err(Failure::Address { why, .. } | Failure::Server(why)) => {
+                    Err(Failure::Address { why, .. } | Failure::Server(Refusal { why, .. })) => {
                         self.backlog.set_refusal(&send.name, to, why).await;
                         break;
                     }
@@ -187,9 +177,6 @@ pub(super) async fn adopt_backlog(backlog: &Backlog, sends: &[&SendConfig]) {
 }
 
 fn compose(send: &SendConfig, messages: &[&Message]) -> Mail {
-    let mut lines: Vec<String> = messages.iter().map(|message| line(send.kind, message)).collect();
-    if messages[0].link.is_none() {
-        lines.extend(messages[0].fields["page"].as_str().map(str::to_owned));
-    }
-    Mail::new(and_more(&messages[0].text, messages), lines.join("\n"))
+    let lines: Vec<String> = messages.iter().map(|message| line(send.kind, message)).collect();
+    Mail::new(and_more(&messages[0].title, messages), lines.join("\n"))
 }

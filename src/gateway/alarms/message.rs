@@ -21,6 +21,7 @@ const SCHEMA: &str = "sensorctl/alarm/v1";
 pub(super) struct Message {
     /// The sentence: one line of plain text.
     pub text: String,
+    /// The beginning of the sentence: the rule, the place and the value.
     pub title: String,
     /// When it happened, for people.
     pub when: String,
@@ -35,15 +36,16 @@ pub(super) struct Message {
     pub fields: Value,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// In the order of urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Firing,
     /// A firing alarm that the receiver has got before, and may have forgotten.
     Refresh,
-    /// The end of an alarm.
-    Resolved,
     /// A one-off message without a resolution: a past excursion, a stopping gateway, or a test.
     Single,
+    /// The end of an alarm.
+    Resolved,
 }
 
 /// What a message needs of the gateway that sends it, and of its receiver.
@@ -150,14 +152,9 @@ impl Message {
         let id = (!notification.id.is_empty()).then_some(notification.id.as_str());
         let region = notification.region.as_ref().map_or(names.own_region(), |region| region.as_str());
         let text = sentence(&notification.id, region, alarm, names);
-        let text = if notification.unconfirmed { format!("unconfirmed: {text}") } else { text };
+        let text = if notification.unconfirmed { format!("{text}, unconfirmed") } else { text };
         let severity = alarm.severity.unwrap_or_default();
-        let (kind, prefix) = match (alarm.state, alarm.ended) {
-            (State::Over, None) => (Kind::Resolved, "Over: "),
-            (State::Over, Some(Ending::Past)) => (Kind::Single, "In the past: "),
-            (State::Over, Some(_)) => (Kind::Resolved, "Ended: "),
-            _ => (Kind::Firing, ""),
-        };
+        let (kind, prefix) = kind_and_prefix(alarm);
         let title = one_line(&format!("{prefix}{}, {}", alarm.rule, names.place(region, &alarm.about)));
         let occasion = (kind == Kind::Single).then_some(alarm.since);
         let key = key_of(&json!([names.cluster(), region, alarm.rule, alarm.about.to_string(), occasion]));
@@ -199,6 +196,7 @@ impl Message {
             None => format!("since {}", context.clock(alarm.since)),
         };
         let link = acknowledge.or(context.public_page).map(str::to_owned);
+        let title = headline(&notification.id, region, alarm, names);
         Self { text, title, when, link, key, rule: alarm.rule.clone(), severity, kind, fields }
     }
 
@@ -270,35 +268,51 @@ fn key_of(parts: &Value) -> String {
     Hash::of(parts.to_string().as_bytes()).to_string().chars().take(32).collect()
 }
 
-/// `alarm 17 rings: cold store too warm, hamburg cold-store temp, 5.31 °C above 5`.
-pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
-    let id = if id.is_empty() { String::new() } else { format!(" {id}") };
-    let severity = alarm.severity.map(|severity| format!(" ({})", severity.as_str())).unwrap_or_default();
-    let (verb, before_value) = match (alarm.state, alarm.ended) {
-        (State::Over, None) => ("is over".to_owned(), ""),
-        (State::Over, Some(Ending::RuleRemoved)) => {
-            ("is no longer watched, since its rule was removed".to_owned(), "last ")
-        }
-        (State::Over, Some(Ending::Replaced)) => ("is replaced by an alarm with another cause".to_owned(), "last "),
-        (State::Over, Some(Ending::Past)) => (format!("is about the past{severity}"), ""),
-        (State::Over, Some(_)) => ("is no longer watched, since its subject is gone".to_owned(), "last "),
-        _ => (format!("rings{severity}"), ""),
-    };
-    let because = because(&alarm.sight).map(|words| format!(", {before_value}{words}")).unwrap_or_default();
-    one_line(&format!("alarm{id} {verb}: {}, {}{because}", alarm.rule, names.place(region, &alarm.about)))
+fn kind_and_prefix(alarm: &Alarm) -> (Kind, &'static str) {
+    match (alarm.state, alarm.ended) {
+        (State::Over, None) => (Kind::Resolved, "Over: "),
+        (State::Over, Some(Ending::Past)) => (Kind::Single, "In the past: "),
+        (State::Over, Some(_)) => (Kind::Resolved, "Ended: "),
+        _ => (Kind::Firing, ""),
+    }
 }
 
-/// Describes the observation: `5.31 °C above 5`.
-fn because(observation: &Sight) -> Option<String> {
-    // Devices choose units, and a plain webhook may lead to a chat that reads `<…>` as a mention or a link.
-    let plain = |text: &str| text.replace('<', "‹").replace('>', "›");
-    let unit = observation.unit.as_deref().map(|unit| format!(" {}", plain(unit))).unwrap_or_default();
-    let value = observation.value.map(|value| format!("{}{unit}", number(value, observation.limit)));
-    let limit = observation.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
-    let cause = observation.cause.map(|cause| format!("{}{limit}", cause.as_str()));
-    let cause = cause.or_else(|| observation.limit.map(|limit| format!("(limit {limit})")));
-    let detail = observation.detail.as_deref().map(|detail| format!("({})", plain(detail)));
-    value.into_iter().chain(cause).chain(detail).reduce(|first, next| format!("{first} {next}"))
+/// `cold store too warm: cold-store temp, 5.31 °C (limit 5); critical alarm 17`.
+pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
+    let severity = alarm.severity.map_or("", Severity::as_str);
+    let why = match (alarm.state, alarm.ended) {
+        (State::Over, Some(Ending::RuleRemoved)) => Some("its rule was removed"),
+        (State::Over, Some(Ending::Replaced)) => Some("an alarm with another cause follows"),
+        (State::Over, Some(Ending::Gone | Ending::Unknown)) => Some("its subject is gone"),
+        _ => alarm.sight.detail.as_deref(),
+    };
+    let why = why.map(|why| format!("; {}", plain(why))).unwrap_or_default();
+    one_line(&format!("{}{why}; {}", headline(id, region, alarm, names), format!("{severity} alarm {id}").trim()))
+}
+
+/// What a locked phone shows: `cold store too warm: cold-store temp, 5.31 °C (limit 5)`.
+fn headline(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
+    let Sight { value, unit, cause, limit, .. } = &alarm.sight;
+    let (prefix, is_old) = match (kind_and_prefix(alarm), alarm.ended) {
+        ((Kind::Resolved, _), Some(Ending::Replaced)) => ("Replaced: ", true),
+        ((Kind::Resolved, _), Some(_)) => ("No longer watched: ", true),
+        ((_, prefix), _) => (prefix, alarm.sight.is_outdated() || *cause == Some(Cause::Silent)),
+    };
+    // An id is a plain number if there is only one region.
+    let place =
+        if id.parse::<u64>().is_ok() { names.subject(region, &alarm.about) } else { names.place(region, &alarm.about) };
+    let unit = unit.as_deref().map(|unit| format!(" {}", plain(unit))).unwrap_or_default();
+    let value = value.map(|value| format!("{}{}{unit}", if is_old { "last " } else { "" }, number(value, *limit)));
+    let cause = cause.filter(|cause| !matches!(cause, Cause::Above | Cause::Below)).map(Cause::as_str);
+    let parts: Vec<&str> =
+        [Some(place.as_str()), cause, value.as_deref()].into_iter().flatten().filter(|it| !it.is_empty()).collect();
+    let limit = limit.map(|limit| format!(" (limit {limit})")).unwrap_or_default();
+    one_line(&format!("{prefix}{}: {}{limit}", alarm.rule, parts.join(", ")))
+}
+
+/// Devices choose units and notes, and a plain webhook may lead to a chat that reads `<…>` as a mention or a link.
+fn plain(text: &str) -> String {
+    text.replace('<', "‹").replace('>', "›")
 }
 
 /// Formats a value with three decimals or three digits, or more if rounding would move it across the limit.
@@ -344,7 +358,7 @@ mod tests {
         let alarm = Alarm { rule: "warm".into(), state: State::Over, sight, ended, ..Alarm::default() };
         assert_eq!(
             sentence("1", "main", &alarm, &Names::default()),
-            "alarm 1 is no longer watched, since its rule was removed: warm, main, last 30 C  ‹!channel›  above 5"
+            "No longer watched: warm: last 30 C  ‹!channel›  (limit 5); its rule was removed; alarm 1"
         );
     }
 }

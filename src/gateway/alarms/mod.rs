@@ -29,7 +29,7 @@ use tracing::{info, warn};
 
 use crate::config::receivers::Service;
 use crate::config::{NodeConfig, SendConfig};
-use sensorctl_core::alarm::judge::State;
+use sensorctl_core::alarm::judge::{Ending, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::id::RegionId;
 use sensorctl_runtime::access::Identity;
@@ -63,11 +63,13 @@ struct Refusal {
     why: String,
     /// How long the receiver asks to wait before the next request.
     retry_after: Option<Duration>,
+    /// Whether the same request will hardly succeed within minutes.
+    is_permanent: bool,
 }
 
 impl From<String> for Refusal {
     fn from(why: String) -> Self {
-        Self { why, retry_after: None }
+        Self { why, retry_after: None, is_permanent: false }
     }
 }
 
@@ -232,7 +234,10 @@ impl Notifier {
         let to = notification.to.as_str();
         let receiver = self.receiver(to).ok_or_else(|| format!("this gateway has no [[send]] called {to:?}"))?;
         let message = self.message(notification, receiver);
-        if message.kind == Kind::Resolved && receiver.send.send_resolved == Some(false) {
+        // A person would take the end of a replaced alarm for good news. Programs need it to close their incident.
+        let is_person = !matches!(receiver.send.kind, None | Some(Service::PagerDuty | Service::Alertmanager));
+        let is_misleading = is_person && notification.alarm.ended == Some(Ending::Replaced);
+        if is_misleading || (message.kind == Kind::Resolved && receiver.send.send_resolved == Some(false)) {
             return Ok(());
         }
         let text = message.text.clone();
@@ -250,6 +255,7 @@ impl Notifier {
             warn!(to = name, err = %why, "a test message could not be sent");
             return Some(Err(why));
         }
+        receiver.end_backoff();
         self.report_reached(receiver).await;
         Some(receiver.mailer.check_addresses(&receiver.send).await.map_err(|error| error.to_string()))
     }

@@ -55,15 +55,14 @@ impl Names {
             return about.to_string();
         }
         let display_name = self.region(region).map_or_else(|| written(region), Into::into);
+        format!("{display_name} {}", self.subject(region, about)).trim_end().to_owned()
+    }
+
+    /// An alarm's subject without its region: `cold store temp`.
+    pub(super) fn subject(&self, region: &str, about: &About) -> String {
         let group = about.group.as_ref().filter(|group| *group != region);
         let group = self.group(region, about).or_else(|| group.map(|group| written(group).into_owned()));
-        let rest = About { group: None, ..about.clone() }.to_string();
-        [display_name.into_owned()]
-            .into_iter()
-            .chain(group)
-            .chain(Some(rest).filter(|rest| !rest.is_empty()))
-            .collect::<Vec<_>>()
-            .join(" ")
+        format!("{} {}", group.unwrap_or_default(), About { group: None, ..about.clone() }).trim().to_owned()
     }
 }
 

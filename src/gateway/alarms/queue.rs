@@ -3,6 +3,7 @@
 //! Invariant: one request is under way at a time, and none is made before a `Retry-After` has passed.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const WAITS_MAX: u32 = 3;
 /// Upper limit for `Retry-After`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+/// A message that is refused permanently waits for as long as the refusals have lasted, up to this.
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Refused messages that are remembered.
 const FAILURES_MAX: usize = 4096;
 
@@ -46,6 +49,8 @@ struct Queue {
     messages: VecDeque<Waiting>,
     /// Whether the queued messages are in sending order.
     is_sorted: bool,
+    /// From the first of the permanent refusals in a row, until refused messages are tried again.
+    backoff: Option<Range<Instant>>,
 }
 
 #[derive(Default)]
@@ -97,8 +102,16 @@ impl Receiver {
         if batch.is_empty() {
             return;
         }
+        // Failing instead of waiting lets the alarm escalate. A new message is always tried.
+        let backoff = self.waiting().backoff.clone();
+        if backoff.as_ref().is_some_and(|backoff| Instant::now() < backoff.end)
+            && batch.iter().all(|(message, _)| pace.failures.get(&message.identity()) >= Some(&WAITS_MAX))
+        {
+            return self.fail_all(batch, &pace.why);
+        }
+        self.end_backoff();
         let outcome = self.attempt(&batch.iter().map(|(message, _)| message).collect::<Vec<_>>()).await;
-        let Err(Refusal { why, retry_after }) = outcome else {
+        let Err(Refusal { why, retry_after, is_permanent }) = outcome else {
             pace.limited = 0;
             pace.is_slowed = pace.is_slowed && !self.waiting().messages.is_empty();
             pace.not_before = (pace.is_slowed || self.send.kind.is_some()).then(|| Instant::now() + PACE);
@@ -110,10 +123,14 @@ impl Receiver {
         };
         warn!(to = self.send.name, err = %why, "an alarm could not be sent and is tried again");
         pace.not_before = retry_after.map(|wait| Instant::now() + wait.clamp(PACE, RETRY_AFTER_MAX));
+        pace.why = why.clone();
+        if is_permanent {
+            let since = backoff.map_or_else(Instant::now, |backoff| backoff.start);
+            self.waiting().backoff = Some(since..Instant::now() + since.elapsed().min(BACKOFF_MAX));
+        }
         if retry_after.is_some() {
             pace.limited = pace.limited.saturating_add(1);
             pace.is_slowed = true;
-            pace.why = why.clone();
             if pace.limited <= WAITS_MAX {
                 return self.enqueue(batch);
             }
@@ -139,6 +156,10 @@ impl Receiver {
         }
     }
 
+    pub(super) fn end_backoff(&self) {
+        self.waiting().backoff = None;
+    }
+
     fn enqueue(&self, messages: impl IntoIterator<Item = Waiting>) {
         let mut queue = self.waiting();
         queue.messages.extend(messages);
@@ -153,7 +174,10 @@ impl Receiver {
             queue.is_sorted = true;
         }
         let count = bundle::count_fitting(&self.send, queue.messages.iter().map(|(message, _)| message));
-        queue.messages.drain(..count).collect()
+        let mut batch: Vec<_> = queue.messages.drain(..count).collect();
+        // The first message gives the title, also if it was refused before.
+        batch.sort_by_key(|(message, _)| message.kind);
+        batch
     }
 
     /// One failed request fails all queued messages, so an unreachable receiver gets one request per retry round.
@@ -168,9 +192,7 @@ impl Receiver {
     pub(super) async fn attempt(&self, messages: &[&Message]) -> Result<(), Refusal> {
         let send = &self.send;
         match (send.kind, send.command.split_first()) {
-            (Some(Service::Email), _) => {
-                Ok(self.mailer.send(send, messages).await.map_err(|error| error.to_string())?)
-            }
+            (Some(Service::Email), _) => self.mailer.send(send, messages).await,
             (_, Some((program, args))) => {
                 Ok(command::run(program, args, &services::fields(send, messages).to_string(), send.attempt_timeout())
                     .await

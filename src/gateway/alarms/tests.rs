@@ -80,7 +80,7 @@ async fn sent(settings: &str) -> (Request, Value) {
 
 #[tokio::test]
 async fn each_service_gets_its_format_and_names_stay_text() {
-    let text = format!("alarm 1 rings (critical): {NAME}, , 9 above 5, since 1970-01-01 00:00 UTC");
+    let text = format!("{NAME}: 9 (limit 5); critical alarm 1, since 1970-01-01 00:00 UTC");
     let (ntfy, _) = sent("kind = 'ntfy'\ntoken_file = TOKEN").await;
     assert_eq!(ntfy.body, text);
     assert_eq!([&ntfy.headers["priority"], &ntfy.headers["authorization"]], ["5", "Bearer 12:secret"]);
@@ -127,14 +127,14 @@ async fn a_storm_is_bundled_within_the_limit_and_sent_again_after_a_rate_limit()
             _ => (400, "", String::new()),
         };
     let (url, requests) = mock(discord).await;
-    let notifier = notifier(&format!("kind = 'discord'\nwebhook = '{url}'"));
+    let notifier = notifier(&format!("kind = 'discord'\nwebhook = '{url}/api/webhooks/1/a'"));
     let storm: Vec<_> =
         (0..100).map(|number| notification(number, if number < 99 { "shelf" } else { "boiler" })).collect();
     assert!(join_all(storm.iter().map(|one| notifier.send(one))).await.iter().all(Result::is_ok));
     let requests = requests.lock().unwrap();
-    assert_eq!(requests.len(), 5);
-    assert!(requests[1].body.contains(r#""content":"alarm 99 rings: boiler"#), "the single alarm goes first");
-    assert_eq!(requests[1..].iter().map(|request| request.body.matches("rings").count()).sum::<usize>(), 100);
+    assert_eq!((requests.len(), requests[0].uri.as_str()), (5, "/api/v10/webhooks/1/a?wait=true"));
+    assert!(requests[1].body.contains(r#""content":"boiler"#), "the single alarm goes first");
+    assert_eq!(requests[1..].iter().map(|request| request.body.matches("limit").count()).sum::<usize>(), 100);
 }
 
 #[tokio::test]
@@ -173,6 +173,34 @@ async fn a_command_that_fails_is_quoted() {
 fn resolved(mut notification: Notification) -> Notification {
     notification.alarm.state = State::Over;
     notification
+}
+
+#[tokio::test]
+async fn a_phone_gets_the_title_of_the_ringing_alarm_and_no_end_of_a_replaced_one() {
+    let (url, requests) = mock(ok).await;
+    let mut all = [resolved(notification(1, NAME)), resolved(notification(2, "cellar")), notification(3, "freezer")];
+    all[1].alarm.ended = Some(Ending::Replaced);
+    for kind in ["kind = 'ntfy'", ""] {
+        let notifier = notifier(&format!("{kind}\nwebhook = '{url}'"));
+        join_all(all.iter().map(|one| notifier.send(one))).await;
+    }
+    let requests = requests.lock().unwrap();
+    assert_eq!(requests[0].headers["title"], "freezer: 9 (limit 5) (and 1 more)");
+    assert_eq!(requests.len(), 1 + all.len());
+}
+
+#[tokio::test]
+async fn a_permanent_refusal_fails_without_requests_but_an_outage_and_a_new_alarm_are_tried() {
+    let (url, requests) = mock(|request, _| (request.uri[1..].parse().unwrap(), "", String::new())).await;
+    for (status, expected) in [(403, 3..20), (503, 40..41)] {
+        let notifier = notifier(&format!("webhook = '{url}/{status}'"));
+        for _ in 0..40 {
+            assert!(notifier.send(&notification(1, "warm")).await.is_err());
+        }
+        assert!(expected.contains(&requests.lock().unwrap().drain(..).count()));
+        assert!(notifier.send(&notification(2, "cold")).await.is_err());
+        assert_eq!(requests.lock().unwrap().drain(..).count(), 1);
+    }
 }
 
 /// The path and the bodies that a receiver gets for an alarm and its end.
@@ -370,7 +398,7 @@ async fn deferred_mail_and_its_refusal_survive_a_restart_and_it_is_sent_once() {
     assert!(problems.lock().unwrap().is_empty());
     start_mailing(dir.path(), port).send_deferred_mail().await;
     assert_eq!(recipients(&lines), ["b@example.org", "full@example.org"]);
-    assert_eq!(lines.lock().unwrap().iter().filter(|line| line.starts_with("Subject: alarm 1 rings: warm")).count(), 2);
+    assert_eq!(lines.lock().unwrap().iter().filter(|line| line.starts_with("Subject: warm")).count(), 2);
 }
 
 #[tokio::test]
@@ -479,7 +507,7 @@ async fn mail_is_plain_text_and_never_sent_in_the_clear_unless_that_is_asked_for
     let starting = |start: &str| received.iter().filter(|line| line.starts_with(start)).count();
     let starts = [
         "RCPT TO:<b@example.org>",
-        "Subject: alarm 1 rings: warm",
+        "Subject: warm",
         "Content-Type: text/plain",
         "MIME-Version: 1.0",
         "EHLO example.org",

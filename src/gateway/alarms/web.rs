@@ -122,11 +122,13 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, RequestError> 
         Some(Service::Alertmanager) if !url.path().ends_with("/alerts") => {
             url.set_path(&format!("{}/api/v2/alerts", url.path().trim_end_matches('/')));
         }
+        Some(Service::Discord) => {
+            // Without a version, Discord states its waits in milliseconds.
+            url.set_path(&url.path().replacen("/api/webhooks/", "/api/v10/webhooks/", 1));
+            // Otherwise Discord responds before it has stored the message, and reports no errors.
+            url.query_pairs_mut().append_pair("wait", "true");
+        }
         _ => {}
-    }
-    if send.kind == Some(Service::Discord) {
-        // Otherwise Discord responds before it has stored the message, and reports no errors.
-        url.query_pairs_mut().append_pair("wait", "true");
     }
     Ok(url)
 }
@@ -161,7 +163,9 @@ async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
         .fold(String::from_utf8_lossy(&body).into_owned(), |content, secret| content.replace(secret, "…"));
     let content: String = one_line(content.trim()).chars().take(EXCERPT_MAX).collect();
     let why = format!("the webhook answers {status}{}{content}", if content.is_empty() { "" } else { ": " });
-    Refusal { why, retry_after: in_header.or(in_body).or(by_default) }
+    let stated = in_header.or(in_body);
+    let is_permanent = stated.is_none() && status.is_client_error() && status != StatusCode::REQUEST_TIMEOUT;
+    Refusal { why, retry_after: stated.or(by_default), is_permanent }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use sensorctl_core::spelling::written;
 const FIRING: &str = "alarm_rings";
 const SEEN: &str = "alarm_seen";
 const RESOLVED: &str = "alarm_over";
+const SEEN_PREFIX: &str = "Acknowledged: ";
 
 /// The newest event and the firing cause of each alarm, by number.
 #[derive(Debug, Default)]
@@ -89,9 +90,8 @@ fn firing_event(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
 /// Advances to an alarm's next event, which keeps the subject of the previous one.
 fn next(known: &mut Event, kind: &str) -> Event {
     // The alarm is no longer listed, so the reason why it ended is unknown.
-    let (level, what) = if kind == SEEN { ("info", "was acknowledged") } else { ("good", "is over. It was about") };
-    let subject = known.text.split_once(": ").map_or("", |(_, subject)| subject);
-    let text = format!("alarm {} {what}: {subject}", known.alarm.as_deref().unwrap_or_default());
+    let (level, prefix) = if kind == SEEN { ("info", SEEN_PREFIX) } else { ("good", "Over. It was: ") };
+    let text = format!("{prefix}{}", known.text.trim_start_matches(SEEN_PREFIX));
     *known = Event { level: level.into(), kind: kind.into(), text, ..known.clone() };
     known.clone()
 }
@@ -130,13 +130,10 @@ mod tests {
             emitted.into_iter().map(|event| event.text).collect::<Vec<_>>()
         };
         assert_eq!(update(&mut tracker, &alarm(State::Waiting, false)), [""; 0]);
-        let subject = "too warm, main gw-1:cold/temp, 6.5 above 5";
-        assert_eq!(update(&mut tracker, &alarm(State::Ringing, false)), [format!("alarm 7 rings: {subject}")]);
+        let subject = "too warm: gw-1:cold/temp, 6.5 (limit 5); alarm 7";
+        assert_eq!(update(&mut tracker, &alarm(State::Ringing, false)), [subject]);
         assert_eq!(update(&mut tracker, &alarm(State::Ringing, false)), [""; 0]);
-        assert_eq!(
-            update(&mut tracker, &alarm(State::Ringing, true)),
-            [format!("alarm 7 was acknowledged: {subject}")]
-        );
+        assert_eq!(update(&mut tracker, &alarm(State::Ringing, true)), [format!("Acknowledged: {subject}")]);
         // A pending notification of its end keeps the alarm listed.
         for _ in 0..2 {
             update(&mut tracker, &alarm(State::Over, true));
@@ -153,7 +150,7 @@ mod tests {
         let mut tracker = AlarmEvents::after(before.iter());
         assert_eq!(tracker.update("main", "main:", &alarm(State::Ringing, false), &Names::default()), []);
         let over = tracker.update("main", "main:", &Alarms::default(), &Names::default()).remove(0);
-        assert!(over.text.starts_with("alarm main:7 is over. It was about: too warm"), "{}", over.text);
+        assert!(over.text.starts_with("Over. It was: too warm: main gw-1"), "{}", over.text);
         let mut tracker = AlarmEvents::after(before.iter().chain([&over]));
         assert_eq!(tracker.update("main", "main:", &Alarms::default(), &Names::default()), []);
     }

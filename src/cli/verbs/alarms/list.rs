@@ -162,7 +162,9 @@ const COLUMNS: &[Column<AlarmRow>] = &[
             (Some(why), _) => format!("{}: {why}", told.to),
             (None, Some(by)) => format!("{} by {by}", told.to),
             (None, None) if row.silenced => format!("{}: silenced", told.to),
-            (None, None) => format!("{}: no running gateway can send to it, or it is outside its hours", told.to),
+            (None, None) => {
+                format!("{}: waits for a running gateway, for its hours, or for the value to settle", told.to)
+            }
         };
         row.told.iter().map(one).collect::<Vec<_>>().join(", ")
     })),

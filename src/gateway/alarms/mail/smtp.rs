@@ -12,6 +12,7 @@ use lettre::{SmtpTransport, Transport as _};
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
+use crate::alarms::Refusal;
 use crate::alarms::message::one_line;
 use crate::config::SendConfig;
 use crate::config::credentials::SecretError;
@@ -36,7 +37,7 @@ pub(super) struct Mail {
 
 pub(super) enum Failure {
     /// A server failure that affects all addresses.
-    Server(String),
+    Server(Refusal),
     Address {
         why: String,
         is_permanent: bool,
@@ -45,7 +46,7 @@ pub(super) enum Failure {
 
 impl From<SetupError> for Failure {
     fn from(error: SetupError) -> Self {
-        Self::Server(error.to_string())
+        Self::Server(error.to_string().into())
     }
 }
 
@@ -71,11 +72,11 @@ pub(super) async fn submit(send: &SendConfig, to: &str, mail: &Mail) -> Result<(
         let Err(error) = transport(&send)?.send(&message) else { return Ok(()) };
         let why = one_line(&format!("the mail server {}: {error}", send.server));
         if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
-            return Err(Failure::Server(why));
+            return Err(Failure::Server(Refusal { is_permanent: error.is_permanent(), ..why.into() }));
         }
         Err(Failure::Address { why, is_permanent: error.is_permanent() })
     });
-    sending.await.map_err(|error| Failure::Server(error.to_string()))?
+    sending.await.map_err(|error| Failure::Server(error.to_string().into()))?
 }
 
 /// Why a mail or its transport cannot be built from the settings.
