@@ -217,3 +217,34 @@ fn an_edit_keeps_the_other_keys_of_its_rule_and_a_stale_change_is_refused() {
     assert!(header.starts_with("# Includes the rules saved"), "{header}");
     assert_eq!((text, &shown["number"]), (expected, &json!(3)));
 }
+
+#[test]
+fn a_single_sender_is_named_until_a_second_gateway_has_the_receiver() {
+    let (url, _) = webhook();
+    let c = watched(&url);
+    let add = |node| c.run(&["alarms", "add-receiver", "webhook", &url, "--name", "boss", "--node", node]).stderr;
+    let printed = String::from_utf8(add("gw-1")).unwrap();
+    assert!(printed.contains("only gw-1 sends to \"boss\""), "{printed}");
+    add("gw-2");
+    c.until("the note is gone", || (!c.json(&["status"])["notes"].to_string().contains("sends to")).then_some(()));
+}
+
+#[test]
+fn a_missing_secret_stops_only_its_source_and_output() {
+    let ((url, received), (target, requests)) = (webhook(), webhook());
+    let gateway = SingleGateway::start(&format!(
+        "[[alarm]]\nname = 'warm'\nsensor = 'temp'\nabove = 5\n[[send]]\nname = 'duty'\nwebhook = '{url}'\n\
+         [[outputs]]\nkind = 'influx'\nurl = '{target}'\nsensors = '**'\ntoken_file = 'lost.token'\n\
+         [[sources]]\nkind = 'http'\nurl = '{target}'\nuser = 'me'\npassword_file = 'lost.password'\n"
+    ));
+    gateway.ask("POST", "/v1/readings", &[], r#"{"channel": "temp", "value": 9}"#);
+    gateway.until("the alarm is sent", || received.lock().unwrap().pop());
+    gateway.until("both files are named", || {
+        let status: Value = serde_json::from_str(&gateway.ask("GET", "/v1/status", &[], "").1).ok()?;
+        ["lost.token", "lost.password"].iter().all(|file| status["reasons"].to_string().contains(file)).then_some(())
+    });
+    assert!(requests.lock().unwrap().is_empty());
+    Cluster::prepare().fails(78, &["config", "check", gateway.home.path().join("node.toml").to_str().unwrap()]);
+    std::fs::write(gateway.home.path().join("lost.token"), "secret").unwrap();
+    gateway.until("the output runs", || requests.lock().unwrap().pop());
+}

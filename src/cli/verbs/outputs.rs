@@ -132,6 +132,9 @@ async fn test(cx: &Context, all: &Outputs, name: &str) -> Result<(), CliError> {
     let tests = join_all(all.named(name)?.into_iter().map(test_on)).await;
     let document = json!({ "schema": "sensorctl/output-test/v1", "tests": tests, "silent": all.silent });
     output::print(cx.format, &document, &tests, TEST_COLUMNS)?;
+    if all.named(name)?.iter().any(|(_, output)| output.address.starts_with("s3://")) {
+        output::print_note("writing to the bucket was not tested; `sensorctl outputs` shows if it is denied");
+    }
     if tests.iter().any(|test| test.failed.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
 }
 

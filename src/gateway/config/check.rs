@@ -9,10 +9,11 @@ use glob::Pattern;
 use crate::config::access::{AccessConfig, is_origin};
 use crate::config::declare::Ranges;
 use crate::config::error::ConfigError;
-use crate::config::findings::Findings;
+use crate::config::findings::{Findings, MissingSecret};
 use crate::config::joined::ExplicitSettings;
 use crate::config::mqtt::{self, MqttConfig};
 use crate::config::node::{IN_MEMORY, NodeConfig};
+use crate::config::path_settings::PathError;
 use crate::config::raw::{RawLogFormat, RawNode, RawUplink};
 use crate::config::token::TokenSource;
 use crate::config::{address, alarms, fusion, level, outputs, paths, receivers, units};
@@ -316,10 +317,15 @@ pub(super) fn mqtt_and_sources(
 /// Checks every setting that names a file or a program.
 pub(super) fn named_files(resolved: &mut RawNode, folder: Option<&Path>, f: &mut Findings<'_>) {
     for setting in resolved.paths() {
-        if let Err(why) = setting.check(folder.is_some()) {
-            f.add(&setting.location(), why);
-        } else if setting.has_malformed_token() {
-            f.warn(&setting.location(), "must name a file with the token alone, on one line");
+        match setting.check(folder.is_some()) {
+            Err(why @ PathError::Missing(_)) if f.missing_secret == MissingSecret::Warning => {
+                f.warn(&setting.location(), why)
+            }
+            Err(why) => f.add(&setting.location(), why),
+            Ok(()) if setting.has_malformed_token() => {
+                f.warn(&setting.location(), "must name a file with the token alone, on one line")
+            }
+            Ok(()) => {}
         }
     }
 }

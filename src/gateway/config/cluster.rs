@@ -9,7 +9,7 @@ use toml::{Table, Value};
 
 use crate::config::duration::Span;
 use crate::config::error::{ConfigError, typed};
-use crate::config::findings::Findings;
+use crate::config::findings::{Findings, MissingSecret};
 use crate::config::locator::Locator;
 use crate::config::parse::{self, SettingsFile};
 use crate::config::raw::RawNode;
@@ -92,15 +92,15 @@ fn yes() -> bool {
 impl ClusterConfig {
     /// Reads and checks a cluster's file.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::load_with_warnings(path).map(|(config, _)| config)
+        Self::load_with_warnings(path, MissingSecret::Warning).map(|(config, _)| config)
     }
 
     /// Like `load`, and also returns warnings.
-    pub(super) fn load_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigError> {
+    pub(super) fn load_with_warnings(path: &Path, missing: MissingSecret) -> Result<(Self, Vec<String>), ConfigError> {
         let file = SettingsFile::read(path)?;
         // The nodes' configuration files are in other directories.
         let folder = file.folder.and_then(|folder| std::path::absolute(folder.join(".")).ok());
-        Self::read(&file, folder.unwrap_or_default())
+        Self::read(&file, folder.unwrap_or_default(), missing)
     }
 
     /// Checks a cluster's configuration; `file` names it in errors.
@@ -111,10 +111,15 @@ impl ClusterConfig {
     /// Like `parse`, for the stored settings of a cluster whose file was in `folder`.
     #[doc(hidden)]
     pub fn parse_in(text: &str, file: &str, folder: &Path) -> Result<Self, ConfigError> {
-        Self::read(&SettingsFile::of_text(text, file), folder.to_owned()).map(|(config, _)| config)
+        Self::read(&SettingsFile::of_text(text, file), folder.to_owned(), MissingSecret::Warning)
+            .map(|(config, _)| config)
     }
 
-    fn read(file: &SettingsFile<'_>, folder: PathBuf) -> Result<(Self, Vec<String>), ConfigError> {
+    fn read(
+        file: &SettingsFile<'_>,
+        folder: PathBuf,
+        missing: MissingSecret,
+    ) -> Result<(Self, Vec<String>), ConfigError> {
         let config = Self { folder, ..file.parse()?.0 };
         let at = file.locator();
         let mut ids = BTreeSet::new();
@@ -127,13 +132,13 @@ impl ClusterConfig {
         if config.nodes.is_empty() {
             return Err(file.error("a cluster needs nodes: write [[nodes]] with an id each"));
         }
-        let warnings = config.check(&at, file.folder.is_some())?;
+        let warnings = config.check(&at, file.folder.is_some(), missing)?;
         Ok((config, warnings))
     }
 
     /// Validates every node's configuration as it would be written, and returns the warnings. The files of sources are
     /// looked up only if it `has_file`.
-    fn check(&self, at: &Locator<'_>, has_file: bool) -> Result<Vec<String>, ConfigError> {
+    fn check(&self, at: &Locator<'_>, has_file: bool, missing: MissingSecret) -> Result<Vec<String>, ConfigError> {
         let mut warnings = at.hidden();
         let mut reported = BTreeSet::new();
         let common = Self { nodes: Vec::new(), ..self.clone() };
@@ -141,20 +146,27 @@ impl ClusterConfig {
         for (i, node) in self.nodes.iter().enumerate() {
             let alone = Self { nodes: vec![ClusterNode { voter: true, ..node.clone() }], ..common.clone() };
             let note = format!(": node {}", node.id);
-            let own = alone.check_node(0, at.under(roots(i), note.clone()), has_file.then_some(&self.folder))?;
+            let own =
+                alone.check_node(0, at.under(roots(i), note.clone()), has_file.then_some(&self.folder), missing)?;
             // Report warnings about shared settings only once.
             warnings.extend(own.into_iter().filter(|warning| reported.insert(warning.replacen(&note, "", 1))));
         }
         for (i, node) in self.nodes.iter().enumerate() {
-            self.check_node(i, at.under(roots(i), format!(": node {}", node.id)), None)?;
+            self.check_node(i, at.under(roots(i), format!(": node {}", node.id)), None, missing)?;
         }
         Ok(warnings)
     }
 
     /// Checks the file of one node, and returns its warnings. `at` finds its settings in the cluster's file.
-    fn check_node(&self, i: usize, at: Locator<'_>, folder: Option<&Path>) -> Result<Vec<String>, ConfigError> {
+    fn check_node(
+        &self,
+        i: usize,
+        at: Locator<'_>,
+        folder: Option<&Path>,
+        missing: MissingSecret,
+    ) -> Result<Vec<String>, ConfigError> {
         let raw = parse::parse(&self.node_toml(i, Path::new("data")), &at)?;
-        Ok(check::node(raw, Findings::new(at), Path::new(""), folder)?.doubts)
+        Ok(check::node(raw, Findings::new(at).with(missing), Path::new(""), folder)?.doubts)
     }
 
     /// `count` nodes in one region, on this machine's own sensors and a simulated temperature each.

@@ -13,11 +13,30 @@ pub(super) struct Findings<'a> {
     warnings: Vec<String>,
     /// The names of the sources, in the order of the file.
     pub source_names: Vec<String>,
+    pub missing_secret: MissingSecret,
+}
+
+/// What it means if a source or an output lacks the file with its secret.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MissingSecret {
+    Error,
+    /// For a start: the gateway's other work, alarms included, must not depend on that file.
+    Warning,
 }
 
 impl<'a> Findings<'a> {
     pub(super) fn new(at: Locator<'a>) -> Self {
-        Self { errors: Vec::new(), warnings: at.hidden(), source_names: Vec::new(), at }
+        Self {
+            errors: Vec::new(),
+            warnings: at.hidden(),
+            source_names: Vec::new(),
+            missing_secret: MissingSecret::Error,
+            at,
+        }
+    }
+
+    pub(super) fn with(self, missing_secret: MissingSecret) -> Self {
+        Self { missing_secret, ..self }
     }
 
     /// Adds an error. `why` follows the name of the setting.

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::config::error::ConfigError;
+use crate::config::findings::MissingSecret;
 use crate::config::joined::{self, ExplicitSettings};
 use crate::config::node::{IN_MEMORY, NodeConfig};
 use crate::config::origin::Origin;
@@ -16,8 +17,12 @@ use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::params::Rules;
 
 impl NodeConfig {
-    /// Reads and checks a node's file.
+    /// Reads and checks a node's file. A missing file with the secret of a source or an output is one of its `doubts`.
     pub fn load(path: &Path, overrides: &Overrides) -> Result<Self, ConfigError> {
+        Self::load_with(path, overrides, MissingSecret::Warning)
+    }
+
+    pub(super) fn load_with(path: &Path, overrides: &Overrides, missing: MissingSecret) -> Result<Self, ConfigError> {
         let file = SettingsFile::read(path)?;
         // Paths from flags and the environment are relative to the working directory.
         let data_dir = match file.folder {
@@ -31,7 +36,7 @@ impl NodeConfig {
         if !in_memory && let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok() {
             joined::fill(&mut raw, &configured, &dir)?;
         }
-        let mut config = Self { explicit: configured, ..check::node(raw, f, data_dir, file.folder)? };
+        let mut config = Self { explicit: configured, ..check::node(raw, f.with(missing), data_dir, file.folder)? };
         config.access.file_with_secrets = access::has_secrets(&file.text).then(|| path.to_owned());
         config.origin = Some(Origin::new(path, overrides, file.text));
         Ok(config)
@@ -46,9 +51,9 @@ impl NodeConfig {
 }
 
 impl Origin {
-    /// Reads and checks the file as it is now.
+    /// Reads and checks the file as it is now. A mistyped secret must not stop a source or an output that runs.
     pub(crate) fn load(&self) -> Result<NodeConfig, ConfigError> {
-        NodeConfig::load(&self.path, &self.overrides)
+        NodeConfig::load_with(&self.path, &self.overrides, MissingSecret::Error)
     }
 }
 

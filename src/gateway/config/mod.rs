@@ -71,9 +71,12 @@ pub enum ConfigKind {
 /// Validates a file, and returns its kind and warnings.
 pub fn check(path: &Path) -> Result<(ConfigKind, Vec<String>), ConfigError> {
     if parse::SettingsFile::read(path)?.is_cluster() {
-        Ok((ConfigKind::Cluster, ClusterConfig::load_with_warnings(path)?.1))
+        Ok((ConfigKind::Cluster, ClusterConfig::load_with_warnings(path, findings::MissingSecret::Error)?.1))
     } else {
-        Ok((ConfigKind::Node, NodeConfig::load(path, &Overrides::default())?.doubts))
+        Ok((
+            ConfigKind::Node,
+            NodeConfig::load_with(path, &Overrides::default(), findings::MissingSecret::Error)?.doubts,
+        ))
     }
 }
 

@@ -5,7 +5,8 @@
 //! | a program | in `PATH` if it has no slash, in the working directory if it has one; then beside the configuration | warning |
 //! | a receiver's secret | beside the configuration | warning |
 //! | what a source reads | in the working directory, then beside the configuration | warning |
-//! | any other secret, or a certificate | likewise | error |
+//! | any other secret | likewise | error; at a start, a warning |
+//! | a certificate | likewise | error |
 //!
 //! Each section lists its settings, and `RawNode::paths` joins the lists for gateways and clusters alike.
 
@@ -87,6 +88,11 @@ impl<'a> PathSetting<'a> {
                 (program(self.text).is_none() && beside.is_file()).then_some(beside)
             }
             PathKind::ReceiverSecret => paths::resolve(self.text, folder).ok(),
+            // A secret that is missing at the start is expected beside the configuration.
+            PathKind::Secret => paths::find(self.text, folder)
+                .ok()
+                .filter(|path| path.exists())
+                .or_else(|| paths::resolve(self.text, folder).ok()),
             _ => paths::find(self.text, folder).ok(),
         };
         if let Some(path) = found.as_deref().and_then(Path::to_str) {

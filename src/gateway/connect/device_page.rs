@@ -106,6 +106,7 @@ impl<'a> Page<'a> {
 
     fn request(&mut self, client: &Client) -> Result<RequestBuilder, FetchError> {
         let WebSettings { url, credentials } = self.settings;
+        let password = credentials.password()?;
         let url: Url = url.parse().map_err(|_| FetchError::InvalidUrl)?;
         let request = client.get(url.clone()).header(ACCEPT, self.accept);
         let request = match &mut self.scheme {
@@ -113,10 +114,9 @@ impl<'a> Page<'a> {
                 Some(token) => request.bearer_auth(token),
                 None => request,
             },
-            Some(Scheme::Basic) => request.basic_auth(credentials.user, Some(credentials.password()?)),
+            Some(Scheme::Basic) => request.basic_auth(credentials.user, Some(password)),
             Some(Scheme::Digest(digest)) => {
                 let uri = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
-                let password = credentials.password()?;
                 let params = PasswordParams {
                     username: credentials.user,
                     password: &password,

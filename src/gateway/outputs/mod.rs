@@ -26,6 +26,7 @@ mod published;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::api::outputs::{OutputState, OutputStatus, Resend, ResendRequest};
+use crate::config::credentials::SecretFormat;
 use crate::config::mqtt::MqttConfig;
 use crate::config::outputs::{MQTT_NAME, OutputConfig, OutputKind, names};
 use crate::fusion::Fuser;
@@ -97,6 +99,7 @@ pub fn start(
     let mut running = Outputs { handles: Vec::new(), tasks: Vec::new(), stop: CancellationToken::new() };
     if let Some(config) = mqtt {
         let monitor = monitor(MQTT_NAME, "mqtt", format!("{}:{}", config.broker.host, config.broker.port));
+        report_missing_secret(&monitor, &config.broker.password_file);
         let sending = mqtt::run(config, node.clone(), fuser.clone(), monitor.clone());
         let sending = running.stop.clone().run_until_cancelled_owned(sending);
         running.tasks.push(task::spawn(async { _ = sending.await }.instrument(tracing::info_span!("mqtt"))));
@@ -105,6 +108,8 @@ pub fn start(
     let configured: BTreeSet<Channel> = outputs.iter().map(|config| channel(config, node)).collect();
     for (config, name) in outputs.iter().zip(names(&outputs)) {
         let monitor = monitor(&name, config.kind.as_str(), address(config));
+        let secrets = [&config.password_file, &config.token_file, &config.credentials_file];
+        report_missing_secret(&monitor, secrets.into_iter().filter(|file| !file.is_empty()));
         // The configuration was checked, so an error means that a file has changed since.
         let target = open(config, node).inspect_err(|why| monitor.on_denied(&format!("{why}; correct it and restart")));
         let sender = target.ok().map(|target| {
@@ -115,6 +120,13 @@ pub fn start(
         running.handles.push(OutputHandle { monitor, sender });
     }
     running
+}
+
+/// Reports at once what every attempt of the output will find.
+fn report_missing_secret(monitor: &Monitor, files: impl IntoIterator<Item = impl AsRef<Path>>) {
+    if let Some(error) = files.into_iter().find_map(|file| SecretFormat::Whole.read(file).err()) {
+        monitor.on_denied(&error.to_string());
+    }
 }
 
 impl Outputs {

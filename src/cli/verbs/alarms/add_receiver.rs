@@ -19,6 +19,7 @@ use crate::values;
 use crate::verbs::alarms::receivers::send_test;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, file_error, find_gateway, render, replace};
 use crate::verbs::reload;
+use sensorctl_shell::api::alarms::SINGLE_SENDER;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::Reloaded;
 use sensorctl_shell::config::{NodeConfig, Overrides};
@@ -123,6 +124,9 @@ pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliE
         Ok(gateway) => {
             files.0.clear();
             print_note(&format!("{gateway} sends alarms to {name:?}, which is in {}", path.display()));
+            let notes =
+                client.get(&endpoints::STATUS, API_TIMEOUT).await.map(|status| status.notes).unwrap_or_default();
+            notes.iter().filter(|note| note.starts_with(SINGLE_SENDER)).for_each(|note| print_note(note));
             Ok(())
         }
         Err(error) => {

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::api::alarms::SINGLE_SENDER;
 use crate::api::endpoints;
 use crate::api::model::{
     CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
@@ -19,10 +20,13 @@ use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote;
+use crate::http::routes::effective_rules::alarm_configs;
 use crate::http::routes::fuse::labelled;
 use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
 use crate::status::{members, reasons};
+use crate::text::first_few;
+use sensorctl_core::alarm::post::AlarmConfig;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::ledger::rules_report::RulesReport;
 use sensorctl_core::roster::Roster;
@@ -47,7 +51,8 @@ pub(super) struct StatusQuery {
 
 pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQuery>) -> Result<Json<Status>, Failure> {
     api.intake.drop_gone().await;
-    let (view, now) = api.node.inspect(|node, now| (members::view(node, now), now)).await?;
+    let (view, now, configs) =
+        api.node.inspect(|node, now| (members::view(node, now), now, alarm_configs(node))).await?;
     let roster = api.keyring.roster();
     let reasons = reasons::all(&api.node, &roster, &api.health, &view, now);
     let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
@@ -64,7 +69,7 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
         schema: Status::SCHEMA.into(),
         healthy: reasons.is_empty(),
         reasons,
-        notes: notes(&api, &view),
+        notes: notes(&api, &view).into_iter().chain(single_senders(&view, &configs)).collect(),
         ringing: ringing(&view, &roster),
         rejected: if query.rejected { rejected(&api).await? } else { Vec::new() },
         cluster: ClusterRef {
@@ -126,6 +131,19 @@ fn notes(api: &Api, view: &View) -> Vec<String> {
     });
     let notes = reasons::notes(&api.node, view).into_iter().chain(openness.map(str::to_owned));
     notes.chain(outdated).chain(goes_back).collect()
+}
+
+/// A note on the receivers that only one of several gateways has.
+fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<String> {
+    let mut senders = BTreeMap::<&str, Vec<&NodeId>>::new();
+    for (node, config) in configs {
+        config.sends.iter().for_each(|receiver| senders.entry(receiver).or_default().push(node));
+    }
+    senders.retain(|_, nodes| nodes.len() == 1);
+    let single =
+        first_few(senders.iter().map(|(receiver, nodes)| format!("only {} sends to {receiver:?}", nodes[0])), 5);
+    (view.members.len() > 1 && !senders.is_empty())
+        .then(|| format!("{SINGLE_SENDER}: {single}; add the receiver under the same name on a second gateway"))
 }
 
 pub(super) async fn node(State(api): State<Api>) -> Result<Json<NodeStatus>, Failure> {
