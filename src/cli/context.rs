@@ -10,6 +10,7 @@ use crate::error::CliError;
 use crate::print::output::Format;
 use crate::print::time;
 
+const CONTEXT_VARIABLE: &str = "SENSORCTL_CONTEXT";
 /// Heading of the options that every command takes.
 const GLOBAL_HEADING: &str = "Options of all commands";
 
@@ -27,7 +28,7 @@ pub struct Global {
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node: Option<String>,
     /// Cluster to ask instead of the current one (see `sensorctl context`)
-    #[arg(long, global = true, value_name = "NAME", env = "SENSORCTL_CONTEXT", help_heading = GLOBAL_HEADING)]
+    #[arg(long, global = true, value_name = "NAME", env = CONTEXT_VARIABLE, help_heading = GLOBAL_HEADING)]
     #[arg(add = ArgValueCompleter::new(complete::contexts))]
     context: Option<String>,
     /// Show times in UTC instead of this machine's own time
@@ -62,7 +63,12 @@ impl Context {
 
     /// A client for this node, or else for the selected target.
     pub(crate) fn client_for(&self, node: Option<&str>) -> Result<Client, CliError> {
-        let client = Client::find(&self.home, node, self.context.as_deref())?;
+        let mut client = Client::find(&self.home, node, self.context.as_deref())?;
+        if let Some(context) = self.context_option()
+            && node.is_some_and(|node| node.contains(':'))
+        {
+            client = client.expecting(self.home.identity(Some(context)));
+        }
         let local = client.target.cluster.as_ref().map(|name| self.home.cluster(name)).transpose()?;
         let is_here = |node: &str| local.as_ref().is_some_and(|cluster| cluster.node(node).is_ok());
         let by_name = node.filter(|node| !node.contains(':') && !is_here(node)).map(str::to_owned);
@@ -74,6 +80,11 @@ impl Context {
     /// The cluster that every verb means unless it is told another: that of `--context`, the current or the only one.
     pub(crate) fn selected_name(&self) -> Option<String> {
         self.home.selected_cluster(self.context.as_deref()).ok()
+    }
+
+    /// The value of `--context`, unless it is the default that the environment sets.
+    fn context_option(&self) -> Option<&str> {
+        self.context.as_deref().filter(|context| std::env::var(CONTEXT_VARIABLE).ok().as_deref() != Some(context))
     }
 
     fn knows_several(&self) -> bool {
@@ -99,7 +110,8 @@ impl Context {
     }
 
     /// The local cluster selected by `name`, by the context or by default.
-    pub(crate) fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
+    #[doc(hidden)]
+    pub fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
         let cluster = self.home.cluster(&self.home.selected_cluster(name.or(self.context.as_deref()))?)?;
         if name.is_none() && self.knows_several() {
             announce(&cluster.name);

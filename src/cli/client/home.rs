@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 use sensorctl_core::id::Hash;
+use sensorctl_runtime::access::{ClusterIdentity, seed};
 use sensorctl_runtime::file;
 use sensorctl_shell::config::paths;
 use std::fmt;
@@ -31,6 +32,9 @@ pub struct Contexts {
     /// Tokens for closed remote clusters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tokens: BTreeMap<String, SavedToken>,
+    /// The clusters that answered when remote contexts without a token were added.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub identities: BTreeMap<String, ClusterIdentity>,
 }
 
 /// A local cluster as it was last started.
@@ -142,6 +146,21 @@ impl Home {
         })
     }
 
+    /// All local clusters whose files can be read.
+    pub(crate) fn local_clusters(&self) -> impl Iterator<Item = LocalCluster> {
+        self.clusters().into_iter().filter_map(|name| self.cluster(&name).ok())
+    }
+
+    /// The identity of the cluster that this context, or else the current one, stands for.
+    pub(crate) fn identity(&self, context: Option<&str>) -> Option<ClusterIdentity> {
+        let name = self.selected_cluster(context).ok()?;
+        let mut contexts = self.contexts().ok()?;
+        if contexts.remote.contains_key(&name) {
+            return contexts.identities.remove(&name);
+        }
+        Some(self.cluster(&name).ok()?.identity())
+    }
+
     /// Saves a local cluster.
     pub(crate) fn save_cluster(&self, cluster: &LocalCluster) -> Result<(), CliError> {
         // The configuration in it may have secrets.
@@ -191,6 +210,12 @@ impl Home {
 }
 
 impl LocalCluster {
+    /// Its identity, by the first gateway that has a roster in its data directory.
+    pub(crate) fn identity(&self) -> ClusterIdentity {
+        let mut rosters = self.nodes.iter().filter_map(|node| seed::read(&node.dir.join("data")).ok());
+        ClusterIdentity::new(&self.name, &rosters.find(|roster| roster.is_closed()).unwrap_or_default())
+    }
+
     /// Whether `init` or `join` created this cluster, which may then have gateways on other machines too.
     pub(crate) fn is_part_of_fleet(&self) -> bool {
         // Only `init` and `join` write a list of voters, which may name gateways outside this configuration.

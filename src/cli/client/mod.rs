@@ -3,6 +3,7 @@
 pub mod credentials;
 pub(crate) mod gateways;
 pub mod home;
+pub(crate) mod identity;
 pub mod refusal;
 pub mod retry;
 pub mod tokens;
@@ -19,6 +20,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::client::credentials::{Credentials, owner_proof};
 use crate::client::home::{Home, LocalCluster, LocalNode, SavedToken};
+use crate::client::identity::Expected;
 use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
 use crate::print::output::print_note;
@@ -35,6 +37,8 @@ use sensorctl_shell::tls::by_key::UnknownKey;
 pub(crate) const DEFAULT_API: &str = "127.0.0.1:7501";
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a gateway may take to name its cluster, before a request that has no timeout of its own.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum addresses listed in the error when none responds.
 const FAILURES_LISTED: usize = 5;
@@ -60,6 +64,17 @@ pub struct Client {
     credentials: Option<Arc<Credentials>>,
     /// The cluster's name, if it is to be printed before the first change.
     announced: Option<Arc<str>>,
+    expected: Option<Arc<Expected>>,
+}
+
+/// Why an address has given no answer to a request.
+#[derive(Debug, thiserror::Error)]
+enum NoAnswer {
+    #[error(transparent)]
+    Http(#[from] reqwest::Error),
+    /// The request was not sent.
+    #[error("belongs to another cluster, called {0}")]
+    OtherCluster(String),
 }
 
 /// Prints which cluster this command acts on, once.
@@ -108,7 +123,7 @@ impl LocalCluster {
     /// A client that tries these gateways of the cluster, in this order.
     pub fn client<'a>(&self, nodes: impl IntoIterator<Item = &'a LocalNode>) -> Client {
         let addrs = nodes.into_iter().map(|node| node.api.clone()).collect();
-        Client::new(Target { addrs, cluster: Some(self.name.clone()) })
+        Client::new(Target { addrs, cluster: Some(self.name.clone()) }).expecting(Some(self.identity()))
     }
 }
 
@@ -116,7 +131,14 @@ impl Client {
     /// A client for these addresses.
     pub fn new(target: Target) -> Self {
         let http = by_key::client(|_| false, None).connect_timeout(CONNECT_TIMEOUT).build();
-        Self { http: http.expect("TLS is set up already"), target, only: None, credentials: None, announced: None }
+        Self {
+            http: http.expect("TLS is set up already"),
+            target,
+            only: None,
+            credentials: None,
+            announced: None,
+            expected: None,
+        }
     }
 
     /// A client for `node` and `context`, with the cluster's saved token or the one in the environment.
@@ -126,19 +148,20 @@ impl Client {
     pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
         let stated = Credentials::from_env()?;
         let configured = stated.as_ref().map(Credentials::addrs).filter(|addrs| !addrs.is_empty());
-        let target = match configured {
+        let has_address = node.is_some_and(|node| node.contains(':'));
+        let (target, expected) = match configured {
             // A token contains the addresses of its issuer.
-            Some(addrs) if context.is_none() && !node.is_some_and(|node| node.contains(':')) => {
-                Target { addrs, cluster: None }
-            }
-            _ => Target::find(home, node, context)?,
+            Some(addrs) if context.is_none() && !has_address => (Target { addrs, cluster: None }, None),
+            _ if has_address => (Target::find(home, node, context)?, None),
+            _ => (Target::find(home, node, context)?, home.identity(context)),
         };
         let credentials =
             stated.map_or_else(|| Credentials::saved(home, node, context), |credentials| Ok(Some(credentials)))?;
-        Ok(match credentials {
+        let client = match credentials {
             Some(credentials) => Self::with_credentials(target, credentials),
             None => Self::new(target),
-        })
+        };
+        Ok(client.expecting(expected))
     }
 
     /// A client of a closed cluster that asks the gateway which made `token`.
@@ -153,7 +176,7 @@ impl Client {
     /// A client that sends its token only to gateways with known keys.
     fn with_credentials(target: Target, credentials: Credentials) -> Self {
         let http = credentials.http().connect_timeout(CONNECT_TIMEOUT).build().expect("TLS is set up already");
-        Self { http, target, only: None, credentials: Some(Arc::new(credentials)), announced: None }
+        Self { http, target, only: None, credentials: Some(Arc::new(credentials)), announced: None, expected: None }
     }
 
     /// The token and the TLS settings, for a caller that makes its own connections to a closed cluster.
@@ -184,9 +207,6 @@ impl Client {
     }
 
     fn request(&self, addr: &str, Request { method, path, body, .. }: &Request) -> RequestBuilder {
-        if let Some(cluster) = self.announced.as_deref().filter(|_| method != Method::GET) {
-            announce(cluster);
-        }
         let request = match &self.credentials {
             Some(credentials) => {
                 self.http.request(method.clone(), format!("https://{addr}{path}")).bearer_auth(credentials.token())
@@ -196,15 +216,27 @@ impl Client {
         if body.is_empty() { request } else { request.header(CONTENT_TYPE, "application/json").body(body.clone()) }
     }
 
+    /// Sends a request if the expected cluster answers at `addr`. Every request passes through here.
+    async fn try_at(&self, addr: &str, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, NoAnswer> {
+        let request = build(addr).build()?;
+        Box::pin(self.check_cluster(addr, request.timeout().copied().unwrap_or(IDENTIFY_TIMEOUT))).await?;
+        if let Some(cluster) = &self.announced
+            && request.method() != Method::GET
+        {
+            announce(cluster);
+        }
+        Ok(self.authenticated(|| build(addr)).await?)
+    }
+
     /// Sends a request. If the gateway's key is unknown, first fetches it from the other gateways. If the gateway
     /// refuses a local program, retries with the owner's proof.
-    async fn try_at(&self, addr: &str, build: impl Fn(&str) -> RequestBuilder) -> reqwest::Result<Response> {
-        match (build(addr).send().await, &self.credentials) {
+    async fn authenticated(&self, build: impl Fn() -> RequestBuilder) -> reqwest::Result<Response> {
+        match (build().send().await, &self.credentials) {
             (Err(error), Some(credentials)) if UnknownKey::is_why(&error) && credentials.learn(&self.http).await => {
-                build(addr).send().await
+                build().send().await
             }
             (Ok(refusal), None) if refusal.status() == StatusCode::UNAUTHORIZED => match owner_proof(&refusal) {
-                Some(proof) => build(addr).header(OWNER_PROOF, proof).send().await,
+                Some(proof) => build().header(OWNER_PROOF, proof).send().await,
                 None => Ok(refusal),
             },
             (answer, _) => answer,
@@ -221,12 +253,16 @@ impl Client {
     async fn reach(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
         let mut failures = Vec::new();
         let mut offline = None;
+        let mut is_replaced = false;
         for addr in &self.addrs().await? {
             match self.try_at(addr, &build).await {
                 // The gateway behind the proxy is offline. The next address may lead to another.
                 Ok(response) if response.status() == StatusCode::BAD_GATEWAY => offline = Some(response),
                 Ok(response) => return Ok(response),
-                Err(error) => failures.push(unreachable(addr, &error)),
+                Err(error) => {
+                    is_replaced |= matches!(error, NoAnswer::OtherCluster(_));
+                    failures.push(unreachable(addr, &error));
+                }
             }
         }
         if let Some(response) = offline {
@@ -236,7 +272,10 @@ impl Client {
             return Err(CliError::unreachable("no API address is known for the selected gateways"));
         }
         let hint = match &self.target.cluster {
-            Some(name) => format!("`sensorctl cluster status --name {name}` shows its processes"),
+            Some(name) => format!("if {name} is stopped, `sensorctl cluster start --name {name} --detach` starts it"),
+            None if is_replaced => {
+                "if you mean that cluster, `sensorctl context add NAME HOST:PORT` saves it".to_owned()
+            }
             None => "is it running? Pass --node HOST:PORT to ask another, or `sensorctl cluster start`".to_owned(),
         };
         let more = failures.len().saturating_sub(FAILURES_LISTED);
@@ -354,7 +393,8 @@ impl Client {
     }
 }
 
-fn unreachable(addr: &str, error: &reqwest::Error) -> String {
+fn unreachable(addr: &str, error: &NoAnswer) -> String {
+    let NoAnswer::Http(error) = error else { return format!("{addr} {error}") };
     if error.is_timeout() {
         return format!("{addr} did not answer in time");
     }

@@ -4,14 +4,17 @@ use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
-use crate::client::credentials;
+use crate::client::identity::Identified;
+use crate::client::{Client, Target, credentials};
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, text};
+use sensorctl_runtime::access::ClusterIdentity;
 use sensorctl_shell::config::address;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 #[derive(Args)]
 pub struct ContextArgs {
@@ -98,7 +101,12 @@ pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
                 token => credentials::keep(token, addrs).await.map(|(saved, addrs)| (Some(saved), addrs))?,
             };
             contexts.tokens.remove(&name);
-            contexts.tokens.extend(saved.map(|saved| (name.clone(), saved)));
+            contexts.identities.remove(&name);
+            if let Some(saved) = saved {
+                contexts.tokens.insert(name.clone(), saved);
+            } else if let Some(identity) = identify(&addrs).await {
+                contexts.identities.insert(name.clone(), identity);
+            }
             contexts.remote.insert(name.clone(), addrs);
             contexts.current.get_or_insert(name);
         }
@@ -108,10 +116,25 @@ pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
                 return Err(CliError::usage(format!("there is no remote context {name}")).hint(hint));
             }
             contexts.tokens.remove(&name);
+            contexts.identities.remove(&name);
             contexts.current = contexts.current.filter(|current| *current != name);
         }
     }
     cx.home.save_contexts(&contexts)
+}
+
+/// The cluster of the first gateway that answers.
+async fn identify(addrs: &[String]) -> Option<ClusterIdentity> {
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    let client = Client::new(Target { addrs: Vec::new(), cluster: None });
+    for addr in addrs {
+        match client.identify(addr, TIMEOUT).await {
+            Ok(Identified::Fully(identity)) => return Some(identity),
+            Ok(Identified::ByName(name)) => return Some(ClusterIdentity { name, keys: [].into() }),
+            Ok(Identified::Refused) | Err(_) => {}
+        }
+    }
+    None
 }
 
 /// Columns of `-o csv`.

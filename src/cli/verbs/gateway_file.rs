@@ -22,7 +22,8 @@ pub(super) async fn find_gateway(
     cx: &Context,
     requested: Option<&Path>,
 ) -> Result<(PathBuf, Option<Client>), CliError> {
-    let default_client = cx.client()?;
+    // A file identifies its gateway, whichever cluster is the current one.
+    let default_client = if requested.is_some() { cx.client()?.expecting(None) } else { cx.client()? };
     let addrs: Vec<String> =
         requested.and_then(api_in).into_iter().chain(default_client.target.addrs.clone()).collect();
     let clients = if cx.node.is_some() {

@@ -20,8 +20,8 @@ use crate::chaos::database::Database;
 use crate::chaos::faults::{Fault, Injector};
 use crate::chaos::history::History;
 use crate::chaos::oracles::Violation;
+use sensorctl_cli::client::Client;
 use sensorctl_cli::client::home::LocalCluster;
-use sensorctl_cli::client::{Client, Target};
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
 use sensorctl_cli::local::process;
@@ -94,7 +94,7 @@ pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
         let found = ChaosReport::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());
         return found.report(cx, &history, Some(file));
     }
-    let cluster = cx.home.cluster(&cx.home.selected_cluster(args.name.as_deref())?)?;
+    let cluster = cx.local_cluster(args.name.as_deref())?;
     if cluster.in_process {
         return Err(CliError::usage(
             "all gateways of this cluster run in one process, so no single one can be stopped",
@@ -107,8 +107,7 @@ pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
 
 /// Runs clients and faults, and returns the result with the history.
 async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosReport, History), CliError> {
-    let addrs = cluster.nodes.iter().map(|node| node.api.clone()).collect();
-    let client = Client::new(Target { addrs, cluster: Some(cluster.name.clone()) });
+    let client = cluster.client(&cluster.nodes);
     if process::running(cluster).len() < cluster.nodes.len() {
         return Err(CliError::failed(format!("not all gateways of cluster {} run", cluster.name))
             .hint(format!("`sensorctl cluster start --detach --name {}` starts them", cluster.name)));

@@ -7,6 +7,7 @@
 pub mod owner;
 pub mod seed;
 
+mod cluster;
 mod identity;
 mod signer;
 mod token;
@@ -16,6 +17,8 @@ use std::sync::{Arc, RwLock};
 use sensorctl_core::id::Hash;
 use sensorctl_core::roster::{Change, Roster};
 
+#[doc(hidden)]
+pub use cluster::ClusterIdentity;
 pub use identity::{Identity, IdentityError};
 pub(crate) use signer::KeySigner;
 pub use token::{Kind, Secret, Token, TokenError};

@@ -12,7 +12,6 @@ use clap::Args;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::local::process;
 use crate::poll;
 use crate::print::output::print_note;
 use crate::values::seconds;
@@ -41,7 +40,7 @@ pub struct StatusArgs {
 pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if !args.watch {
-        let status = ask_in_full(&client).await.map_err(|error| or_stopped(cx, &client, error))?;
+        let status = ask_in_full(&client).await?;
         print(cx.format, &status)?;
         return if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) };
     }
@@ -61,18 +60,6 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
             Err(error) => print_note(&error.message),
         }
         std::io::stdout().flush()?;
-    }
-}
-
-/// Says how to start a cluster of this machine of which no gateway runs. Otherwise returns `error`.
-fn or_stopped(cx: &Context, client: &Client, error: CliError) -> CliError {
-    match client.target.cluster.as_ref().and_then(|name| cx.home.cluster(name).ok()) {
-        Some(cluster) if error.kind == Kind::Unreachable && process::running(&cluster).is_empty() => {
-            let name = cluster.name;
-            CliError::unreachable(format!("cluster {name} is stopped: nobody listens on its ports"))
-                .hint(format!("`sensorctl cluster start --name {name} --detach` starts it"))
-        }
-        _ => error,
     }
 }
 

@@ -1,0 +1,109 @@
+//! Checks which cluster answers at an address: clusters take turns on the ports of a machine.
+//!
+//! A saved token needs no such check, since TLS accepts only the keys of its cluster.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use reqwest::StatusCode;
+use tokio::time::Instant;
+
+use crate::client::{Client, NoAnswer};
+use sensorctl_runtime::access::ClusterIdentity;
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::fleet::RosterBackup;
+use sensorctl_shell::api::model::Status;
+use sensorctl_shell::api::request::Request;
+
+/// How long a check holds. A command that keeps running may outlive its cluster.
+const VALID_FOR: Duration = Duration::from_secs(1);
+
+/// The cluster that a client is meant for.
+pub(super) struct Expected {
+    identity: ClusterIdentity,
+    /// When that cluster was last found at each address.
+    found_at: Mutex<BTreeMap<String, Instant>>,
+}
+
+/// What a gateway tells of its cluster.
+pub(crate) enum Identified {
+    Fully(ClusterIdentity),
+    /// The gateway runs a version that does not list former keys.
+    ByName(String),
+    /// The gateway wants a token, and so will refuse the command too.
+    Refused,
+}
+
+impl Client {
+    /// A client that sends its requests to this cluster only, or with `None` to any that answers.
+    pub(crate) fn expecting(self, identity: Option<ClusterIdentity>) -> Self {
+        Self { expected: identity.map(|identity| Arc::new(Expected { identity, found_at: Mutex::default() })), ..self }
+    }
+
+    /// Fails unless the expected cluster answers at `addr`.
+    pub(super) async fn check_cluster(&self, addr: &str, timeout: Duration) -> Result<(), NoAnswer> {
+        let Some(expected) = &self.expected else { return Ok(()) };
+        let found_at = || expected.found_at.lock().expect("the lock is not poisoned");
+        // A gateway passes requests on within its own cluster only.
+        let addr = addr.split_once('/').map_or(addr, |(proxy, _)| proxy);
+        if found_at().get(addr).is_some_and(|at| at.elapsed() < VALID_FOR) {
+            return Ok(());
+        }
+        match self.identify(addr, timeout).await? {
+            Identified::Fully(found) if !expected.identity.matches(&found) => Err(NoAnswer::OtherCluster(found.name)),
+            Identified::ByName(name) if name != expected.identity.name => Err(NoAnswer::OtherCluster(name)),
+            _ => {
+                found_at().insert(addr.to_owned(), Instant::now());
+                Ok(())
+            }
+        }
+    }
+
+    /// Asks the gateway at `addr` for its cluster.
+    pub(crate) async fn identify(&self, addr: &str, timeout: Duration) -> reqwest::Result<Identified> {
+        let get = |request: Request| self.authenticated(move || self.request(addr, &request).timeout(timeout));
+        let mut answer = get(endpoints::ROSTER_GATEWAYS.request).await?;
+        let is_older = answer.status() == StatusCode::NOT_FOUND;
+        if is_older {
+            answer = get(endpoints::STATUS.request).await?;
+        }
+        if matches!(answer.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS) {
+            return Ok(Identified::Refused);
+        }
+        let answer = answer.error_for_status()?;
+        if is_older {
+            return Ok(Identified::ByName(answer.json::<Status>().await?.cluster.name));
+        }
+        let RosterBackup { cluster, lines, .. } = answer.json().await?;
+        Ok(Identified::Fully(ClusterIdentity::new(&cluster, &lines.into_iter().collect())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::routing::get;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::client::Target;
+    use sensorctl_core::id::Hash;
+    use sensorctl_runtime::task;
+
+    #[tokio::test]
+    async fn an_older_gateway_without_a_ledger_is_known_by_the_name_of_its_cluster() {
+        let status = r#"{"schema":"","healthy":false,"reasons":[],"cluster":{"name":"shop"},"mode":"flat","term":0,
+            "regions":[],"answered_by":"gw-1","nodes":[]}"#;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = Target { addrs: vec![listener.local_addr().unwrap().to_string()], cluster: None };
+        let routes = Router::new().route("/v1/status", get(move || async move { status }));
+        task::spawn(async move { axum::serve(listener, routes).await.unwrap() });
+        let ask = async |name: &str| {
+            let identity = ClusterIdentity { name: name.to_owned(), keys: [Hash::of(b"key")].into() };
+            Client::new(target.clone()).expecting(Some(identity)).get(&endpoints::STATUS, Duration::from_secs(60)).await
+        };
+        ask("shop").await.unwrap();
+        assert!(ask("demo").await.unwrap_err().message.contains("another cluster, called shop"));
+    }
+}
