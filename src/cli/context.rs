@@ -7,8 +7,8 @@ use crate::client::home::Home;
 use crate::client::{Client, announce, home};
 use crate::complete;
 use crate::error::CliError;
-use crate::print::output::Format;
-use crate::print::time;
+use crate::print::output::{Format, print_note};
+use crate::print::{hints, time};
 
 const CONTEXT_VARIABLE: &str = "SENSORCTL_CONTEXT";
 /// Heading of the options that every command takes.
@@ -70,10 +70,13 @@ impl Context {
             client = client.expecting(self.home.identity(Some(context)));
         }
         let local = client.target.cluster.as_ref().map(|name| self.home.cluster(name)).transpose()?;
+        if let Some(cluster) = &local {
+            self.acts_on(cluster);
+        }
         let is_here = |node: &str| local.as_ref().is_some_and(|cluster| cluster.node(node).is_ok());
         let by_name = node.filter(|node| !node.contains(':') && !is_here(node)).map(str::to_owned);
         let is_selected = node.is_none_or(|node| !node.contains(':')) && (local.is_some() || self.is_saved(&client));
-        let name = self.selected_name().filter(|_| is_selected && self.knows_several());
+        let name = if is_selected && self.knows_several() { self.selected_name() } else { None };
         Ok(client.restricted_to(by_name).announcing(name))
     }
 
@@ -83,7 +86,7 @@ impl Context {
     }
 
     /// The value of `--context`, unless it is the default that the environment sets.
-    fn context_option(&self) -> Option<&str> {
+    pub(crate) fn context_option(&self) -> Option<&str> {
         self.context.as_deref().filter(|context| std::env::var(CONTEXT_VARIABLE).ok().as_deref() != Some(context))
     }
 
@@ -116,6 +119,18 @@ impl Context {
         if name.is_none() && self.knows_several() {
             announce(&cluster.name);
         }
+        self.acts_on(&cluster);
         Ok(cluster)
+    }
+
+    /// Makes hints name the cluster if it is not the default, and warns if `--context` names another.
+    pub(crate) fn acts_on(&self, cluster: &home::LocalCluster) {
+        let name = &cluster.name;
+        if let Some(context) = self.context_option().filter(|context| context != name) {
+            print_note(&format!("warning: --context {context} has no effect: this command acts on the cluster {name}"));
+        }
+        if self.home.selected_cluster(std::env::var(CONTEXT_VARIABLE).ok().as_deref()).ok().as_ref() != Some(name) {
+            hints::set_context(name);
+        }
     }
 }

@@ -41,6 +41,12 @@ pub fn and_more(count: u64) -> String {
     if count == 0 { String::new() } else { format!(" and {count} more") }
 }
 
+/// `1 gateway`, `2 gateways`.
+#[doc(hidden)]
+pub fn counted(count: u64, noun: &str) -> String {
+    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
+}
+
 /// A duration in its largest unit that shows two digits or more.
 pub fn duration(time: Duration) -> String {
     let ms = time.as_millis();

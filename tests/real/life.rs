@@ -39,7 +39,7 @@ fn a_cluster_answers_every_verb_and_goes_on_after_a_stop() {
     assert_eq!(c.ok(&["watch", "gw-3:temp", "--count", "3", "-o", "ndjson"]).lines().count(), 3);
     c.ok(&["wait", "converged"]);
     assert!(c.ok(&["cluster", "list"]).contains("test"));
-    assert!(c.fails(1, &["cluster", "start", "--detach", "--config", &c.file()]).contains("running already"));
+    assert!(c.ok(&["cluster", "start", "--detach", "--config", &c.file()]).contains("is healthy"));
 
     let before = c.ledger("gw-1");
     c.ok(&["cluster", "stop"]);

@@ -151,6 +151,15 @@ impl Home {
         self.clusters().into_iter().filter_map(|name| self.cluster(&name).ok())
     }
 
+    /// The ports of the gateways from `init` and `join`, which may be stopped now, with the names of their clusters.
+    pub(crate) fn reserved_ports(&self) -> BTreeMap<u16, String> {
+        let mut reserved = BTreeMap::new();
+        for cluster in self.local_clusters().filter(LocalCluster::is_part_of_fleet) {
+            reserved.extend(cluster.nodes.iter().flat_map(LocalNode::ports).map(|port| (port, cluster.name.clone())));
+        }
+        reserved
+    }
+
     /// The identity of the cluster that this context, or else the current one, stands for.
     pub(crate) fn identity(&self, context: Option<&str>) -> Option<ClusterIdentity> {
         let name = self.selected_cluster(context).ok()?;
@@ -237,6 +246,11 @@ impl LocalCluster {
 }
 
 impl LocalNode {
+    /// Its ports for gateways and for clients.
+    pub(crate) fn ports(&self) -> impl Iterator<Item = u16> {
+        [&self.listen, &self.api].into_iter().filter_map(|addr| addr.rsplit_once(':')?.1.parse().ok())
+    }
+
     /// Its configuration file.
     pub(crate) fn config_file(&self) -> PathBuf {
         self.dir.join("node.toml")

@@ -26,6 +26,11 @@ pub(crate) fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> Local
     }
 }
 
+/// Addresses and folders of all gateways.
+pub(crate) fn local_nodes(config: &ClusterConfig, root: &Path) -> Vec<LocalNode> {
+    (0..config.nodes.len()).map(|i| local_node(config, i, root)).collect()
+}
+
 /// Writes the configuration of a gateway into its folder.
 pub(crate) fn write_node(config: &ClusterConfig, i: usize, node: &LocalNode) -> Result<(), CliError> {
     let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);

@@ -3,6 +3,7 @@
 pub mod escape;
 pub mod fields;
 pub mod flat;
+pub(crate) mod hints;
 pub mod order;
 pub mod output;
 pub mod progress;
@@ -21,10 +22,10 @@ pub fn report(error: &CliError) -> ExitCode {
     }
     let mut err = anstream::stderr().lock();
     if !error.message.is_empty() {
-        let _ = writeln!(err, "\x1b[1;31merror:\x1b[0m {}", escape::lines(&error.message));
+        let _ = writeln!(err, "\x1b[1;31merror:\x1b[0m {}", escape::lines(&hints::in_context(&error.message)));
     }
     if let Some(hint) = &error.hint {
-        let _ = writeln!(err, "  \x1b[36mhint:\x1b[0m {}", escape::lines(hint));
+        let _ = writeln!(err, "  \x1b[36mhint:\x1b[0m {}", escape::lines(&hints::in_context(hint)));
     }
     ExitCode::from(error.kind as u8)
 }

@@ -10,6 +10,7 @@ use unicode_width::UnicodeWidthStr;
 
 use crate::error::CliError;
 pub use crate::print::escape::printable;
+use crate::print::hints::in_context;
 use crate::print::{escape, fields, flat};
 use sensorctl_shell::text::duration;
 
@@ -202,7 +203,7 @@ fn csv_error(error: csv::Error) -> io::Error {
 
 /// Prints a note to stderr. A closed terminal is not an error.
 pub fn print_note(line: &str) {
-    let _ = writeln!(io::stderr(), "{}", escape::lines(line));
+    let _ = writeln!(io::stderr(), "{}", escape::lines(&in_context(line)));
 }
 
 /// A line of a JSON stream. It has no enclosing document, so it carries its own schema name.

@@ -10,6 +10,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::open_files;
+use crate::print::hints::in_context;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
@@ -50,7 +51,7 @@ const COLUMNS: &[Column<Finding>] = &[
         }
         .to_owned()
     }),
-    text("finding", |finding| finding.what.clone()),
+    text("finding", |finding| in_context(&finding.what)),
 ];
 
 pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {

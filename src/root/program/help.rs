@@ -61,6 +61,7 @@ pub(super) fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
         let known = all.find_subcommand("cluster").and_then(|cluster| cluster.find_subcommand(name));
         let known = match name.as_str() {
             "demo" => vec!["cluster start --demo".to_owned()],
+            "query" => ["get", "fuse"].map(str::to_owned).into(),
             "version" => vec!["--version".to_owned()],
             "ls" | "list" => ["get", "sensors", "cluster list"].map(str::to_owned).into(),
             _ => known.iter().map(|verb| format!("cluster {}", verb.get_name())).collect(),

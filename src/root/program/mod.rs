@@ -3,6 +3,7 @@
 mod help;
 mod lists;
 mod overview;
+mod unused;
 
 use std::process::ExitCode;
 
@@ -55,9 +56,9 @@ pub fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let matches = command().try_get_matches_from(std::env::args_os().map(values::escape_negative_number));
-    let cli = matches.and_then(|matches| Cli::from_arg_matches(&matches));
-    let cli = cli.unwrap_or_else(|error| help::with_cluster_verbs(error).exit());
-    match dispatch(cli) {
+    let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
+    let (cli, matches) = parsed.unwrap_or_else(|error| help::with_cluster_verbs(error).exit());
+    match unused::check(&matches).and_then(|()| dispatch(cli)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => sensorctl_cli::print::report(&error),
     }

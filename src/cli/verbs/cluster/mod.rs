@@ -27,7 +27,7 @@ pub struct ClusterArgs {
 
 #[derive(Subcommand)]
 enum ClusterVerb {
-    /// Start a cluster on this machine, and show it until Ctrl-C
+    /// Start a cluster on this machine, or those of its gateways that are down
     Start(start::StartArgs),
     /// Stop all gateways of a cluster gracefully, and keep its data
     Stop(stop::StopArgs),

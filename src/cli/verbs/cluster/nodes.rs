@@ -13,6 +13,7 @@ use crate::error::CliError;
 use crate::local::files::config_of;
 use crate::local::process::run_node;
 use crate::local::{files, keys, process};
+use crate::print::output::print_note;
 use crate::verbs::cluster::ClusterName;
 
 #[derive(Args)]
@@ -39,14 +40,12 @@ pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
     if cluster.in_process {
         return Err(CliError::usage("all nodes of this cluster run in one process; one alone cannot be killed"));
     }
-    let is_current = cx.home.selected_cluster(None).is_ok_and(|current| current == cluster.name);
-    let option = if is_current { String::new() } else { format!(" --name {}", cluster.name) };
-    let restart = format!("`sensorctl cluster restart {}{option}`", node.id);
+    let restart = format!("`sensorctl cluster restart {}`", node.id);
     if !process::signal(node, Signal::KILL) {
         return Err(CliError::failed(format!("{} does not run", node.id)).hint(format!("{restart} starts it")));
     }
     process::ended(&[node], Duration::from_secs(5)).await;
-    eprintln!("{} is killed; {restart} brings it back", node.id);
+    print_note(&format!("{} is killed; {restart} brings it back", node.id));
     Ok(())
 }
 

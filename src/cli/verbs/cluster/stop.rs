@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
 use crate::verbs::cluster::ClusterName;
+use sensorctl_shell::text::counted;
 
 #[derive(Args)]
 pub(super) struct StopArgs {
@@ -21,13 +22,13 @@ pub(super) async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
         eprintln!("cluster {name} does not run");
         return Ok(());
     }
-    let count = running.len();
+    let count = counted(running.len() as u64, "gateway");
     let nodes: Vec<_> = running.into_iter().map(|(node, _)| node).collect();
     let killed = process::stop(&nodes).await;
     if killed.is_empty() {
-        eprintln!("cluster {name}: {count} gateways stopped; their data stays")
+        eprintln!("cluster {name}: {count} stopped; the data stays")
     } else {
-        eprintln!("cluster {name}: {count} gateways stopped, of which these had to be killed: {}", killed.join(", "))
+        eprintln!("cluster {name}: {count} stopped, of which these had to be killed: {}", killed.join(", "))
     }
     Ok(())
 }

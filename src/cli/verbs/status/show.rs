@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 
 use crate::error::CliError;
+use crate::print::hints::in_context;
 use crate::print::order::natural;
 use crate::print::output::{Column, Format, duration_ms, number, or_dash, printable, size, text, until_full, wide};
 use crate::print::{fields, output, time, wrap};
@@ -65,7 +66,7 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     }
     let width = wrap::width().unwrap_or(usize::MAX);
     for note in alarms_line(status).into_iter().chain(notes(status)) {
-        writeln!(out, "{}", wrap::wrap_lines(&printable(&note), width).join("\n"))?;
+        writeln!(out, "{}", wrap::wrap_lines(&printable(&in_context(&note)), width).join("\n"))?;
     }
     if status.healthy {
         writeln!(out, "\x1b[32mhealthy\x1b[0m")?
@@ -80,7 +81,7 @@ fn reasons(status: &Status, wide: bool, width: usize) -> String {
     let margin = " ".repeat("unhealthy: ".len());
     let width = width.saturating_sub(margin.len());
     let reasons = if fleet::is_large(status) && !wide { fleet::grouped(status) } else { status.reasons.clone() };
-    let lines = reasons.iter().flat_map(|reason| wrap::wrap_lines(&printable(reason), width));
+    let lines = reasons.iter().flat_map(|reason| wrap::wrap_lines(&printable(&in_context(reason)), width));
     lines.collect::<Vec<_>>().join(&format!("\n{margin}"))
 }
 

@@ -1,31 +1,18 @@
 //! Selects the cluster to start: from a file, from size options, an existing one, or the default.
 
-use crate::client::DEFAULT_API;
 use crate::client::home::LocalCluster;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::local::{files, process};
+use crate::local::files;
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::cluster::start::StartArgs;
 use sensorctl_shell::config::{ClusterConfig, ConfigError};
 
-/// The configuration to start with. A cluster that exists keeps the gateways that it has gained and lost since it was made.
+/// The configuration that the options ask for.
 pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
-    let requested = requested_config(cx, args)?;
-    if !cx.home.clusters().contains(&requested.name) {
-        return Ok(requested);
-    }
-    let known = cx.home.cluster(&requested.name)?;
-    if known.made_from == requested.to_toml() {
-        files::config_of(&LocalCluster { folder: requested.folder, ..known })
-    } else {
-        Ok(requested)
-    }
-}
-
-fn requested_config(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
-    let name = args.name.clone().or_else(|| if args.describes_cluster() { None } else { cluster_to_resume(cx) });
+    let is_selected = cx.context_option().is_some() || !args.describes_cluster();
+    let name = args.name.clone().or_else(|| if is_selected { cx.selected_name() } else { None });
     let mut config = match (&args.config, &name) {
         (Some(path), _) => ClusterConfig::load(path).map_err(|error| config_error(&error))?,
         (None, _) if args.demo => parse(include_str!("../../../configs/demo.toml"), "configs/demo.toml")?,
@@ -38,21 +25,10 @@ fn requested_config(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, Cli
     if let Some(name) = &args.name {
         config.name.clone_from(name);
     }
-    if let Some(port) = args.base_port {
-        config.base_port = port;
-    }
     match values::cluster_name(&config.name) {
         Ok(_) => Ok(config),
         Err(why) => Err(CliError::usage(format!("{:?} is not a valid name for a cluster", config.name)).hint(why)),
     }
-}
-
-/// The selected cluster of this machine, unless it is a simulation that runs beside the default ports.
-fn cluster_to_resume(cx: &Context) -> Option<String> {
-    let selected = cx.home.cluster(&cx.selected_name()?).ok()?;
-    let has_default_ports = selected.nodes.iter().any(|node| node.api == DEFAULT_API);
-    (selected.is_part_of_fleet() || has_default_ports || process::running(&selected).is_empty())
-        .then_some(selected.name)
 }
 
 /// Makes a starting cluster the current one, and says so if that was another. A demo leaves a real cluster current.
@@ -62,8 +38,8 @@ pub(super) fn make_current(cx: &Context, cluster: &LocalCluster, is_demo: bool) 
     if let Some(before) = cx.home.selected_cluster(None).ok().filter(|before| before != name) {
         let is_real = contexts.remote.contains_key(&before)
             || cx.home.cluster(&before).is_ok_and(|cluster| cluster.is_part_of_fleet());
-        if is_demo && is_real {
-            print_note(&format!("{before} stays the current cluster; add `--context {name}` to ask the demo"));
+        if (is_demo || name == "demo") && is_real && !cluster.is_part_of_fleet() {
+            print_note(&format!("{before} stays the current cluster; add `--context {name}` to ask {name}"));
             return cx.home.make_current(&before);
         }
         print_note(&format!(

@@ -5,11 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::client::home::LocalCluster;
-use crate::context::Context;
 use crate::error::CliError;
-use crate::local::process;
-use crate::print::output::print_note;
-use crate::verbs::cluster::start::{choose, show, wait};
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
@@ -26,19 +22,6 @@ const CALM_PERIOD: Span = Span::secs(4 * 3600);
 /// Fraction of such a source's amplitude that its simulated history uses.
 const CALM_SHARE: f64 = 0.3;
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Restarts the killed gateways of a running demo, and prints the welcome message again.
-pub(super) async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError> {
-    print_note(&format!("cluster {} is running already", cluster.name));
-    let running = process::running(cluster);
-    for node in &cluster.nodes {
-        if !cluster.in_process && running.iter().all(|(other, _)| other.id != node.id) {
-            process::run_node(node, &[]).await?;
-        }
-    }
-    choose::make_current(cx, cluster, true)?;
-    show::welcome(cx, cluster, &wait::healthy(cluster, || None).await?, true)
-}
 
 /// Writes a day of readings for each simulated source to its gateway.
 pub(crate) async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {

@@ -28,11 +28,11 @@ const FILES_BASE: u64 = 256;
 /// Timeout for a batch of gateways to discover each other before the next batch starts.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts the gateways and shows the cluster until Ctrl-C stops it. `ready` is called when it is healthy.
+/// Starts the gateways and shows the cluster until Ctrl-C stops it. `report` gets its status after the start.
 pub(super) async fn run(
     cluster: &LocalCluster,
     config: &ClusterConfig,
-    ready: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
+    report: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     telemetry::init("warn", LogFormat::Text).map_err(CliError::failed)?;
     open_files::allow(FILES_PER_GATEWAY * cluster.nodes.len() as u64 + FILES_BASE)?;
@@ -51,10 +51,10 @@ pub(super) async fn run(
         () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
     };
     let status = tokio::select! {
-        status = wait::healthy(cluster, || None) => status?,
+        status = wait::settled(cluster, || None) => status?,
         () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
     };
-    ready(&status).await?;
+    report(&status).await?;
     show::live(cluster).await;
     futures_util::future::join_all(gateways.iter_mut().map(Gateway::leave)).await;
     for gateway in &mut gateways {

@@ -1,9 +1,10 @@
-//! `sensorctl cluster start`: from nothing to a healthy cluster, shown while it runs.
+//! `sensorctl cluster start`: starts the gateways of a local cluster that are down, and shows it while it runs.
 
 mod choose;
 mod demo;
 mod in_process;
-pub mod prepare;
+mod ports;
+mod prepare;
 mod processes;
 mod show;
 mod wait;
@@ -14,10 +15,10 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::context::Context;
-use crate::error::CliError;
-use crate::local::process;
-use crate::signals::wait_for;
+use crate::error::{CliError, Kind};
+use crate::print::output::print_note;
 use crate::values;
+use crate::verbs::cluster::start::prepare::Prepared;
 use sensorctl_shell::api::model::Status;
 
 #[derive(Args)]
@@ -44,13 +45,14 @@ pub struct StartArgs {
     /// lose their last writes
     #[arg(long)]
     in_process: bool,
-    /// Return once the cluster is healthy and leave it running in the background (not with --in-process)
+    /// Return once the cluster is healthy, or say what is wrong, and leave it running (not with --in-process)
     #[arg(long)]
     detach: bool,
     /// Start an open cluster, which any machine that reaches the gateways can join [default: closed]
     #[arg(long)]
     open: bool,
     /// First port P: gateways listen for each other on P+1, P+2 and so on, and for you on P+101, P+102 and so on
+    /// [default: 7400, or other free ports]
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1024..=60000))]
     base_port: Option<u16>,
     /// Folder for data, configuration and logs
@@ -74,31 +76,37 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
              (`… --in-process &`), and wait with `sensorctl wait`",
         ));
     }
-    let config = choose::configuration(cx, &args)?;
-    let is_new = !cx.home.clusters().contains(&config.name);
-    if args.demo && !is_new {
-        let known = cx.home.cluster(&config.name)?;
-        if known.config == config.to_toml() && !process::running(&known).is_empty() {
-            return wait_for(demo::resume(cx, &known));
-        }
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let outcome = runtime.block_on(start(cx, &args));
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    outcome
+}
+
+async fn start(cx: &Context, args: &StartArgs) -> Result<(), CliError> {
+    let Prepared { cluster, config, down, is_new } = prepare::prepare(cx, args).await?;
+    let name = &cluster.name;
+    let is_stopped = down.len() == cluster.nodes.len();
+    // Ctrl-C here is not to stop gateways that another command has started.
+    let detach = args.detach || !is_stopped;
+    if down.is_empty() {
+        print_note(&format!("cluster {name} is running already"));
     }
-    let cluster = prepare::prepare(cx, &config, &args)?;
-    let ready = async |status: &Status| {
+    let report = async |status: &Status| {
         if args.demo && is_new {
             demo::add_history(&cluster, &config).await?;
         }
-        // The cluster keeps running if stdout is closed, as with `| head -1`.
-        let _ = show::welcome(cx, &cluster, status, args.demo);
-        Ok(())
-    };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let outcome = runtime.block_on(async {
-        if args.in_process {
-            in_process::run(&cluster, &config, ready).await
-        } else {
-            processes::run(&cluster, args.detach, ready).await
+        if status.healthy {
+            // The cluster keeps running if stdout is closed, as with `| head -1`.
+            let _ = show::welcome(cx, &cluster, status, args.demo);
+            return Ok(());
         }
-    });
-    runtime.shutdown_timeout(Duration::from_secs(1));
-    outcome
+        print_note(&format!("cluster {name} is running, but is not healthy: {}", status.reasons.join("; ")));
+        // One machine of a fleet has started well even if others are down.
+        if detach && !cluster.is_part_of_fleet() { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
+    };
+    if args.in_process && is_stopped {
+        in_process::run(&cluster, &config, report).await
+    } else {
+        processes::run(&cluster, &down, detach, report).await
+    }
 }

@@ -1,125 +1,172 @@
 //! Folders, files and ports of a local cluster, made ready before anything runs.
 
-use std::collections::BTreeSet;
-use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use crate::client::home::LocalCluster;
+use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::CliError;
-use crate::local::files::{local_node, write_node};
-use crate::local::{keys, member, process};
-use crate::verbs::cluster::start::{StartArgs, choose};
+use crate::local::files::{config_of, local_nodes, write_node};
+use crate::local::process::Processes;
+use crate::local::{keys, member};
+use crate::print::output::print_note;
+use crate::verbs::cluster::start::{StartArgs, choose, ports};
 use sensorctl_runtime::access::seed;
-use sensorctl_shell::config::{ClusterConfig, SourceConfig};
+use sensorctl_shell::api::endpoints;
+use sensorctl_shell::config::cluster::BASE_PORT;
+use sensorctl_shell::config::{ClusterConfig, NodeConfig, Overrides, SourceConfig};
+
+/// How long a gateway that was started by other means may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A cluster whose files are written.
+pub(super) struct Prepared {
+    pub cluster: LocalCluster,
+    pub config: ClusterConfig,
+    /// The gateways to start.
+    pub down: Vec<LocalNode>,
+    pub is_new: bool,
+}
 
 /// Checks for conflicts, then writes the files of the cluster and its gateways.
-pub fn prepare(cx: &Context, config: &ClusterConfig, args: &StartArgs) -> Result<LocalCluster, CliError> {
-    let name = &config.name;
-    let text = config.to_toml();
-    let mut made_from = text.clone();
-    let is_new = !cx.home.clusters().contains(name);
-    let mut root = args.data_dir.clone();
-    if !is_new {
-        let known = cx.home.cluster(name)?;
-        made_from.clone_from(&known.made_from);
-        may_start_again(&known, &text)?;
-        root = root.or_else(|| Some(known.nodes.first()?.dir.parent()?.parent()?.to_owned()));
-    }
-    let root = std::path::absolute(root.unwrap_or_else(|| cx.home.cluster_dir(name)))?;
-    let nodes = (0..config.nodes.len()).map(|i| local_node(config, i, &root)).collect();
-    let cluster = LocalCluster {
-        name: name.clone(),
-        nodes,
-        in_process: args.in_process,
-        config: text,
-        made_from,
-        folder: config.folder.clone(),
+pub(super) async fn prepare(cx: &Context, args: &StartArgs) -> Result<Prepared, CliError> {
+    let requested = choose::configuration(cx, args)?;
+    let is_set_in_file = args.config.is_some() && requested.base_port != BASE_PORT;
+    let base_port = args.base_port.or(is_set_in_file.then_some(requested.base_port));
+    let prepared = if cx.home.clusters().contains(&requested.name) {
+        resume(cx, &requested, base_port, args).await?
+    } else {
+        create(cx, requested, base_port, args)?
     };
-    displaces_no_gateway(cx, &cluster)?;
-    ports_are_free(&cluster)?;
-    recordings_exist(config)?;
+    let Prepared { cluster, config, down, is_new } = &prepared;
+    if let Some(port) = args.base_port.filter(|port| *port != config.base_port) {
+        print_note(&format!("warning: --base-port {port} has no effect: the gateways run, or have fixed addresses"));
+    }
+    let is_part_of_fleet = cluster.is_part_of_fleet();
     for (i, node) in cluster.nodes.iter().enumerate() {
         // The user may have added sensors to an existing file.
-        if is_new || !node.config_file().exists() {
+        if *is_new || !node.config_file().exists() {
             write_node(config, i, node)?;
         }
         // Earlier versions of `init` and `join` left no marker.
-        if cluster.is_part_of_fleet() && seed::exists(&node.dir.join("data")) {
+        if is_part_of_fleet && seed::exists(&node.dir.join("data")) {
             member::mark(&node.config_file())?;
         }
     }
     // Gateways in one process use in-memory links and need no keys. Those in other network namespaces are queried from
     // outside, where a closed cluster would require a token.
     let are_here = cluster.nodes.iter().all(|node| node.namespace.is_none());
-    if !args.in_process {
-        keys::enroll(&cluster.nodes, is_new && are_here && !args.open)?;
+    if down.len() < cluster.nodes.len() {
+        for node in down {
+            keys::readmit(cluster, node).await?;
+        }
+    } else if !args.in_process {
+        keys::enroll(&cluster.nodes, *is_new && are_here && !args.open)?;
     }
-    choose::make_current(cx, &cluster, args.demo)?;
-    cx.home.save_cluster(&cluster)?;
-    Ok(cluster)
+    choose::make_current(cx, cluster, args.demo)?;
+    cx.home.save_cluster(cluster)?;
+    cx.acts_on(cluster);
+    Ok(prepared)
 }
 
-/// A cluster that exists is started again only if it is stopped and its configuration is the same.
-fn may_start_again(known: &LocalCluster, config: &str) -> Result<(), CliError> {
-    let name = &known.name;
-    let running = process::running(known);
-    if !running.is_empty() {
-        let list: Vec<String> = running.iter().map(|(node, pid)| format!("{} (pid {pid})", node.id)).collect();
-        return Err(CliError::failed(format!("cluster {name} is running already: {}", list.join(", "))).hint(format!(
-            "`sensorctl cluster status --name {name}` shows it, `sensorctl cluster stop --name {name}` stops it; \
-             another --name with another --base-port starts a second cluster"
-        )));
+fn create(
+    cx: &Context,
+    mut config: ClusterConfig,
+    base_port: Option<u16>,
+    args: &StartArgs,
+) -> Result<Prepared, CliError> {
+    recordings_exist(&config)?;
+    if ports::are_derived(&config) {
+        config = ports::choose(&cx.home, &config, base_port)?;
+    } else {
+        config.base_port = base_port.unwrap_or(config.base_port);
+        require_ports(cx, &config)?;
     }
-    if known.config != config {
+    let root = std::path::absolute(args.data_dir.clone().unwrap_or_else(|| cx.home.cluster_dir(&config.name)))?;
+    let cluster = LocalCluster {
+        name: config.name.clone(),
+        nodes: local_nodes(&config, &root),
+        in_process: args.in_process,
+        config: config.to_toml(),
+        made_from: config.to_toml(),
+        folder: config.folder.clone(),
+    };
+    Ok(Prepared { down: cluster.nodes.clone(), cluster, config, is_new: true })
+}
+
+/// A cluster that exists keeps its data, and the gateways that it has gained and lost since it was made.
+async fn resume(
+    cx: &Context,
+    requested: &ClusterConfig,
+    base_port: Option<u16>,
+    args: &StartArgs,
+) -> Result<Prepared, CliError> {
+    let name = &requested.name;
+    let mut cluster = LocalCluster { folder: requested.folder.clone(), ..cx.home.cluster(name)? };
+    let mut config = config_of(&cluster)?;
+    let original = toml::from_str(&cluster.made_from).unwrap_or_else(|_| config.clone());
+    let settings = |config: &ClusterConfig| ClusterConfig { base_port: BASE_PORT, ..config.clone() }.to_toml();
+    if ![settings(&config), settings(&original)].contains(&settings(requested)) {
         return Err(CliError::failed(format!("cluster {name} exists and has another configuration")).hint(format!(
             "`sensorctl cluster start --name {name}` starts it as it is, `sensorctl cluster destroy --name {name}` \
              deletes it; or choose another --name"
         )));
     }
-    Ok(())
+    let root = folder_of(&cluster, &config, args.data_dir.as_deref())?;
+    if args.open && !cluster.identity().keys.is_empty() {
+        print_note(&format!("warning: --open has no effect, since {name} exists; see `sensorctl secure --help`"));
+    }
+    let down = down(&cluster).await;
+    if down.len() < cluster.nodes.len() {
+        if args.in_process && !cluster.in_process {
+            print_note(&format!("warning: --in-process has no effect while gateways of {name} run"));
+        }
+        return Ok(Prepared { cluster, config, down, is_new: false });
+    }
+    if ports::are_derived(&original) {
+        config = ports::choose(&cx.home, &config, base_port)?;
+        ports::rewrite_files(&cluster.nodes, &local_nodes(&config, &root))?;
+    } else if !cluster.is_part_of_fleet() {
+        require_ports(cx, &config)?;
+    }
+    cluster.nodes = local_nodes(&config, &root);
+    cluster.config = config.to_toml();
+    cluster.in_process = args.in_process;
+    Ok(Prepared { down: cluster.nodes.clone(), cluster, config, is_new: false })
 }
 
-/// Checks that a simulation takes no port of a gateway from `init` or `join`, which may be stopped now.
-fn displaces_no_gateway(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError> {
-    if cluster.is_part_of_fleet() {
-        return Ok(());
+/// The gateways that do not run. One that a service manager has started has no pid file.
+async fn down(cluster: &LocalCluster) -> Vec<LocalNode> {
+    let client = cluster.client(&cluster.nodes);
+    let mut down = Vec::new();
+    for node in cluster.nodes.iter().filter(|node| Processes::running(node).is_none()) {
+        if !client.get_from(&node.api, &endpoints::NODE, ANSWER_TIMEOUT).await.is_ok_and(|own| own.id == node.id) {
+            down.push(node.clone());
+        }
     }
-    let port = |addr: &String| addr.rsplit(':').next().map(str::to_owned);
-    let ports = |cluster: &LocalCluster| -> BTreeSet<String> {
-        let here = cluster.nodes.iter().filter(|node| node.namespace.is_none());
-        here.flat_map(|node| [&node.listen, &node.api]).filter_map(port).collect()
+    down
+}
+
+/// The folder of a cluster that exists. `--data-dir` may name another only if the user has moved the gateways there.
+fn folder_of(cluster: &LocalCluster, config: &ClusterConfig, wanted: Option<&Path>) -> Result<PathBuf, CliError> {
+    let known = cluster.nodes.first().and_then(|node| node.dir.parent()?.parent());
+    let known = known.ok_or_else(|| CliError::failed("the cluster's directory has no parent"))?;
+    let wanted = std::path::absolute(wanted.unwrap_or(known))?;
+    let has_data = |node: &LocalNode| {
+        NodeConfig::load(&node.config_file(), &Overrides::default())
+            .is_ok_and(|it| it.data_dir.is_some_and(|dir| dir.exists()))
     };
-    let others = cx.home.clusters().into_iter().filter_map(|name| cx.home.cluster(&name).ok());
-    for real in others.filter(LocalCluster::is_part_of_fleet) {
-        if let Some(port) = ports(&real).intersection(&ports(cluster)).next() {
-            let name = &real.name;
-            return Err(CliError::failed(format!("port {port} belongs to a gateway of the cluster {name}")).hint(
-                format!(
-                    "`sensorctl cluster start --name {name}` starts that gateway; `--base-port 8400` runs {} beside it",
-                    cluster.name
-                ),
-            ));
-        }
+    if wanted == known || local_nodes(config, &wanted).iter().all(has_data) {
+        return Ok(wanted);
     }
-    Ok(())
+    Err(CliError::usage(format!("cluster {} has its data in {}", cluster.name, known.display()))
+        .hint("leave out --data-dir, or choose another --name for a new cluster"))
 }
 
-/// Checks that no port is in use before anything starts. Ports in other network namespaces cannot be checked.
-fn ports_are_free(cluster: &LocalCluster) -> Result<(), CliError> {
-    for node in cluster.nodes.iter().filter(|node| node.namespace.is_none()) {
-        for addr in [&node.listen, &node.api] {
-            let Err(error) = TcpListener::bind(addr) else { continue };
-            let why = match error.kind() {
-                std::io::ErrorKind::AddrInUse => format!("{addr} is in use, and {} needs it", node.id),
-                _ => format!("{} cannot listen on {addr}: {error}", node.id),
-            };
-            return Err(CliError::failed(why).hint(
-                "`sensorctl cluster list` shows whether another cluster has it; --base-port moves this cluster to \
-                 other ports",
-            ));
-        }
-    }
-    Ok(())
+/// Checks the ports of a simulation whose file sets its addresses.
+fn require_ports(cx: &Context, config: &ClusterConfig) -> Result<(), CliError> {
+    let hint = "free that port (`sensorctl cluster list` shows the clusters), or use a file with other addresses";
+    ports::conflict(&cx.home, config).map_or(Ok(()), |why| Err(CliError::failed(why).hint(hint)))
 }
 
 /// Checks that the files of replay sources exist. Without its file, such a source would never deliver a reading.

@@ -12,53 +12,38 @@ use crate::print::output::print_note;
 use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
 use sensorctl_shell::api::model::Status;
+use sensorctl_shell::text::counted;
 
 /// How long killed processes may take to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Starts the gateways, and shows the cluster until Ctrl-C stops it; with `detach`, returns once it is healthy. `ready`
-/// is called when it is healthy. Gateways that belong to a fleet keep running even if the fleet is unhealthy.
+/// Starts the gateways that are `down`, and gives the status after the start to `report`. Unless `detach` is set, it
+/// then shows the cluster until Ctrl-C stops it. Trouble with one gateway never stops another.
 pub(super) async fn run(
     cluster: &LocalCluster,
+    down: &[LocalNode],
     detach: bool,
-    ready: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
+    report: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    let mut children = Vec::new();
-    for node in &cluster.nodes {
-        children.push(process::spawn(node, &[])?);
-    }
-    let nodes: Vec<&LocalNode> = cluster.nodes.iter().collect();
-    let start = async {
-        let ended = || first_ended(&mut children, &nodes);
-        if !cluster.is_part_of_fleet() {
-            return ready(&wait::healthy(cluster, ended).await?).await;
-        }
-        let status = wait::running(cluster, ended).await?;
-        if status.healthy {
-            return ready(&status).await;
-        }
-        print_note(&format!(
-            "{} is running. The fleet is not healthy: {}",
-            status.answered_by,
-            status.reasons.join("; ")
-        ));
-        Ok(())
-    };
+    let mut children = down.iter().map(|node| process::spawn(node, &[])).collect::<Result<Vec<_>, _>>()?;
+    let nodes: Vec<&LocalNode> = down.iter().collect();
+    let start = async { report(&wait::settled(cluster, || first_ended(&mut children, &nodes)).await?).await };
     let started = tokio::select! {
         started = start => started,
         () = terminated() => Err(CliError::silent(Kind::Interrupted)),
     };
-    if let Err(error) = started {
-        if !cluster.is_part_of_fleet() || !detach {
-            process::stop(&nodes).await;
-            print_note("the gateways were stopped again; their data is kept");
+    match started {
+        Ok(()) if !detach => show::live(cluster).await,
+        Err(error) if !detach && error.kind == Kind::Interrupted => {
+            stop(&nodes).await;
+            return Err(error);
         }
-        return Err(error);
+        Err(error) if error.hint.is_none() && !process::running(cluster).is_empty() => {
+            let name = &cluster.name;
+            return Err(error.hint(format!("gateways keep running until `sensorctl cluster stop --name {name}`")));
+        }
+        outcome => return outcome,
     }
-    if detach {
-        return Ok(());
-    }
-    show::live(cluster).await;
     stop(&nodes).await;
     print_note(&format!("stopped; `sensorctl cluster start --name {}` continues with the same data", cluster.name));
     Ok(())
@@ -72,7 +57,7 @@ fn first_ended(children: &mut [Child], nodes: &[&LocalNode]) -> Option<String> {
 }
 
 async fn stop(nodes: &[&LocalNode]) {
-    print_note(&format!("stopping {} gateways; Ctrl-C again kills them", nodes.len()));
+    print_note(&format!("stopping {}; Ctrl-C again kills at once", counted(nodes.len() as u64, "gateway")));
     tokio::select! {
         killed = process::stop(nodes) => {
             if !killed.is_empty() {

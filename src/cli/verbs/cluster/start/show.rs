@@ -11,6 +11,7 @@ use crate::print::progress::Progress;
 use crate::signals::terminated;
 use crate::verbs::status;
 use sensorctl_shell::api::model::Status;
+use sensorctl_shell::text::counted;
 
 /// Poll interval while the cluster runs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +28,8 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
     };
     let name = &cluster.name;
     let count = cluster.nodes.len();
-    writeln!(out, "cluster \x1b[1m{name}\x1b[0m is healthy: {count} gateways{regions}, \x1b[1m{leader}\x1b[0m leads")?;
+    let gateways = counted(count.max(status.nodes.iter().filter(|node| node.is_alive()).count()) as u64, "gateway");
+    writeln!(out, "cluster \x1b[1m{name}\x1b[0m is healthy: {gateways}{regions}, \x1b[1m{leader}\x1b[0m leads")?;
     for node in cluster.nodes.iter().take(LISTED) {
         writeln!(out, "  {:<8} http://{}", node.id, node.api)?;
     }
@@ -47,7 +49,7 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
     writeln!(out, "try, in another terminal:")?;
     // Use the name as invoked: a program started by cargo is not on the PATH.
     let mut program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
-    if cx.selected_name().as_ref() != Some(name) {
+    if cx.selected_name().as_ref() != Some(name) || cx.context_option().is_some() {
         program += &format!(" --context {name}");
     }
     let kill = format!("cluster kill {leader}");

@@ -1,7 +1,9 @@
-//! Waiting until a new cluster is healthy.
+//! Waiting until a cluster that starts is healthy, or has lasting trouble.
 
 use std::path::Path;
 use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::client::home::LocalCluster;
 use crate::error::CliError;
@@ -13,18 +15,18 @@ use sensorctl_shell::api::model::Status;
 /// How long a cluster may take to become healthy, and how much longer for each gateway.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT_PER_GATEWAY: Duration = Duration::from_millis(200);
-/// How long a gateway that runs waits for a healthy fleet before it reports what is wrong.
-const FLEET_WAIT: Duration = Duration::from_secs(10);
+/// How long to wait on trouble that is no part of a start: a failing source, or a fleet whose other machines are down.
+const TROUBLE_WAIT: Duration = Duration::from_secs(10);
 /// Poll interval, and its increment per gateway.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_PER_GATEWAY: Duration = Duration::from_millis(1);
 
-/// Waits for a leader, a first checkpoint, all gateways and a healthy status, showing progress. `ended` returns the
-/// reason if a gateway has exited.
+/// Waits for a leader, a first checkpoint, all gateways and a healthy status, showing progress. Returns the last status,
+/// healthy or not. `ended` returns the reason if a gateway has exited.
 ///
 /// # Errors
-/// If a gateway has ended, or the cluster is not healthy in time.
-pub(super) async fn healthy(
+/// If a gateway has ended, or none answers in time.
+pub(super) async fn settled(
     cluster: &LocalCluster,
     mut ended: impl FnMut() -> Option<String>,
 ) -> Result<Status, CliError> {
@@ -32,12 +34,14 @@ pub(super) async fn healthy(
     let all = u64::from(gateways);
     let progress = Progress::new();
     let client = cluster.client(&cluster.nodes);
-    let mut wrong = "no gateway answers yet".to_owned();
+    let is_part_of_fleet = cluster.is_part_of_fleet();
+    let mut last = None;
+    let mut started_at = None;
     let attempt = async || {
         if let Some(why) = ended() {
             return Some(Err(CliError::failed(why)));
         }
-        let Ok(status) = status::ask(&client).await else {
+        let Ok(mut status) = status::ask(&client).await else {
             progress.show(&format!("{} starting gateways", bar(0, 1)));
             return None;
         };
@@ -50,43 +54,31 @@ pub(super) async fn healthy(
         };
         let done = alive + u64::from(status.leader.is_some()) + u64::from(committed);
         progress.show(&format!("{} {stage}", bar(done, all + 2)));
-        wrong = status.reasons.join("; ");
         // More gateways may run on other machines.
-        (status.healthy && committed && alive >= all).then_some(Ok(status))
+        let is_formed = committed && alive >= all;
+        if status.healthy && is_formed {
+            return Some(Ok(status));
+        }
+        if status.healthy {
+            status.healthy = false;
+            status.reasons.push(format!("{alive} of {all} gateways are up"));
+        }
+        let of_gateways: usize = status.nodes.iter().map(|node| node.own.reasons.len()).sum();
+        let has_started = is_part_of_fleet || (is_formed && status.reasons.len() <= of_gateways);
+        if has_started && started_at.get_or_insert_with(Instant::now).elapsed() >= TROUBLE_WAIT {
+            return Some(Ok(status));
+        }
+        last = Some(status);
+        None
     };
     let timeout = START_TIMEOUT + START_TIMEOUT_PER_GATEWAY * gateways;
     let outcome = until_every(POLL_INTERVAL + POLL_PER_GATEWAY * gateways, timeout, attempt).await;
     progress.clear();
-    outcome.unwrap_or_else(|| {
+    outcome.or(last.map(Ok)).unwrap_or_else(|| {
         let logs = cluster.nodes[0].dir.parent().unwrap_or(Path::new("."));
-        let why = format!("cluster {} is still not healthy after {} s: {wrong}", cluster.name, timeout.as_secs());
+        let why = format!("no gateway of cluster {} answers after {} s", cluster.name, timeout.as_secs());
         Err(CliError::unreachable(why).hint(format!("logs are in {}", logs.display())))
     })
-}
-
-/// Waits until a gateway of this machine answers, then waits briefly for the rest of its fleet.
-///
-/// # Errors
-/// If a gateway has ended, or none answers in time.
-pub(super) async fn running(
-    cluster: &LocalCluster,
-    mut ended: impl FnMut() -> Option<String>,
-) -> Result<Status, CliError> {
-    let client = cluster.client(&cluster.nodes);
-    let mut ticks = tokio::time::interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    let began = ticks.tick().await;
-    loop {
-        let waited = ticks.tick().await - began;
-        if let Some(why) = ended() {
-            return Err(CliError::failed(why));
-        }
-        match status::ask(&client).await {
-            Ok(status) if status.healthy || waited >= FLEET_WAIT => return Ok(status),
-            Err(error) if waited >= START_TIMEOUT => return Err(error),
-            _ => {}
-        }
-    }
 }
 
 /// Number of live gateways. For other regions a gateway may know only the count that their leader reports.
