@@ -129,6 +129,7 @@ struct Shared {
     queries: Arc<Queries>,
     next_link: AtomicU64,
     frame_bytes_max: usize,
+    cluster_name: String,
     memory: Option<MemoryNet>,
     keyring: Option<Arc<Keyring>>,
     notifier: Option<Box<dyn Notify>>,
@@ -183,6 +184,10 @@ impl Sink for Shared {
         self.keyring.as_ref()
     }
 
+    fn cluster_name(&self) -> Option<&str> {
+        Some(&self.cluster_name)
+    }
+
     async fn knock(&self, newcomer: Newcomer) -> Result<Welcome, NotAdmitted> {
         let Some(me) = self.keyring.as_ref().map(|keyring| keyring.key()) else { return Err(NotAdmitted::Unknown) };
         let (answer, answered) = oneshot::channel();
@@ -229,6 +234,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         queries: Arc::default(),
         next_link: AtomicU64::new(1),
         frame_bytes_max: params.frame_bytes_max,
+        cluster_name: params.cluster.clone(),
         memory: listener.memory.as_ref().map(|listener| listener.net().clone()),
         keyring,
         notifier,

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -14,10 +15,10 @@ use tokio::time::timeout;
 use tokio_rustls::server;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-use crate::access::{Identity, Secret, Token};
+use crate::access::{ClusterIdentity, Identity, Secret, Token};
 use crate::transport::{DIAL_TIMEOUT, HELLO_TIMEOUT, Sink, reach, tls};
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::roster::{Newcomer, NotAdmitted, Welcome};
+use sensorctl_core::roster::{Grant, Newcomer, NotAdmitted, Welcome};
 use sensorctl_core::system::Addr;
 
 /// Maximum request size.
@@ -37,7 +38,7 @@ pub enum JoinError {
     )]
     Other(Addr),
     /// No gateway was reached.
-    #[error("the gateway that made this token does not answer: {}; start it and try again", if .0.is_empty() { "the token names no address" } else { .0 })]
+    #[error("the gateway that made this token does not answer: {}; check that it runs, and that no firewall blocks that port", if .0.is_empty() { "the token names no address" } else { .0 })]
     Silent(String),
     /// A gateway was reached, but the connection broke.
     #[error("{0} did not answer: {1}; try again in a minute")]
@@ -47,14 +48,19 @@ pub enum JoinError {
     NotAdmitted(#[from] NotAdmitted),
 }
 
-/// A join request.
+/// What a newcomer asks for.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Request {
-    secret: Secret,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    node: Option<NodeId>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    region: Option<RegionId>,
+#[serde(untagged)]
+pub(super) enum Request {
+    Join {
+        secret: Secret,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        node: Option<NodeId>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        region: Option<RegionId>,
+    },
+    /// Answered by a [`ClusterIdentity`]. It has no field `secret`, so that an older gateway does not use up the token.
+    Identify { identify: Secret },
 }
 
 /// A join response.
@@ -73,7 +79,27 @@ pub async fn join(
     region: Option<RegionId>,
     identity: &Identity,
 ) -> Result<(Welcome, Addr, SocketAddr), JoinError> {
-    let request = Request { secret: token.secret(), node, region };
+    match call(token, &Request::Join { secret: token.secret(), node, region }, identity).await? {
+        (Answer::Welcome(welcome), addr, local) => Ok((welcome, addr, local)),
+        (Answer::NotAdmitted(why), ..) => Err(why.into()),
+    }
+}
+
+/// Asks the issuer of `token` for its cluster, which leaves the token unused. `None` if the issuer runs an older version,
+/// or does not know the token.
+#[doc(hidden)]
+pub async fn identify(token: &Token, identity: &Identity) -> Result<Option<ClusterIdentity>, JoinError> {
+    match call(token, &Request::Identify { identify: token.secret() }, identity).await {
+        Err(JoinError::Broken(..)) => Ok(None),
+        answer => Ok(answer?.0),
+    }
+}
+
+async fn call<A: DeserializeOwned>(
+    token: &Token,
+    request: &Request,
+    identity: &Identity,
+) -> Result<(A, Addr, SocketAddr), JoinError> {
     let mut silent = Vec::new();
     let mut other = None;
     for addr in token.addrs() {
@@ -87,12 +113,10 @@ pub async fn join(
         };
         match timeout(DIAL_TIMEOUT, call).await {
             Ok(Ok((stream, local))) => {
-                let answer = timeout(ANSWER_TIMEOUT, ask(stream, &request)).await;
+                let answer = timeout(ANSWER_TIMEOUT, ask(stream, request)).await;
                 let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-                return match answer.map_err(|error| JoinError::Broken(addr.clone(), error.to_string()))? {
-                    Answer::Welcome(welcome) => Ok((welcome, addr.clone(), local)),
-                    Answer::NotAdmitted(why) => Err(why.into()),
-                };
+                let answer = answer.map_err(|error| JoinError::Broken(addr.clone(), error.to_string()))?;
+                return Ok((answer, addr.clone(), local));
             }
             Ok(Err(error)) if tls::why(&error).is_some() => other = other.or(Some(addr.clone())),
             Ok(Err(error)) => silent.push(format!("{addr}: {error}")),
@@ -102,7 +126,7 @@ pub async fn join(
     Err(other.map_or_else(|| JoinError::Silent(silent.join(", ")), JoinError::Other))
 }
 
-async fn ask(stream: impl AsyncRead + AsyncWrite + Unpin, request: &Request) -> io::Result<Answer> {
+async fn ask<A: DeserializeOwned>(stream: impl AsyncRead + AsyncWrite + Unpin, request: &Request) -> io::Result<A> {
     let mut frames = Framed::new(stream, codec(ANSWER_BYTES_MAX));
     frames.send(serde_json::to_vec(request)?.as_slice()).await?;
     let answer = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
@@ -119,11 +143,18 @@ pub(super) async fn request(stream: &mut server::TlsStream<TcpStream>) -> io::Re
 /// Admits or refuses the joining gateway; false if its token is invalid.
 pub(super) async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, request: Request, sink: &S) -> bool {
     let Some(key) = tls::key_of(stream.get_ref().1) else { return false };
-    let Request { secret, node, region } = request;
-    let answered = sink.knock(Newcomer { key, token: secret.id(), node, region }).await;
-    let is_valid = !matches!(answered, Err(NotAdmitted::Unknown));
-    let answer = answered.map_or_else(Answer::NotAdmitted, Answer::Welcome);
-    let text = serde_json::to_vec(&answer).expect("answers are JSON");
+    let (is_valid, text) = match request {
+        Request::Join { secret, node, region } => {
+            let answered = sink.knock(Newcomer { key, token: secret.id(), node, region }).await;
+            let is_valid = !matches!(answered, Err(NotAdmitted::Unknown));
+            (is_valid, serde_json::to_vec(&answered.map_or_else(Answer::NotAdmitted, Answer::Welcome)))
+        }
+        Request::Identify { identify } => {
+            let identity = identity_for(identify, sink);
+            (identity.is_some(), serde_json::to_vec(&identity))
+        }
+    };
+    let text = text.expect("answers are JSON");
     let exchange = async {
         let mut frames = Framed::new(stream, codec(ANSWER_BYTES_MAX));
         frames.send(text.as_slice()).await?;
@@ -132,6 +163,13 @@ pub(super) async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, reques
     // A newcomer that misses the answer asks again, and gets the same answer.
     let _ = timeout(if is_valid { ANSWER_TIMEOUT } else { HELLO_TIMEOUT }, exchange).await;
     is_valid
+}
+
+/// The identity of this gateway's cluster, if the secret is that of a token for newcomers.
+fn identity_for(secret: Secret, sink: &impl Sink) -> Option<ClusterIdentity> {
+    let roster = sink.keyring()?.roster();
+    roster.line(&secret.id()).filter(|line| line.holds() && matches!(line.grant, Grant::Newcomers { .. }))?;
+    Some(ClusterIdentity::new(sink.cluster_name()?, &roster))
 }
 
 fn codec(bytes_max: usize) -> LengthDelimitedCodec {

@@ -32,7 +32,7 @@ use sensorctl_core::message::Message;
 use sensorctl_core::roster::{Newcomer, NotAdmitted, Welcome};
 use sensorctl_core::system::Addr;
 
-pub use join::{JoinError, join};
+pub use join::{JoinError, identify, join};
 pub use link::LinkHandle;
 pub use listen::{ListenError, Listener, listen, serve};
 pub use memory::{MemoryListener, MemoryNet};
@@ -73,6 +73,11 @@ pub trait Sink: Send + Sync + 'static {
     fn memory(&self) -> Option<&MemoryNet>;
     /// The node's own key and the known keys. Without a keyring, links carry only plaintext frames.
     fn keyring(&self) -> Option<&Arc<Keyring>>;
+    /// The name of the node's cluster, for newcomers that ask.
+    #[doc(hidden)]
+    fn cluster_name(&self) -> Option<&str> {
+        None
+    }
     /// Handles a join request with a token. Does not return if the node has stopped.
     fn knock(&self, newcomer: Newcomer) -> impl Future<Output = Result<Welcome, NotAdmitted>> + Send;
     /// Resolves when the node has stopped: its links end then.

@@ -1,11 +1,15 @@
 //! The address under which other gateways reach this machine.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
+
+use sysinfo::Networks;
+
+use sensorctl_shell::own_address::default_route_address;
 
 /// An IP address or a DNS name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Host {
+pub(crate) enum Host {
     Ip(IpAddr),
     Name(String),
 }
@@ -17,8 +21,22 @@ impl Host {
         match self {
             Self::Ip(ip) if ip.is_loopback() => *ip,
             Self::Name(name) if name == "localhost" => Ipv4Addr::LOCALHOST.into(),
+            _ => self.all_interfaces(),
+        }
+    }
+
+    /// The wildcard address of the host's family. For a name, that is the family of this machine's address.
+    pub(crate) fn all_interfaces(&self) -> IpAddr {
+        match self {
+            Self::Ip(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
+            Self::Name(_) if own_address().is_some_and(|ip| ip.is_ipv6()) => Ipv6Addr::UNSPECIFIED.into(),
             _ => Ipv4Addr::UNSPECIFIED.into(),
         }
+    }
+
+    /// The value of `node.listen`.
+    pub(crate) fn listen(&self, port: u16) -> String {
+        SocketAddr::new(self.listens_on(), port).to_string()
     }
 
     pub(crate) fn with_port(&self, port: u16) -> String {
@@ -29,17 +47,22 @@ impl Host {
     }
 }
 
-/// A text that is neither an IP address nor a DNS name.
+/// Why a text is not the address of a machine.
 #[derive(Debug, thiserror::Error)]
-#[error("write an IP address or a DNS name, without a port; --port sets that")]
-pub(super) struct ParseHostError;
+pub(crate) enum ParseHostError {
+    #[error("others cannot reach it there: give the address that they use")]
+    Unspecified,
+    #[error("write an IP address or a DNS name, without a port")]
+    Malformed,
+}
 
 impl FromStr for Host {
     type Err = ParseHostError;
 
     fn from_str(text: &str) -> Result<Self, ParseHostError> {
-        if let Ok(ip) = text.trim_matches(['[', ']']).parse() {
-            return Ok(Self::Ip(ip));
+        let text = text.trim();
+        if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
+            return if ip.is_unspecified() { Err(ParseHostError::Unspecified) } else { Ok(Self::Ip(ip)) };
         }
         let name = text.trim_end_matches('.');
         let is_label = |label: &str| {
@@ -50,8 +73,33 @@ impl FromStr for Host {
         if name.len() <= 253 && name.split('.').all(is_label) && !ends_in_digits {
             Ok(Self::Name(text.to_ascii_lowercase()))
         } else {
-            Err(ParseHostError)
+            Err(ParseHostError::Malformed)
         }
+    }
+}
+
+/// The address under which others most likely reach this machine: that of its default route, or else of a network that
+/// is no bridge for containers.
+pub(super) fn own_address() -> Option<IpAddr> {
+    let is_reached = |ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified() && !is_link_local(ip);
+    default_route_address().filter(is_reached).or_else(|| {
+        let networks = Networks::new_with_refreshed_list().ok()?;
+        let all =
+            networks.iter().flat_map(|(name, network)| network.ip_networks().iter().map(move |net| (name, net.addr)));
+        let reached = all.filter(|(name, ip)| is_reached(ip) && !is_container_bridge(&name.to_string_lossy()));
+        reached.min_by_key(|(name, ip)| (ip.is_ipv6(), *name, *ip)).map(|(_, ip)| ip)
+    })
+}
+
+/// Such a bridge has the same address on every machine.
+fn is_container_bridge(interface: &str) -> bool {
+    ["docker", "br-", "virbr", "podman", "cni", "lxcbr", "lxdbr"].iter().any(|prefix| interface.starts_with(prefix))
+}
+
+fn is_link_local(ip: &IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
     }
 }
 
@@ -60,11 +108,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_gateway_listens_in_the_family_of_its_address() {
+        let listen =
+            ["192.0.2.1", "[2001:db8::1]", "::1", "localhost"].map(|it| it.parse::<Host>().unwrap().listen(7401));
+        assert_eq!(listen, ["0.0.0.0:7401", "[::]:7401", "[::1]:7401", "127.0.0.1:7401"]);
+    }
+
+    #[test]
     fn a_host_is_an_address_or_name_without_a_port() {
         let with_port = |text: &str| text.parse::<Host>().map(|host| host.with_port(7401)).ok();
         assert_eq!(with_port("Hub.Example.org").as_deref(), Some("hub.example.org:7401"));
         assert_eq!(with_port("2001:db8::1").as_deref(), Some("[2001:db8::1]:7401"));
-        for wrong in ["", "hub:7401", "10.0.0.256", "http://hub", "a..b"] {
+        for wrong in ["", "hub:7401", "10.0.0.256", "http://hub", "a..b", "0.0.0.0", "::", "192.0.2.1.5"] {
             assert_eq!(with_port(wrong), None, "{wrong}");
         }
     }

@@ -1,19 +1,18 @@
 //! `sensorctl init`: the first gateway of a closed cluster.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
-use sysinfo::Networks;
 
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::keys::{admin_for_owner, sites_without_vote};
+use crate::local::process;
 use crate::print::output::print_note;
 use crate::values;
-use crate::verbs::membership::host::Host;
+use crate::verbs::membership::host::{Host, own_address};
 use crate::verbs::membership::join::until;
 use crate::verbs::membership::{Gateway, is_new, print_location, staging_dir};
 use crate::verbs::token;
@@ -21,7 +20,6 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Welcome};
 use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::clock::Clock;
-use sensorctl_shell::own_address::default_route_address;
 
 /// Timeout for the first gateway to elect itself.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -75,35 +73,11 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
             (identity.key(), line),
         ],
     };
-    let node = Gateway { welcome, host, port: args.port, data, metered: false }.start(cx).await?;
+    let node = Gateway { welcome, host, port: args.port, data, metered: false }.install(cx)?;
+    process::run_node(&node, &[]).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADER_TIMEOUT, |status| status.leader.is_some()).await?;
     print_note(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));
     print_location(&node);
     token::for_gateway(&client, &token::GatewayArgs::default()).await
-}
-
-/// The address under which others most likely reach this machine: that of its default route, or else of a network that
-/// is no bridge for containers.
-fn own_address() -> Option<IpAddr> {
-    let is_reached = |ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified() && !is_link_local(ip);
-    default_route_address().filter(is_reached).or_else(|| {
-        let networks = Networks::new_with_refreshed_list().ok()?;
-        let all =
-            networks.iter().flat_map(|(name, network)| network.ip_networks().iter().map(move |net| (name, net.addr)));
-        let reached = all.filter(|(name, ip)| is_reached(ip) && !is_container_bridge(&name.to_string_lossy()));
-        reached.min_by_key(|(name, ip)| (ip.is_ipv6(), *name, *ip)).map(|(_, ip)| ip)
-    })
-}
-
-/// Such a bridge has the same address on every machine.
-fn is_container_bridge(interface: &str) -> bool {
-    ["docker", "br-", "virbr", "podman", "cni", "lxcbr", "lxdbr"].iter().any(|prefix| interface.starts_with(prefix))
-}
-
-fn is_link_local(ip: &IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.is_unicast_link_local(),
-    }
 }

@@ -6,17 +6,19 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::client::credentials::read_token;
+use crate::client::home::{LocalCluster, LocalNode};
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
+use crate::local::process;
 use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::{Gateway, print_location, rejoin, staging_dir};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::roster::{NotAdmitted, Welcome};
-use sensorctl_runtime::access::{Identity, Kind, Token};
+use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
+use sensorctl_runtime::access::{ClusterIdentity, Identity, Kind, Token};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
@@ -52,7 +54,7 @@ pub struct JoinArgs {
 }
 
 pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
-    let token = match (&args.token_file, args.token.unwrap_or_default()) {
+    let token = match (&args.token_file, args.token.clone().unwrap_or_default()) {
         (Some(path), _) => read_token(path)?,
         (None, token) if token == "-" => read_token(Path::new("-"))?,
         (None, token) => token,
@@ -65,17 +67,16 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let data = staging_dir(cx, &token.id().short())?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
     let (welcome, ip) = if args.rejoin {
-        request_readmission(cx, &token, args.name, &identity, &data).await?
+        request_readmission(cx, &token, args.name.clone(), &identity, &data).await?
     } else {
-        let joined = transport::join(&token, args.name, args.region, &identity).await;
-        let (welcome, _, from) = joined.map_err(|error| refused(&error))?;
-        (welcome, from.ip())
+        request_admission(cx, &token, &args, &identity).await?
     };
     let name = welcome.cluster.clone();
     let node = welcome.node.clone();
-    let host = args.address.unwrap_or(Host::Ip(ip));
+    let host = args.address.clone().unwrap_or(Host::Ip(ip));
     let region = welcome.region.clone();
-    let own = Gateway { welcome, host, port: args.port, data, metered: token.metered }.start(cx).await?;
+    let own = install(cx, Gateway { welcome, host, port: args.port, data, metered: token.metered }, &args).await?;
+    process::run_node(&own, &[]).await?;
     let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
     let others = |status: &Status| status.nodes.iter().filter(|other| other.id != *node.as_str()).count();
     let client = Client::new(target);
@@ -97,6 +98,88 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         );
     }
     Ok(())
+}
+
+/// Requests admission, under the name of this machine's gateway if the cluster has removed that.
+async fn request_admission(
+    cx: &Context,
+    token: &Token,
+    args: &JoinArgs,
+    identity: &Identity,
+) -> Result<(Welcome, IpAddr), CliError> {
+    let mut known = cx.home.local_clusters().find(|cluster| cluster.identity().keys.iter().any(|key| token.is_of(key)));
+    if known.is_none()
+        && !cx.home.clusters().is_empty()
+        && let Some(found) = transport::identify(token, identity).await.map_err(|error| refused(&error))?
+    {
+        known = local_part(cx, &found)?;
+    }
+    let ask = async |name| {
+        let (welcome, _, from) = transport::join(token, name, args.region.clone(), identity).await?;
+        Ok((welcome, from.ip()))
+    };
+    if args.name.is_none() {
+        for node in known.iter().flat_map(|cluster| replaceable(cluster, args)) {
+            match ask(node.id.parse().ok()).await {
+                // It is still a member, or the token is for another name. The token is unused.
+                Err(JoinError::NotAdmitted(NotAdmitted::NameTaken(_) | NotAdmitted::Other(_))) => {}
+                answer => return answer.map_err(|error| refused(&error)),
+            }
+        }
+    }
+    ask(args.name.clone()).await.map_err(|error| refused(&error))
+}
+
+/// This machine's part of a cluster. Fails if it has another cluster of that name.
+fn local_part(cx: &Context, found: &ClusterIdentity) -> Result<Option<LocalCluster>, CliError> {
+    let name = &found.name;
+    if !cx.home.clusters().contains(name) {
+        return Ok(None);
+    }
+    let cluster = cx.home.cluster(name)?;
+    let own = cluster.identity();
+    // Without keys, a gateway of a fleet has lost its disk, and a simulation is open.
+    if own.matches(found) && (cluster.is_part_of_fleet() || !own.keys.is_empty()) {
+        return Ok(Some(cluster));
+    }
+    Err(CliError::failed(format!("this machine has another cluster that is also called {name}")).hint(format!(
+        "`sensorctl cluster destroy --name {name}` deletes it with its data; then join with the same token"
+    )))
+}
+
+/// The gateways whose place a new one takes if they were removed. Another `--port` asks for a second gateway.
+fn replaceable<'a>(cluster: &'a LocalCluster, args: &JoinArgs) -> impl Iterator<Item = &'a LocalNode> {
+    let nodes = if cluster.is_part_of_fleet() { &cluster.nodes[..] } else { &[] };
+    nodes.iter().filter(|node| args.port.is_none() || node.ports().next() == args.port)
+}
+
+/// Writes the files of an admitted gateway, in place of the one with its name or of one that was removed.
+async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<LocalNode, CliError> {
+    let welcome = &gateway.welcome;
+    let roster: Roster = welcome.roster.iter().cloned().collect();
+    let known = if args.rejoin {
+        cx.home.cluster(&welcome.cluster).ok()
+    } else {
+        // An issuer of an older version has not named its cluster before.
+        local_part(cx, &ClusterIdentity::new(&welcome.cluster, &roster))?
+    };
+    let is_removed = |node: &&LocalNode| roster.removed_names().iter().any(|name| name.as_str() == node.id);
+    if let Some(cluster) = &known
+        && let Some(former) =
+            cluster.node(welcome.node.as_str()).ok().or_else(|| replaceable(cluster, args).find(is_removed))
+    {
+        if args.port.is_some() && former.ports().next() != args.port {
+            print_note(&format!("warning: --port has no effect: {} keeps its port", former.id));
+        }
+        let node = rejoin::apply(cx, cluster.clone(), former, &gateway, args.address.as_ref()).await?;
+        if !args.rejoin {
+            print_note(&format!("{} takes over the settings and data of this machine's former gateway", node.id));
+            cx.home.make_current(&cluster.name)?;
+        }
+        return Ok(node);
+    }
+    lost::on_joined(&gateway.data, welcome)?;
+    gateway.install(cx)
 }
 
 /// Requests readmission of this machine's gateway. The new key in `staging_dir` is deleted if the old one is still valid.

@@ -4,7 +4,7 @@
 //! work on it.
 
 pub mod first;
-mod host;
+pub(crate) mod host;
 pub mod init;
 pub mod join;
 pub mod rekey;
@@ -19,13 +19,12 @@ use toml::{Table, Value};
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::local::{files, keys, member, process};
+use crate::local::{files, keys, member};
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::Host;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{Roster, Welcome};
-use sensorctl_runtime::history::lost;
 use sensorctl_shell::api::fleet::RosterBackup;
 use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
 use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
@@ -50,23 +49,6 @@ struct Gateway {
 }
 
 impl Gateway {
-    /// Writes the gateway's files, starts it in the background and waits until it answers.
-    async fn start(self, cx: &Context) -> Result<LocalNode, CliError> {
-        let name = &self.welcome.cluster;
-        let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
-        let node = match known {
-            Some(cluster) if cluster.node(self.welcome.node.as_str()).is_ok() => {
-                rejoin::apply(cx, cluster, &self).await?
-            }
-            _ => {
-                lost::on_joined(&self.data, &self.welcome)?;
-                self.install(cx)?
-            }
-        };
-        process::run_node(&node, &[]).await?;
-        Ok(node)
-    }
-
     /// Writes the files of a gateway that is new on this machine.
     fn install(self, cx: &Context) -> Result<LocalNode, CliError> {
         let Self { welcome, host, port, data, metered } = self;
@@ -74,7 +56,10 @@ impl Gateway {
         // A second gateway on one machine belongs to the same local cluster.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
 
-        let (listen, api) = free_ports(host.listens_on(), port)?;
+        // A stopped gateway keeps its ports, unless the user gives them to one of another cluster.
+        let reserved = cx.home.reserved_ports();
+        let is_reserved = |it| reserved.get(&it).is_some_and(|cluster| port.is_none() || cluster == name);
+        let (listen, api) = free_ports(host.listens_on(), port, is_reserved)?;
         let mut config = match &known {
             Some(cluster) => files::config_of(cluster)?,
             None => cluster_of(&welcome, listen),
@@ -155,13 +140,15 @@ fn is_new(cx: &Context, name: &str) -> Result<(), CliError> {
 }
 
 /// The first free pair of ports: for gateways, and for clients.
-pub(crate) fn free_ports(ip: IpAddr, wanted: Option<u16>) -> Result<(u16, u16), CliError> {
+pub(crate) fn free_ports(
+    ip: IpAddr,
+    wanted: Option<u16>,
+    is_reserved: impl Fn(u16) -> bool,
+) -> Result<(u16, u16), CliError> {
     let first = wanted.unwrap_or(BASE_PORT + 1);
-    let listen = |ip: IpAddr, port: u16| TcpListener::bind((ip, port)).is_ok();
-    let is_free = |port: &u16| {
-        let peers = if ip.is_loopback() { ip } else { Ipv4Addr::UNSPECIFIED.into() };
-        listen(peers, *port) && listen(Ipv4Addr::LOCALHOST.into(), port.saturating_add(API_PORT_OFFSET))
-    };
+    let listen = |ip: IpAddr, port: u16| !is_reserved(port) && TcpListener::bind((ip, port)).is_ok();
+    let is_free =
+        |port: &u16| listen(ip, *port) && listen(Ipv4Addr::LOCALHOST.into(), port.saturating_add(API_PORT_OFFSET));
     let last = if wanted.is_some() { first } else { first.saturating_add(PORTS_TRIED) };
     let found = (first..=last).find(is_free).map(|port| (port, port.saturating_add(API_PORT_OFFSET)));
     found.ok_or_else(|| {
@@ -190,11 +177,8 @@ fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
 
 fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), metered: bool) -> ClusterNode {
     let reached = host.with_port(listen);
-    let (listen, mut node) = if host.listens_on().is_loopback() {
-        (reached, Table::new())
-    } else {
-        (format!("0.0.0.0:{listen}"), Table::from_iter([("advertise".to_owned(), Value::from(reached))]))
-    };
+    let listen = host.listen(listen);
+    let mut node = Table::from_iter((listen != reached).then(|| ("advertise".to_owned(), Value::from(reached))));
     node.extend(metered.then(|| ("uplink".to_owned(), Value::from("metered"))));
     let settings = Table::from_iter((!node.is_empty()).then(|| ("node".to_owned(), Value::Table(node))));
     ClusterNode {

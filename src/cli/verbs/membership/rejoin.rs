@@ -1,4 +1,4 @@
-//! Rejoins an existing gateway: with a new key, in another region, or to a restored cluster.
+//! Rejoins an existing gateway: with a new key or name, in another region, or to a restored cluster.
 //!
 //! Invariant: its history, its sources, its latest readings and its alarms stay.
 
@@ -15,6 +15,7 @@ use crate::error::{CliError, Kind};
 use crate::local::{edit, files, keys, process};
 use crate::print::output::print_note;
 use crate::verbs::membership::Gateway;
+use crate::verbs::membership::host::Host;
 use sensorctl_core::alarm::carried;
 use sensorctl_core::hard_state::{Record, Recovered};
 use sensorctl_core::hlc::Hlc;
@@ -67,18 +68,32 @@ pub(super) fn load(node: &LocalNode) -> Result<NodeConfig, CliError> {
         .map_err(|error| CliError::new(Kind::Config, error.to_string()))
 }
 
-/// Stops the gateway and applies the cluster's response.
-pub(super) async fn apply(cx: &Context, mut cluster: LocalCluster, gateway: &Gateway) -> Result<LocalNode, CliError> {
+/// Stops the `former` gateway and applies the cluster's response. It keeps its address unless there is a new `host`.
+pub(super) async fn apply(
+    cx: &Context,
+    mut cluster: LocalCluster,
+    former: &LocalNode,
+    gateway: &Gateway,
+    host: Option<&Host>,
+) -> Result<LocalNode, CliError> {
     let welcome = &gateway.welcome;
-    let node = cluster.node(welcome.node.as_str())?.clone();
-    let settings = new_settings(&node, gateway)?;
-    process::stop(&[&node]).await;
+    let node = LocalNode {
+        id: welcome.node.to_string(),
+        region: welcome.region.to_string(),
+        dir: former.dir.with_file_name(welcome.node.as_str()),
+        ..former.clone()
+    };
+    let folder = |node: &LocalNode| format!("{}/", node.dir.display());
+    let settings = new_settings(former, gateway, host)?.replace(&folder(former), &folder(&node));
+    process::stop(&[former]).await;
+    // This fails while the gateway runs by other means, so it comes before all other changes.
+    leave_former_cluster(&former.dir.join("data"), welcome)?;
+    fs::rename(&former.dir, &node.dir)?;
     let data = node.dir.join("data");
     replace(&node.config_file(), settings.as_bytes())?;
     if !Identity::exists(&data) {
         lost::on_joined(&gateway.data, welcome)?;
     }
-    leave_former_cluster(&data, welcome)?;
     for entry in fs::read_dir(&gateway.data)? {
         let entry = entry?;
         fs::rename(entry.path(), data.join(entry.file_name()))?;
@@ -86,19 +101,28 @@ pub(super) async fn apply(cx: &Context, mut cluster: LocalCluster, gateway: &Gat
     fs::remove_dir(&gateway.data)?;
 
     let mut config = files::config_of(&cluster)?;
-    let in_config = config.nodes.iter_mut().filter(|other| other.id == node.id).map(|other| &mut other.region);
-    let in_list = cluster.nodes.iter_mut().filter(|other| other.id == node.id).map(|other| &mut other.region);
-    in_config.chain(in_list).for_each(|region| *region = welcome.region.to_string());
+    for (settings, listed) in config.nodes.iter_mut().zip(&mut cluster.nodes).filter(|(_, it)| it.id == former.id) {
+        settings.id.clone_from(&node.id);
+        settings.region.clone_from(&node.region);
+        listed.clone_from(&node);
+    }
     cluster.config = config.to_toml();
     cx.home.save_cluster(&cluster)?;
     Ok(node)
 }
 
-/// The text of the gateway's file with its new region and peers.
-fn new_settings(node: &LocalNode, gateway: &Gateway) -> Result<String, CliError> {
+/// The text of the gateway's file with its new name, address, region and peers.
+fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Result<String, CliError> {
     let params = load(node)?.params;
     let welcome = &gateway.welcome;
     let mut changes = Vec::new();
+    if params.node != welcome.node {
+        changes.push(("node", "id", Value::from(welcome.node.as_str())));
+    }
+    if let Some((host, port)) = host.zip(node.ports().next()) {
+        changes.push(("node", "listen", Value::from(host.listen(port))));
+        changes.push(("node", "advertise", Value::from(host.with_port(port))));
+    }
     if params.region != welcome.region {
         changes.push(("node", "region", Value::from(welcome.region.as_str())));
     }
@@ -121,7 +145,7 @@ fn new_settings(node: &LocalNode, gateway: &Gateway) -> Result<String, CliError>
     })
 }
 
-/// Writes the new roster, and sets the store aside if it belongs to a cluster with another id.
+/// Writes the new roster, and sets the store aside if it belongs to a cluster with another id or to a removed gateway.
 pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(), CliError> {
     let stored = Storage::open(data)?.recovered;
     let mut roster: Roster = welcome.roster.iter().cloned().collect();
@@ -136,15 +160,25 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
     }
     merge_removals(&mut roster, known);
     keys::write(data, &roster)?;
-    if stored.cluster.zip(welcome.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
-        && let Some(aside) = set_aside(data, stored, &welcome.node)?
-    {
+    if stored.cluster.zip(welcome.cluster_id).is_none_or(|(ours, theirs)| ours == theirs) {
+        // The store of a removed voter never votes again.
+        if was_removed(data, &roster) {
+            Storage::set_aside(data)?;
+        }
+    } else if let Some(aside) = set_aside(data, stored, &welcome.node)? {
         print_note(&format!(
             "the history stays; the checkpoints of the former cluster are kept in {}",
             aside.display()
         ));
     }
     Ok(())
+}
+
+/// Whether the key in this data directory was removed, and not replaced by the next one in the same step.
+fn was_removed(data: &Path, roster: &Roster) -> bool {
+    let key = if Identity::exists(data) { Identity::open(data).ok() } else { None };
+    let Some((at, _)) = key.and_then(|own| roster.line(&own.key())?.removed.as_ref()) else { return false };
+    !roster.lines().any(|(_, line)| line.place().is_some() && line.at == *at)
 }
 
 /// Sets the store aside if its roster says that a restored cluster continues its own. The gateway must not be running.

@@ -3,7 +3,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -15,6 +15,7 @@ use crate::error::{CliError, Kind};
 use crate::local::edit::with_setting;
 use crate::local::member;
 use crate::verbs::membership::free_ports;
+use crate::verbs::membership::host::Host;
 use crate::verbs::node;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
@@ -48,7 +49,8 @@ impl ConfigFile {
         if file.path.exists() {
             return Ok((file, false));
         }
-        let (peers, api) = if machine.is_image { (7401, 7501) } else { free_ports(Ipv4Addr::LOCALHOST.into(), None)? };
+        let (peers, api) =
+            if machine.is_image { (7401, 7501) } else { free_ports(Ipv4Addr::LOCALHOST.into(), None, |_| false)? };
         let write = || {
             if !folder.is_dir() {
                 fs::create_dir_all(&folder)?;
@@ -109,17 +111,16 @@ impl ConfigFile {
     }
 
     /// Listens for other gateways and advertises `host`. Returns whether the file changed.
-    pub(crate) fn listen_for_others(&self, host: &str) -> Result<bool, CliError> {
+    pub(crate) fn listen_for_others(&self, host: &Host) -> Result<bool, CliError> {
         let config = self.load()?;
-        let port = config.listen.rsplit_once(':').map_or("7401", |(_, port)| port);
-        let ip = host.parse::<IpAddr>().ok();
-        let reached =
-            if ip.is_some_and(|ip| ip.is_ipv6()) { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let listen = match ip {
-            Some(ip) if ip.is_loopback() => reached.clone(),
-            _ if !is_loopback(&config.listen) => config.listen.clone(),
-            Some(IpAddr::V6(_)) => format!("[::]:{port}"),
-            _ => format!("0.0.0.0:{port}"),
+        let port = config.listen.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(7401);
+        let reached = host.with_port(port);
+        // An interface that the user has chosen stays.
+        let is_chosen = !is_loopback(&config.listen) && config.listen != format!("0.0.0.0:{port}");
+        let listen = match host {
+            Host::Ip(ip) if ip.is_loopback() => reached.clone(),
+            _ if is_chosen => config.listen.clone(),
+            _ => SocketAddr::new(host.all_interfaces(), port).to_string(),
         };
         if config.listen == listen && config.params.addr.to_string() == reached {
             return Ok(false);
@@ -164,33 +165,6 @@ pub(super) fn is_loopback(listen: &str) -> bool {
     listen.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback()) || listen.starts_with("localhost:")
 }
 
-/// Why an argument is not the address of a machine.
-#[derive(Debug, PartialEq, thiserror::Error)]
-pub(super) enum HostError {
-    #[error("others cannot reach it there: give the address that they use")]
-    Unspecified,
-    #[error("write an IP address or a name, without a port")]
-    Malformed,
-}
-
-/// Reads the address of a machine, without a port.
-pub(super) fn host(text: &str) -> Result<String, HostError> {
-    let text = text.trim().trim_start_matches('[').trim_end_matches(']');
-    match text.parse::<IpAddr>() {
-        Ok(ip) if ip.is_unspecified() => Err(HostError::Unspecified),
-        Ok(ip) => Ok(ip.to_string()),
-        Err(_) if is_host_name(text) => Ok(text.to_owned()),
-        Err(_) => Err(HostError::Malformed),
-    }
-}
-
-/// The last label of a name is never a number (RFC 1123, section 2.1), so a mistyped IP address is not taken for one.
-fn is_host_name(text: &str) -> bool {
-    let last_label = text.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
-    text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
-        && !last_label.chars().all(|c| c.is_ascii_digit())
-}
-
 fn first(peers: u16, api: u16) -> String {
     format!(
         "# This gateway. `sensorctl config example node` prints every setting with its default and what it does.
@@ -233,16 +207,6 @@ mod tests {
             ["node = { listen = \"a:1\" }\n", "node.listen = \"a:1\"\n", "[node]\n\"listen\" = \"a:1\"\n", "[x]\n"]
         {
             assert_eq!(with_addresses(odd, "b:1", "b:1"), None, "{odd}");
-        }
-    }
-
-    #[test]
-    fn a_machine_is_named_without_a_port() {
-        for (text, read) in [("192.0.2.11", "192.0.2.11"), ("pi.local", "pi.local"), ("[2001:db8::1]", "2001:db8::1")] {
-            assert_eq!(host(text).as_deref(), Ok(read));
-        }
-        for wrong in ["0.0.0.0", "192.0.2.11:7401", "http://pi", "", "::", "192.0.2.1.5", "192.0.2.256"] {
-            assert!(host(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::client::credentials::read_token;
 use crate::error::CliError;
 use crate::local::member::refuse_second_cluster;
 use crate::values;
+use crate::verbs::membership::host::Host;
 use sensorctl_runtime::access;
 use sensorctl_runtime::access::Token;
 use sensorctl_runtime::storage::Storage;
@@ -35,8 +36,8 @@ const SHARED_TOKEN: &str = "/var/lib/sensorctl-join/token";
 #[derive(Args)]
 pub struct SetupArgs {
     /// Address under which other gateways reach this machine, without a port [default: local only]
-    #[arg(long, value_name = "ADDRESS", value_parser = file::host)]
-    address: Option<String>,
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<Host>,
     /// Join an existing cluster, with the token that `sensorctl token gateway` has printed there, or - to read it
     /// from standard input
     #[arg(long, value_name = "TOKEN")]
@@ -101,7 +102,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     } else if let Some(ip) = reached.filter(|ip| !ip.is_loopback())
         && file::is_loopback(&file.load()?.listen)
     {
-        changed |= file.listen_for_others(&ip.to_string())?;
+        changed |= file.listen_for_others(&Host::Ip(ip))?;
     }
     if args.run {
         return Err(file.run());
