@@ -101,7 +101,8 @@ fn alarms_are_addressed_by_name_or_number() {
     assert!(c.fails(2, &["alarms", "seen", "too hihg"]).contains("did you mean `too high`"));
     c.ok(&["alarms", "seen", "too high"]);
     c.until("both are acknowledged", || (count("seen", Value::is_string) == 2).then_some(()));
-    assert!(notes(&c, &["alarms", "silence", "*", "--about", "Cold store", "--for", "1h"]).contains("--about 'store'"));
+    c.ok(&["alarms", "silence", "*", "--about", "Cold store", "--for", "1h"]);
+    c.until("the room is silenced", || (c.json(&["alarms"])["silences"][0]["about"] == "store").then_some(()));
 }
 
 #[test]

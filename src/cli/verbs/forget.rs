@@ -11,6 +11,7 @@ use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
+use crate::verbs::selection::suggestions;
 use crate::verbs::{calibrate, status};
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::ReadingRow;
@@ -35,9 +36,7 @@ pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
             client.get(&endpoints::CALIBRATIONS.with("pattern", &what), TIMEOUT).await.map(|found| found.calibrations);
         let count = forget_matching(&client, &what).await?;
         if count == 0 {
-            return Err(
-                CliError::failed(format!("no channel matches {what}")).hint("`sensorctl get` lists all channels")
-            );
+            return Err(CliError::failed(format!("no channel matches {what}{}", suggestions(&client, &what).await)));
         }
         print_note(&format!(
             "{count} of the channels match, and are being forgotten everywhere; a new reading brings one back"

@@ -91,6 +91,14 @@ pub(super) async fn room(client: &Client, text: &str) -> Result<Option<String>, 
     Ok(Names::new(groups, &readings).room(text))
 }
 
+/// Whether a selected sensor has a latest reading, or one in the history.
+pub(super) async fn exists(client: &Client, selection: &Selection) -> Result<bool, CliError> {
+    let Readings { readings, .. } =
+        client.get(&endpoints::READINGS.with("pattern", &selection.pattern), TIMEOUT).await?;
+    Ok(readings.iter().any(|row| selection.includes_reading(row))
+        || (selection.room().is_none() && has_history(client, &selection.pattern, Timestamp::UNIX_EPOCH).await?))
+}
+
 async fn has_history(client: &Client, pattern: &str, since: Timestamp) -> Result<bool, CliError> {
     let call = endpoints::HISTORY.with("pattern", pattern).with("since", since).with("limit", 1);
     Ok(!client.get(&call, TIMEOUT).await?.rows.is_empty())
@@ -102,6 +110,12 @@ pub(super) async fn suggestions(client: &Client, text: &str) -> String {
     let known = Names::new(groups(client).await.unwrap_or_default(), &readings);
     if readings.is_empty() || known.is_literal(text) {
         return String::new();
+    }
+    if let [room] = &known.meanings(text)[..]
+        && room.room().is_some()
+        && readings.iter().any(|row| room.includes_reading(row))
+    {
+        return format!("; this is a room, and `sensorctl get '{text}'` lists its sensors");
     }
     if known.room(text).is_some() {
         return "; this room has no sensor that has reported".to_owned();

@@ -60,16 +60,12 @@ pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliErro
     let SilenceArgs { alarm, duration, from, about, region, comment } = args;
     let from = from.map(|from| from.to_string());
     let for_ms = u64::try_from(duration.0.as_millis()).unwrap_or(u64::MAX);
-    let wanted = NewSilence { alarm, about, region, from, for_ms, comment: comment.unwrap_or_default() };
     let client = cx.client()?;
-    if let Some(about) = &wanted.about
-        && let Some(name) = selection::room(&client, about).await?
-        && name != *about
-    {
-        print_note(&format!(
-            "warning: --about takes names, so this does not silence the room {about:?}; write --about '{name}'"
-        ));
-    }
+    let about = match about {
+        Some(text) => Some(subject(&client, text).await?),
+        None => None,
+    };
+    let wanted = NewSilence { alarm, about, region, from, for_ms, comment: comment.unwrap_or_default() };
     let applied = match client.try_command(&endpoints::BEGIN_SILENCE.body(&wanted), TIMEOUT).await {
         // A rule with a numeric name takes precedence.
         Err(error) if error.is("not_found") && is_number(&wanted.alarm) => {
@@ -80,6 +76,23 @@ pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliErro
     };
     let id = applied.number;
     report(cx, &applied, &format!("silence {id} lasts {duration}; `sensorctl alarms unsilence {id}` ends it"))
+}
+
+/// What `--about` stands for. Wildcards, and the names of gateways and regions, stay as they are.
+async fn subject(client: &Client, text: String) -> Result<String, CliError> {
+    let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
+    if text.contains('*') || status.nodes.iter().any(|node| node.id == text || node.region == text) {
+        return Ok(text);
+    }
+    // A derived value may have a name that is also a part of channels.
+    if client.get(&endpoints::FUSE, TIMEOUT).await?.estimates.iter().any(|row| row.group == text) {
+        return Ok(text);
+    }
+    let selected = selection::resolve(client, &text, None).await?;
+    if selected.room().is_none() && !selection::exists(client, &selected).await.unwrap_or(false) {
+        print_note(&format!("warning: nothing is called {text}{}", selection::suggestions(client, &text).await));
+    }
+    Ok(selected.room().unwrap_or(&selected.pattern).to_owned())
 }
 
 /// Narrows a silence to the rule, subject and region of the alarm whose number it has.

@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{self, print_note};
 use crate::verbs::calibrate::{CalibrateArgs, TIMEOUT, date_text, record_keys};
-use crate::verbs::rules;
+use crate::verbs::{rules, selection};
 use sensorctl_core::fusion::calibration::{REPLACED, date};
 use sensorctl_shell::api::calibrations::SensorRecords;
 use sensorctl_shell::api::endpoints;
@@ -63,10 +63,11 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
     output::print_with(cx.format, &report, &rows, |_| rows.iter().map(line).collect::<Vec<_>>().join("\n"))
 }
 
-/// The sensors that match a pattern. A pattern without a wildcard must match exactly one.
+/// The sensors of a room or a pattern. Any other name without a wildcard must match exactly one.
 async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliError> {
-    let found = client.get(&endpoints::READINGS.with("pattern", pattern), TIMEOUT).await?;
-    let rows = found.readings.iter().filter(|row| !row.channel.starts_with('@'));
+    let selected = selection::resolve(client, pattern, None).await?;
+    let found = client.get(&endpoints::READINGS.with("pattern", &selected.pattern), TIMEOUT).await?;
+    let rows = found.readings.iter().filter(|row| !row.channel.starts_with('@') && selected.includes_reading(row));
     let names: Vec<String> = rows.map(|row| format!("{}:{}", row.node, row.channel)).collect();
     if names.iter().any(|name| name == pattern) {
         return Ok(vec![pattern.to_owned()]);
@@ -76,10 +77,14 @@ async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliErro
         return Err(CliError::unreachable(why).hint("name the sensor as NODE:CHANNEL"));
     }
     match &names[..] {
-        [] => Err(CliError::failed(format!("no sensor matches {pattern}")).hint("`sensorctl get` lists all sensors")),
-        [first, second, ..] if !pattern.contains(['*', '?', '[']) => {
+        [] => Err(CliError::failed(format!(
+            "no sensor matches {pattern}{}",
+            selection::suggestions(client, pattern).await
+        ))),
+        [first, second, ..] if selected.room().is_none() && !pattern.contains(['*', '?', '[']) => {
+            let all = if selected.pattern == pattern { format!("*:{pattern}") } else { selected.pattern };
             let why = format!("{pattern} matches both {first} and {second}");
-            Err(CliError::usage(why).hint(format!("write {first}, or '*:{pattern}' for all")))
+            Err(CliError::usage(why).hint(format!("write {first}, or '{all}' for all")))
         }
         _ => Ok(names),
     }

@@ -21,7 +21,7 @@ use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::calibrate::report::{Errors, Report, SensorRow};
 use crate::verbs::calibrate::series::{Period, Series, between};
-use crate::verbs::rules;
+use crate::verbs::{rules, selection};
 use sensorctl_core::fusion::calibration::fit::{Fitted, Model, Table, fit};
 use sensorctl_core::fusion::calibration::{KEYS, Record, date};
 use sensorctl_core::fusion::kind::{Kind, Measure};
@@ -241,12 +241,17 @@ fn period(args: &CalibrateArgs) -> Result<Period, CliError> {
 async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Estimates, CliError> {
     let explained = || endpoints::FUSE.with("explain", true).with_some("region", args.region.as_ref());
     let is_of_channel = |row: &EstimateRow| row.region.as_ref() == Some(&row.group);
-    let of_group = explained().with("group", &args.group).with_some("quantity", args.quantity.as_ref());
-    let mut answer = client.get(&of_group, TIMEOUT).await?;
+    let of_group = |group: &str| explained().with("group", group).with_some("quantity", args.quantity.as_ref());
+    let mut answer = client.get(&of_group(&args.group), TIMEOUT).await?;
     answer.estimates.retain(|row| !is_of_channel(row));
     if answer.estimates.is_empty() {
         answer = client.get(&explained().with("quantity", &args.group), TIMEOUT).await?;
         answer.estimates.retain(is_of_channel);
+    }
+    if answer.estimates.is_empty()
+        && let Some(room) = selection::room(client, &args.group).await?
+    {
+        answer = client.get(&of_group(&room), TIMEOUT).await?;
     }
     let found = &mut answer.estimates;
     if found.is_empty() {
@@ -275,7 +280,8 @@ async fn read_reference(
     pattern: &str,
     is_angle: bool,
 ) -> Result<Reference, CliError> {
-    let mut found = period.read(client, pattern, is_angle).await?;
+    let selected = selection::resolve(client, pattern, Some(period.since)).await?;
+    let mut found = period.read(client, &selected.pattern, is_angle).await?;
     let Some((name, series)) = found.pop_first() else {
         let why = format!("the reference {pattern} has no good reading in that time");
         return Err(CliError::failed(why)

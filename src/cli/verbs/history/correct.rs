@@ -15,6 +15,7 @@ use crate::error::CliError;
 use crate::print::output::{Column, number, print_note, text};
 use crate::print::{output, time};
 use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::selection::suggestions;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::Declared;
 use sensorctl_shell::api::corrections::Correction;
@@ -153,8 +154,9 @@ impl Selection<'_> {
         self.each(client, count).await?;
         if all.is_empty() {
             Err(CliError::failed(format!(
-                "the history has no matching readings of {}; nothing was changed",
-                self.pattern
+                "the history has no matching readings of {}; nothing was changed{}",
+                self.pattern,
+                suggestions(client, self.pattern).await
             )))
         } else {
             Ok(all.into_values().collect())

@@ -1,5 +1,6 @@
 //! `sensorctl history verify`: recomputes the hashes of all sealed readings and compares them with the checkpoints.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::verbs::checkpoint::{CheckpointId, Ledger, ledger};
 use crate::verbs::history::proof::{BrokenBlock, Proof, prove};
 use crate::verbs::history::replaced::{self, Payload, Replaced};
 use crate::verbs::history::tails::{incomplete, tails};
+use crate::verbs::selection;
 use sensorctl_core::id::{Channel, Hash, NodeId, Voter};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::roster::Roster;
@@ -30,6 +32,7 @@ use sensorctl_shell::api::corrections::CorrectionRecord;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{DamagedBlock, REMOVED_REGION, Status};
 use sensorctl_shell::api::rfc3339;
+use sensorctl_shell::text::counted;
 
 /// The ids that checkpoints have for the blocks of a chain, by number.
 type BlockIds = BTreeMap<u64, Vec<(Hash, CheckpointId)>>;
@@ -38,7 +41,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub(crate) struct VerifyArgs {
-    /// Readings to check: [[REGION/]NODE:]CHANNEL, with * and ** for any text
+    /// Readings to check: a room, a word, or [[REGION/]NODE:]CHANNEL, with * and ** for any text
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
     pattern: String,
@@ -127,7 +130,10 @@ const COLUMNS: &[Column<Row>] = &[
 
 /// Which readings are to be checked.
 struct Selection {
+    sensors: selection::Selection,
     pattern: Pattern,
+    /// Whether a block or a tail has had one of the sensors.
+    has_matched: Cell<bool>,
     since: Wall,
     until: Wall,
     /// The region of each gateway. Unlisted gateways default to `home`.
@@ -138,8 +144,13 @@ struct Selection {
 }
 
 impl Selection {
-    fn new(args: &VerifyArgs, status: &Status, roster: &Roster) -> Result<Self, CliError> {
-        let pattern = Pattern::parse(&args.pattern).map_err(|error| CliError::usage(error.to_string()))?;
+    fn new(
+        sensors: selection::Selection,
+        args: &VerifyArgs,
+        status: &Status,
+        roster: &Roster,
+    ) -> Result<Self, CliError> {
+        let pattern = Pattern::parse(&sensors.pattern).map_err(|error| CliError::usage(error.to_string()))?;
         let wall = |time: Timestamp| Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0));
         let removed = roster.removed_names().into_iter();
         let mut regions: HashMap<String, String> =
@@ -149,7 +160,7 @@ impl Selection {
         let since = args.since.map_or(Wall::default(), wall);
         let until = args.until.map_or(Wall::from_millis(u64::MAX), wall);
         let present = status.regions.iter().map(|region| region.id.clone()).collect();
-        Ok(Self { pattern, since, until, regions, home, present })
+        Ok(Self { sensors, pattern, has_matched: Cell::new(false), since, until, regions, home, present })
     }
 
     fn overlaps(&self, header: &Header) -> bool {
@@ -158,7 +169,12 @@ impl Selection {
 
     fn names(&self, node: &NodeId, channel: &Channel) -> bool {
         let region = self.regions.get(node.as_str()).unwrap_or(&self.home);
-        !channel.is_system() && self.pattern.matches(region, node.as_str(), &channel.written())
+        let written = channel.written();
+        let is_match = !channel.is_system()
+            && self.pattern.matches(region, node.as_str(), &written)
+            && self.sensors.includes(region, node.as_str(), &written);
+        self.has_matched.set(self.has_matched.get() || is_match);
+        is_match
     }
 
     /// Number of selected readings in a payload of a chain of `owner`.
@@ -179,7 +195,8 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
     let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
     let roster = client.get_if_known(&endpoints::ROSTER_GATEWAYS, TIMEOUT).await?;
     let roster: Roster = roster.into_iter().flat_map(|roster| roster.lines).collect();
-    let mut wanted = Selection::new(&args, &status, &roster)?;
+    let sensors = selection::resolve(&client, &args.pattern, Some(args.since.unwrap_or(Timestamp::UNIX_EPOCH))).await?;
+    let mut wanted = Selection::new(sensors, &args, &status, &roster)?;
     let schema = "sensorctl/history-verify/v1";
     let mut verified = Verified {
         schema,
@@ -210,13 +227,20 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
         }
     }
     if !roster.removed_names().is_empty() || status.regions.len() > 1 {
-        verified.silent.extend(removed_regions(&client, &args.pattern, wanted.since).await?);
+        verified.silent.extend(removed_regions(&client, &wanted.sensors.pattern, wanted.since).await?);
     }
     verified.silent.sort();
     verified.silent.dedup();
-    verified.ok = verified.broken.is_empty();
+    // A gateway that does not answer may have the sensor.
+    let may_exist = args.pattern == "**" || wanted.has_matched.get() || !verified.silent.is_empty();
+    let is_unknown = !may_exist && !selection::exists(&client, &wanted.sensors).await?;
+    verified.ok = verified.broken.is_empty() && !is_unknown;
     output::print(cx.format, &verified, &verified.chains, COLUMNS)?;
-    print_verdict(&verified, &args.pattern, cx.format.is_for_people());
+    print_verdict(&verified, &args.pattern, cx.format.is_for_people() && !is_unknown);
+    if is_unknown {
+        let suggestions = selection::suggestions(&client, &args.pattern).await;
+        return Err(CliError::failed(format!("nothing was checked: no sensor matches {}{suggestions}", args.pattern)));
+    }
     match (verified.ok, verified.silent.is_empty()) {
         (true, true) => Ok(()),
         (false, _) => Err(CliError::silent(Kind::Failed)),
@@ -422,7 +446,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     for Replaced { node, channel, readings, first, last } in &verified.replaced {
         print_note(&format!(
             "replaced by later writes: {} of {node}:{channel} from {} to {}; `get` shows the originals in its notes",
-            count_text(*readings, "reading"),
+            counted(*readings, "reading"),
             time::date_time(first),
             time::date_time(last)
         ));
@@ -438,8 +462,8 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     match newest {
         Some(CheckpointId { index, hash, taken_at }) => print_note(&format!(
             "proved: {} in {} are unaltered since checkpoint {index} ({}) of {}, or longer",
-            count_text(sum(|row| row.readings), "reading"),
-            count_text(blocks, "block"),
+            counted(sum(|row| row.readings), "reading"),
+            counted(blocks, "block"),
             &hash[..hash.len().min(12)],
             time::date_time(taken_at)
         )),
@@ -447,21 +471,17 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
         None => print_note(&format!("proved: nothing yet; no checkpoint names a block with readings of {pattern}")),
     }
     if unnamed > 0 {
-        let readings = count_text(sum(|row| row.unnamed_readings), "reading");
+        let readings = counted(sum(|row| row.unnamed_readings), "reading");
         print_note(&format!(
             "not proved yet: {readings} in {}, which the next checkpoints name",
-            count_text(unnamed, "block")
+            counted(unnamed, "block")
         ));
     }
     if headers_only > 0 {
         print_note(&format!(
             "no longer kept: the readings of {}; only headers are left",
-            count_text(headers_only, "block")
+            counted(headers_only, "block")
         ));
     }
     print_note("what was measured since the last full hour may be in no block yet");
-}
-
-fn count_text(count: u64, what: &str) -> String {
-    if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
