@@ -95,6 +95,9 @@ pub struct SharedProcess {
     pub depth: Depth,
 }
 
+/// Only the first gateways of a shared process note events: hundreds would constantly watch each other.
+const WATCHERS_MAX: usize = 10;
+
 /// The process in which a gateway runs.
 #[derive(Clone, Copy)]
 pub enum Host<'a> {
@@ -258,8 +261,7 @@ impl Gateway {
             let health = health.clone();
             let intake = intake.clone();
             let auth = AuthConfig { gate: origin_check, keyring, access: config.access, door: shutdown.clone() };
-            if process.is_none() {
-                // Many gateways in one process would constantly watch each other.
+            if process.is_none_or(|all| all.net.listeners() <= WATCHERS_MAX) {
                 task::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
             }
             let beginning = begun(node.clone());

@@ -8,6 +8,7 @@ use tokio::net::{TcpListener, lookup_host};
 
 use crate::config::NodeConfig;
 use sensorctl_runtime::access::Identity;
+use sensorctl_runtime::storage::free_bytes;
 use sensorctl_runtime::transport::ListenError;
 
 /// Why a restart would end the gateway, or separate it from its data.
@@ -25,6 +26,23 @@ pub enum PreflightError {
         "node.id is {new}, but the cluster knows this gateway as {current}; to rename it, remove it and let it join again"
     )]
     Renamed { current: String, new: String },
+}
+
+/// A disk with less room than this is called full. The journal and the store need more for their next writes.
+pub(crate) const FREE_BYTES_MIN: u64 = 256 << 10;
+
+/// A gateway that runs on a full disk still sends alarms, but would not start again.
+#[derive(Debug, thiserror::Error)]
+#[error("the disk of {0} is full, so the gateway could not start again; it keeps running. Free some space first")]
+pub struct DiskFull(PathBuf);
+
+/// Checks that the disk of a data directory has room for a start.
+///
+/// # Errors
+/// If it is full.
+pub fn check_space(dir: Option<&Path>) -> Result<(), DiskFull> {
+    let full = dir.filter(|dir| free_bytes(dir).is_some_and(|free| free < FREE_BYTES_MIN));
+    full.map_or(Ok(()), |dir| Err(DiskFull(dir.to_owned())))
 }
 
 /// Checks that a gateway keeps its name, to which its key and its vote belong.

@@ -114,7 +114,7 @@ fn a_faulty_sensor_is_marked_and_shown() {
         (&sensors["faults"][0]["channel"], &sensors["faults"][0]["fault"]),
         (&"hall/heat".into(), &"range".into())
     );
-    assert!(c.ok(&["status"]).contains("1 faulty sensors: gw-1:hall/heat (range)"));
+    assert!(c.ok(&["status"]).contains("1 faulty sensor: gw-1:hall/heat (range)"));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! `sensorctl regions`: the regions with their leaders and newest checkpoints, their settings, and their recovery.
 
+use std::collections::BTreeSet;
+use std::io::Write as _;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -68,6 +70,8 @@ enum Switch {
 #[derive(Serialize)]
 struct Regions {
     schema: &'static str,
+    /// The top-level leader, or that of a flat cluster.
+    leader: Option<String>,
     regions: Vec<RegionStatus>,
 }
 
@@ -134,9 +138,26 @@ async fn recover(client: &Client, region: &RegionId) -> Result<(), CliError> {
 
 async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
     let status = status::ask(client).await?;
-    let regions = Regions { schema: "sensorctl/regions/v1", regions: status.regions };
+    let regions =
+        Regions { schema: "sensorctl/regions/v1", leader: status.leader.clone(), regions: status.regions.clone() };
     let rows = &regions.regions;
-    output::print_all_fields(cx.format, &regions, (fields::REGION, rows), |wide| output::table(COLUMNS, rows, wide))
+    output::print_all_fields(cx.format, &regions, (fields::REGION, rows), |wide| output::table(COLUMNS, rows, wide))?;
+    if !cx.format.is_for_people() || status.mode != "hierarchical" {
+        return Ok(());
+    }
+    let mut out = std::io::stdout().lock();
+    match &status.leader {
+        Some(leader) => writeln!(out, "\ntop-level leader {leader} in term {}", status.term)?,
+        None => writeln!(out, "\nno top-level leader")?,
+    }
+    // After a restore of the hub, a site that is still off has gateways on the roster, and no row.
+    let mut off: BTreeSet<&str> =
+        status.nodes.iter().map(|node| &*node.region).chain(rows.iter().map(|row| &*row.id)).collect();
+    off.retain(|region| !status.nodes.iter().any(|node| node.region == *region && node.is_alive()));
+    if !off.is_empty() {
+        writeln!(out, "off or unreachable: {}", Vec::from_iter(off).join(", "))?;
+    }
+    Ok(())
 }
 
 const COLUMNS: &[Column<RegionStatus>] = &[

@@ -281,7 +281,7 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
             now.behind.push(now.answered_by);
         }
         if now.behind.is_empty() {
-            print_note(&format!("rules {number} are in use on all running gateways"));
+            print_note(&format!("version {number} of the rules is in use on all running gateways"));
             if !now.offline.is_empty() {
                 print_note(&format!("offline, and catching up when they are back: {}", now.offline.join(", ")));
             }

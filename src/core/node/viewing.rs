@@ -208,7 +208,7 @@ fn group_view(topology: Topology<'_>) -> GroupView {
     GroupView {
         id: own.clone(),
         role: group.map_or(Role::Observer, Group::role),
-        term: group.map_or(Term(0), |group| group.hard().term),
+        term: topology.region.leader_term(),
         leader: topology.region.leader().filter(|node| !topology.is_down(node)).cloned(),
         voters: group.map(|group| group.voters().iter().cloned().collect()).unwrap_or_default(),
         checkpoint: group.and_then(Group::committed).map(|document| checkpoint_view(document, &own)),

@@ -163,9 +163,7 @@ impl From<RefusedCommand> for Failure {
 fn remedy(why: &RefusedCommand) -> Option<String> {
     match why {
         RefusedCommand::NoLeader => Some("`sensorctl status` shows when there is a leader".to_owned()),
-        RefusedCommand::IsVoter(node) => {
-            Some(format!("remove it from the voters first: sensorctl cluster remove-node {node}"))
-        }
+        RefusedCommand::IsVoter(node) => Some(format!("remove it from the voters first: sensorctl remove {node}")),
         RefusedCommand::RulesChanged => {
             Some("`sensorctl rules history` shows who changed the rules; then try again".to_owned())
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::api::model::SourceStatus;
 use crate::intake::Intake;
+use crate::preflight::FREE_BYTES_MIN;
 use crate::status::lost_store;
 use crate::status::problems::Problems;
 use crate::text::duration;
@@ -20,8 +21,6 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 const FUTURE_REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(60);
 /// A disk that has not answered for this long is shown.
 const DISK_WAIT_MAX: Duration = Duration::from_secs(1);
-/// A disk with less room than this is called full. The journal and the store need more for their next writes.
-const FREE_BYTES_MIN: u64 = 256 << 10;
 /// A loss of readings that nobody can repair is shown for this long after it was found.
 const DAMAGE_REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 /// A delay between sources and node is shown from this length on.

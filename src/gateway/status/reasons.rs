@@ -49,7 +49,9 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
 pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &View, now: Now) -> Vec<String> {
     let view = &without_closed(node, roster, view);
     let mut reasons = of_cluster(node, view, now);
-    reasons.extend(health.reasons(&view.condition, now));
+    // Links that keep breaking are the likely cause of the rest, so they come first.
+    let at = if view.condition.breaking.is_empty() { reasons.len() } else { 0 };
+    reasons.splice(at..at, health.reasons(&view.condition, now));
     reasons.extend(of_others(node, view));
     reasons.extend(Reports::of(view).findings().reasons);
     reasons.extend(roster.duplicate_names().into_iter().map(|name| {
@@ -105,10 +107,8 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
         match member.liveness {
             Liveness::Dead if member.entries == 0 => {
                 let name = &member.node;
-                reasons.push(format!(
-                    "{}{name} has not been seen; if it is gone for good: `sensorctl remove {name}`",
-                    voting(member)
-                ));
+                let advice = last_resort(view, format!("; if it is gone for good: `sensorctl remove {name}`"));
+                reasons.push(format!("{}{name} has not been seen{advice}", voting(member)));
             }
             Liveness::Dead => reasons.push(format!("{}{} is dead{last_seen}", voting(member), member.node)),
             Liveness::Suspect => reasons.push(format!("{}{} is suspect{last_seen}", voting(member), member.node)),
@@ -141,9 +141,9 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     if !view.in_region && view.top.is_some() && own_region.is_some() {
         let region = &params.region;
         reasons.push(format!(
-            "{} has not received the checkpoints of region {region}: start the region's other gateways. \
-             If they are lost for good: `sensorctl regions recover {region}`",
-            params.node
+            "{} has not received the checkpoints of region {region}: start the region's other gateways{}",
+            params.node,
+            last_resort(view, format!(". If they are lost for good: `sensorctl regions recover {region}`"))
         ));
         return reasons;
     }
@@ -205,7 +205,12 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
         let names: Vec<&str> = lost.iter().map(|region| region.id.as_str()).collect();
         reasons.push(format!(
             "the top level is down and stays down: {} of {} regions have lost most of their top voters ({}); start those \
-             gateways again with their data; if that is lost for good: {RECOVER}", lost.len(), voting, names.join(", ") ));
+             gateways again with their data{}",
+            lost.len(),
+            voting,
+            names.join(", "),
+            last_resort(view, format!("; if that is lost for good: {RECOVER}"))
+        ));
     } else if top.leader.is_none() {
         reasons.push("the regions have no common leader; a new one is being elected".to_owned());
     }
@@ -266,16 +271,29 @@ fn lost_majority(view: &View, region: &RegionView) -> Option<String> {
     };
     Some(format!(
         "region {id} has lost its majority: only {running} of {all} voters run, and nothing is checkpointed. Start the others, \
-         and keep their data directories. If those are lost for good: {remedy}"
+         and keep their data directories{}",
+        last_resort(view, format!(". If those are lost for good: {remedy}"))
     ))
+}
+
+/// Advice to give up other gateways. There is none while this one's links keep breaking: the others may be well.
+fn last_resort(view: &View, advice: String) -> String {
+    if view.condition.breaking.is_empty() { advice } else { String::new() }
 }
 
 /// Prefix of the note that `doctor` shows as a warning.
 #[doc(hidden)]
 pub const FRAGILE_TOP: &str = "one failure would block rules, silences and changes of regions";
 
-/// Reports that the top level works, but would not survive the loss of another region.
+/// Reports that changes can be agreed on, but not after the loss of one more gateway or region.
 fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<String> {
+    if let ([_], [only], [_, _]) = (&view.regions[..], &view.group.voters[..], &view.members[..]) {
+        let only = &only.node;
+        return Some(format!(
+            "{FRAGILE_TOP}: of two gateways only {only} votes; add a third. If {only} loses its disk, run \
+             `sensorctl cluster recover` on the other"
+        ));
+    }
     let voting: Vec<&RegionView> = view.regions.iter().filter(|region| !region.top_voters.is_empty()).collect();
     let working: Vec<&RegionView> = voting.iter().copied().filter(|region| !has_lost_majority(view, region)).collect();
     if view.regions.len() < 2 || working.len() != voting.len() / 2 + 1 {
@@ -341,7 +359,7 @@ pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
     let alive: Vec<&str> =
         voters.iter().filter(|voter| !is_gone(view, voter)).map(|voter| voter.node.as_str()).collect();
     let is_last = voters.len() > 1 && alive.len() == voters.len() / 2 + 1;
-    let note = || format!("no more voter may fail: without one of {} nothing is checkpointed", alive.join(", "));
+    let note = || format!("checkpoints stop if one more voter fails: {}", alive.join(", "));
     is_last
         .then(note)
         .into_iter()

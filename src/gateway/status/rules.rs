@@ -81,7 +81,7 @@ impl Reports {
             let all = self.gateways.len();
             let newest = self.newest;
             found.reasons.push(format!(
-                "rules {newest} are in use on {} of {all} gateways; behind: {}",
+                "version {newest} of the rules is in use on {} of {all} gateways; behind: {}",
                 all - behind.len(),
                 list_names(behind)
             ));
@@ -217,7 +217,7 @@ mod tests {
     #[test]
     fn gateways_that_lag_or_run_an_older_version_are_named() {
         let all = [("a", json!({ "number": 2 })), ("a", json!({ "number": 1 })), ("a", Value::Null)];
-        assert_eq!(found(&all).reasons, ["rules 2 are in use on 1 of 3 gateways; behind: gw-2, gw-3"]);
+        assert_eq!(found(&all).reasons, ["version 2 of the rules is in use on 1 of 3 gateways; behind: gw-2, gw-3"]);
     }
 
     #[test]

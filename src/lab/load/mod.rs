@@ -168,8 +168,6 @@ fn recorded(latency: &Latency) -> Option<&Latency> {
     (latency.count > 0).then_some(latency)
 }
 
-/// If a larger share of the requests is sent late, the report says that the rate was not reached.
-const LATE_MAX: f64 = 0.01;
 /// Maximum readings of one run. Each one is remembered until the end, to find out when it reached the gateways.
 const READINGS_MAX: f64 = 20e6;
 /// Maximum API addresses probed concurrently.
@@ -388,7 +386,7 @@ async fn run_once(
         requests: stats.requests,
         errors: stats.errors.clone(),
         missed_sends: stats.missed,
-        kept_schedule: stats.missed as f64 <= stats.requests as f64 * LATE_MAX,
+        kept_schedule: stats.has_reached_rate(scheduled, job.plan.duration),
         interrupted: stop.load(Ordering::Relaxed),
         rate: stats.ok as f64 / seconds,
         target_rate: job.plan.ramp.to_string(),

@@ -1,6 +1,7 @@
 //! Results of a run: corrected and uncorrected latencies, errors by kind, and when the readings reached all gateways.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -75,7 +76,17 @@ pub(super) struct Stats {
     lateness_allowed_us: u64,
 }
 
+/// The share of the requests that may be sent late, or by which a run may take longer than planned.
+const LATE_MAX: f64 = 0.01;
+
 impl Stats {
+    /// Whether requests were sent on time, or the run has caught up by its end. Latencies include any delay.
+    pub(super) fn has_reached_rate(&self, scheduled: u64, planned: Duration) -> bool {
+        let has_caught_up =
+            self.sent >= scheduled && Duration::from_micros(self.last_us) <= planned.mul_f64(1.0 + LATE_MAX);
+        has_caught_up || self.missed as f64 <= self.requests as f64 * LATE_MAX
+    }
+
     /// Empty sums. An operation that is sent later than `lateness_allowed_us` after it was due counts as missed.
     pub(super) fn new(lateness_allowed_us: u64) -> Self {
         Self {
@@ -190,6 +201,18 @@ mod tests {
 
     fn put(first: u64, due_us: u64) -> Op {
         Op { due_us, kind: Kind::Put, target: 0, first, batch: 1 }
+    }
+
+    #[test]
+    fn late_requests_miss_the_rate_only_if_the_run_stays_behind() {
+        let is_reached = |sent, missed, last_us| {
+            Stats { requests: sent, sent, missed, last_us, ..Stats::new(0) }
+                .has_reached_rate(150, Duration::from_secs(3))
+        };
+        assert!(is_reached(150, 2, 2_990_000));
+        assert!(is_reached(150, 0, 4_000_000), "answers may be slow");
+        assert!(!is_reached(150, 90, 4_000_000));
+        assert!(!is_reached(100, 90, 2_990_000));
     }
 
     #[test]

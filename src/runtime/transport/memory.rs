@@ -46,6 +46,12 @@ impl MemoryNet {
         !self.beside_tcp
     }
 
+    /// The number of addresses that are bound.
+    #[doc(hidden)]
+    pub fn listeners(&self) -> usize {
+        self.ports.lock().expect("the lock is not poisoned").len()
+    }
+
     /// Binds an address, replacing any previous listener.
     pub fn listen(&self, addr: Addr) -> MemoryListener {
         self.listen_as(addr, None)

@@ -70,13 +70,14 @@ async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Re
     Ok(())
 }
 
-/// Fails if the gateway would not start with its file.
+/// Fails if the gateway would not start with its file and its disk.
 async fn check_file(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
     let refused = |why: String| {
         CliError::new(Kind::Config, why).hint("nothing was stopped; correct the file, and run this again")
     };
     let new = NodeConfig::load(&node.config_file(), &overrides(set)?).map_err(|error| refused(error.to_string()))?;
     let Some(current) = running_settings(cluster, node).await else { return Ok(()) };
+    preflight::check_space(new.data_dir.as_deref()).map_err(|full| CliError::failed(full.to_string()))?;
     let setting = |key: &str| current.get("node")?.get(key)?.as_str();
     if let Some(name) = setting("id") {
         preflight::check_name(name, &new).map_err(|error| refused(error.to_string()))?;

@@ -11,7 +11,7 @@ use crate::print::output::{Column, Format, duration_ms, number, or_dash, printab
 use crate::print::{fields, output, time, wrap};
 use crate::verbs::status::fleet;
 use sensorctl_shell::api::model::{NodeStatus, Status};
-use sensorctl_shell::text::and_more;
+use sensorctl_shell::text::{and_more, counted};
 
 /// Maximum faulty sensors listed; `sensorctl sensors` lists all of a gateway.
 const FAULTS_LISTED: usize = 8;
@@ -56,7 +56,7 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
         });
     }
     let mut out = anstream::stdout().lock();
-    writeln!(out, "{}\n", summary(status))?;
+    writeln!(out, "{}\n", summary(status, format == Format::Wide))?;
     if fleet::is_large(status) && format != Format::Wide {
         writeln!(out, "{}\n", fleet::regions(status))?;
     } else if status.mode == "hierarchical" {
@@ -119,7 +119,7 @@ fn first_of(names: &[String]) -> String {
 fn faults(status: &Status) -> Option<String> {
     let faults = status.nodes.iter().flat_map(|node| node.own.faults.iter().map(move |fault| (node, fault)));
     let faults: Vec<String> = faults.map(|(node, f)| format!("{}:{} ({})", node.id, f.channel, f.fault)).collect();
-    (!faults.is_empty()).then(|| format!("{} faulty sensors: {}", faults.len(), first_of(&faults)))
+    (!faults.is_empty()).then(|| format!("{}: {}", counted(faults.len() as u64, "faulty sensor"), first_of(&faults)))
 }
 
 /// Regions with their leaders and newest checkpoints, and under each its gateways.
@@ -138,7 +138,7 @@ fn tree(status: &Status, wide: bool) -> String {
         };
         let checkpoint = region.checkpoint.as_ref().map_or_else(
             || if is_asked_at_site { "checkpoints not sent here" } else { "no checkpoint" }.to_owned(),
-            |at| format!("checkpoint {} {} ago", at.index, duration_ms(at.age_ms)),
+            |at| format!("checkpoint {} ({} ago)", at.index, duration_ms(at.age_ms)),
         );
         let observers = match region.observers_alive {
             0 => String::new(),
@@ -182,7 +182,7 @@ fn tree(status: &Status, wide: bool) -> String {
 }
 
 /// The leader, since when it leads, and the progress of consensus and repair.
-fn summary(status: &Status) -> String {
+fn summary(status: &Status, wide: bool) -> String {
     let id = status.cluster.id.as_ref().map_or_else(|| "not formed yet".to_owned(), |id| short(id).to_owned());
     let hierarchical = status.mode == "hierarchical";
     let mut text = format!("cluster \x1b[1m{}\x1b[0m ({id}), ", printable(&status.cluster.name));
@@ -195,7 +195,7 @@ fn summary(status: &Status) -> String {
         let what = if hierarchical { "global checkpoint" } else { "checkpoint" };
         format!("{what} {} ({}) {} ago", checkpoint.index, short(&checkpoint.hash), duration_ms(checkpoint.age_ms))
     });
-    let converged = status.converged.map(|converged| format!("{:.0}% converged", converged * 100.0));
+    let converged = if wide { status.converged.map(|share| format!("{:.0}% converged", share * 100.0)) } else { None };
     let versions: BTreeSet<&str> =
         status.nodes.iter().map(|node| node.version.as_str()).filter(|it| !it.is_empty()).collect();
     let version =
@@ -304,8 +304,12 @@ mod tests {
     fn a_status_fits_80_columns() {
         for mode in ["flat", "hierarchical"] {
             let status = status(mode);
-            let text =
-                format!("{}\n{}\n{}", summary(&status), tree(&status, false), table(&status, &status.nodes, false));
+            let text = format!(
+                "{}\n{}\n{}",
+                summary(&status, false),
+                tree(&status, false),
+                table(&status, &status.nodes, false)
+            );
             for line in anstream::adapter::strip_str(&text).to_string().lines() {
                 assert!(line.chars().count() <= 80, "{} columns: {line}", line.chars().count());
             }

@@ -147,6 +147,12 @@ impl Region {
         group.leader().or_else(|| if group.is_voter() { None } else { claimed })
     }
 
+    /// The term of that leader. An observer takes no part in elections, so its own term does not follow them.
+    pub(crate) fn leader_term(&self) -> Term {
+        let claimed = self.claims.get(&self.params.region).map_or(Term(0), |(term, _)| *term);
+        if self.part().votes { self.lead().term } else { self.lead().term.max(claimed) }
+    }
+
     /// A node has published that it leads a region. Observers rely on that; voters know their leader from the group.
     pub(crate) fn on_claim(&mut self, origin: &NodeId, claim: LeaderClaim) {
         let newest = self.claims.entry(claim.region).or_insert((claim.term, origin.clone()));

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use crate::api::fleet::{ConfigFile, Reloaded, RunningConfig};
 use crate::http::error::Failure;
 use crate::http::state::Api;
+use crate::preflight::check_space;
 use crate::reload::ReloadError;
 use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::task;
@@ -23,8 +24,9 @@ pub(super) async fn reload(State(api): State<Api>) -> Result<Json<Reloaded>, Fai
     Ok(Json(reload.await.map_err(|_| ReloadError::Stopped)??))
 }
 
-/// Refuses if the gateway would not start again with its file.
+/// Refuses if the gateway would not start again with its file and its disk.
 pub(super) async fn check_file(api: &Api) -> Result<(), Failure> {
+    check_space(api.node.storage().dir()).map_err(|full| Failure::refused(full.to_string()))?;
     let Some(tasks) = api.tasks() else { return Ok(()) };
     let Some(origin) = tasks.origin() else { return Ok(()) };
     let error = match origin.load() {

@@ -92,7 +92,7 @@ pub(crate) fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
     } else if has(TargetState::Online) {
         "a longer --timeout waits for slow links; an answer is also lost if a link on its way back breaks"
     } else {
-        "start them, or take them out of the cluster with `sensorctl cluster remove-node`"
+        "start them, or take them out of the cluster with `sensorctl remove NAME`"
     };
     Err(CliError::unreachable(format!("the figures leave out gateways that did not answer\n{}", lines.join("\n")))
         .hint(hint))
