@@ -90,17 +90,44 @@ fn the_page_of_messages_is_current() {
     page += "\n## Messages between gateways\n\n\
         These are the fields of the examples in `tests/wire.jsonl`. [Wire format][wire] explains them, and names further optional ones.\n\n\
         | `type` | fields |\n|---|---|\n";
-    let mut types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut types: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for line in include_str!("../wire.jsonl").lines() {
         let mut fields: serde_json::Map<String, Value> = serde_json::from_str(line).unwrap();
         if let Some(Value::String(name)) = fields.remove("type") {
-            types.entry(name).or_default().extend(fields.keys().map(|field| format!("`{field}`")));
+            let known = types.entry(name).or_default();
+            for (field, value) in fields {
+                known.entry(field).or_default().insert(json_type(&value));
+            }
         }
     }
     for (name, fields) in types {
+        let fields =
+            fields.into_iter().map(|(field, types)| format!("`{field}: {}`", Vec::from_iter(types).join(" or ")));
         writeln!(page, "| `{name}` | {} |", Vec::from_iter(fields).join(", ")).unwrap();
     }
     check("messages.md", &(page + "\n[receivers]: receivers.md\n[wire]: ../developers/wire.md\n"));
+}
+
+/// The type of an example: `[…]` is an array, and `{…}` an object with these fields.
+fn json_type(value: &Value) -> String {
+    match value {
+        Value::Null => "null".to_owned(),
+        Value::Bool(_) => "boolean".to_owned(),
+        Value::Number(number) => if number.is_f64() { "number" } else { "integer" }.to_owned(),
+        Value::String(_) => "string".to_owned(),
+        Value::Array(items) => {
+            let mut types: Vec<String> = items.iter().map(json_type).collect();
+            types.dedup();
+            format!("[{}]", types.join(", "))
+        }
+        Value::Object(fields) if fields.contains_key("type") => "message".to_owned(),
+        Value::Object(fields) if fields.contains_key("channel") && fields.contains_key("stamp") => "entry".to_owned(),
+        Value::Object(fields) => {
+            let fields: Vec<String> =
+                fields.iter().map(|(name, value)| format!("{name}: {}", json_type(value))).collect();
+            format!("{{{}}}", fields.join(", "))
+        }
+    }
 }
 
 /// Compares a page with its file, or writes the file if `UPDATE_REFERENCE` is set.
