@@ -55,6 +55,11 @@ fn a_word_selects_sensors_where_it_is_unambiguous() {
     assert_eq!(get("temp"), ["temp"], "a channel of that name wins");
     assert!(notes(&c, &["get", "door"]).contains("did you mean '**/door' or '**/door/**'?"));
     assert!(notes(&c, &["get", "*:level"]).contains("did you mean '*:**/level'?"));
+    assert!(notes(&c, &["history", "verify", "cold store"]).contains("the room store"));
+    assert!(c.fails(1, &["history", "verify", "stoer"]).contains("did you mean 'store'?"));
+    assert_eq!(c.json(&["history", "verify", "attic/**"])["ok"], false);
+    assert!(c.fails(1, &["history", "strike", "shelf", "--since", "1h", "--until", "0s"]).contains("'**/shelf/**'"));
+    assert_eq!(column(&c.json(&["calibrate", "cold store", "--moved"])["sensors"], "sensor").len(), store.len());
     for verb in ["get", "fuse", "plot"] {
         assert!(notes(&c, &[verb, "stoer"]).contains("did you mean 'store'?"), "{verb}");
     }

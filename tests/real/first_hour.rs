@@ -1,16 +1,12 @@
-//! What a new user tries first: the demo, the tutorial, and the example configuration.
+//! What a new user tries first: the demo and the example configuration.
 
 use std::fs;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::alarms::webhook;
 use crate::harness::{Cluster, free_row};
 use crate::readme;
 use crate::single_gateway::SingleGateway;
-
-const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
 
 /// Starts the demo under the cluster name that the harness cleans up. Also returns its welcome message.
 fn demo() -> (Cluster, String) {
@@ -45,13 +41,6 @@ fn the_demo_has_a_day_of_history_and_prints_what_the_readme_shows() {
 
     prints_as_in_the_readme(&c, "fuse greenhouse");
     prints_as_in_the_readme(&c, "status");
-
-    // Starting a demo that runs already brings back the gateways that were killed.
-    c.ok(&["cluster", "kill", "gw-2"]);
-    let first = c.json(&["status"])["nodes"][0]["addr"].take();
-    let port = first.as_str().unwrap().rsplit(':').next().unwrap().parse::<u16>().unwrap() - 1;
-    let again = c.ok(&["cluster", "start", "--demo", "--detach", "--name", "test", "--base-port", &port.to_string()]);
-    assert!(again.contains("is healthy: 3 gateways"), "{again}");
 }
 
 fn prints_as_in_the_readme(c: &Cluster, command: &str) {
@@ -67,51 +56,6 @@ fn prints_as_in_the_readme(c: &Cluster, command: &str) {
         }
         (found == expected).then_some(())
     });
-}
-
-#[test]
-fn the_tutorial_leads_to_a_notification() {
-    let (c, _) = demo();
-    let (url, received) = webhook();
-    let tutorial = TUTORIAL.replace("https://ntfy.sh/MY-TOPIC", &url);
-    let blocks: Vec<&str> = tutorial.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
-    let [start, sensor, phone, alarm, one_wrong, two_high] = blocks[..] else { panic!("other steps: {blocks:#?}") };
-    assert_eq!(start, "sensorctl cluster start --demo --detach\n");
-    let was_notified = |text: &str| received.lock().unwrap().iter().any(|message| message.to_string().contains(text));
-
-    run_script(&c, sensor);
-    assert!(!phone.contains("ntfy.sh"), "{phone}");
-    run_script(&c, phone);
-    assert!(was_notified("can send alarms"));
-    run_script(&c, alarm);
-
-    let explained = run_script(&c, one_wrong);
-    assert!(explained.contains("used 2 of 3"), "{explained}");
-    let cellar = c.json(&["fuse", "cellar"])["estimates"][0].take();
-    assert!((cellar["value"].as_f64().unwrap() - 12.2).abs() < 0.1, "{cellar}");
-    assert_eq!(cellar["rejected"][0]["channel"], "cellar/boiler/temp");
-    assert!(!was_notified("cellar too warm"));
-
-    run_script(&c, two_high);
-    c.until("the phone gets the alarm", || was_notified("cellar too warm").then_some(()));
-    assert!(c.fails(3, &["alarms"]).contains("cellar too warm"));
-}
-
-/// Runs commands in a shell that finds `sensorctl` and this cluster, and returns their output. All must succeed.
-fn run_script(c: &Cluster, script: &str) -> String {
-    let sensorctl = c.command(&[]);
-    let mut shell = Command::new("sh");
-    shell.args(["-ec", &format!("sensorctl() {{ \"$0\" \"$@\"; }}\n{script}")]).arg(sensorctl.get_program());
-    for (name, value) in sensorctl.get_envs() {
-        match value {
-            Some(value) => shell.env(name, value),
-            None => shell.env_remove(name),
-        };
-    }
-    let output = shell.current_dir(c.home.path()).output().unwrap();
-    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert!(output.status.success(), "{script}{printed}");
-    printed
 }
 
 #[test]

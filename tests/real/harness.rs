@@ -189,7 +189,9 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let _ = self.run(&["cluster", "destroy", "--yes", "--name", "test"]);
+        for folder in std::fs::read_dir(self.home.path().join("home/clusters")).into_iter().flatten().flatten() {
+            let _ = self.run(&["cluster", "destroy", "--yes", "--name", &folder.file_name().to_string_lossy()]);
+        }
     }
 }
 

@@ -115,6 +115,8 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     assert!(by <= c.index("gw-1"));
     let output = c.ok(&["history", "verify", "lobby/temp", "--node", "gw-1"]);
     assert!(output.contains("gw-1") && output.contains(&by.to_string()), "{output}");
+    let proved = |name| c.json(&["history", "verify", name, "--node", "gw-1"])["chains"][0]["readings"].take();
+    assert_eq!(proved("lobby"), proved("lobby/temp"));
     let elsewhere = c.json(&["history", "verify", "lobby/temp", "--since", "2026-01-02", "--until", "2026-01-03"]);
     assert_eq!(elsewhere["chains"], json!([]), "nothing was measured then");
 

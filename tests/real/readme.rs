@@ -2,34 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::harness::{Cluster, free_row};
+use crate::harness::Cluster;
 
-const README: &str = include_str!("../../README.md");
-
-#[test]
-fn regions_and_load_print_what_the_readme_shows() {
-    let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
-    assert!(README.contains("$ sensorctl cluster start --regions 3 --detach\n"));
-    let port = free_row(110).to_string();
-    c.ok(&["cluster", "start", "--regions", "3", "--detach", "--name", "test", "--base-port", &port]);
-    let expected = wording(output_of("regions"));
-    c.until(&format!("`regions` prints {expected:#?}"), || (wording(&c.ok(&["regions"])) == expected).then_some(()));
-    if cfg!(feature = "lab") {
-        prints_the_lines_of("load", &c, &["load", "--rate", "10", "--duration", "1s"]);
-    }
-}
-
-#[test]
-#[cfg(feature = "lab")]
-fn bench_convergence_prints_what_the_readme_shows() {
-    let line = README.lines().find(|line| line.starts_with("$ sensorctl bench convergence")).unwrap();
-    // Fewer gateways keep the test short.
-    let words = line.split(' ').skip(2).map(|word| if word.contains(',') { "5,10,20" } else { word });
-    prints_the_lines_of("bench convergence", &Cluster::prepare(), &words.collect::<Vec<_>>());
-}
+pub(crate) const README: &str = include_str!("../../README.md");
 
 /// Asserts that a run prints each line that the README shows for a command. There, `…` stands for omitted text.
-fn prints_the_lines_of(command: &str, c: &Cluster, arguments: &[&str]) {
+pub(crate) fn prints_the_lines_of(command: &str, c: &Cluster, arguments: &[&str]) {
     let output = c.run(arguments);
     assert!(output.status.success(), "{output:?}");
     let output = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();

@@ -1,0 +1,173 @@
+//! Several clusters on one machine: which of them a command reaches, how they start, and how a machine joins again.
+
+use std::fs;
+use std::process::Output;
+
+use crate::closed::{Machine, until};
+use crate::harness::{Cluster, free_row};
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn home() -> Cluster {
+    Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new())
+}
+
+/// The standard error of a command that must succeed.
+fn notes(output: Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+fn init(machine: &Machine, port: u16) {
+    machine.ok(&words(&format!("init greenhouse --address 127.0.0.1 --port {port}")));
+}
+
+fn token(machine: &Machine) -> String {
+    machine.ok(&["token", "gateway"]).split_whitespace().last().unwrap().to_owned()
+}
+
+#[test]
+fn a_command_never_reaches_another_cluster_on_the_same_port() {
+    let c = home();
+    let base = free_row(102);
+    let api = format!("127.0.0.1:{}", base + 101);
+    c.ok(&words(&format!("cluster start --nodes 1 --name greenhouse --base-port {base} --detach")));
+    c.ok(&["context", "add", "tunnel", &api]);
+    c.ok(&words("cluster stop"));
+    let other = Machine::new();
+    init(&other, base + 1);
+
+    for target in
+        ["--context greenhouse", "--context tunnel", "--node gw-1", &format!("--context greenhouse --node {api}")]
+    {
+        for verb in ["put stray 1", "status", "token admin", "reload", "restart"] {
+            let refusal = c.fails(4, &words(&format!("{verb} {target}")));
+            assert!(refusal.contains("belongs to another cluster"), "{verb} {target}: {refusal}");
+        }
+    }
+    assert!(!c.ok(&["get", "--node", &api]).contains("stray"), "an address alone means whoever listens there");
+}
+
+#[test]
+fn contexts_survive_a_new_key_a_restore_and_a_recovery() {
+    let machine = Machine::new();
+    let port = free_row(101);
+    init(&machine, port);
+    machine.ok(&words(&format!("context add tunnel 127.0.0.1:{}", port + 100)));
+    let both_work =
+        || ["greenhouse", "tunnel"].map(|it| machine.ok(&words(&format!("put a 1 --ack checkpoint --context {it}"))));
+    machine.ok(&words("rekey gw-1"));
+    both_work();
+    let file = machine.0.path().join("backup").display().to_string();
+    machine.ok(&["backup", &file]);
+    for command in [&["restore", &file][..], &["cluster", "recover", "--from", &file]] {
+        machine.ok(&words("cluster stop"));
+        machine.ok(command);
+        machine.ok(&words("cluster start --detach"));
+        both_work();
+    }
+}
+
+#[test]
+fn a_start_brings_back_killed_gateways_and_leaves_an_unhealthy_cluster_running() {
+    let c = Cluster::start();
+    let pid = || c.json(&["status"])["nodes"][0]["pid"].take();
+    let before = pid();
+    c.ok(&words("cluster kill gw-2"));
+    c.ok(&words("cluster kill gw-3"));
+    assert!(c.ok(&words("cluster start --detach")).contains("is healthy: 3 gateways"));
+    assert_eq!(pid(), before);
+
+    c.ok(&words("cluster stop"));
+    let file = c.dir("gw-2").join("node.toml");
+    let unplugged = "[[sources]]\nkind = \"exec\"\nname = \"cellar\"\ncommand = [\"false\"]\n";
+    fs::write(&file, fs::read_to_string(&file).unwrap() + unplugged).unwrap();
+    assert!(c.fails(3, &words("cluster start --detach")).contains("source cellar fails"));
+    c.ok(&words("put lobby/temp 21 --ack peers=2"));
+
+    c.ok(&words("cluster stop"));
+    fs::write(&file, "[").unwrap();
+    assert!(c.fails(1, &words("cluster start --detach")).contains("gw-2 ended"));
+    c.ok(&words("wait leader"));
+}
+
+#[test]
+fn an_option_without_effect_gets_a_warning_and_a_harmful_one_a_refusal() {
+    let c = Cluster::of(1);
+    let start =
+        |options: &str| notes(c.run(&words(&format!("cluster start --detach --config {} {options}", c.file()))));
+    assert!(start("--node 5").contains("--node has no effect on `cluster start`; --nodes"));
+    assert!(start("--open").contains("--open has no effect"));
+    assert!(start("--base-port 9000").contains("--base-port 9000 has no effect"));
+    assert!(start("--context other").contains("--context other has no effect"));
+    assert!(!notes(c.run(&words("get --node gw-1 --context test"))).contains("warning"));
+    c.fails(2, &words("cluster destroy --yes --node gw-1"));
+
+    let stopped = c.command(&words("cluster stop")).env("SENSORCTL_NODE", "gw-1").output().unwrap();
+    assert!(!notes(stopped).contains("warning"));
+    let elsewhere = c.home.path().join("elsewhere").display().to_string();
+    c.fails(2, &["cluster", "start", "--detach", "--name", "test", "--data-dir", &elsewhere]);
+    assert!(!start(&format!("--data-dir {}/home/clusters/test", c.home.path().display())).contains("warning"));
+}
+
+#[test]
+fn a_hint_names_its_cluster_unless_that_is_the_current_one() {
+    let c = Cluster::of(1);
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+    assert!(notes(c.run(&words("cluster kill gw-1"))).contains("`sensorctl cluster restart gw-1`"));
+    c.ok(&["context", "add", "other", &c.apis[0]]);
+    c.ok(&words("context use other"));
+    let printed = c.fails(1, &words("cluster kill gw-1 --name test"));
+    c.ok(&words(printed.split('`').nth(1).unwrap())[1..]);
+}
+
+#[test]
+fn a_join_beside_another_cluster_of_that_name_leaves_the_token_unused() {
+    let [first, second] = [Machine::new(), Machine::new()];
+    init(&first, free_row(101));
+    init(&second, free_row(101));
+    let join = format!("join {} --port {}", token(&first), free_row(101));
+    assert!(second.fails(&words(&join)).contains("another cluster that is also called greenhouse"));
+    assert_eq!(first.json(&["status"])["nodes"].as_array().unwrap().len(), 1);
+    assert!(!first.json(&["doctor"]).to_string().contains("only gw-1 votes"));
+
+    second.ok(&words("cluster destroy --yes"));
+    second.ok(&words(&join));
+    until("the observer knows the term", || second.json(&["status"])["term"] == first.json(&["status"])["term"]);
+    assert!(first.json(&["doctor"]).to_string().contains("only gw-1 votes"));
+}
+
+#[test]
+fn a_removed_gateway_that_joins_again_keeps_its_history_sources_and_receivers() {
+    let [first, second] = [Machine::new(), Machine::new()];
+    init(&first, free_row(101));
+    second.ok(&words(&format!("join {} --port {}", token(&first), free_row(101))));
+    let file = second.0.path().join("clusters/greenhouse/nodes/gw-2/node.toml");
+    let own =
+        "[[sources]]\nkind = \"simulated\"\nchannel = \"cellar\"\n[[send]]\nname = \"duty\"\ncommand = [\"cat\"]\n";
+    fs::write(&file, fs::read_to_string(&file).unwrap() + own).unwrap();
+    let gateways_here = || second.json(&["cluster", "list"])["clusters"][0]["nodes"].take();
+
+    for (value, option, name) in [("11.25", "", "gw-2"), ("12.75", " --name cellar", "cellar")] {
+        // No other gateway gets a copy of this reading.
+        first.ok(&words("cluster stop"));
+        second.ok(&["put", "probe", value, "--ack", "disk"]);
+        second.ok(&words("cluster stop"));
+        first.ok(&words("cluster start --detach"));
+        first.ok(&words("remove gw-2 --force"));
+
+        let joined = second.ok(&words(&format!("join {}{option}", token(&first))));
+        assert!(joined.starts_with(&format!("{name} is in greenhouse")), "{joined}");
+        assert_eq!(gateways_here(), 1);
+        until("its source is read", || first.ok(&["get", &format!("{name}:cellar")]).contains("good"));
+        until("its history is there", || second.json(&words("get probe --since 1h")).to_string().contains(value));
+        second.ok(&words("alarms test duty"));
+    }
+
+    second.ok(&words(&format!("join {} --rejoin", token(&first))));
+    assert_eq!(gateways_here(), 1);
+    second.ok(&words(&format!("join {} --port {}", token(&first), free_row(101))));
+    assert_eq!(gateways_here(), 2, "a member is not replaced");
+}

@@ -1,0 +1,143 @@
+//! The README and then the tutorial, in order, in one home directory and on the default ports.
+
+use std::io::Read as _;
+use std::process::{Command, Stdio};
+
+use crate::alarms::webhook;
+use crate::closed::Machine;
+use crate::harness::Cluster;
+use crate::readme::{README, output_of, prints_the_lines_of, wording};
+
+const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
+/// Set for the copy of this test that runs in a network namespace.
+const ISOLATED: &str = "WALKTHROUGH_ISOLATED";
+
+#[test]
+fn the_readme_and_then_the_tutorial_work_as_printed() {
+    if run_isolated() {
+        return;
+    }
+    let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
+    let second = Machine::new();
+    follow_the_readme(&c, &second);
+    let settings = || {
+        [&["rules", "show"][..], &["config", "show", "--running"]]
+            .map(|command| c.ok(&[command, &["--context", "greenhouse"]].concat()))
+    };
+    let before = settings();
+    follow_the_tutorial(&c);
+    assert_eq!(settings(), before, "the tutorial leaves the real cluster alone");
+    c.ok(&["wait", "healthy", "--context", "greenhouse"]);
+}
+
+/// Runs this test again in a network of its own. False if this is that run, or if the system allows no namespaces.
+fn run_isolated() -> bool {
+    let isolated = || {
+        let mut command = Command::new("unshare");
+        let setup = "ip link set lo up && ip address add 10.0.0.1/32 dev lo && exec \"$@\"";
+        command.args(["--map-root-user", "--net", "sh", "-c", setup, "-"]).env(ISOLATED, "1");
+        command
+    };
+    if std::env::var_os(ISOLATED).is_some() || !isolated().arg("true").output().is_ok_and(|it| it.status.success()) {
+        return false;
+    }
+    let output = isolated().arg(std::env::current_exe().unwrap()).arg("walkthrough::").output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && printed.contains("1 passed"), "{printed}");
+    true
+}
+
+fn follow_the_readme(c: &Cluster, second: &Machine) {
+    let lines = README.lines().filter_map(|line| line.split_once("$ ").or(line.split_once("cargo run -- ")));
+    let words = |(_, line): (_, &'static str)| {
+        line.split_whitespace().skip_while(|word| *word == "sensorctl").take_while(|word| *word != "#").collect()
+    };
+    let commands: Vec<Vec<&str>> = lines.map(words).collect();
+    let [demo, status, fuse, start_regions, regions, load, bench, init, join] = &commands[..] else {
+        panic!("other steps: {commands:#?}")
+    };
+
+    let mut terminal = c.command(demo).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut greeting = [0; "cluster demo is healthy".len()];
+    terminal.stdout.as_mut().unwrap().read_exact(&mut greeting).unwrap();
+    c.until("the demo is healthy", || c.run(status).status.success().then_some(()));
+    c.ok(&quoted(README, "cluster kill gw-2"));
+    c.ok(&quoted(README, "cluster start"));
+    c.until("the roof's sensor is rejected", || {
+        String::from_utf8_lossy(&c.run(fuse).stdout).contains("gw-3:greenhouse/roof/temp").then_some(())
+    });
+    assert!(Command::new("kill").args(["-INT", &terminal.id().to_string()]).status().unwrap().success());
+    assert!(terminal.wait().unwrap().success());
+
+    c.ok(start_regions);
+    let expected = wording(output_of("regions"));
+    c.until(&format!("`regions` prints {expected:#?}"), || (wording(&c.ok(regions)) == expected).then_some(()));
+    if cfg!(feature = "lab") {
+        prints_the_lines_of("load", c, &[load, &["--duration", "1s"][..]].concat());
+    }
+    c.ok(&quoted(README, "cluster stop"));
+    if cfg!(feature = "lab") {
+        // Fewer gateways keep the test short.
+        let smaller: Vec<&str> = bench.iter().map(|word| if word.contains(',') { "5,10,20" } else { word }).collect();
+        prints_the_lines_of("bench convergence", c, &smaller);
+    }
+
+    // Outside a namespace, nothing is to listen on the machine's real network.
+    let address: &[&str] = if std::env::var_os(ISOLATED).is_some() { &[] } else { &["--address", "127.0.0.1"] };
+    let printed = c.ok(&[init, address].concat());
+    second.ok(&[join[0], printed.split_whitespace().find(|word| word.starts_with("sctl_")).unwrap()]);
+}
+
+fn follow_the_tutorial(c: &Cluster) {
+    let (url, received) = webhook();
+    let tutorial = TUTORIAL.replace("https://ntfy.sh/MY-TOPIC", &url);
+    let blocks: Vec<&str> = tutorial.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let [start, sensor, phone, alarm, one_wrong, two_high] = blocks[..] else { panic!("other steps: {blocks:#?}") };
+    let was_notified = |text: &str| received.lock().unwrap().iter().any(|message| message.to_string().contains(text));
+
+    run_script(c, start);
+    c.ok(&quoted(TUTORIAL, "cluster kill gw-2"));
+    c.until("gw-2 is missed", || (c.run(&quoted(TUTORIAL, "status")).status.code() == Some(3)).then_some(()));
+    c.ok(&quoted(TUTORIAL, "cluster restart gw-2"));
+    run_script(c, sensor);
+    assert!(!phone.contains("ntfy.sh"), "{phone}");
+    run_script(c, phone);
+    assert!(was_notified("can send alarms"));
+    run_script(c, alarm);
+
+    let explained = run_script(c, one_wrong);
+    assert!(explained.contains("used 2 of 3"), "{explained}");
+    let cellar = c.json(&["fuse", "cellar"])["estimates"][0].take();
+    assert!((cellar["value"].as_f64().unwrap() - 12.2).abs() < 0.1, "{cellar}");
+    assert_eq!(cellar["rejected"][0]["channel"], "cellar/boiler/temp");
+    assert!(!was_notified("cellar too warm"));
+
+    run_script(c, two_high);
+    c.until("the phone gets the alarm", || was_notified("cellar too warm").then_some(()));
+    assert!(c.fails(3, &["alarms"]).contains("cellar too warm"));
+    c.ok(&quoted(TUTORIAL, "token admin"));
+    c.ok(&[quoted(TUTORIAL, "cluster destroy --name demo"), vec!["--yes"]].concat());
+}
+
+/// The arguments of a command that the text of a page must have.
+fn quoted<'a>(page: &str, command: &'a str) -> Vec<&'a str> {
+    assert!(page.contains(&format!("`sensorctl {command}`")), "the page lacks {command}");
+    command.split(' ').collect()
+}
+
+/// Runs commands in a shell that finds `sensorctl` and this cluster, and returns their output. All must succeed.
+fn run_script(c: &Cluster, script: &str) -> String {
+    let sensorctl = c.command(&[]);
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &format!("sensorctl() {{ \"$0\" \"$@\"; }}\n{script}")]).arg(sensorctl.get_program());
+    for (name, value) in sensorctl.get_envs() {
+        match value {
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
+        };
+    }
+    let output = shell.current_dir(c.home.path()).output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success(), "{script}{printed}");
+    printed
+}
