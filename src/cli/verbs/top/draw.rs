@@ -8,6 +8,7 @@ use ratatui::style::{Color, Modifier, Style, Stylize};
 use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Block, Borders, Cell, Paragraph, Row, Sparkline, Table};
 
+use crate::print::order::natural;
 use crate::print::output::{NONE, duration_ms, or_dash, printable, value_text};
 use crate::print::wrap::wrap_lines;
 use crate::verbs::top::readings::Trend;
@@ -101,6 +102,7 @@ impl Top {
     }
 
     fn draw_gateways(&mut self, frame: &mut Frame<'_>, area: Rect) {
+        self.status.nodes.sort_by(|a, b| natural(&a.id, &b.id));
         let nodes = &self.status.nodes;
         let name = widest(nodes.iter().map(|node| &*node.id), 4, 20);
         let region = widest(nodes.iter().map(|node| &*node.region), 6, 12);

@@ -84,7 +84,7 @@ fn tiles(report: &Report) -> Vec<(String, String)> {
         if run.ratio_p50.is_some() {
             let accepted = run.render("accepted_p50");
             let what = format!("{accepted} from accepted to all against {}, medians, {setting}", run.render("raw_p50"));
-            tiles.push((format!("{} × plain TCP", run.render("ratio")), what));
+            tiles.push((format!("{} × the time of plain TCP", run.render("ratio")), what));
         } else if run.data_messages_per_node_update > 0.0 {
             tiles.push((run.render("copies"), format!("messages per update and receiving node, {setting}")));
         }

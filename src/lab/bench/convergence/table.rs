@@ -145,10 +145,12 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     }
     if let Some(run) = report.runs.iter().find(|run| run.setting.transport.is_virtual()) {
         notes.push(format!(
-            "sim and model: virtual time, links of {} ms on average ({} ms between regions); model is push alone, a model \
-             and no measurement",
+            "virtual time, links of {} ms on average ({} ms between regions)",
             run.setting.link_ms, run.setting.far_ms
         ));
+    }
+    if report.runs.iter().any(|run| run.setting.transport == Transport::Model) {
+        notes.push("model computes push alone, and runs no gateways".into());
     }
     for model in report.runs.iter().filter(|run| run.setting.transport == Transport::Model) {
         let full = report.runs.iter().find(|run| is_full_twin(run, model));
