@@ -243,6 +243,19 @@ fn a_gateway_that_has_died_is_complete_up_to_its_last_copy_when_its_replicas_res
 }
 
 #[test]
+fn after_a_power_cut_a_gateway_that_stays_off_lacks_only_recent_times() {
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);
+    let mut world = began();
+    measure(&mut world);
+    let cut = world.now.wall;
+    FIVE.iter().for_each(|node| world.kill(node));
+    FIVE[..4].iter().for_each(|node| world.restart_in(node, "main", &voters));
+    world.pass(SECONDS(30));
+    let coverage = coverage_until(&world, world.now.wall);
+    assert!(matches!(coverage, Coverage::MissingSince(it) if (cut - SECONDS(60)..=cut).contains(&it)), "{coverage:?}");
+}
+
+#[test]
 fn an_answer_about_earlier_times_names_a_gateway_that_is_cut_off() {
     let mut world = began();
     let before = world.now.wall;

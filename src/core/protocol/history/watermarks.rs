@@ -52,7 +52,8 @@ impl History {
         let watermark = Watermark { time: cx.now.wall, stopped_start };
         let stored = StoredWatermark { watermark, store: chain.store, position, is_adopted: false };
         self.watermarks.insert(chain.node.clone(), stored);
-        let has_changed = before.and_then(|it| it.watermark.stopped_start) != stopped_start;
+        // Without a first watermark on disk, a power cut would leave all of that gateway's past in doubt.
+        let has_changed = before.is_none_or(|it| it.watermark.stopped_start != stopped_start);
         self.schedule_watermarks(cx.now.mono + if has_changed { Duration::ZERO } else { WRITE_INTERVAL });
     }
 
