@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use glob::{Pattern as Glob, PatternError};
+use glob::PatternError;
 use serde::{Deserialize, Serialize};
 
 use crate::calibration::{Record, date};
@@ -28,7 +28,7 @@ use crate::partial::{NUMBER_MAX, Terms};
 use crate::template::{Template, TemplateError};
 use crate::units;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
-use sensorctl_values::pattern::{OPTIONS, Pattern};
+use sensorctl_values::pattern::{Glob, Pattern};
 use sensorctl_values::reading::Reading;
 use sensorctl_values::spelling::{check_label, written};
 use sensorctl_values::time::Wall;
@@ -429,7 +429,7 @@ impl Rules {
     /// Whether a channel is excluded from fusion.
     pub fn excludes(&self, channel: &Channel) -> bool {
         let name = self.name_of(channel);
-        self.exclude.iter().any(|glob| glob.matches_with(&name, OPTIONS))
+        self.exclude.iter().any(|glob| glob.matches(&name))
     }
 
     /// The group rules that name a sensor, each with the name of the group that it makes.
@@ -667,7 +667,7 @@ fn impossible(pattern: &str) -> Option<char> {
 }
 
 fn fits(globs: &[Glob], text: &str) -> bool {
-    globs.iter().any(|glob| glob.matches_with(text, OPTIONS))
+    globs.iter().any(|glob| glob.matches(text))
 }
 
 /// Why the patterns of a group rule are refused. The message follows the rule's name.

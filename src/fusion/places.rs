@@ -5,8 +5,6 @@
 
 use std::borrow::Cow;
 
-use glob::Pattern as Glob;
-
 use crate::calibration::Record;
 use crate::compat;
 pub use crate::group_key::{GLOBAL, GroupKey, measures};
@@ -16,7 +14,7 @@ use crate::partial::{Member, Sensor};
 use crate::units::Conversion;
 use crate::{synonyms, units};
 use sensorctl_values::id::{Channel, NodeId, RegionId};
-use sensorctl_values::pattern::{LOAD_PREFIX, OPTIONS};
+use sensorctl_values::pattern::{Glob, LOAD_PREFIX};
 use sensorctl_values::reading::{Quality, Reading};
 use sensorctl_values::spelling::written;
 
@@ -109,7 +107,7 @@ pub fn is_meant(wanted: &str, quantity: &str) -> bool {
     let wanted = &*written(wanted);
     let quantity = &*written(quantity);
     let last = quantity.rsplit('/').next().unwrap_or_default();
-    let glob = || Glob::new(wanted).is_ok_and(|glob| glob.matches_with(quantity, OPTIONS));
+    let glob = || Glob::new(wanted).is_ok_and(|glob| glob.matches(quantity));
     quantity == wanted
         || last == wanted
         || synonyms::are_synonyms(wanted, quantity)

@@ -1,5 +1,10 @@
 //! Patterns with placeholders: `{room}/**/temp` matches the channels of every room, and makes a group of each.
 
+use std::collections::BTreeMap;
+
+/// Matching names that occur twice is NP-complete, so such a template does not match if it needs more steps than this.
+const REPEATED_STEPS_MAX: usize = 20_000;
+
 /// A glob in which `{name}` stands for one part of a path, or for a piece of it.
 ///
 /// `*` stands for anything within one part, `?` for one letter, and `**` for any number of parts.
@@ -8,6 +13,8 @@ pub(crate) struct Template {
     tokens: Vec<Token>,
     /// The names in braces, in order, each once.
     names: Vec<String>,
+    /// The indices of the names that occur more than once.
+    repeated: Vec<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -58,6 +65,7 @@ impl Template {
     fn read(text: &str) -> Result<Self, TemplateError> {
         let mut tokens = Vec::new();
         let mut names = Vec::new();
+        let mut repeated = Vec::new();
         let mut rest = text;
         while let Some(letter) = rest.chars().next() {
             let begins_part = rest.len() == text.len() || text[..text.len() - rest.len()].ends_with('/');
@@ -85,13 +93,15 @@ impl Template {
                     let at = names.iter().position(|known| known == name).unwrap_or(names.len());
                     if at == names.len() {
                         names.push(name.to_owned());
+                    } else if !repeated.contains(&at) {
+                        repeated.push(at);
                     }
                     Token::Name(at)
                 }
                 letter => Token::Literal(letter),
             });
         }
-        Ok(Self { tokens, names })
+        Ok(Self { tokens, names, repeated })
     }
 
     /// The names in braces, in order, each once.
@@ -102,8 +112,9 @@ impl Template {
     /// The placeholders' values in `text`, in order; `None` if it does not match. Earlier placeholders take the
     /// shortest match.
     pub(crate) fn fit<'a>(&self, text: &'a str) -> Option<Vec<&'a str>> {
-        let mut found = vec![None; self.names.len()];
-        fit(&self.tokens, text, &mut found).then(|| found.into_iter().flatten().collect())
+        let found = vec![None; self.names.len()];
+        let mut search = Search { repeated: &self.repeated, found, failed: BTreeMap::new(), steps: 0 };
+        search.fit(&self.tokens, text).then(|| search.found.into_iter().flatten().collect())
     }
 
     /// The value of one placeholder in `text`; `None` if it does not match, or has no such placeholder.
@@ -125,36 +136,65 @@ impl Template {
     }
 }
 
-fn fit<'a>(tokens: &[Token], text: &'a str, found: &mut Vec<Option<&'a str>>) -> bool {
-    let Some((token, tokens)) = tokens.split_first() else { return text.is_empty() };
-    // All possible end offsets of the token's match within this path component.
-    let ends = |from: usize| {
-        let part = text.find('/').unwrap_or(text.len());
-        (from..=part).filter(|at| text.is_char_boundary(*at))
-    };
-    match token {
-        Token::Literal(letter) => text.strip_prefix(*letter).is_some_and(|rest| fit(tokens, rest, found)),
-        Token::AnyChar => {
-            let letter = text.chars().next().filter(|letter| *letter != '/');
-            letter.is_some_and(|letter| fit(tokens, &text[letter.len_utf8()..], found))
+/// A backtracking match that does not repeat what has failed.
+struct Search<'t, 'a> {
+    repeated: &'t [usize],
+    found: Vec<Option<&'a str>>,
+    /// The length of the longest text on which each wildcard has failed. It also fails on the shorter ones within its reach.
+    failed: BTreeMap<Attempt<'a>, usize>,
+    steps: usize,
+}
+
+/// A wildcard by the number of tokens after it, the length of the text beyond its reach, and the values of repeated names.
+type Attempt<'a> = (usize, usize, Vec<Option<&'a str>>);
+
+impl<'a> Search<'_, 'a> {
+    fn fit(&mut self, mut tokens: &[Token], text: &'a str) -> bool {
+        self.steps += self.repeated.len();
+        if self.steps > REPEATED_STEPS_MAX {
+            return false;
         }
-        Token::Star => ends(0).any(|end| fit(tokens, &text[end..], found)),
-        Token::DoubleStar if tokens.is_empty() => !text.is_empty(),
-        Token::DoubleStar => {
-            let begins = std::iter::once(0).chain(text.match_indices('/').map(|(at, _)| at + 1));
-            begins.into_iter().any(|begin| fit(tokens, &text[begin..], found))
+        while let [Token::DoubleStar, Token::DoubleStar, ..] = tokens {
+            tokens = &tokens[1..];
         }
-        Token::Name(at) => match found[*at] {
-            Some(value) => text.strip_prefix(value).is_some_and(|rest| fit(tokens, rest, found)),
-            None => ends(1).any(|end| {
-                found[*at] = Some(&text[..end]);
-                let fits = fit(tokens, &text[end..], found);
-                if !fits {
-                    found[*at] = None;
-                }
-                fits
-            }),
-        },
+        let Some((token, tokens)) = tokens.split_first() else { return text.is_empty() };
+        let rest = match token {
+            Token::Literal(letter) => text.strip_prefix(*letter),
+            Token::AnyChar => text.strip_prefix(|letter| letter != '/'),
+            Token::DoubleStar if tokens.is_empty() => return !text.is_empty(),
+            Token::Name(at) if self.found[*at].is_some() => self.found[*at].and_then(|value| text.strip_prefix(value)),
+            Token::Star | Token::DoubleStar | Token::Name(_) => return self.fit_wildcard(token, tokens, text),
+        };
+        rest.is_some_and(|rest| self.fit(tokens, rest))
+    }
+
+    /// Tries each length of a wildcard's match, the shortest first.
+    fn fit_wildcard(&mut self, wildcard: &Token, tokens: &[Token], text: &'a str) -> bool {
+        let takes_parts = *wildcard == Token::DoubleStar;
+        let reach = if takes_parts { text.len() } else { text.find('/').unwrap_or(text.len()) };
+        let attempt = (tokens.len(), text.len() - reach, self.repeated.iter().map(|at| self.found[*at]).collect());
+        if self.failed.get(&attempt).is_some_and(|longest| text.len() <= *longest) {
+            return false;
+        }
+        let name = if let Token::Name(at) = wildcard { Some(*at) } else { None };
+        let is_end =
+            |end: &usize| text.is_char_boundary(*end) && (!takes_parts || *end == 0 || text[..*end].ends_with('/'));
+        for end in (usize::from(name.is_some())..=reach).filter(is_end) {
+            if let Some(at) = name {
+                self.found[at] = Some(&text[..end]);
+            }
+            if self.fit(tokens, &text[end..]) {
+                return true;
+            }
+        }
+        if let Some(at) = name {
+            self.found[at] = None;
+        }
+        // A repeated name gets other values from a shorter text.
+        if name.is_none_or(|at| !self.repeated.contains(&at)) {
+            self.failed.insert(attempt, text.len());
+        }
+        false
     }
 }
 
@@ -195,5 +235,21 @@ mod tests {
         let name = Template::parse("climate of {room}, floor {floor}").unwrap().unwrap();
         assert_eq!(name.names(), ["room", "floor"]);
         assert_eq!(name.fill(|name| name.to_uppercase()), "climate of ROOM, floor FLOOR");
+    }
+
+    #[test]
+    fn templates_with_many_wildcards_are_accepted_and_decided() {
+        let names: String = (0..20).map(|number| format!("{{n{number}}}")).collect();
+        let (part, path) = ("a".repeat(190), "a/".repeat(95));
+        assert_eq!(fit(&format!("{names}b"), &part), None);
+        assert_eq!(fit(&format!("{names}b"), &format!("{part}b")).unwrap()[19].len(), 171);
+        assert_eq!(fit(&format!("{names}{names}b"), &part), None);
+        assert_eq!(fit(&format!("{}{{room}}b", "**/*/".repeat(20)), &path), None);
+        assert_eq!(fit(&format!("{}{{room}}", "**/".repeat(100_000)), "a/b"), Some(vec!["b"]));
+    }
+
+    #[test]
+    fn a_failure_with_one_value_of_a_repeated_name_does_not_rule_out_another() {
+        assert_eq!(fit("*{room}*/*{room}-t", "big-lobby-1/the_lobby-t"), Some(vec!["lobby"]));
     }
 }

@@ -1,9 +1,14 @@
 //! Patterns that name readings: `[[REGION/]NODE:]CHANNEL`, each part a glob.
 
-use glob::{MatchOptions, Pattern as Glob, PatternError as GlobError};
+mod path_glob;
+
+use glob::{MatchOptions, PatternError as GlobError};
 use smol_str::SmolStr;
 
 use crate::spelling::written;
+
+#[doc(hidden)]
+pub use path_glob::Glob;
 
 /// A pattern. `*` stands for anything within one part of a channel, `**` for any number of parts.
 #[derive(Clone, Debug)]
@@ -42,7 +47,7 @@ impl Part {
         match self {
             Self::All => true,
             Self::Name(own) => own == name,
-            Self::Glob(glob) => glob.matches_with(name, OPTIONS),
+            Self::Glob(glob) => glob.matches(name),
         }
     }
 }
@@ -184,7 +189,7 @@ mod tests {
     fn a_part_matches_what_its_glob_does() {
         let texts = ["**", "*", "a", "A", "a/b", "a/", "/a", "a//b", ".a", "a]", "[a]", "?", "a!", "ü", "@node"];
         for (pattern, name) in texts.iter().flat_map(|pattern| texts.map(|name| (pattern, name))) {
-            let expected = Glob::new(pattern).unwrap().matches_with(name, OPTIONS);
+            let expected = glob::Pattern::new(pattern).unwrap().matches_with(name, OPTIONS);
             assert_eq!(Part::new(pattern).unwrap().matches(name), expected, "{pattern} and {name}");
         }
     }

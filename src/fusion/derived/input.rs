@@ -2,14 +2,12 @@
 
 use std::borrow::Cow;
 
-use glob::Pattern as Glob;
-
 use crate::derived::DerivedError;
 use crate::edition::Edition;
 use crate::group_key::GroupKey;
 use crate::synonyms::are_synonyms;
 use crate::template::Template;
-use sensorctl_values::pattern::OPTIONS;
+use sensorctl_values::pattern::Glob;
 use sensorctl_values::spelling::written;
 
 /// `CHANNEL`, or `GROUP:QUANTITY`.
@@ -97,7 +95,7 @@ impl Part {
 
     fn matches(&self, text: &str) -> bool {
         match self {
-            Self::Glob(glob) => glob.matches_with(text, OPTIONS),
+            Self::Glob(glob) => glob.matches(text),
             Self::Template(template) => template.fit(text).is_some(),
         }
     }

@@ -1,11 +1,9 @@
 //! Which of the channels that a group's patterns match are its members.
 
-use glob::Pattern as Glob;
-
 use crate::params::GroupRule;
 use crate::synonyms::are_synonyms;
 use crate::template::Template;
-use sensorctl_values::pattern::OPTIONS;
+use sensorctl_values::pattern::Glob;
 
 impl GroupRule {
     /// Whether a channel that matches the patterns is a member. `stated` is the quantity in its reading.
@@ -29,7 +27,7 @@ impl GroupRule {
         let mut naming = self.channels.iter().filter(|pattern| last_part(pattern) == last_part(channel));
         naming.any(|pattern| match Template::parse(pattern) {
             Some(template) => template.is_ok_and(|template| template.fit(channel).is_some()),
-            None => Glob::new(pattern).is_ok_and(|glob| glob.matches_with(channel, OPTIONS)),
+            None => Glob::new(pattern).is_ok_and(|glob| glob.matches(channel)),
         })
     }
 }

@@ -4,14 +4,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use glob::Pattern as Glob;
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::About;
 use crate::fusion::groups::is_meant;
 use crate::fusion::params::Rules;
 use crate::id::RegionId;
-use crate::pattern::{OPTIONS, Pattern};
+use crate::pattern::{Glob, Pattern};
 use crate::spelling::written;
 use crate::state::entry::Key;
 
@@ -190,7 +189,7 @@ impl Names {
     }
 
     pub(super) fn matches(&self, name: &str) -> bool {
-        self.one.as_deref().map_or_else(|| self.glob.matches_with(name, OPTIONS), |one| one == name)
+        self.one.as_deref().map_or_else(|| self.glob.matches(name), |one| one == name)
     }
 }
 
