@@ -44,6 +44,7 @@ use sensorctl_core::reading::{Quality, Reading};
 pub type Readings = Vec<(Channel, Reading)>;
 
 /// The inverse of [`Quality::as_str`].
-pub(crate) fn parse_quality(word: &str) -> Option<Quality> {
+#[doc(hidden)]
+pub fn parse_quality(word: &str) -> Option<Quality> {
     [Quality::Good, Quality::Uncertain, Quality::Bad].into_iter().find(|quality| quality.as_str() == word)
 }

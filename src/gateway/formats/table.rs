@@ -90,7 +90,7 @@ impl Cells<'_> {
 
     /// Whether no cell has a text.
     pub fn is_empty(&self) -> bool {
-        self.record.iter().all(|cell| cell.trim_ascii().is_empty())
+        self.record.iter().all(|cell| text(cell).is_empty())
     }
 
     /// A cell that holds a number, with a point before the decimals.
@@ -435,11 +435,12 @@ fn texts(record: &ByteRecord) -> Vec<String> {
     record.iter().map(|field| text(field).into_owned()).collect()
 }
 
-/// A field's text without the blanks around it. Fields of a fixed width may end with zero bytes.
+/// A field's text without the blanks and control bytes around it: loggers pad with zero bytes, or with Ctrl-Z.
 fn text(field: &[u8]) -> Cow<'_, str> {
-    let field = field.trim_ascii();
-    let end = field.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    match decoded(&field[..end]) {
+    let is_text = |byte: &u8| *byte != b' ' && !byte.is_ascii_control();
+    let start = field.iter().position(is_text).unwrap_or(0);
+    let end = field.iter().rposition(is_text).map_or(0, |last| last + 1);
+    match decoded(&field[start..end]) {
         Cow::Borrowed(text) => composed(text.trim()),
         Cow::Owned(text) => text.trim().to_owned().into(),
     }

@@ -110,6 +110,8 @@ impl Plan {
                     }
                     planned.readings += 1;
                     planned.steps.add(row);
+                    planned.declared.interval_s = planned.declared.interval_s.max(row.reading.interval_s);
+                    planned.declared.kind = row.reading.kind.or(planned.declared.kind);
                     if let Some(value) = row.reading.value {
                         planned.min = Some(planned.min.map_or(value, |min| min.min(value)));
                         planned.max = Some(planned.max.map_or(value, |max| max.max(value)));
@@ -123,7 +125,10 @@ impl Plan {
         source.conflicts.extend(found);
         let with_name = |(channel, planned): (Channel, Planned)| {
             let column = source.origin(&channel);
-            let declared = Declared { interval_s: planned.steps.interval_s(), kind: None };
+            let mut declared = planned.declared;
+            if !source.states_intervals() {
+                declared.interval_s = planned.steps.interval_s();
+            }
             Planned { column, channel: channel.to_string(), declared, ..planned }
         };
         channels.sort_by(|a, b| a.0.cmp(&b.0));

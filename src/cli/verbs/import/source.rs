@@ -81,6 +81,11 @@ impl Source {
         self.logger.assumed_zone()
     }
 
+    /// Whether the rows have their sensors' intervals.
+    pub(super) fn states_intervals(&self) -> bool {
+        self.logger.states_intervals()
+    }
+
     /// The input that maps to no channel.
     pub(super) fn left_out(&self) -> Vec<LeftOut> {
         self.logger.left_out()

@@ -21,6 +21,9 @@ pub(super) struct Export {
     note: usize,
     /// Filled in rows that sum up readings.
     count: Option<usize>,
+    /// What summaries depend on. Exports of older versions lack both.
+    pub interval: Option<usize>,
+    kind: Option<usize>,
 }
 
 /// Why a row of an export is not a reading.
@@ -37,6 +40,10 @@ pub(super) enum ExportError {
     UnknownQuality { word: String },
     #[error("a reading without a value must be of quality bad")]
     NoValue,
+    #[error("{text:?} is not an interval; write a number of seconds")]
+    Interval { text: String },
+    #[error("kind {word:?} is not one of amount, counter, sum")]
+    UnknownKind { word: String },
 }
 
 impl Export {
@@ -53,6 +60,8 @@ impl Export {
             quality: column("quality")?,
             note: column("note")?,
             count: column("count"),
+            interval: column("interval_s"),
+            kind: column("kind"),
         })
     }
 
@@ -83,7 +92,16 @@ impl Export {
         }
         let unit = text(cells.verbatim(self.unit).trim());
         let note = text(&cells.verbatim(self.note));
-        Ok(Reading { value, unit, sigma, quality, note, ..Reading::new(0.0, Wall::from_millis(0)) })
+        let seconds = |column| match number(column)? {
+            Some(seconds) if seconds < 0.0 => Err(ExportError::Interval { text: cells.text(column).into_owned() }),
+            seconds => Ok(seconds.map(|seconds| seconds.ceil() as u32)),
+        };
+        let interval_s = self.interval.map_or(Ok(None), seconds)?;
+        let kind = self.kind.and_then(|column| text(&cells.text(column))).map(|word| {
+            serde_json::from_value(word.to_lowercase().into()).map_err(|_| ExportError::UnknownKind { word })
+        });
+        let kind = kind.transpose()?;
+        Ok(Reading { value, unit, sigma, quality, note, interval_s, kind, ..Reading::new(0.0, Wall::from_millis(0)) })
     }
 }
 

@@ -2,6 +2,10 @@
 //!
 //! A header may take several rows, or be missing. What each name means is left to [`columns`].
 
+use std::collections::BTreeSet;
+
+use jiff::tz::Offset;
+
 use crate::formats::columns::{self, Columns, Key, Value};
 use crate::formats::logger::Options;
 use crate::formats::logger::cell::{self, Content, DecimalMarks};
@@ -13,6 +17,8 @@ use crate::formats::times::{self, Order};
 const RECORDING: [&str; 4] = ["timestamp", "node", "sensor", "value"];
 /// Columns that are no part of a channel's name unless the user says so, and that tell sensors apart if they vary.
 const IDENTIFIERS: &[&str] = &["topic", "statistic id", "register", "obis", "serial", "serial number", "mac"];
+/// The column with the offset of all times, in a table above the header.
+pub(super) const UTC_OFFSET: &str = "utc_offset_seconds";
 /// Column types that SMA exports list in a header row between the column names and their units.
 const SMA_TYPES: &[&str] = &["", "Counter", "Analog", "Status"];
 /// Numbers below this, the year 2001 in Unix seconds, count as times only if their header says so.
@@ -49,6 +55,17 @@ pub(super) struct Header {
 pub(super) fn locate(rows: &[Vec<String>], options: &Options, detects_own_formats: bool) -> Option<Located<Header>> {
     let head = Head { rows, options, detects_own_formats };
     head.by_names().or_else(|| head.by_dates())
+}
+
+impl Header {
+    /// The UTC offsets in a table above the header, as Open-Meteo writes one for each location. Its times keep that
+    /// offset all year, whatever zone it names beside it.
+    pub(super) fn stated_offsets(&self) -> BTreeSet<Offset> {
+        let mut rows = self.above.iter();
+        let Some(column) = rows.find_map(|row| columns::position(row, UTC_OFFSET)) else { return BTreeSet::new() };
+        let rows = rows.filter(|row| !row.is_empty());
+        rows.map_while(|row| Offset::from_seconds(row.get(column)?.parse().ok()?).ok()).collect()
+    }
 }
 
 /// A row without the empty cells at its end.
@@ -170,7 +187,7 @@ impl Head<'_> {
         };
         if let Some(at) = at {
             for value in columns.values.iter_mut().filter(|value| value.unit.is_none()) {
-                value.unit = self.unit(at, first, value);
+                value.unit = self.unit(at, first, value).or_else(|| spelled_unit(&value.header));
             }
         }
         let is_identifier = |i: &usize| match kind {
@@ -214,7 +231,7 @@ impl Head<'_> {
         if settings.zone.is_some() || settings.order.is_some() || year.parse::<u16>().is_err() {
             return None;
         }
-        columns.offset = Some(jiff::tz::Offset::UTC);
+        columns.offset = Some(Offset::UTC);
         columns.unit = columns::position(names, "unit");
         columns.quality = columns::position(names, "quality")
             .filter(|i| sample.get(*i).is_some_and(|cell| columns::quality(cell).is_some()));
@@ -262,6 +279,12 @@ impl Head<'_> {
             columns::unit(settings.find(|(name, _)| name.trim() == value.header)?.1)
         })
     }
+}
+
+/// The unit that a name ends with, as `Temperature_Fahrenheit` does. It stays a part of the channel's name.
+fn spelled_unit(name: &str) -> Option<String> {
+    let words = columns::words(name);
+    columns::unit(["celsius", "fahrenheit", "kelvin", "percent"].into_iter().find(|unit| words.ends_with(unit))?)
 }
 
 /// Whether a row has a date and a value.

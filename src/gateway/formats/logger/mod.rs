@@ -162,6 +162,12 @@ impl Logger {
         is_assumed.then(|| self.zone.iana_name().unwrap_or("UTC").to_owned())
     }
 
+    /// Whether the table is an export that has the interval of each reading, so that none is to be inferred.
+    #[doc(hidden)]
+    pub fn states_intervals(&self) -> bool {
+        matches!(self.header.kind, Kind::Export(export) if export.interval.is_some())
+    }
+
     /// The columns and sensors that are not imported.
     pub fn left_out(&self) -> Vec<LeftOut> {
         let left = |name: String, why: &str| LeftOut { name, why: why.to_owned() };
@@ -258,11 +264,13 @@ impl Logger {
             requested => format!("no row names the column {}", requested.join(" and ")),
         };
         let locate = |rows: &[Vec<String>]| header::locate(rows, &options, detects_own_formats);
-        let (table, header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
+        let (table, mut header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
         if let Some(name) = options.sensor_columns.iter().find(|name| columns::position(&header.names, name).is_none())
         {
             return Err(LoggerError::UnknownColumn { name: name.to_owned(), known: header.names.join(", ") });
         }
+        let offsets = header.stated_offsets();
+        header.columns.offset = header.columns.offset.or(offsets.first().copied());
         let zone = options.settings.zone.clone().or(header.columns.offset.map(TimeZone::fixed));
         let mut logger = Self {
             table,
@@ -283,10 +291,12 @@ impl Logger {
         };
         logger.learn()?;
         logger.survey()?;
-        let mut names = logger.header.columns.times.iter().filter_map(|column| logger.header.names.get(*column));
+        let mut names =
+            logger.header.columns.times.iter().filter_map(|column| Some(&**logger.header.names.get(*column)?));
+        let several = (offsets.len() > 1).then_some(header::UTC_OFFSET);
         if logger.is_local
             && logger.settings.zone.is_none()
-            && let Some(name) = names.find(|name| times::has_unclear_zone(name))
+            && let Some(name) = names.find(|name| times::has_unclear_zone(name)).or(several)
         {
             return Err(LoggerError::AmbiguousZone { name: name.to_owned() });
         }

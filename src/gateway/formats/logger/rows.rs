@@ -19,7 +19,7 @@ pub(super) const CHANNELS_MAX: usize = 10_000;
 /// State shared by the rows with the same identifying names.
 pub(super) struct Device {
     passes: Passes,
-    /// The first row's values in the columns that must not vary.
+    /// The first values in the columns that must not vary.
     identifiers: Vec<String>,
     /// One for each column of values.
     pub series: Vec<Series>,
@@ -194,14 +194,17 @@ impl Logger {
             self.spellings.value_at(previous).next = spelling;
         }
         let device = &mut self.devices[self.spellings.value_at(spelling).device];
-        for (column, first) in self.header.identifiers.iter().zip(&device.identifiers) {
+        for (column, first) in self.header.identifiers.iter().zip(&mut device.identifiers) {
             let name = &self.header.names[*column];
             let here = cells.text(*column);
-            if here != *first {
+            // Some loggers write their serial number in one row only.
+            if first.is_empty() {
+                *first = here.into_owned();
+            } else if !here.is_empty() && here != *first {
                 return Err(RowError::MixedSensors {
                     name: name.to_owned(),
                     here: here.into_owned(),
-                    first: first.to_owned(),
+                    first: first.clone(),
                 });
             }
         }

@@ -271,3 +271,38 @@ fn compass_points_further_flux_tables_and_fridge_tags_are_read() {
         Min T: -0.5, TS Min T: 05:10\r\n  Max T: +9.5, TS Max T: 16:20\r\n  Avrg T: +4.5\r\n";
     assert_eq!(all_of(report), ["Min_T 01 05:10 -0.5°C", "Max_T 01 16:20 9.5°C", "Avrg_T 01 12:00 4.5°C"]);
 }
+
+#[test]
+fn a_serial_number_in_one_row_is_one_sensor_and_a_second_number_is_another() {
+    let table = "Time,T (°C),Serial Number\n2024-03-04 12:00,1,0100\n2024-03-04 12:05,2\n2024-03-04 12:10,3,";
+    let rows = render(&parse_table(table, berlin()).unwrap());
+    assert_eq!(rows, ["T 04 11:00 1°C", "T 04 11:05 2°C", "T 04 11:10 3°C"]);
+    assert!(parse_table(&format!("{table}0200"), berlin()).is_err_and(|why| why.contains("--sensor-column")));
+}
+
+#[test]
+fn control_bytes_are_ignored_around_a_cell_and_not_within_it() {
+    let table = "time,gas\n2024-03-04 12:00,1.5\x1a\x1a\n\x1a2024-03-04 12:05,2\n2024-03-04 12:10,3\x1a4\n\x1a";
+    let parsed = parse_table(table, berlin()).unwrap();
+    assert_eq!(render(&parsed), ["gas 04 11:00 1.5", "gas 04 11:05 2"]);
+    assert_eq!(parsed.refused.len(), 1);
+}
+
+#[test]
+fn a_unit_that_is_spelled_out_counts_and_a_single_letter_does_not() {
+    let parsed = parse_table("time,Temperature_Fahrenheit,Probe_F\n2024-03-04 12:00,40,1\n", berlin()).unwrap();
+    assert_eq!(render(&parsed), ["Temperature_Fahrenheit 04 11:00 40°F", "Probe_F 04 11:00 1"]);
+}
+
+#[test]
+fn an_offset_above_the_header_holds_all_year_unless_the_user_names_a_zone() {
+    let read = |locations: &str, settings| {
+        let table =
+            format!("latitude,longitude,utc_offset_seconds,timezone\n{locations}\n\ntime,t (°C)\n2024-01-04T12:00,1\n");
+        parse_table(&table, settings).map(|parsed| render(&parsed))
+    };
+    let summer = "52.5,13.4,7200,Europe/Berlin";
+    assert_eq!(read(summer, Settings::default()).unwrap(), ["t 04 10:00 1°C"]);
+    assert_eq!(read(summer, berlin()).unwrap(), ["t 04 11:00 1°C"]);
+    assert!(read(&format!("{summer}\n5.6,0.2,0,GMT"), Settings::default()).unwrap_err().contains("--timezone"));
+}
