@@ -48,13 +48,21 @@ fn read(path: &Path) -> Result<String, ConfigError> {
 
 /// Whether a file has rules, and none of the other sections of a gateway's file.
 pub fn is_rules_file(path: &Path) -> bool {
-    let table = read(path).ok().and_then(|text| text.parse::<toml::Table>().ok()).unwrap_or_default();
+    let text = read(path).unwrap_or_default();
+    if count_alarms(&text) > ALARMS_MAX {
+        return true;
+    }
+    let table = text.parse::<toml::Table>().unwrap_or_default();
     !table.is_empty() && table.keys().all(|key| key == ALARM || key == "fusion")
 }
 
 /// Checks a text of rules, which messages call `file`.
 pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     check_size(text.len(), file)?;
+    let alarms = count_alarms(text);
+    if alarms > ALARMS_MAX {
+        return Err(ConfigError::new(format!("{file}: {ALARM} {}", too_many(alarms))));
+    }
     let settings = SettingsFile::of_text(text, file);
     let (mut written, mut f) = settings.table()?;
     let scopes = take_regions(&mut written, &mut f);
@@ -70,6 +78,16 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     // The inputs of a derived value are not checked: they may be groups in the gateways' files.
     fusion::warn(&raw.fusion, &rules, &mut f);
     Ok(RulesFile { tables, doubts: f.finish()?, complete_at: saved::complete_at(text) })
+}
+
+/// Counts the `[[alarm]]` headers without parsing, which takes 80 times the size of the text in memory.
+fn count_alarms(text: &str) -> usize {
+    let headers = text.lines().filter_map(|line| line.trim_start().strip_prefix("[[")?.split_once("]]"));
+    headers.filter(|(name, _)| name.trim().trim_matches(['"', '\'']) == ALARM).count()
+}
+
+fn too_many(alarms: usize) -> String {
+    format!("appears {alarms} times; at most {ALARMS_MAX} are allowed; combine similar rules with `*`")
 }
 
 fn check_size(bytes: usize, file: &str) -> Result<(), ConfigError> {
@@ -142,7 +160,7 @@ fn tables(raw: &RawNode, mut scopes: Scopes) -> Vec<Table> {
 
 fn check_alarms(raw: &RawNode, tables: &[Table], f: &mut Findings<'_>) {
     if raw.alarm.len() > ALARMS_MAX {
-        return f.add(&[ALARM], format!("appears {} times; at most {ALARMS_MAX} are allowed", raw.alarm.len()));
+        return f.add(&[ALARM], too_many(raw.alarm.len()));
     }
     let tables: Vec<&Table> = tables.iter().filter(|table| table.kind == ALARM).collect();
     let by_name = ByName::new(tables.iter().copied());
@@ -326,5 +344,12 @@ above = 41.0
             let message = parse(&text, "rules.toml").unwrap_err().to_string();
             assert!(message.starts_with(location) && message.contains(why), "{message}");
         }
+    }
+
+    #[test]
+    fn too_many_alarms_are_refused_before_the_text_is_parsed() {
+        let why = |count| parse(&format!("{}no TOML", "[[ alarm ]] # x\n".repeat(count)), "f").unwrap_err().to_string();
+        assert!(why(ALARMS_MAX + 1).contains("appears 10001 times"));
+        assert!(!why(ALARMS_MAX).contains("at most"));
     }
 }
