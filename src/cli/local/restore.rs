@@ -16,9 +16,6 @@ use sensorctl_runtime::history::{self, History};
 use sensorctl_runtime::storage::Depth;
 use sensorctl_shell::config::NodeConfig;
 
-/// Upper estimate of the bytes that one block takes in the file of headers.
-const HEADER_BYTES: u64 = 1024;
-
 /// The history of one region in a backup.
 pub(crate) struct Part<'a> {
     pub file: &'a Path,
@@ -49,8 +46,11 @@ impl Part<'_> {
         let usage = history.usage();
         let (mut added, mut headers) = (0, 0);
         self.each_new(&history, &me, |item| {
-            added += payload_bytes(&item);
-            headers += if matches!(item, Keep::Block(_)) { HEADER_BYTES } else { 0 };
+            // As in a running gateway, readings count once they are sealed.
+            if let Keep::Block(block) = item {
+                added += block.payload.as_ref().map_or(0, |payload| payload.len() as u64);
+                headers += serde_json::to_vec(&block.header).map_or(0, |line| line.len() as u64);
+            }
             Ok(())
         })?;
         // Headers are never deleted, so they count against the limit only in part.
@@ -96,13 +96,5 @@ impl Part<'_> {
             visit(item)
         });
         read.map(drop).map_err(|why| CliError::failed(format!("the history is not restored: {why}")))
-    }
-}
-
-fn payload_bytes(item: &Keep) -> u64 {
-    match item {
-        Keep::Block(block) => block.payload.as_ref().map_or(0, |payload| payload.len() as u64),
-        Keep::Copy { pieces, .. } => pieces.iter().map(|segment| segment.samples.len() as u64).sum(),
-        _ => 0,
     }
 }
