@@ -202,16 +202,20 @@ impl Group {
 
     /// One pattern that covers all its channels.
     fn pattern(&self) -> String {
-        let channels = &self.rules.params().groups[0].channels;
-        let first = &channels[0];
-        if channels.len() == 1 && !first.contains('{') {
-            return first.clone();
-        }
-        let mut prefixes = first.rmatch_indices('/').map(|(end, _)| &first[..=end]);
-        let shared = prefixes
-            .find(|prefix| !prefix.contains(['{', '*', '[']) && channels.iter().all(|it| it.starts_with(prefix)));
-        format!("{}**", shared.unwrap_or_default())
+        covering_pattern(&self.rules.params().groups[0].channels)
     }
+}
+
+/// One pattern that covers all `channels` of a group.
+pub(crate) fn covering_pattern(channels: &[String]) -> String {
+    let first = &channels[0];
+    if channels.len() == 1 && !first.contains('{') {
+        return first.clone();
+    }
+    let mut prefixes = first.rmatch_indices('/').map(|(end, _)| &first[..=end]);
+    let shared =
+        prefixes.find(|prefix| !prefix.contains(['{', '*', '[']) && channels.iter().all(|it| it.starts_with(prefix)));
+    format!("{}**", shared.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -123,7 +123,7 @@ mod tests {
         assert_eq!(of::<RegionStatus>(REGION).join(","), REGION.to_owned() + added);
         assert_eq!(
             of::<EstimateRow>(ESTIMATE).join(","),
-            ESTIMATE.to_owned() + ",derived,marked,reference,shared_sigma"
+            ESTIMATE.to_owned() + ",derived,marked,reference,shared_sigma,unreachable"
         );
     }
 }

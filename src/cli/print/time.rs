@@ -6,7 +6,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
-use crate::print::output::print_note;
+use crate::print::output::{duration_ms, print_note};
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
 use sensorctl_shell::config::Span;
@@ -27,6 +27,11 @@ fn zone() -> &'static TimeZone {
 /// Formats a gateway's RFC 3339 timestamp as date and time.
 pub fn date_time(time: &str) -> String {
     format_time(time, zone(), "%Y-%m-%dT%H:%M:%S%.3f")
+}
+
+/// Like [`date_time`], to the second.
+pub(crate) fn second(time: &str) -> String {
+    format_time(time, zone(), "%Y-%m-%dT%H:%M:%S")
 }
 
 /// The time of day alone.
@@ -59,6 +64,15 @@ pub fn minute_at(ms: u64) -> String {
     };
     let format = if day(time) == day(Timestamp::now()) { "%H:%M" } else { "%Y-%m-%d %H:%M" };
     time.to_zoned(zone().clone()).strftime(format).to_string()
+}
+
+/// A duration in milliseconds to the second, for records: `3 h 45 min`.
+pub(crate) fn exact_duration(ms: u64) -> String {
+    let seconds = ms.saturating_add(500) / 1000;
+    let parts = [(seconds / 86_400, "d"), (seconds / 3600 % 24, "h"), (seconds / 60 % 60, "min"), (seconds % 60, "s")];
+    let parts: Vec<_> =
+        parts.iter().filter(|(count, _)| *count > 0).map(|(count, unit)| format!("{count} {unit}")).collect();
+    if ms < 1000 { duration_ms(ms) } else { parts.join(" ") }
 }
 
 /// An argument that is not a time. The message lists the accepted formats.
@@ -111,19 +125,19 @@ impl Since {
 
     /// Query parameters for spans of length `every`, aligned to the user's zone unless the time was given in UTC.
     pub fn spans(&self, every: &str) -> String {
+        self.local_spans(every).map_or_else(|| format!("&every={}", encode(every)), |local| local.query())
+    }
+
+    /// The spans in the user's zone, if they apply and differ from those in UTC.
+    pub(crate) fn local_spans(&self, every: &str) -> Option<Spans> {
         let name = zone().iana_name().map_or_else(|| zone().to_offset(self.time).to_string(), str::to_owned);
-        let local = Spans::parse(every, Some(&name));
-        let utc = Spans::parse(every, None);
+        let local = Spans::parse(every, Some(&name)).ok()?;
+        let utc = Spans::parse(every, None).ok()?;
         // Released gateways do not support time zones, so the zone is sent only if it changes the spans.
-        let differs = |(local, utc): (&Spans, &Spans)| {
-            let times =
-                [0, 183].map(|days| Wall::from_millis(self.time.as_millisecond().unsigned_abs() + days * 86_400_000));
-            times.into_iter().any(|time| local.around(time) != utc.around(time))
-        };
-        match local.as_ref().ok().zip(utc.as_ref().ok()).filter(|both| !self.is_utc && differs(*both)) {
-            Some((local, _)) => local.query(),
-            None => format!("&every={}", encode(every)),
-        }
+        let times =
+            [0, 183].map(|days| Wall::from_millis(self.time.as_millisecond().unsigned_abs() + days * 86_400_000));
+        let differs = times.into_iter().any(|time| local.around(time) != utc.around(time));
+        (differs && !self.is_utc).then_some(local)
     }
 }
 
@@ -231,5 +245,10 @@ mod tests {
         assert_eq!(date(0), "2026-01-09T15:29:00.500Z");
         assert_eq!(format_time("2026-01-09T15:29:00Z", &zone(9), "%H:%M:%S"), "00:29:00+09:00");
         assert_eq!(format_time("long ago", &zone(9), "%H:%M:%S"), "long ago");
+    }
+
+    #[test]
+    fn an_exact_duration_keeps_its_smaller_units() {
+        assert_eq!([13_500_000, 86_440_000, 20].map(exact_duration), ["3 h 45 min", "1 d 40 s", "20 ms"]);
     }
 }

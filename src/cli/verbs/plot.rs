@@ -24,15 +24,17 @@ use crate::values::seconds;
 use crate::verbs::fuse::history;
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::Subject;
-use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::get::history::PastArgs;
+use crate::verbs::get::view::View;
 use crate::verbs::selection::{self, Selection, suggestions};
 use crate::verbs::watch::{Events, WatchEvent};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{CheckpointRow, PastEstimate, ReadingRow};
+use sensorctl_shell::api::model::{CheckpointRow, HistoryPage, PastEstimate, ReadingRow};
 use sensorctl_shell::api::rfc3339;
+use sensorctl_shell::formats::parse_quality;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// More lines than this cannot be told apart.
@@ -68,16 +70,32 @@ pub struct PlotArgs {
 }
 
 /// One line of the chart.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Series {
     node: String,
     channel: String,
     unit: Option<String>,
     /// Unix milliseconds and value of each reading, in time order.
     points: Vec<(i64, f64)>,
-    /// The times at which its sensor had no good value; ascending.
-    #[serde(skip)]
-    breaks: Vec<i64>,
+    /// If the points are summaries: the length of their spans.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    every_ms: Option<u64>,
+    /// Unix milliseconds, and the lowest and the highest reading behind the mean of that time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    ranges: Vec<(i64, f64, f64)>,
+    /// The times at which its sensor had no usable value.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    breaks: BTreeSet<i64>,
+}
+
+/// A reading or a summary. Without a value it marks a gap.
+#[derive(Default)]
+struct Sample<'a> {
+    time: &'a str,
+    unit: Option<&'a str>,
+    value: Option<f64>,
+    range: Option<[f64; 2]>,
+    every_ms: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -144,15 +162,33 @@ async fn past(
 ) -> Result<Missing, CliError> {
     let until = args.past.until.unwrap_or_else(Timestamp::now);
     let each_ms = (until.as_millisecond() - since.as_millisecond()).max(0) / POINTS_MAX;
-    let every = args.past.every.clone().or_else(|| (each_ms > 1000).then(|| format!("{}s", each_ms / 1000)));
-    let mut pages = Pages::new(client, pattern, &PastArgs { every, ..args.past.clone() }, since).with_all_rows();
-    while let Some(page) = pages.next().await? {
-        for row in page.rows.iter().filter(|row| selection.includes(&row.region, &row.node, &row.channel)) {
-            let value = if row.count.is_some() || row.is_good() { row.value } else { None };
-            add_point(lines, &row.node, &row.channel, &row.unit, value, &row.time);
+    let every =
+        args.past.every.clone().or_else(|| (each_ms > 1000).then(|| format!("{}s", whole_units(each_ms / 1000))));
+    let mut view = View::new(client, selection, pattern, &PastArgs { every, ..args.past.clone() }, since);
+    while let Some(page) = view.next().await? {
+        let HistoryPage { rows, every_ms, .. } = page.into_plain();
+        for row in &rows {
+            let value = if row.is_usable() { row.value } else { None };
+            let sample = Sample { time: &row.time, unit: row.unit.as_deref(), value, range: row.range(), every_ms };
+            add_point(lines, &row.node, &row.channel, &sample);
         }
     }
-    Ok(pages.silent)
+    if args.past.begin.is_some() {
+        let (gaps, notes) = view.omissions().await;
+        notes.iter().for_each(|note| print_note(note));
+        for gap in &gaps {
+            let (node, channel) = gap.sensor.split_once(':').unwrap_or_default();
+            let times = [millis(&gap.from), millis(&gap.until).map(|end| end - 1)];
+            lines.entry((node.into(), channel.into())).and_modify(|line| line.breaks.extend(times.iter().flatten()));
+        }
+    }
+    Ok(view.pages.silent)
+}
+
+/// Rounds a long step up to whole minutes or hours, for which the history has stored summaries.
+fn whole_units(seconds: i64) -> u64 {
+    let seconds = seconds.unsigned_abs();
+    seconds.next_multiple_of([3600, 60].into_iter().find(|unit| seconds >= *unit).unwrap_or(1))
 }
 
 fn answered(silent: &[String]) -> Result<(), CliError> {
@@ -163,17 +199,26 @@ fn answered(silent: &[String]) -> Result<(), CliError> {
     }
 }
 
-/// Estimates since a time, each with a line above and one below.
+/// Estimates since a time, each with its sensors' range, a line above and one below.
 async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut Lines) -> Result<Missing, CliError> {
     let PastArgs { until, every, .. } = args.past.clone();
     let query = Subject { quantity: Some(args.pattern.clone()), group: None }.resolve(client).await?.query();
     let found = history::ask(client, &query, since, &BandArgs { since: None, until, every }).await?;
-    for PastEstimate { time, estimate } in &found.estimates {
-        let (Some(value), sigma) = (estimate.value, estimate.sigma.unwrap_or(0.0)) else { continue };
-        for (name, value) in [("", value), (" + 2 sigma", value + 2.0 * sigma), (" - 2 sigma", value - 2.0 * sigma)] {
-            let channel = format!("{}{name}", estimate.quantity);
-            add_point(lines, &estimate.group, &channel, &estimate.unit, Some(value), time);
+    for PastEstimate { time, estimate, sensors_min, sensors_max } in &found.estimates {
+        let range = sensors_min.zip(*sensors_max).map(Into::into);
+        for (name, sigmas, range) in [("", 0.0, range), (" + 2 sigma", 2.0, None), (" - 2 sigma", -2.0, None)] {
+            let value = estimate.value.map(|value| value + sigmas * estimate.sigma.unwrap_or(0.0));
+            let sample = Sample { time, unit: estimate.unit.as_deref(), value, range, every_ms: Some(found.every_ms) };
+            add_point(lines, &estimate.group, &format!("{}{name}", estimate.quantity), &sample);
         }
+    }
+    // Days and months differ in length, so only half a span more is a gap.
+    let longest = (found.every_ms + found.every_ms / 2) as i64;
+    for Series { points, breaks, .. } in lines.values_mut() {
+        let following = points.iter().skip(1).map(|(at, _)| *at).chain(millis(&found.until));
+        breaks.extend(
+            points.iter().zip(following).filter(|((at, _), next)| next - at > longest).map(|(_, next)| next - 1),
+        );
     }
     Ok(found.silent)
 }
@@ -267,42 +312,59 @@ async fn follow(
     }
 }
 
-/// Adds a reading to its line. One without a value marks a gap; a duplicate adds nothing.
+/// Adds a reading to its line. One without a usable value marks a gap; a duplicate adds nothing.
 fn add(lines: &mut Lines, row: &ReadingRow) {
-    add_point(lines, &row.node, &row.channel, &row.unit, row.value, &row.time);
+    let is_usable = parse_quality(&row.quality).is_some_and(|quality| quality.is_usable(row.note.as_deref()));
+    let value = if is_usable { row.value } else { None };
+    add_point(
+        lines,
+        &row.node,
+        &row.channel,
+        &Sample { time: &row.time, unit: row.unit.as_deref(), value, ..Sample::default() },
+    );
 }
 
-fn add_point(lines: &mut Lines, node: &str, channel: &str, unit: &Option<String>, value: Option<f64>, time: &str) {
-    let Ok(at) = time.parse::<Timestamp>().map(Timestamp::as_millisecond) else { return };
+fn add_point(lines: &mut Lines, node: &str, channel: &str, sample: &Sample<'_>) {
+    let &Sample { time, unit, value, range, every_ms } = sample;
+    let Some(at) = millis(time) else { return };
     let mut key = (node.to_owned(), channel.to_owned());
-    let Some(mut value) = value else { return lines.get_mut(&key).into_iter().for_each(|line| line.breaks.push(at)) };
-    if let Some(line) = lines.get(&key).filter(|line| line.unit != *unit) {
-        match line.unit.as_deref().and_then(|to| Conversion::between(Some(unit.as_deref()?), to).ok()) {
-            Some(conversion) => value = conversion.value(value),
+    if value.is_none() && range.is_none() {
+        return lines.get_mut(&key).into_iter().for_each(|line| line.breaks.extend([at]));
+    }
+    let mut conversion = None;
+    if let Some(line) = lines.get(&key).filter(|line| line.unit.as_deref() != unit) {
+        conversion = line.unit.as_deref().and_then(|to| Conversion::between(Some(unit?), to).ok());
+        if conversion.is_none() {
             // A different unit gets its own line, on another axis.
-            None => key.1 = format!("{channel} {unit:?}"),
+            key.1 = format!("{channel} {unit:?}");
         }
     }
+    let converted = |value| conversion.map_or(value, |conversion| conversion.value(value));
     let line = lines.entry(key).or_insert_with(|| Series {
         node: node.to_owned(),
         channel: channel.to_owned(),
-        unit: unit.clone(),
-        points: Vec::new(),
-        breaks: Vec::new(),
+        unit: unit.map(str::to_owned),
+        every_ms,
+        ..Series::default()
     });
     if line.points.last().is_none_or(|(last, _)| *last < at) {
-        line.points.push((at, value));
+        line.points.extend(value.map(|value| (at, converted(value))));
+        line.ranges.extend(range.map(|[min, max]| (at, converted(min), converted(max))));
     }
 }
 
-/// Splits a line at gaps: where its sensor had no good value, or an interval is much longer than its neighbours.
+fn millis(time: &str) -> Option<i64> {
+    time.parse().ok().map(Timestamp::as_millisecond)
+}
+
+/// Splits a line at gaps: where its sensor had no usable value, or an interval is much longer than its neighbours.
 fn parts(line: &Series) -> Vec<Vec<(f64, f64)>> {
     let distance = |to: usize| Some(line.points.get(to)?.0 - line.points.get(to.checked_sub(1)?)?.0);
     let mut parts: Vec<Vec<(f64, f64)>> = Vec::new();
     for (index, (at, value)) in line.points.iter().enumerate() {
         let typical = (index.saturating_sub(2)..=index + 2).filter(|other| *other != index).filter_map(distance).max();
         let is_gap = distance(index).is_none_or(|distance| {
-            let next_break = line.breaks.get(line.breaks.partition_point(|time| *time <= at - distance));
+            let next_break = line.breaks.range(at - distance + 1..).next();
             next_break.is_some_and(|time| time < at)
                 || typical.is_some_and(|typical| distance > (GAP * typical).max(GAP_MS_MIN))
         });
@@ -313,7 +375,7 @@ fn parts(line: &Series) -> Vec<Vec<(f64, f64)>> {
 }
 
 /// Columns of `-o csv`.
-const FIELDS: &[&str] = &["time", "node", "channel", "value", "unit"];
+const FIELDS: &[&str] = &["time", "node", "channel", "value", "unit", "min", "max"];
 
 /// One point of a line, as a row.
 #[derive(Serialize)]
@@ -323,16 +385,21 @@ struct Point<'a> {
     channel: &'a str,
     value: f64,
     unit: Option<&'a str>,
+    min: Option<f64>,
+    max: Option<f64>,
 }
 
 fn points(series: &[Series]) -> Vec<Point<'_>> {
     let mut points = Vec::new();
-    for Series { node, channel, unit, points: line, .. } in series {
+    for Series { node, channel, unit, points: line, ranges, .. } in series {
+        let range = |at: &i64| ranges.binary_search_by_key(at, |range| range.0).ok().map(|index| ranges[index]);
         points.extend(line.iter().map(|(at, value)| Point {
             time: rfc3339(Wall::from_millis(u64::try_from(*at).unwrap_or_default())),
             node,
             channel,
             value: *value,
+            min: range(at).map(|range| range.1),
+            max: range(at).map(|range| range.2),
             unit: unit.as_deref(),
         }));
     }
@@ -343,7 +410,7 @@ fn draw(lines: &Lines) -> Result<(), CliError> {
     let (width, height) = ratatui::crossterm::terminal::size().unwrap_or(SIZE);
     let listed: Vec<&Series> = lines.values().take(SERIES_MAX).collect();
     let charts = by_unit(&listed);
-    let height = height.saturating_sub(2 + listed.len() as u16) / charts.len().max(1) as u16;
+    let height = height.saturating_sub(3 + listed.len() as u16) / charts.len().max(1) as u16;
     let mut out = anstream::stdout().lock();
     for lines in &charts {
         let buffer = chart(lines, Rect::new(0, 0, width.clamp(40, 200), height.clamp(10, 40)));
@@ -351,6 +418,11 @@ fn draw(lines: &Lines) -> Result<(), CliError> {
         for (i, line) in lines.iter().enumerate() {
             writeln!(out, "{}──\x1b[0m {}", ansi(COLORS[i % COLORS.len()]), printable(&legend(line)))?;
         }
+    }
+    if let Some(step) = listed.iter().find_map(|line| line.every_ms) {
+        let has_ranges = listed.iter().any(|line| !line.ranges.is_empty());
+        let bars = if has_ranges { "; its grey bar goes from the lowest to the highest reading" } else { "" };
+        writeln!(out, "each point stands for {}{bars}", time::exact_duration(step))?;
     }
     if lines.len() > listed.len() {
         writeln!(out, "{} more lines are not shown: a narrower pattern shows them", lines.len() - listed.len())?;
@@ -370,24 +442,32 @@ fn by_unit<'a>(lines: &[&'a Series]) -> Vec<Vec<&'a Series>> {
     charts
 }
 
-/// Name of a line, with its last value.
+/// Name of a line, with its last value and the extremes behind its means.
 fn legend(line: &Series) -> String {
     let last = line.points.last().map(|(_, value)| value_text(*value, None)).unwrap_or_default();
-    format!("{}:{}  {last} {}", line.node, line.channel, line.unit.as_deref().unwrap_or_default())
+    let extremes = line.ranges.iter().map(|(_, min, max)| (*min, *max)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+    let describe = |(min, max)| format!("  (min {}, max {})", value_text(min, None), value_text(max, None));
+    let extremes = extremes.map(describe).unwrap_or_default();
+    format!("{}:{}  {last} {}{extremes}", line.node, line.channel, line.unit.as_deref().unwrap_or_default())
 }
 
 /// Draws lines with their axes; `area` is in cells.
 fn chart(lines: &[&Series], area: Rect) -> Buffer {
-    let points = || lines.iter().flat_map(|line| line.points.iter());
-    let (from, to) = bounds(points().map(|(at, _)| *at as f64), 0.0);
+    let ranges = lines.iter().flat_map(|line| &line.ranges);
+    let bars = ranges.map(|(at, min, max)| (Color::DarkGray, vec![(*at as f64, *min), (*at as f64, *max)]));
+    let colored = lines.iter().zip(COLORS.into_iter().cycle());
+    let curves = colored.flat_map(|(line, color)| parts(line).into_iter().map(move |points| (color, points)));
+    let strokes: Vec<_> = bars.chain(curves).collect();
+    let points = || strokes.iter().flat_map(|(_, points)| points);
+    // The axis also shows a gap at the end.
+    let ends = lines.iter().filter_map(|line| Some((*line.breaks.last()?).max(line.points.last()?.0) as f64));
+    let (from, to) = bounds(points().map(|(at, _)| *at).chain(ends), 0.0);
     let (low, high) = bounds(points().map(|(_, value)| *value), 0.05);
-    let scaled: Vec<_> = lines.iter().map(|line| parts(line)).collect();
-    let scaled = scaled.iter().enumerate().flat_map(|(i, parts)| parts.iter().map(move |points| (i, points)));
-    let datasets = scaled.map(|(i, points)| {
+    let datasets = strokes.iter().map(|(color, points)| {
         Dataset::default()
             .marker(Marker::Braille)
             .graph_type(GraphType::Line)
-            .style(Style::default().fg(COLORS[i % COLORS.len()]))
+            .style(Style::default().fg(*color))
             .data(points)
     });
     let times = time::axis_labels([from, (from + to) / 2.0, to].map(|at| at as i64));
@@ -489,11 +569,10 @@ mod tests {
     #[test]
     fn each_unit_has_an_axis_of_its_own() {
         let line = |channel: &str, unit: Option<&str>| Series {
-            breaks: Vec::new(),
             node: "gw-1".to_owned(),
             channel: channel.to_owned(),
             unit: unit.map(str::to_owned),
-            points: Vec::new(),
+            ..Series::default()
         };
         let lines = [line("a", Some("°C")), line("b", Some("%")), line("c", Some("°C")), line("d", None)];
         let charts = by_unit(&lines.iter().collect::<Vec<_>>());
@@ -519,14 +598,8 @@ mod tests {
             (50, Some(5.0), "W"),
         ];
         for (minute, value, unit) in samples {
-            add_point(
-                &mut lines,
-                "gw-1",
-                "power",
-                &Some(unit.to_owned()),
-                value,
-                &format!("2026-01-01T00:{minute:02}:00Z"),
-            );
+            let time = &format!("2026-01-01T00:{minute:02}:00Z");
+            add_point(&mut lines, "gw-1", "power", &Sample { time, unit: Some(unit), value, ..Sample::default() });
         }
         let values = |part: Vec<(f64, f64)>| part.into_iter().map(|(_, value)| value).collect::<Vec<_>>();
         let found: Vec<_> = lines.values().flat_map(parts).map(values).collect();

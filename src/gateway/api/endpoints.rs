@@ -8,6 +8,7 @@ use axum::http::Method;
 use serde_json::Value;
 
 use crate::api::alarms::AlarmList;
+use crate::api::backtest::{BacktestReport, BacktestRequest};
 use crate::api::baselines::Baselines;
 use crate::api::calibrations::{Calibrations, SensorRecords};
 use crate::api::corrections::{Corrected, Correction};
@@ -138,6 +139,8 @@ endpoints! {
     RULE_SET: GET "/v1/rules/sets/{hash}", READER => Raw;
     /// the pending and ringing alarms of all regions, and their notifications
     ALARMS: GET "/v1/alarms", READER => AlarmList as "sensorctl/alarms/v1";
+    /// when the alarms in use, or those of `{"text": TOML}`, would have rung between `since` and `until`; changes nothing
+    TRY_ALARMS: POST "/v1/alarms/try", READER, BacktestRequest => BacktestReport as "sensorctl/alarms-try/v1";
     /// the agreed rules as TOML (not with `brief=true`), their last changes, and the gateways that are behind
     RULES: GET "/v1/rules", READER => AgreedRules as "sensorctl/rules/v1";
     /// the alarms and groups in effect, agreed or from files, and the state of each receiver. `watches=true` adds what

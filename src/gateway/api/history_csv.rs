@@ -7,19 +7,19 @@ use jiff::tz::TimeZone;
 
 use crate::api::history_page::{PageRow, TimeTexts};
 
-/// The first line.
+/// The columns that readings and summaries share.
 pub const HEADER: &str = "time,node,region,channel,value,unit,sigma,quality,note,min,max,last,count\n";
 
-/// The first line, with further columns if the rows are summaries.
+/// The first line, with the further columns of readings or of summaries.
 #[doc(hidden)]
 pub fn header(has_summaries: bool) -> Vec<u8> {
-    let more = if has_summaries { ",summary,excluded,marked,coverage,local_time" } else { "" };
+    let more = if has_summaries { ",summary,excluded,marked,coverage,local_time" } else { ",interval_s,kind" };
     format!("{}{more}\n", HEADER.trim_end()).into_bytes()
 }
 
 /// Appends a line for each row, with the further columns of summaries if the zone of their spans is given.
 pub fn write(rows: &[PageRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
-    let mut csv = csv::Writer::from_writer(into);
+    let mut csv = csv::WriterBuilder::new().has_headers(false).from_writer(into);
     let mut digits = Vec::new();
     let mut times = TimeTexts::default();
     for PageRow { time, value, template: row } in rows {
@@ -40,8 +40,8 @@ pub fn write(rows: &[PageRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
             [Some(&*row.quality), row.note.as_deref()].into_iter().try_for_each(|it| text(&mut csv, it))?;
             [row.min, row.max, row.last].into_iter().try_for_each(|it| number(&mut csv, it))?;
             let count = |count: Option<u64>| count.map(|count| count.to_string()).unwrap_or_default();
-            let Some(zone) = zone else { return csv.write_record([count(row.count)]) };
             csv.write_field(count(row.count))?;
+            let Some(zone) = zone else { return csv.serialize((row.interval_s, row.kind_by_rule.or(row.kind))) };
             text(&mut csv, row.summary.as_deref())?;
             [row.excluded, row.marked].into_iter().try_for_each(|it| csv.write_field(count(it)))?;
             number(&mut csv, row.coverage)?;
@@ -80,7 +80,7 @@ mod tests {
         write(&[PageRow::new(Wall::default(), row)], None, &mut text);
         assert_eq!(
             String::from_utf8(text).unwrap(),
-            "1970-01-01T00:00:00.000Z,,,,-0.30000000000000004,'=1+1,,,\"a, b\\n\",,,,2\n"
+            "1970-01-01T00:00:00.000Z,,,,-0.30000000000000004,'=1+1,,,\"a, b\\n\",,,,2,,\n"
         );
     }
 }

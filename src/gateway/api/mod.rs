@@ -2,6 +2,8 @@
 
 pub mod alarms;
 #[doc(hidden)]
+pub mod backtest;
+#[doc(hidden)]
 pub mod calibrations;
 #[doc(hidden)]
 pub mod baselines;

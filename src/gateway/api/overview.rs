@@ -152,10 +152,18 @@ pub struct Line {
     pub step_ms: u64,
     /// The value.
     pub values: Vec<Option<f64>>,
-    /// The lower end of the 95% interval; where sensors contradict each other, their lowest value.
+    /// Two sigma below the value; where sensors contradict each other, their lowest value.
     pub low: Vec<Option<f64>>,
     /// The upper end of the interval.
     pub high: Vec<Option<f64>>,
+    /// The lowest usable reading of the room's sensors.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub min: Vec<Option<f64>>,
+    /// The highest.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub max: Vec<Option<f64>>,
 }
 
 /// A sensor that is part of an estimate.

@@ -209,7 +209,8 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
             at = later(found[lacking].0, 1);
         }
         found.truncate(found.partition_point(|(time, ..)| *time < at));
-        let mut sources: Vec<_> = part.samples.keys().map(|it| ReadingRows::new(it, region(&it.0))).collect();
+        let rows_of = |source| ReadingRows::new(source, region(&source.0), reader.store.profile(source, None));
+        let mut sources: Vec<_> = part.samples.keys().map(rows_of).collect();
         rows.reserve(found.len());
         for (_, index, sample) in found {
             let mut row = sources[index].of(sample);
@@ -261,4 +262,4 @@ fn cut_off(mut rows: Rows, limit: usize, more: Option<Wall>) -> (Rows, Option<Wa
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
+use crate::api::history_page::PageRow;
 use crate::api::model::HistoryRow;
 use crate::formats::parse_quality;
 use sensorctl_core::fusion::partial::Sensor;
@@ -14,12 +15,11 @@ use sensorctl_core::time::Wall;
 
 /// A reading, or the summary of a span.
 #[derive(Clone, Debug)]
-pub struct Record {
+pub(crate) struct Record {
     pub region: RegionId,
     pub sensor: Sensor,
     /// For a summary: its mean, or a counter's last value, timestamped with the start of the span.
     pub reading: Reading,
-    pub is_summary: bool,
     /// The least and the greatest value of a summary.
     pub extremes: [Option<f64>; 2],
     last: Option<f64>,
@@ -28,36 +28,34 @@ pub struct Record {
 }
 
 impl Record {
-    /// `None` if it has no readings, or its time or a name cannot be read.
-    pub fn of(row: HistoryRow) -> Option<Self> {
+    /// `None` if it has no readings, or a name cannot be read.
+    pub(crate) fn of(PageRow { time, value, template: row }: &PageRow) -> Option<Self> {
         if !row.has_readings() {
             return None;
         }
         // A summary covers only usable readings, unless an older gateway made it. It is marked if most readings are.
         let is_marked = row.marked.zip(row.count).is_some_and(|(marked, count)| marked > count / 2);
-        let spikes = spikes_in_mean(&row);
+        let spikes = spikes_in_mean(row);
         let quality = match parse_quality(&row.quality) {
             Some(Quality::Bad) => Quality::Bad,
             _ if spikes.is_some() => Quality::Uncertain,
             Some(Quality::Uncertain) if is_marked || row.excluded.is_none() => Quality::Uncertain,
             _ => Quality::Good,
         };
-        let value = if matches!(row.summary.as_deref(), Some("increase" | "sum")) { row.last } else { row.value };
-        let note = if quality == Quality::Good { None } else { spikes.or(row.note) };
-        let time = parse_time(&row.time)?;
+        let value = if matches!(row.summary.as_deref(), Some("increase" | "sum")) { row.last } else { *value };
+        let note = if quality == Quality::Good { None } else { spikes.or_else(|| row.note.clone()) };
         Some(Self {
             region: RegionId::new(&row.region).ok()?,
             sensor: Sensor { node: NodeId::new(&row.node).ok()?, channel: Channel::new(&row.channel).ok()? },
             reading: Reading {
                 value,
-                unit: row.unit,
+                unit: row.unit.clone(),
                 sigma: row.sigma,
                 quality,
                 note,
                 interval_s: row.interval_s,
-                ..Reading::new(0.0, time)
+                ..Reading::new(0.0, *time)
             },
-            is_summary: row.count.is_some(),
             extremes: [row.min, row.max],
             last: row.last.or(value),
             valid_until: row.valid_until.as_deref().and_then(parse_time),
@@ -65,7 +63,7 @@ impl Record {
     }
 
     /// Adds the sensor metadata that the history omits, from the sensor's newest reading.
-    pub fn complete(&mut self, newest: &BTreeMap<Sensor, Reading>) {
+    pub(crate) fn complete(&mut self, newest: &BTreeMap<Sensor, Reading>) {
         let Some(newest) = newest.get(&self.sensor) else { return };
         let reading = &mut self.reading;
         reading.interval_s = reading.interval_s.or(newest.interval_s);
@@ -79,13 +77,13 @@ impl Record {
         }
     }
 
-    /// The key of its sensor, and its reading.
-    pub fn to_entry(&self) -> (Key, Reading) {
-        (Key::new(self.sensor.node.clone(), self.sensor.channel.clone()), self.reading.clone())
+    /// The key of its sensor.
+    pub(super) fn key(&self) -> Key {
+        Key::new(self.sensor.node.clone(), self.sensor.channel.clone())
     }
 
     /// Its last value, as a reading of this time.
-    pub fn last_at(&self, time: Wall) -> Reading {
+    pub(crate) fn last_at(&self, time: Wall) -> Reading {
         Reading { value: self.last, time, ..self.reading.clone() }
     }
 }
@@ -102,7 +100,7 @@ fn spikes_in_mean(row: &HistoryRow) -> Option<String> {
 }
 
 /// Reads a time of the API.
-pub(crate) fn parse_time(text: &str) -> Option<Wall> {
+pub fn parse_time(text: &str) -> Option<Wall> {
     Some(Wall::from_millis(text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()?))
 }
 
@@ -126,7 +124,7 @@ mod tests {
                 excluded: Some(0),
                 ..HistoryRow::default()
             };
-            let reading = Record::of(row).unwrap().reading;
+            let reading = Record::of(&row.try_into().unwrap()).unwrap().reading;
             assert_eq!((reading.quality.is_good(), reading.usable_value()), (reading.note.is_none(), Some(67.7)));
             reading.note
         };

@@ -1,19 +1,23 @@
-//! Replays records into fusion and alarms, step by step, by the current rules. As in live fusion, a reading is valid
+//! Replays records into fusion, step by step, by the current rules. As in live fusion, a reading is valid
 //! until its `ttl` expires, with the calibration record of its time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::history::Record;
-use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::derived::Operation;
+use sensorctl_core::fusion::estimate::Estimate;
+use sensorctl_core::fusion::groups::{GroupKey, Groups};
+use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::reading::Reading;
-use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 
 /// The sensors as they were at some time.
-pub struct Replay {
+pub(crate) struct Replay {
     rules: Arc<Rules>,
     /// Records that are not replayed yet, by time.
     pending: VecDeque<Record>,
@@ -22,7 +26,7 @@ pub struct Replay {
 }
 
 impl Replay {
-    pub fn new(rules: Arc<Rules>) -> Self {
+    pub(crate) fn new(rules: Arc<Rules>) -> Self {
         Self { rules, pending: VecDeque::new(), current: BTreeMap::new() }
     }
 
@@ -41,33 +45,19 @@ impl Replay {
         self.pending.front().map(|record| record.reading.time.max(from))
     }
 
-    /// Appends a record that already has its sensor metadata. It must not be older than the pending records.
-    pub fn push(&mut self, record: Record) {
-        self.pending.push_back(record);
-    }
-
-    /// Replays the records before `end`, and shows each to `visit`.
-    pub fn step(&mut self, end: Wall, mut visit: impl FnMut(&Record)) {
-        while let Some(record) = self.pending.pop_front_if(|record| record.reading.time < end) {
-            visit(&record);
-            self.current.insert(record.sensor.clone(), record);
-        }
-    }
-
-    /// The last reading of each sensor.
-    pub fn readings(&self) -> Vec<(Key, Reading)> {
-        self.current.values().map(Record::to_entry).collect()
-    }
-
     /// Goes on to this span. Returns its groups, and the time as of which to estimate them: its last millisecond.
     pub(crate) fn advance(&mut self, start: Wall, end: Wall) -> (Groups, Wall) {
-        self.step(end, |_| ());
+        while let Some(record) = self.pending.pop_front_if(|record| record.reading.time < end) {
+            self.current.insert(record.sensor.clone(), record);
+        }
+        // As in summaries, an earlier value stands for a span only if it holds for a tenth of it.
+        let held_until = start + Duration::from_millis(end.millis_after(start).unsigned_abs() / 10);
         let at = Wall::from_millis(end.as_millis().saturating_sub(1));
         let mut groups = Groups::new((*self.rules).clone());
         self.current.retain(|sensor, record| {
             let reading = if record.reading.time >= start {
                 Reading { time: at, ..record.reading.clone() }
-            } else if record.valid_until > Some(start) {
+            } else if record.valid_until > Some(held_until) {
                 record.last_at(at)
             } else if self.rules.params().derived.is_empty() {
                 return false;
@@ -80,5 +70,45 @@ impl Replay {
             true
         });
         (groups, at)
+    }
+
+    /// The readings behind the estimates of the span that begins at `start`, and has these groups.
+    pub(crate) fn extremes<'a>(&'a self, groups: &'a Groups, start: Wall) -> Extremes<'a> {
+        let mut members = BTreeMap::<_, Vec<_>>::new();
+        for record in self.current.values().filter(|record| record.reading.time >= start) {
+            groups.of(&record.sensor).iter().for_each(|(key, _)| members.entry(key).or_default().push(record));
+        }
+        Extremes { rules: &self.rules, members }
+    }
+}
+
+/// The summaries of one span, by group.
+pub(crate) struct Extremes<'a> {
+    rules: &'a Rules,
+    members: BTreeMap<&'a GroupKey, Vec<&'a Record>>,
+}
+
+impl Extremes<'_> {
+    /// The lowest and the highest usable reading of an estimate's sensors, calibrated and in its unit. `None` if the
+    /// estimate is on another scale, as a sum is.
+    pub(crate) fn of(&self, key: &GroupKey, estimate: &Estimate) -> Option<(f64, f64)> {
+        let is_direct = matches!(estimate.derived, None | Some(Operation::Minimum | Operation::Maximum));
+        if !is_direct || !matches!(estimate.kind, Kind::Amount | Kind::Alarm) {
+            return None;
+        }
+        let subject = &estimate.subject;
+        let corrected = |Record { region, sensor, reading, .. }: &Record, value: Option<f64>| {
+            let raw = Reading { value, ..reading.clone() };
+            let value = self.rules.calibrated(region, &sensor.node, &sensor.channel, &raw).or(value)?;
+            if raw.unit == subject.unit {
+                return Some(value);
+            }
+            let conversion = Conversion::between(raw.unit.as_deref(), subject.unit.as_deref()?).ok()?;
+            Some(conversion.for_differences(estimate.is_difference()).value(value))
+        };
+        let records = self.members.get(key)?.iter();
+        let records = records.filter(|record| subject.region.as_ref().is_none_or(|region| *region == record.region));
+        let values = records.flat_map(|record| record.extremes.map(|value| corrected(record, value))).flatten();
+        values.map(|value| (value, value)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
     }
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use crate::api::history_page::PageRow;
 use crate::api::model::HistoryRow;
 use crate::api::rfc3339;
+use crate::history::spacing::Spacing;
 use sensorctl_core::fusion::kind::Kind as Quantity;
-use sensorctl_core::reading::Quality;
+use sensorctl_core::reading::{Quality, SeriesKind};
 use sensorctl_core::series::{Kind, KindOrigin, Profile, Row, Sample, Source, Summarizer, Summary};
 use sensorctl_core::time::Wall;
 
@@ -29,13 +30,20 @@ fn blank((node, channel): &Source, region: &str) -> HistoryRow {
 pub(super) struct ReadingRows<'a> {
     source: &'a Source,
     region: String,
+    kind_by_rule: Option<SeriesKind>,
     /// The newest template, and the sample that it was made from.
     last: Option<(&'a Sample, Arc<HistoryRow>)>,
 }
 
 impl<'a> ReadingRows<'a> {
-    pub(super) fn new(source: &'a Source, region: String) -> Self {
-        Self { source, region, last: None }
+    pub(super) fn new(source: &'a Source, region: String, profile: Profile) -> Self {
+        let kind_by_rule = match (profile.kind_origin, profile.kind) {
+            (KindOrigin::Rule, Quantity::Amount) => Some(SeriesKind::Amount),
+            (KindOrigin::Rule, Quantity::Counter) => Some(SeriesKind::Counter),
+            (KindOrigin::Rule, Quantity::Sum) => Some(SeriesKind::Sum),
+            _ => None,
+        };
+        Self { source, region, kind_by_rule, last: None }
     }
 
     /// The row of a sample. It shares the template of the previous one if only time and value differ.
@@ -45,8 +53,9 @@ impl<'a> ReadingRows<'a> {
             last.sigma.map(f64::to_bits) != sigma.map(f64::to_bits)
                 || (&last.unit, &last.quality, &last.note, &last.declared) != (unit, quality, note, declared)
         });
-        let (_, template) =
-            self.last.get_or_insert_with(|| (sample, Arc::new(reading_template(self.source, &self.region, sample))));
+        let template =
+            || HistoryRow { kind_by_rule: self.kind_by_rule, ..reading_template(self.source, &self.region, sample) };
+        let (_, template) = self.last.get_or_insert_with(|| (sample, Arc::new(template())));
         PageRow { time: *time, value: *value, template: Arc::clone(template) }
     }
 }
@@ -91,6 +100,7 @@ pub(super) fn span_row(
     until: Wall,
     pruned_ms: u64,
 ) -> PageRow {
+    let spacing = Spacing::default();
     let end = span.end.min(until);
     let row = summarizer.row(Some(end));
     let length_ms = end.millis_after(row.from).unsigned_abs().max(1);
@@ -107,9 +117,10 @@ pub(super) fn span_row(
         let length = if pruned_ms > 60_000 { "hours" } else { "minutes" };
         notes.warn(&format!("only whole {length} are left, and the span begins or ends within one"));
     }
-    let held_ms = row.detail.unwrap_or_default().held_ms;
+    let held_ms = row.detail.unwrap_or_default().held_ms.max(spacing.covered_ms(end));
     let history_row = HistoryRow {
         coverage: Some((held_ms as f64 / length_ms as f64 * 1e4).round().min(1e4) / 1e4),
+        inferred_interval_s: spacing.interval_s(),
         valid_until: row.values.as_ref().and(summarizer.valid_until()).map(rfc3339),
         ..summary_row(source, region, &row, profile, notes)
     };

@@ -10,8 +10,8 @@ use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::time::Mono;
 
-/// A chart point: an estimate's value, and its lower and upper bounds.
-pub(super) type Point = [f64; 3];
+/// A chart point: an estimate's value, its lower and upper bounds, and the lowest and highest reading behind it.
+pub(super) type Point = [f64; 5];
 
 /// The points that are known.
 #[derive(Clone, Default)]

@@ -4,9 +4,7 @@ mod add_receiver;
 mod list;
 mod past;
 mod receivers;
-mod replay;
 mod silence;
-mod survey;
 
 use clap::{Args, Subcommand};
 
@@ -24,7 +22,7 @@ enum AlarmsVerb {
     /// Acknowledge an alarm: no more notifications until it resolves or its cause changes
     #[command(name = "acknowledge", visible_alias = "ack", alias = "seen")]
     Seen(list::SeenArgs),
-    /// Try a file's alarms on the history: when would they have rung?
+    /// Try alarms on the history: list each excursion with its duration and worst value
     Try(past::TryArgs),
     /// Add a receiver to a gateway: ntfy, a chat, mail or a webhook. It gets a test message
     AddReceiver(add_receiver::AddReceiverArgs),

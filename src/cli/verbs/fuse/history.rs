@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::client::Client;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, Format, number, or_dash, print_note, text};
+use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text};
 use crate::print::time::Since;
 use crate::print::{fields, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{PastEstimate, PastEstimates};
+use sensorctl_shell::api::model::{EstimateRow, PastEstimate, PastEstimates};
 
 /// Request timeout. Long periods are read from disk.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,6 +32,15 @@ pub struct BandArgs {
     pub every: Option<String>,
 }
 
+/// A row of CSV, in which each end of the interval also has a column.
+#[derive(Serialize, JsonSchema)]
+struct Flat<'a> {
+    #[serde(flatten)]
+    row: &'a PastEstimate,
+    interval_low: Option<f64>,
+    interval_high: Option<f64>,
+}
+
 /// Fetches the estimates that `query` selects since a time.
 pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<PastEstimates, CliError> {
     let every = args.every.as_deref().map(|every| since.spans(every)).unwrap_or_default();
@@ -43,9 +54,21 @@ pub async fn run(format: Format, client: &Client, query: &str, since: Since, arg
     let found = ask(client, query, since, args).await?;
     let released = format!("time,{}", fields::ESTIMATE);
     let rows = &found.estimates;
-    output::print_all_fields(format, &found, (&released, rows), |wide| output::table(COLUMNS, rows, wide))?;
+    if format == Format::Csv {
+        let flat = rows.iter().map(|row| {
+            let (interval_low, interval_high) = row.estimate.interval.unzip();
+            Flat { row, interval_low, interval_high }
+        });
+        // The extremes follow the columns that released versions have.
+        let header = fields::of::<EstimateRow>(&released).join(",");
+        output::print_all_fields(format, &found, (&header, &Vec::from_iter(flat)), |_| {
+            unreachable!("CSV has no table")
+        })?;
+    } else {
+        output::print(format, &found, rows, COLUMNS)?;
+    }
     if found.estimates.is_empty() && format.is_for_people() {
-        eprintln!("nothing was measured in that time that could be fused");
+        eprintln!("the history has nothing in that time that could be fused");
     }
     if found.silent.is_empty() {
         return Ok(());
@@ -61,6 +84,8 @@ const COLUMNS: &[Column<PastEstimate>] = &[
     number("estimate", |row| or_dash(estimate_text(&row.estimate))),
     text("unit", |row| row.estimate.unit.clone().unwrap_or_default()),
     number("safe interval", |row| or_dash(interval(&row.estimate))),
+    number("sensors min", |row| or_dash(row.sensors_min.map(|min| value_text(min, None)))),
+    number("max", |row| or_dash(row.sensors_max.map(|max| value_text(max, None)))),
     text("used", |row| format!("{} of {}", row.estimate.used, row.estimate.n)),
     text("notes", |row| notes(&row.estimate)),
 ];

@@ -9,15 +9,16 @@ use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::context::Context;
-use crate::error::{CliError, Kind};
+use crate::error::CliError;
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text, wide};
 use crate::print::time::Since;
 use crate::print::{output, time};
 use crate::verbs::get::json_document::JsonDocument;
-use crate::verbs::selection::{Selection, suggestions};
+use crate::verbs::get::view::{View, print_notes};
+use crate::verbs::selection::Selection;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::history_csv;
-use sensorctl_shell::api::history_page::{Page, PageRow};
+use sensorctl_shell::api::history_page::Page;
 use sensorctl_shell::api::model::{HistoryPage, HistoryRow};
 use sensorctl_shell::api::request::Call;
 
@@ -46,7 +47,7 @@ pub struct Pages<'a> {
     pub silent: Vec<String>,
     missing_since: BTreeMap<String, String>,
     /// The notes that were printed.
-    notes: Vec<String>,
+    pub(super) notes: Vec<String>,
     /// Whether rows without readings are kept.
     has_all_rows: bool,
     /// False once a gateway has refused `format=packed`.
@@ -74,6 +75,11 @@ impl<'a> Pages<'a> {
     /// Keeps the rows of struck readings, and of spans in which only an earlier value holds.
     pub(crate) fn with_all_rows(self) -> Self {
         Self { has_all_rows: true, ..self }
+    }
+
+    /// Asks for the values of struck readings.
+    pub(super) fn with_struck_values(self) -> Self {
+        Self { question: self.question.with("struck", true), ..self }
     }
 
     /// Asks for pages of so many rows.
@@ -137,21 +143,16 @@ pub(super) async fn run(
     since: Timestamp,
     has_struck_values: bool,
 ) -> Result<(), CliError> {
-    let mut pages = Pages::new(client, &selection.pattern, past, since).with_all_rows();
+    let mut view = View::new(client, selection, &selection.pattern, past, since);
     if has_struck_values {
-        pages.question = pages.question.with("struck", true);
+        view = view.with_struck_values();
     }
-    let mut struck = 0;
     let mut json = JsonDocument::default();
     let mut any = false;
-    let mut has_rows = false;
     let mut columns = Vec::new();
     let zone = past.every.as_ref().map(|_| past.begin.unwrap_or(since.into()).zone());
-    while let Some(mut page) = pages.next_shared().await? {
-        page.rows.retain(|PageRow { template: row, .. }| selection.includes(&row.region, &row.node, &row.channel));
+    while let Some(page) = view.next().await? {
         let mut out = std::io::stdout().lock();
-        struck += page.rows.iter().filter_map(|row| row.template.struck).sum::<u64>();
-        has_rows |= !page.rows.is_empty();
         match cx.format {
             Format::Table | Format::Wide => {
                 let mut page = page.into_plain();
@@ -178,35 +179,13 @@ pub(super) async fn run(
         }
         any = true;
     }
-    if let Some(end) = json.end(&pages.silent, &pages.missing_since, &pages.notes) {
+    let notes = view.omissions().await.1;
+    let pages = &view.pages;
+    if let Some(end) = json.end(&pages.silent, &pages.missing_since, &[&pages.notes[..], &notes].concat()) {
         writeln!(std::io::stdout(), "{end}")?;
     }
-    if cx.format.is_for_people() && !has_struck_values {
-        note_struck(struck);
-    }
-    conclude(&pages, &selection.pattern, !has_rows && cx.format.is_for_people()).await
-}
-
-/// Says how to see the values of struck readings, if there are any.
-pub(super) fn note_struck(count: u64) {
-    if count > 0 {
-        print_note(&format!("struck readings: {count}; `get --since TIME --struck` shows their values"));
-    }
-}
-
-/// Reports an empty or incomplete result.
-pub(super) async fn conclude(pages: &Pages<'_>, pattern: &str, is_empty: bool) -> Result<(), CliError> {
-    if pages.silent.is_empty() {
-        if is_empty {
-            let hint = suggestions(pages.client, pattern).await;
-            // A note names readings that may exist elsewhere.
-            let claim = if pages.notes.is_empty() { "was measured" } else { "is known" };
-            print_note(&format!("nothing that matches {pattern} {claim} in that time{hint}"));
-        }
-        return Ok(());
-    }
-    print_note(&format!("missing from the history: readings of {}", pages.missing()));
-    Err(CliError::silent(Kind::Unreachable))
+    print_notes(cx.format, &notes);
+    view.conclude(cx.format.is_for_people()).await
 }
 
 /// Puts the times as people read them, once for all rows that share one.

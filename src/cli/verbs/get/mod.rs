@@ -3,6 +3,7 @@
 pub mod history;
 mod json_document;
 mod pivot;
+pub(crate) mod view;
 
 use std::time::Duration;
 

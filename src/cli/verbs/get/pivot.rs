@@ -12,12 +12,23 @@ use crate::print::escape;
 use crate::print::order::natural;
 use crate::print::output::{Format, print_note};
 use crate::print::time::Since;
-use crate::verbs::get::history::{Pages, PastArgs, conclude, note_struck};
+use crate::verbs::get::history::PastArgs;
+use crate::verbs::get::view::View;
 use crate::verbs::selection::Selection;
 use sensorctl_shell::api::model::HistoryRow;
 
 /// All values are held in memory, since the last one may add a column.
 const VALUES_MAX: usize = 5_000_000;
+
+/// The values of one sensor and unit.
+#[derive(Default)]
+struct Series {
+    values: Column,
+    /// The minima and the maxima behind those values that are means.
+    extremes: [Column; 2],
+}
+
+type Column = BTreeMap<Timestamp, f64>;
 
 pub(super) async fn run(
     cx: &Context,
@@ -29,34 +40,48 @@ pub(super) async fn run(
     if matches!(cx.format, Format::Json | Format::Ndjson) {
         return Err(CliError::usage("--pivot prints CSV, not JSON").hint("leave one of them out"));
     }
-    let mut pages = Pages::new(client, &selection.pattern, past, since.time).with_all_rows();
-    let mut columns: BTreeMap<String, BTreeMap<Timestamp, f64>> = BTreeMap::new();
+    let mut view = View::new(client, selection, &selection.pattern, past, since.time);
+    let mut all: BTreeMap<String, Series> = BTreeMap::new();
     let mut omitted = 0;
-    let mut struck = 0;
-    while let Some(page) = pages.next().await? {
-        for row in page.rows.iter().filter(|row| selection.includes(&row.region, &row.node, &row.channel)) {
-            struck += row.struck.unwrap_or(0);
+    while let Some(page) = view.next().await? {
+        for row in &page.into_plain().rows {
             match (row.time.parse(), row.value) {
-                (Ok(time), Some(value)) if row.count.is_some() || row.is_good() => {
-                    columns.entry(heading(row)).or_default().insert(time, value);
+                (Ok(time), Some(value)) if row.is_usable() => {
+                    let series = all.entry(heading(row)).or_default();
+                    series.values.insert(time, value);
+                    for (column, extreme) in series.extremes.iter_mut().zip(row.range().into_iter().flatten()) {
+                        column.insert(time, extreme);
+                    }
                 }
                 _ => omitted += u64::from(row.has_readings()),
             }
         }
-        if columns.values().map(BTreeMap::len).sum::<usize>() > VALUES_MAX {
+        if all.values().map(|series| series.values.len()).sum::<usize>() > VALUES_MAX {
             return Err(CliError::usage(format!("--pivot takes at most {VALUES_MAX} values"))
                 .hint("summarize them, as with --every 1h"));
         }
     }
-    let is_empty = columns.is_empty() && omitted + struck == 0;
-    print(columns.into_iter().collect(), since)?;
+    print(columns(all), since)?;
     if omitted > 0 {
         print_note(&format!(
             "readings left out because they are not good: {omitted}; without --pivot they are listed with their quality"
         ));
     }
-    note_struck(struck);
-    conclude(&pages, &selection.pattern, is_empty).await
+    view.omissions().await.1.iter().for_each(|note| print_note(note));
+    view.conclude(true).await
+}
+
+/// The extremes come after all values, which scripts may select by position.
+fn columns(all: BTreeMap<String, Series>) -> Vec<(String, Column)> {
+    let mut all = Vec::from_iter(all);
+    all.sort_by(|a, b| natural(&a.0, &b.0));
+    let mut first = Vec::new();
+    let mut last = Vec::new();
+    for (heading, Series { values, extremes: [min, max] }) in all {
+        last.extend([(format!("{heading} min"), min), (format!("{heading} max"), max)]);
+        first.push((heading, values));
+    }
+    first.into_iter().chain(last).filter(|(_, column)| !column.is_empty()).collect()
 }
 
 /// A sensor that changes its unit has a column for each.
@@ -66,8 +91,7 @@ fn heading(row: &HistoryRow) -> String {
     escape::cell(format!("{}:{}{details}", row.node, row.channel))
 }
 
-fn print(mut columns: Vec<(String, BTreeMap<Timestamp, f64>)>, since: Since) -> io::Result<()> {
-    columns.sort_by(|a, b| natural(&a.0, &b.0));
+fn print(mut columns: Vec<(String, Column)>, since: Since) -> io::Result<()> {
     let mut header = Vec::new();
     let headings = columns.iter().map(|(heading, _)| heading.as_str());
     csv::Writer::from_writer(&mut header).write_record(["time", "local_time"].into_iter().chain(headings))?;

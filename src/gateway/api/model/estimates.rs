@@ -18,6 +18,10 @@ pub struct Estimates {
     /// Regions whose estimates are missing, since no gateway there could be asked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// Gateways that do not answer. Their sensors are missing, or count with old values.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
 }
 
 /// Estimates over time.
@@ -45,6 +49,14 @@ pub struct PastEstimate {
     /// The estimate.
     #[serde(flatten)]
     pub estimate: EstimateRow,
+    /// The lowest usable reading of its sensors in the interval, calibrated, also of a rejected sensor.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sensors_min: Option<f64>,
+    /// The highest.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sensors_max: Option<f64>,
 }
 
 /// One estimate.
@@ -113,6 +125,10 @@ pub struct EstimateRow {
     /// Sensors whose values count although they are outliers, or marked as `drift`, `spike` or `noise`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<RejectedRow>,
+    /// The gateways of its sensors that are offline.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<String>,
     /// Each sensor's contribution, if requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contributions: Vec<ContributionRow>,

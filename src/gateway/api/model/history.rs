@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::api::packed::Packed;
+use crate::formats::parse_quality;
 use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::reading::{Quality, SeriesKind};
@@ -46,6 +47,10 @@ pub struct HistoryPage {
     /// Remarks for people that do not make the answer incomplete, such as a region that was removed since.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The sensors of these rows that a calibration corrects in estimates and alarms. Rows have the raw values.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub calibrated: Vec<String>,
     /// With `here`: how far this gateway's copies of others reach, also those from before its last start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub watermarks: BTreeMap<String, CopyWatermark>,
@@ -131,6 +136,15 @@ pub struct HistoryRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub kind: Option<SeriesKind>,
+    /// For a reading: the kind that a rule gives its channel, which counts before `kind`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub kind_by_rule: Option<SeriesKind>,
+    /// For a summary: the regular spacing of readings that state no interval, if `coverage` counts by it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inferred_interval_s: Option<u32>,
 }
 
 /// Answer to `GET /v1/history/blocks`: the chains of sealed readings of a region.
@@ -183,6 +197,21 @@ pub struct BlockHeaders {
 impl HistoryRow {
     pub fn is_good(&self) -> bool {
         self.quality == Quality::Good.as_str()
+    }
+
+    /// Whether views show its value, by [`Quality::is_usable`]. A summary has only such readings.
+    #[doc(hidden)]
+    pub fn is_usable(&self) -> bool {
+        match self.count {
+            Some(_) => self.min.is_some(),
+            None => parse_quality(&self.quality).is_some_and(|quality| quality.is_usable(self.note.as_deref())),
+        }
+    }
+
+    /// The lowest and the highest reading behind a mean. Those of other summaries are not on the scale of their value.
+    #[doc(hidden)]
+    pub fn range(&self) -> Option<[f64; 2]> {
+        matches!(self.summary.as_deref(), None | Some("mean")).then_some([self.min?, self.max?])
     }
 
     /// False for a struck reading, and for a span that has only struck readings or a value of an earlier span.

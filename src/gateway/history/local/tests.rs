@@ -12,9 +12,9 @@ use sensorctl_runtime::runner::LiveRules;
 use sensorctl_runtime::storage::Depth;
 
 /// Midnight in UTC.
-const START: u64 = 20_000 * DAY;
+pub(in crate::history) const START: u64 = 20_000 * DAY;
 
-struct Past {
+pub(in crate::history) struct Past {
     store: History,
     chain: Voter,
     blocks: u64,
@@ -25,7 +25,7 @@ struct Past {
     zone: Option<&'static str>,
 }
 
-fn samples(channel: &str, unit: &str, values: impl Iterator<Item = (u64, f64)>) -> Series {
+pub(in crate::history) fn samples(channel: &str, unit: &str, values: impl Iterator<Item = (u64, f64)>) -> Series {
     let sample = |(at, value)| {
         let time = Wall::from_millis(START + at);
         Sample {
@@ -42,7 +42,7 @@ fn samples(channel: &str, unit: &str, values: impl Iterator<Item = (u64, f64)>) 
 }
 
 impl Past {
-    fn new() -> Self {
+    pub(in crate::history) fn new() -> Self {
         let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
         let (store, _) = History::open(None, &chain, 1 << 30, Depth::System);
         store.follow(LiveRules::default(), RegionId::new("main").unwrap());
@@ -67,16 +67,23 @@ impl Past {
         self.store.keep(&[Keep::Block(block.into())]).unwrap();
     }
 
-    fn seal(&mut self, series: &Series) {
+    pub(in crate::history) fn seal(&mut self, series: &Series) {
         let times = || series.values().flatten().map(|sample| sample.time);
         let (from, to, count) = (times().min().unwrap(), times().max().unwrap(), times().count() as u64);
         self.keep(Sealed { kind: Kind::Raw, payload: pack(series), from, to, count });
     }
 
-    fn sum_up(&mut self) {
+    pub(in crate::history) fn sum_up(&mut self) {
         while let Some(rollups) = self.store.sum_up(Wall::from_millis(START + 100 * DAY)) {
             self.keep(rollups);
         }
+    }
+
+    pub(in crate::history) fn page(&self, request: &HistoryRequest) -> (Rows, Option<Wall>) {
+        let tails = vec![HistoryReturn { chain: self.chain.clone(), pieces: self.tail.clone() }];
+        let (mut rows, next) = read(request, &|_| "main".to_owned(), &self.store, tails);
+        rows.sort_by(|a, b| a.key().cmp(&b.key()));
+        (rows, next)
     }
 
     /// All pages.
@@ -94,10 +101,8 @@ impl Past {
                 now: self.now,
                 has_struck_values: self.has_struck_values,
             };
-            let tails = vec![HistoryReturn { chain: self.chain.clone(), pieces: self.tail.clone() }];
-            let mut rows;
-            (rows, next) = read(&request, &|_| "main".to_owned(), &self.store, tails);
-            rows.sort_by(|a, b| a.key().cmp(&b.key()));
+            let rows;
+            (rows, next) = self.page(&request);
             let plain =
                 |row: PageRow| HistoryRow { time: rfc3339(row.time), value: row.value, ..(*row.template).clone() };
             all.extend(rows.into_iter().map(plain));
@@ -127,7 +132,7 @@ fn readings_share_a_template_only_while_all_but_time_and_value_is_equal() {
     let (source, plain) = samples("a", "K", [(0, 1.0), (1, 2.0)].into_iter()).pop_first().unwrap();
     let second = || plain[1].clone();
     let shares = |next: Sample| {
-        let mut rows = ReadingRows::new(&source, "main".to_owned());
+        let mut rows = ReadingRows::new(&source, "main".to_owned(), Profile::default());
         Arc::ptr_eq(&rows.of(&plain[0]).template, &rows.of(&next).template)
     };
     assert!(shares(second()));
@@ -371,4 +376,27 @@ fn a_span_that_cuts_a_minute_without_readings_is_uncertain() {
     let pruned = Block { payload: None, ..past.store.block(&past.chain, 1).unwrap() };
     past.store.keep(&[Keep::Block(pruned.into())]).unwrap();
     assert_eq!([is_good(&past, "90s"), is_good(&past, "2m")], [false, true]);
+}
+
+#[test]
+fn regular_readings_without_an_interval_cover_their_time_and_expire_as_others_do() {
+    let second_day = |times: &mut dyn Iterator<Item = u64>, every| {
+        let mut past = Past::new();
+        past.seal(&samples("temp", "°C", times.map(|at| (at, 4.0))));
+        past.sum_up();
+        past.since = Wall::from_millis(START + DAY);
+        past.query(Some(every), 5).remove(0)
+    };
+    let quarters = || (0..288).map(|index| index * 15 * MINUTE + 7 * MINUTE + index % 5 * 1000);
+    for every in ["1d", "1h", "20m", "1000s"] {
+        assert_eq!(second_day(&mut quarters(), every).coverage, Some(1.0), "{every}");
+    }
+    let expiry = Wall::from_millis(START + quarters().nth(191).unwrap() + 5 * MINUTE);
+    assert_eq!(second_day(&mut quarters(), "1d").valid_until, Some(rfc3339(expiry)));
+
+    let percent = |times: &mut dyn Iterator<Item = u64>| (second_day(times, "1d").coverage.unwrap() * 100.0).round();
+    assert_eq!(percent(&mut quarters().filter(|at| at / (15 * MINUTE) != 130)), 99.0);
+    assert_eq!(percent(&mut quarters().filter(|at| !(30..36).contains(&(at / HOUR)))), 75.0);
+    let mut irregular = (0..72).flat_map(|hour| [0, 7, 31, 41].map(|minute| hour * HOUR + minute * MINUTE));
+    assert_eq!(percent(&mut irregular), 33.0);
 }

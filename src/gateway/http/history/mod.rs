@@ -124,6 +124,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         covered_until,
         watermarks,
         notes: answers.notes,
+        calibrated: Vec::new(),
     };
     Ok(Page { head, rows })
 }

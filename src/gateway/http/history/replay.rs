@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::api::history_page::Page;
 use crate::history::local::HistoryRequest;
 use crate::history::replay::Replay;
 use crate::history::{Record, parse_time};
@@ -53,9 +54,9 @@ pub(in crate::http) async fn load(
                     now: period.end,
                     has_struck_values: false,
                 };
-                let page = page(api, request, false).await?.into_plain();
+                let Page { head: page, rows } = page(api, request, false).await?;
                 missing.extend(page.silent);
-                for record in page.rows.into_iter().filter_map(Record::of) {
+                for record in rows.iter().filter_map(Record::of) {
                     if takes(&record)? {
                         records.push(record);
                     }

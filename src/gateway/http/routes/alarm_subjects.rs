@@ -54,7 +54,7 @@ impl Subjects {
                     _ => None,
                 };
                 if let Some(meant) = meant {
-                    notes.push(format!("in the alarm {alarm:?}, {key} = {text:?} is saved as {meant:?}"));
+                    notes.push(format!("in the alarm {alarm:?}, {key} = {text:?} stands for {meant:?}"));
                     *value = meant.into();
                 } else if key == "sensor"
                     && !names.is_literal(text)

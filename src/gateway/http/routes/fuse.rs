@@ -1,6 +1,6 @@
 //! `GET /v1/fuse` and `/v1/fuse/watch`: estimates of the newest readings, or those of a committed checkpoint.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::node::Node;
 use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
+use sensorctl_core::view::Liveness;
 
 /// Default, minimum and maximum update interval of a watched estimate.
 const INTERVAL_MS: u64 = 1000;
@@ -60,14 +61,26 @@ pub(super) async fn fuse(State(api): State<Api>, Query(query): Query<FuseQuery>)
         time: rfc3339(taken_at),
         estimates,
         silent: Vec::new(),
+        unreachable: Vec::new(),
     }))
 }
 
 /// The estimates from the latest readings of all regions.
 pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<Estimates, Failure> {
-    let fused = api.fuser.estimates(wanted, explain).await?;
-    let now = api.node.inspect(|_, now| now.wall).await?;
-    let mut estimates: Vec<_> = fused.into_iter().map(|fused| labelled(api, fused, now)).collect();
+    let (now, mut gone) = api.node.inspect(|node, now| (now.wall, node.view(now).members)).await?;
+    gone.retain(|it| matches!(it.liveness, Liveness::Dead | Liveness::Left) && is_wanted(wanted, &it.region));
+    let with_unreachable = |mut fused: EstimateView| {
+        let used = gone.iter().filter(|it| fused.contributions.iter().any(|part| part.sensor.node == it.node));
+        let unreachable = used.map(|it| it.node.to_string()).collect();
+        if !explain {
+            fused.contributions.clear();
+        }
+        EstimateRow { unreachable, ..labelled(api, fused, now) }
+    };
+    let fused = api.fuser.estimates(wanted, explain || !gone.is_empty()).await?;
+    let mut estimates: Vec<_> = fused.into_iter().map(with_unreachable).collect();
+    gone.retain(|it| it.liveness == Liveness::Dead && !regions::was_closed(api, &it.region, regions::PRESENT));
+    let mut unreachable: BTreeSet<String> = gone.iter().map(|it| it.node.to_string()).collect();
     let mut others = regions::with_own_readings(api, None).await?;
     others.retain(|region| is_wanted(wanted, &region.id));
     let mut silent = Vec::new();
@@ -78,6 +91,7 @@ pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) ->
         for (region, _, theirs) in survey.answers {
             estimates.retain(|row| row.region.as_deref() != Some(region.as_str()));
             estimates.extend(theirs.estimates);
+            unreachable.extend(theirs.unreachable);
         }
         // Estimates across regions need the readings of all, which no gateway has. The global checkpoint has these estimates.
         estimates.retain(|row| row.region.is_some());
@@ -91,7 +105,14 @@ pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) ->
             (&a.quantity, &a.unit, &a.group, &a.region).cmp(&(&b.quantity, &b.unit, &b.group, &b.region))
         });
     }
-    Ok(Estimates { schema: Estimates::SCHEMA.into(), at: None, time: rfc3339(now), estimates, silent })
+    Ok(Estimates {
+        schema: Estimates::SCHEMA.into(),
+        at: None,
+        time: rfc3339(now),
+        estimates,
+        silent,
+        unreachable: Vec::from_iter(unreachable),
+    })
 }
 
 pub(super) fn is_wanted(wanted: &EstimateFilter, region: &RegionId) -> bool {
@@ -235,6 +256,7 @@ pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
         n: estimate.n,
         used: estimate.used,
         rejected: estimate.rejected.into_iter().map(rejected).collect(),
+        unreachable: Vec::new(),
         marked: estimate.marked.into_iter().map(rejected).collect(),
         unnamed: estimate.unnamed,
         stale: estimate.stale,

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::endpoints;
-use crate::api::model::{PastEstimate, PastEstimates};
+use crate::api::model::{EstimateRow, PastEstimate, PastEstimates};
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::history::Record;
@@ -142,14 +142,17 @@ fn estimates(
     while let Some(time) = replay.next_time(from).filter(|time| *time < until) {
         let (start, end) = spans.around(time);
         let (groups, at) = replay.advance(start, end);
+        let extremes = replay.extremes(&groups, start);
         for (key, region) in groups.subjects() {
             if !wanted.takes(&key.subject(region.as_ref(), None)) {
                 continue;
             }
             let estimate = groups.estimate(&key, region.as_ref(), at);
             if estimate.n > 0 || estimate.stale == 0 {
+                let (sensors_min, sensors_max) = extremes.of(&key, &estimate).unzip();
                 let view = EstimateView { estimate, contributions: Vec::new(), smoothed: None };
-                estimates.push(PastEstimate { time: rfc3339(start), estimate: row(view, at) });
+                let estimate = EstimateRow { label: view.label(groups.rules()), ..row(view, at) };
+                estimates.push(PastEstimate { time: rfc3339(start), estimate, sensors_min, sensors_max });
             }
         }
         from = end;

@@ -2,6 +2,7 @@
 //!
 //! This gateway answers from what it keeps itself, and asks others for the rest.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::history_csv;
-use crate::api::history_page::Page;
+use crate::api::history_page::{Page, PageRow};
 use crate::api::model::HistoryPage;
 use crate::config::Span;
 use crate::history::local::HistoryRequest;
@@ -26,6 +27,9 @@ use crate::http::routes::readings::parse_pattern;
 use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
 use crate::spans::Spans;
+use sensorctl_core::fusion::calibration::Record;
+use sensorctl_core::fusion::params::{Rules, SensorRule};
+use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::{FAST_MAX, Wall};
 
 /// The default lookback.
@@ -74,12 +78,31 @@ pub(super) async fn history(
     };
     let here = query.here;
     let request = parse_query(query, present(&api).await?)?;
-    let first = page(&api, request.clone(), here).await?;
+    let mut first = page(&api, request.clone(), here).await?;
+    first.head.calibrated = calibrated(&api.node.rules().get(), &first.rows, &request);
     match format {
         Format::Json => Ok(JsonOrCsv::Json(first.into_plain())),
         Format::Csv => csv(api, request, here, first).map(JsonOrCsv::Csv),
         Format::Packed => Ok(JsonOrCsv::Json(first.into_packed())),
     }
+}
+
+/// The sensors of these rows whose values a calibration changes, at the start or the end of the period.
+fn calibrated(rules: &Rules, rows: &[PageRow], request: &HistoryRequest) -> Vec<String> {
+    if !rules.params().sensors.iter().any(SensorRule::has_record) {
+        return Vec::new();
+    }
+    let mut sensors = BTreeSet::new();
+    sensors.extend(rows.iter().map(|PageRow { template: row, .. }| (&*row.node, &*row.channel, &*row.region)));
+    let name_if_corrected = |(node, channel, region): (&str, &str, &str)| {
+        let key = Key::new(node.parse().ok()?, channel.parse().ok()?);
+        let region = region.parse().ok()?;
+        let ends = [request.since, request.until - Duration::from_millis(1)].into_iter();
+        let mut records =
+            ends.filter_map(|at| rules.calibration(&region, &key.origin, &key.channel, at)).map(Record::of);
+        records.any(|record| record.offset != 0.0 || record.gain != 1.0).then(|| format!("{node}:{channel}"))
+    };
+    sensors.into_iter().filter_map(name_if_corrected).collect()
 }
 
 /// Streams all pages as the client consumes them. CSV cannot flag missing data, so the response is then aborted.

@@ -4,6 +4,7 @@ mod access_mode;
 mod acknowledge;
 mod alarm_subjects;
 mod alarms;
+mod backtest;
 mod blocks;
 mod baselines;
 mod calibrations;
@@ -87,6 +88,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::DOCUMENT, checkpoints::document)
         .route(endpoints::RULE_SET, checkpoints::rules)
         .route(endpoints::ALARMS, alarms::list)
+        .route(endpoints::TRY_ALARMS, backtest::run)
         .route(endpoints::RULES, rules::show)
         .route(endpoints::EFFECTIVE_RULES, effective_rules::list)
         .route(endpoints::GROUP_MEMBERS, effective_rules::members)
@@ -161,7 +163,7 @@ mod tests {
             let expected = match (method.as_str(), &*path) {
                 (_, "/livez" | "/readyz" | "/ping" | "/health" | "/v1/sessions" | LINK) => None,
                 ("GET", "/v1/config" | "/v1/roster/backup") => Some(Role::Admin),
-                ("GET", _) => Some(Role::Read),
+                ("GET", _) | ("POST", "/v1/alarms/try") => Some(Role::Read),
                 (
                     "POST",
                     "/v1/readings"

@@ -95,12 +95,12 @@ async fn apply(api: &Api, change: &Change<'_>, mut wanted: ReplaceRules) -> Resu
 }
 
 /// The rules of a fleet take a second to parse, which must not hold up other tasks.
-async fn parse(text: String, name: &'static str) -> Result<RulesFile, Failure> {
+pub(super) async fn parse(text: String, name: &'static str) -> Result<RulesFile, Failure> {
     task::spawn_blocking(move || rules::parse(&text, name)).await?.map_err(Failure::bad_request)
 }
 
 /// Resolves the words and labels in alarms. An alarm that is agreed as it stands keeps its meaning.
-async fn resolve_names(api: &Api, base: &[Table], tables: &mut [Table]) -> Result<Vec<String>, Failure> {
+pub(super) async fn resolve_names(api: &Api, base: &[Table], tables: &mut [Table]) -> Result<Vec<String>, Failure> {
     let agreed = ByName::new(base.iter().filter(|table| table.kind == ALARM));
     let is_new_alarm = |table| agreed.find(table, |known| known.keys == table.keys).is_none();
     let are_new: Vec<bool> = tables.iter().map(|table| table.kind == ALARM && is_new_alarm(table)).collect();

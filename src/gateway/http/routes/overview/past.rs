@@ -25,6 +25,8 @@ use sensorctl_runtime::task;
 
 /// Points per chart.
 const POINTS: u64 = 90;
+/// From this length on, a step without a value is never bridged as jitter.
+const LONG_STEP_MS: u64 = 15 * 60_000;
 /// Time allowed for readings of other gateways to arrive.
 const SETTLED_MS: u64 = 3000;
 /// How long a response waits for points that are not computed yet.
@@ -140,10 +142,12 @@ impl ChartCache {
             let names: BTreeSet<Subject> = rooms.iter().map(nameless).collect();
             for slot in from..=to {
                 let (groups, end) = replay.advance(window.start(slot), window.start(slot + 1));
+                let extremes = replay.extremes(&groups, window.start(slot));
                 for (key, region) in groups.subjects() {
                     if names.contains(&key.subject(region.as_ref(), None)) {
                         let estimate = groups.estimate(&key, region.as_ref(), end);
-                        found.extend(point(&estimate).map(|point| (estimate.subject, slot, point)));
+                        let point = point(&estimate, extremes.of(&key, &estimate));
+                        found.extend(point.map(|point| (estimate.subject, slot, point)));
                     }
                 }
             }
@@ -187,9 +191,9 @@ impl ChartCache {
             (window.first..=window.last).map(|slot| known?.get(&slot).copied()).collect();
         let is_new = room.newest.is_some_and(|newest| newest >= window.start(window.last));
         if is_new && let Some(last) = points.last_mut() {
-            *last = point(room);
+            *last = point(room, None);
         }
-        bridge(&mut points);
+        bridge(&mut points, window.step);
         // Round to screen resolution.
         let numbers = |at: usize| {
             points
@@ -198,7 +202,8 @@ impl ChartCache {
                 .collect()
         };
         let from = rfc3339(window.start(window.first));
-        Line { from, step_ms: window.step, values: numbers(0), low: numbers(1), high: numbers(2) }
+        let [values, low, high, min, max] = std::array::from_fn(numbers);
+        Line { from, step_ms: window.step, values, low, high, min, max }
     }
 }
 
@@ -211,23 +216,25 @@ fn nameless(subject: &Subject) -> Subject {
     Subject { unit: None, ..subject.clone() }
 }
 
-fn point(estimate: &Estimate) -> Option<Point> {
+fn point(estimate: &Estimate, extremes: Option<(f64, f64)>) -> Option<Point> {
     let value = estimate.value?;
+    let (min, max) = extremes.unwrap_or((value, value));
     let uncertainty = 2.0 * estimate.sigma.unwrap_or_default();
     Some(match (estimate.status, estimate.interval) {
-        (Status::Inconsistent, Some(all)) => [value, all.lo, all.hi],
-        _ => [value, value - uncertainty, value + uncertainty],
+        (Status::Inconsistent, Some(all)) => [value, all.lo, all.hi, min, max],
+        _ => [value, value - uncertainty, value + uncertainty, min, max],
     })
 }
 
 /// Fills gaps of up to twice the usual length with the previous value, so that a sensor that reports every minute has
-/// an unbroken line.
-fn bridge(points: &mut [Option<Point>]) {
+/// an unbroken line. With long steps, a single missing point is an outage.
+fn bridge(points: &mut [Option<Point>], step_ms: u64) {
     let known: Vec<usize> = points.iter().enumerate().filter_map(|(at, point)| point.map(|_| at)).collect();
     let mut gaps: Vec<usize> = known.windows(2).map(|pair| pair[1] - pair[0]).collect();
     gaps.sort_unstable();
     let Some(typical) = gaps.get(gaps.len() / 2) else { return };
-    for pair in known.windows(2).filter(|pair| pair[1] - pair[0] <= 2 * typical) {
+    let longest = 2 * typical - usize::from(step_ms >= LONG_STEP_MS);
+    for pair in known.windows(2).filter(|pair| pair[1] - pair[0] <= longest) {
         let before = points[pair[0]];
         points[pair[0] + 1..pair[1]].fill(before);
     }
@@ -238,8 +245,8 @@ mod tests {
     use super::*;
 
     fn bridged(text: &str) -> String {
-        let mut points: Vec<Option<Point>> = text.chars().map(|c| (c == 'x').then_some([1.0; 3])).collect();
-        bridge(&mut points);
+        let mut points: Vec<Option<Point>> = text.chars().map(|c| (c == 'x').then_some([1.0; 5])).collect();
+        bridge(&mut points, 1000);
         points.iter().map(|point| if point.is_some() { 'x' } else { '.' }).collect()
     }
 
@@ -255,5 +262,12 @@ mod tests {
         let window = Window::new(Duration::from_secs(900), Wall::from_millis(1_700_000_004_321));
         assert_eq!((window.step, window.last - window.first), (10_000, 89));
         assert_eq!(window.start(window.last), Wall::from_millis(1_700_000_000_000));
+    }
+
+    #[test]
+    fn one_long_step_without_a_value_stays_empty() {
+        let mut points = [0, 1, 2, 3, 4, 5].map(|slot| (slot != 3).then_some([1.0; 5]));
+        bridge(&mut points, LONG_STEP_MS);
+        assert_eq!(points[3], None);
     }
 }

@@ -1,0 +1,194 @@
+//! The rows that `get --since`, `--pivot` and `plot` show, and the notes on what those rows do not say.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use jiff::Timestamp;
+
+use crate::client::Client;
+use crate::error::{CliError, Kind};
+use crate::print::output::{Format, print_note};
+use crate::print::time;
+use crate::verbs::get::TIMEOUT;
+use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::selection::{Selection, suggestions};
+use sensorctl_core::series::Span;
+use sensorctl_core::time::Wall;
+use sensorctl_shell::api::backtest::Gap;
+use sensorctl_shell::api::history_page::{Page, PageRow};
+use sensorctl_shell::api::model::HistoryRow;
+use sensorctl_shell::api::{endpoints, rfc3339};
+use sensorctl_shell::history::gaps::Gaps;
+use sensorctl_shell::spans::Spans;
+use sensorctl_shell::text::first_few;
+
+/// Maximum sensors or gaps in a note, and notes on gaps.
+const LISTED_MAX: usize = 10;
+
+/// The history of some sensors in a period.
+pub(crate) struct View<'a> {
+    client: &'a Client,
+    selection: &'a Selection,
+    pub pages: Pages<'a>,
+    period: Range<Wall>,
+    gaps: Gaps,
+    calibrated: BTreeSet<String>,
+    has_struck_values: bool,
+    /// For each sensor with struck readings, whether it has no others, as after `history rename`.
+    emptied: BTreeMap<String, bool>,
+    struck: u64,
+    has_rows: bool,
+}
+
+impl<'a> View<'a> {
+    pub(crate) fn new(
+        client: &'a Client,
+        selection: &'a Selection,
+        pattern: &str,
+        past: &PastArgs,
+        since: Timestamp,
+    ) -> Self {
+        let wall = |time: Timestamp| Wall::from_millis(time.as_millisecond().max(0).unsigned_abs());
+        let period = wall(since)..wall(past.until.unwrap_or(Timestamp::MAX).min(Timestamp::now()));
+        let spans = |every| past.begin.and_then(|it| it.local_spans(every)).or(Spans::parse(every, None).ok());
+        Self {
+            client,
+            selection,
+            pages: Pages::new(client, pattern, past, since).with_all_rows(),
+            gaps: Gaps::new(period.clone(), past.every.as_deref().and_then(spans)),
+            period,
+            calibrated: BTreeSet::new(),
+            has_struck_values: false,
+            emptied: BTreeMap::new(),
+            struck: 0,
+            has_rows: false,
+        }
+    }
+
+    pub(super) fn with_struck_values(self) -> Self {
+        Self { pages: self.pages.with_struck_values(), has_struck_values: true, ..self }
+    }
+
+    /// The next page; `None` after the last.
+    pub(crate) async fn next(&mut self) -> Result<Option<Page>, CliError> {
+        let Some(mut page) = self.pages.next_shared().await? else { return Ok(None) };
+        page.rows.retain(|PageRow { template: row, .. }| self.selection.includes(&row.region, &row.node, &row.channel));
+        self.has_rows |= !page.rows.is_empty();
+        if !self.has_struck_values {
+            self.drop_emptied(&mut page.rows).await;
+            self.struck += page.rows.iter().filter_map(|row| row.template.struck).sum::<u64>();
+        }
+        page.rows.iter().for_each(|row| self.gaps.add(row));
+        if !page.head.calibrated.is_empty() {
+            let shown: BTreeSet<_> =
+                page.rows.iter().map(|row| (&*row.template.node, &*row.template.channel)).collect();
+            page.head.calibrated.retain(|sensor| sensor.split_once(':').is_some_and(|it| shown.contains(&it)));
+            self.calibrated.extend(page.head.calibrated.iter().cloned());
+        }
+        Ok(Some(page))
+    }
+
+    /// Drops the rows of sensors that a wildcard matches, and whose readings are all struck up to the period's end.
+    async fn drop_emptied(&mut self, rows: &mut Vec<PageRow>) {
+        if !self.selection.pattern.contains('*') {
+            return;
+        }
+        for sensor in rows.iter().filter(|row| row.template.struck.is_some()).map(|row| name(&row.template)) {
+            if self.emptied.contains_key(&sensor) {
+                continue;
+            }
+            let all = endpoints::HISTORY.with("pattern", &sensor).with("since", Timestamp::UNIX_EPOCH);
+            let all = self.client.get(&all.with("until", rfc3339(self.period.end)).with("every", "1y"), TIMEOUT).await;
+            let is_emptied =
+                all.is_ok_and(|all| !all.rows.is_empty() && !all.rows.iter().any(HistoryRow::has_readings));
+            self.emptied.insert(sensor, is_emptied);
+        }
+        rows.retain(|row| row.template.struck.is_none() || !self.emptied[&name(&row.template)]);
+    }
+
+    /// After the last page: the gaps, and the notes on them and on calibrations.
+    pub(crate) async fn omissions(&mut self) -> (Vec<Gap>, Vec<String>) {
+        if !self.has_rows {
+            return Default::default();
+        }
+        if self.gaps.can_have_any() {
+            // A region that has just not answered is not waited for again.
+            let latest = endpoints::READINGS.with("pattern", &self.selection.pattern);
+            let latest = self.client.get(&latest.with("here", !self.pages.silent.is_empty()), TIMEOUT).await;
+            for row in latest.iter().flat_map(|it| &it.readings).filter(|row| self.selection.includes_reading(row)) {
+                self.gaps.expect(&row.node, &row.channel);
+            }
+        }
+        self.emptied.retain(|_, is_emptied| *is_emptied);
+        let mut gaps = self.gaps.list();
+        gaps.retain(|gap| !self.emptied.contains_key(&gap.sensor));
+        let mut notes = gap_notes(&gaps);
+        if !self.emptied.is_empty() {
+            let sensors = first_few(self.emptied.keys(), LISTED_MAX);
+            notes.push(format!("all readings of {sensors} were renamed or struck out; `get --struck` lists them"));
+        }
+        if !self.calibrated.is_empty() {
+            let sensors = first_few(&self.calibrated, LISTED_MAX);
+            notes.push(format!("values of {sensors} are raw; `fuse` and alarms apply their calibration"));
+        }
+        (gaps, notes)
+    }
+
+    /// Reports an incomplete result, and for people also struck readings and an empty result.
+    pub(super) async fn conclude(&self, is_for_people: bool) -> Result<(), CliError> {
+        if is_for_people && self.struck > 0 {
+            print_note(&format!("struck readings: {}; `get --since TIME --struck` shows their values", self.struck));
+        }
+        if !self.pages.silent.is_empty() {
+            print_note(&format!("missing from the history: readings of {}", self.pages.missing()));
+            return Err(CliError::silent(Kind::Unreachable));
+        }
+        if self.has_rows || self.note_cut_summary().await || !is_for_people {
+            return Ok(());
+        }
+        let pattern = &self.selection.pattern;
+        let hint = suggestions(self.client, pattern).await;
+        // A note names readings that may exist elsewhere.
+        let claim = if self.pages.notes.is_empty() { "was measured" } else { "is known" };
+        print_note(&format!("nothing that matches {pattern} {claim} in that time{hint}"));
+        Ok(())
+    }
+
+    /// Says so if the period begins within an hour of which only summaries are left.
+    async fn note_cut_summary(&self) -> bool {
+        let hour = rfc3339(Span::Hour.start(self.period.start));
+        let before = endpoints::HISTORY.with("pattern", &self.selection.pattern).with("since", &hour).with("limit", 1);
+        let before = self.client.get(&before.with("until", rfc3339(self.period.start)), TIMEOUT).await;
+        let is_cut = before.is_ok_and(|page| page.rows.iter().any(|row| row.count.is_some()));
+        if is_cut {
+            print_note(&format!("only summaries are left of that time; ask with --since {}", time::second(&hour)));
+        }
+        is_cut
+    }
+}
+
+fn name(row: &HistoryRow) -> String {
+    format!("{}:{}", row.node, row.channel)
+}
+
+/// Prints notes, unless the output is a JSON document, which has what they say.
+pub(crate) fn print_notes(format: Format, notes: &[String]) {
+    if format != Format::Json {
+        notes.iter().for_each(|note| print_note(note));
+    }
+}
+
+/// A note for each set of sensors that have the same gaps.
+pub(crate) fn gap_notes(gaps: &[Gap]) -> Vec<String> {
+    let mut by_times = BTreeMap::<String, Vec<&str>>::new();
+    for own in gaps.chunk_by(|a, b| a.sensor == b.sensor) {
+        let times = own.iter().map(|gap| format!("from {} to {}", time::second(&gap.from), time::second(&gap.until)));
+        by_times.entry(first_few(times, LISTED_MAX)).or_default().push(&own[0].sensor);
+    }
+    let note = |(times, sensors)| format!("no usable readings of {} {times}", first_few(sensors, LISTED_MAX));
+    let mut notes: Vec<String> = by_times.iter().take(LISTED_MAX).map(note).collect();
+    if by_times.len() > LISTED_MAX {
+        notes.push(format!("also with gaps: {}", first_few(by_times.values().skip(LISTED_MAX).flatten(), LISTED_MAX)));
+    }
+    notes
+}

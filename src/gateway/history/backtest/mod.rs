@@ -1,0 +1,317 @@
+//! Evaluates alarm rules on the history, for `alarms try` and the page.
+//!
+//! It reads summaries of hours, and single readings only where the extremes or gaps of an hour can change an alarm.
+//!
+//! Invariant: skipping a span changes no excursion.
+
+mod cursor;
+mod trial;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::api::backtest::{BacktestReport, Gap};
+use crate::api::history_page::PageRow;
+use crate::history::Record;
+use crate::history::gaps::Gaps;
+use crate::history::local::HistoryRequest;
+use crate::history::rows::stored_length;
+use crate::spans::Spans;
+use cursor::Cursor;
+pub(crate) use cursor::PageSource;
+use sensorctl_core::alarm::about::About;
+use sensorctl_core::alarm::rule::Checked;
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::series::Span;
+use sensorctl_core::time::Wall;
+use trial::{MILLISECOND, Steady, Subject, Trial};
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// An hour in which a sensor has more than so many readings is first read in parts of this length.
+const DENSE_COUNT: u64 = 120;
+const PART: Duration = Duration::from_secs(300);
+/// The replay begins this long before the period, and the rules' `for`, to know the alarms that ring at its start.
+const WARM_UP: Duration = Duration::from_secs(24 * 3600);
+/// Rows per page of summaries, and of readings.
+const PAGE_SUMMARIES: usize = 1000;
+const PAGE_READINGS: usize = 10_000;
+pub(crate) const EXCURSIONS_MAX: usize = 100_000;
+
+/// A rule, and the regions in which it applies; all if there are none.
+pub(crate) type ScopedRule = (Checked, BTreeSet<RegionId>);
+
+/// What all rules of a backtest share.
+pub(crate) struct Backtest {
+    pub period: Range<Wall>,
+    /// The fusion rules to evaluate with, and those by which the history makes its summaries.
+    pub fusion: Rules,
+    pub in_use: Rules,
+    /// The latest readings, for the sensor metadata that the history omits.
+    pub newest: BTreeMap<Sensor, Reading>,
+}
+
+impl Backtest {
+    /// Adds to the report what these rules find. `pattern` matches all their sensors. Stops early once the report has
+    /// more than [`EXCURSIONS_MAX`].
+    pub(crate) async fn run<S: PageSource>(
+        &self,
+        source: &mut S,
+        pattern: &Pattern,
+        rules: &[ScopedRule],
+        report: &mut BacktestReport,
+    ) -> Result<(), S::Error> {
+        let delay = rules.iter().map(|(rule, _)| rule.delay()).max().unwrap_or_default();
+        let since = Span::Hour.start(self.period.start - WARM_UP - delay);
+        let until = self.period.end;
+        let spans = |length: Duration| Some(Spans::fixed(length.as_millis() as u64));
+        let cursor = |every, limit| {
+            let pattern = pattern.clone();
+            Cursor::new(HistoryRequest { pattern, since, until, every, limit, now: until, has_struck_values: false })
+        };
+        let mut hours = cursor(spans(HOUR), PAGE_SUMMARIES);
+        let mut parts = cursor(spans(PART), PAGE_SUMMARIES);
+        let mut run = Run {
+            backtest: self,
+            rules,
+            readings: cursor(None, PAGE_READINGS),
+            gaps: Gaps::new(self.period.clone(), spans(HOUR)),
+            regional: BTreeMap::new(),
+            trials: Vec::new(),
+            indices: BTreeMap::new(),
+            sensors: BTreeMap::new(),
+            has_rollups: false,
+        };
+        while let rows @ [first, ..] = &hours.next(source, &(since..until)).await?[..] {
+            let hour = first.time..until.min(first.time + HOUR);
+            let all = run.register(rows);
+            let unsettled = run.skip(&hour, rows, &all);
+            let is_unsettled = |row: &PageRow| run.trials_of(row).iter().any(|index| unsettled.contains(index));
+            if rows.iter().any(|row| row.template.count > Some(DENSE_COUNT) && is_unsettled(row)) {
+                while let rows @ [first, ..] = &parts.next(source, &hour).await?[..] {
+                    let part = first.time..until.min(first.time + PART);
+                    let unsettled = run.skip(&part, rows, &unsettled);
+                    run.replay(source, &part, &unsettled).await?;
+                }
+            } else {
+                run.replay(source, &hour, &unsettled).await?;
+            }
+            if report.rang.len() + run.trials.iter().map(|it| it.excursions.len()).sum::<usize>() > EXCURSIONS_MAX {
+                break;
+            }
+        }
+        run.finish(report);
+        Ok(())
+    }
+
+    fn record(&self, row: &PageRow) -> Option<Record> {
+        let mut record = Record::of(row)?;
+        record.complete(&self.newest);
+        Some(record)
+    }
+
+    /// `None` if the summary may hide a gap or a change of quality.
+    fn steady(&self, span: &Range<Wall>, row: &PageRow) -> Option<Steady> {
+        let summary = &row.template;
+        let is_steady = summary.coverage == Some(1.0)
+            && summary.inferred_interval_s.is_none()
+            && summary.excluded == Some(0)
+            && (summary.marked.is_none() || summary.marked == summary.count)
+            && matches!(summary.summary.as_deref(), Some("mean" | "increase" | "sum"));
+        let record = self.record(row)?;
+        let Record { region, sensor, reading, .. } = &record;
+        let pause_max =
+            Duration::from_millis(self.in_use.ttl_of(region, &sensor.node, &sensor.channel, reading.interval_s));
+        let last = record.last_at(record.valid_until? - pause_max);
+        let extremes = [summary.min?, summary.max?];
+        (is_steady && span.contains(&last.time)).then(|| Steady { key: record.key(), extremes, last, pause_max })
+    }
+}
+
+/// Indices of trials.
+type Trials = BTreeSet<usize>;
+
+/// The state of [`Backtest::run`].
+struct Run<'a> {
+    backtest: &'a Backtest,
+    rules: &'a [ScopedRule],
+    readings: Cursor,
+    gaps: Gaps,
+    /// Each rule by its index, with the units that its limits have in a region.
+    regional: BTreeMap<(usize, RegionId), Checked>,
+    trials: Vec<Trial>,
+    indices: BTreeMap<(usize, RegionId, Subject), usize>,
+    /// The trials of each sensor, by gateway and channel.
+    sensors: BTreeMap<String, BTreeMap<String, Vec<usize>>>,
+    /// Whether stored minutes or hours had to stand in for readings.
+    has_rollups: bool,
+}
+
+impl Run<'_> {
+    fn known(&self, row: &PageRow) -> Option<&Vec<usize>> {
+        self.sensors.get(&row.template.node)?.get(&row.template.channel)
+    }
+
+    fn trials_of(&self, row: &PageRow) -> Vec<usize> {
+        self.known(row).cloned().unwrap_or_default()
+    }
+
+    /// Takes the summaries of the next hour, and returns their trials.
+    fn register(&mut self, rows: &[PageRow]) -> Trials {
+        let mut new = BTreeMap::<RegionId, Vec<Record>>::new();
+        for record in rows.iter().filter(|row| self.known(row).is_none()).filter_map(|row| self.backtest.record(row)) {
+            new.entry(record.region.clone()).or_default().push(record);
+        }
+        new.iter().for_each(|(region, records)| self.add_sensors(region, records));
+        let mut all = Trials::new();
+        for row in rows {
+            let trials = self.trials_of(row);
+            if !trials.is_empty() {
+                self.gaps.add(row);
+            }
+            all.extend(trials);
+        }
+        all
+    }
+
+    fn add_sensors(&mut self, region: &RegionId, records: &[Record]) {
+        let Backtest { fusion, period, .. } = self.backtest;
+        let readings: Vec<_> = records.iter().map(|record| (record.key(), record.reading.clone())).collect();
+        let mut groups = Groups::new(fusion.clone());
+        readings.iter().for_each(|(key, reading)| groups.put(region, &key.origin, &key.channel, reading));
+        let mut trials = vec![Vec::new(); records.len()];
+        for (number, (rule, regions)) in self.rules.iter().enumerate() {
+            if !regions.is_empty() && !regions.contains(region) {
+                continue;
+            }
+            // All trials of a rule compare in the unit of its first sensors.
+            let rule = self.regional.entry((number, region.clone())).or_insert_with(|| rule.clone());
+            trial::look(rule, fusion, region, records[0].reading.time, &readings);
+            for (record, trials) in records.iter().zip(&mut trials) {
+                for subject in subjects(rule, &groups, record) {
+                    trials.push(*self.indices.entry((number, region.clone(), subject.clone())).or_insert_with(|| {
+                        self.trials.push(Trial::new(
+                            rule.clone(),
+                            fusion.clone(),
+                            region.clone(),
+                            subject,
+                            period.start,
+                        ));
+                        self.trials.len() - 1
+                    }));
+                }
+            }
+        }
+        for (Record { sensor, .. }, trials) in records.iter().zip(trials) {
+            self.sensors
+                .entry(sensor.node.to_string())
+                .or_default()
+                .insert(sensor.channel.written().into_owned(), trials);
+        }
+    }
+
+    /// Lets these trials skip a span by its summaries. Returns those that need finer rows.
+    fn skip(&mut self, span: &Range<Wall>, rows: &[PageRow], trials: &Trials) -> Trials {
+        let mut summaries = BTreeMap::<usize, Vec<Option<Steady>>>::new();
+        for row in rows.iter().filter(|row| row.template.has_readings()) {
+            for index in self.trials_of(row).into_iter().filter(|index| trials.contains(index)) {
+                summaries.entry(index).or_default().push(self.backtest.steady(span, row));
+            }
+        }
+        summaries.retain(|index, summaries| {
+            let trial = &mut self.trials[*index];
+            trial.advance(span.start);
+            let all: Option<Vec<_>> = summaries.iter().map(Option::as_ref).collect();
+            !all.is_some_and(|all| trial.skip(span.end, &all))
+        });
+        summaries.into_keys().collect()
+    }
+
+    /// Gives these trials each reading of a span.
+    async fn replay<S: PageSource>(
+        &mut self,
+        source: &mut S,
+        span: &Range<Wall>,
+        trials: &Trials,
+    ) -> Result<(), S::Error> {
+        if trials.is_empty() {
+            return Ok(());
+        }
+        while let rows @ [_, ..] = &self.readings.next(source, span).await?[..] {
+            for row in rows {
+                for index in self.trials_of(row).into_iter().filter(|index| trials.contains(index)) {
+                    let Some(record) = self.backtest.record(row) else { continue };
+                    let trial = &mut self.trials[index];
+                    trial.advance(row.time);
+                    if let Some(length) = stored_length(&row.template) {
+                        self.has_rollups |= row.time + length > self.backtest.period.start;
+                        stand_ins(&record, length).for_each(|reading| trial.push(record.key(), reading));
+                    } else {
+                        trial.push(record.key(), record.reading);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self, report: &mut BacktestReport) {
+        let matched: BTreeSet<usize> = self.indices.keys().map(|(number, ..)| *number).collect();
+        let unmatched = self.rules.iter().enumerate().filter(|(number, _)| !matched.contains(number));
+        report.unmatched.extend(unmatched.map(|(_, (rule, _))| rule.rule().name.clone()));
+        report.rang.extend(self.trials.into_iter().flat_map(|trial| trial.finish(self.backtest.period.end)));
+        report.rang.sort_by(|a, b| a.from.cmp(&b.from));
+        let listed: BTreeSet<String> = report.gaps.iter().map(|gap| gap.sensor.clone()).collect();
+        report.gaps.extend(self.gaps.list().into_iter().filter(|Gap { sensor, .. }| !listed.contains(sensor)));
+        if self.has_rollups {
+            report
+                .notes
+                .push("only summaries are left of some readings, so times and durations are approximate".into());
+        }
+    }
+}
+
+/// The subjects of a rule that depend on this sensor, which is in `groups`.
+fn subjects(rule: &Checked, groups: &Groups, record: &Record) -> BTreeSet<Subject> {
+    let Record { region, sensor, reading, .. } = record;
+    let mut subjects = BTreeSet::new();
+    if !rule.watches_sensor(region, &record.key(), groups.rules()) {
+        return subjects;
+    }
+    if !rule.watches_groups() {
+        return [Subject::Sensor(reading.device.as_deref().map_or_else(|| record.key().to_string(), str::to_owned))]
+            .into();
+    }
+    for (key, _) in groups.of(sensor) {
+        let name = key.rule.clone().unwrap_or_else(|| region.to_string());
+        if rule.watches_group(&name, key.rule.is_some(), &key.quantity) {
+            subjects.insert(if groups.rules().is_derived(&name) {
+                Subject::Derived
+            } else {
+                Subject::Group(About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() })
+            });
+        }
+    }
+    subjects.extend(groups.is_shared_input(sensor).then_some(Subject::Derived));
+    subjects
+}
+
+/// Readings in place of a stored minute or hour: each extreme for an instant, and the mean for the rest of the time.
+fn stand_ins(record: &Record, length: Duration) -> impl Iterator<Item = Reading> {
+    let Reading { time: start, value: mean, .. } = record.reading;
+    let last = record.last_at(start + length - MILLISECOND);
+    let [min, max] = record.extremes;
+    let [early, late] = if last.value >= mean { [min, max] } else { [max, min] };
+    let minutes =
+        (0..length.as_secs()).step_by(60).map(move |second| (start + Duration::from_secs(second) + MILLISECOND, mean));
+    let values = minutes.chain([(start, early), (last.time - MILLISECOND, late), (last.time, last.value)]);
+    values.map(move |(time, value)| Reading { time, value, ..last.clone() })
+}
+
+#[cfg(test)]
+mod tests;

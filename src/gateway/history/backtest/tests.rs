@@ -1,0 +1,163 @@
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+
+use super::*;
+use crate::api::model::HistoryRow;
+use crate::api::rfc3339;
+use crate::config::rules;
+use crate::history::local::Rows;
+use crate::history::local::tests::{Past, START, samples};
+use sensorctl_core::ledger::rules::RuleSet;
+use sensorctl_core::rng::Rng;
+
+const MINUTE: u64 = 60_000;
+const ROOM: &str =
+    "[[fusion.group]]\nname = 'room'\nchannels = ['*/temp']\n[[fusion.sensor]]\nsensors = '**'\nsigma = 0.3\n";
+
+#[test]
+fn excursions_have_their_start_end_and_worst_value_and_are_cut_to_the_period() {
+    let value = |minute| match minute {
+        125 => 16.7,
+        120..180 | 300..305 => 6.0,
+        180..190 => 4.8,
+        _ => 3.0,
+    };
+    let mut history = Stored::of([samples("temp", "°C", (0..600).map(|minute| (minute * MINUTE, value(minute))))]);
+    let mut tried = |minutes| {
+        let report = history.backtest(&alarm("sensor = 'temp'\nabove = 5.0\nuntil = 4.5\nfor = '10m'"), minutes);
+        Vec::from_iter(
+            report.rang.into_iter().map(|it| (it.start, it.from, it.until, it.duration_ms / MINUTE, it.worst)),
+        )
+    };
+    let at = |minute| rfc3339(time(minute));
+    // The last reading counts for five minutes.
+    assert_eq!(tried(0..700), [(at(120), at(130), Some(at(190)), 70, Some(16.7)), (at(604), at(614), None, 96, None)]);
+    assert_eq!(tried(150..155), [(at(150), at(150), None, 5, Some(6.0))]);
+    assert_eq!(tried(190..600), []);
+}
+
+#[test]
+fn a_short_excursion_is_found_without_reading_quiet_hours() {
+    let value = |second| if (300_005..300_045).contains(&second) { 9.0 } else { 3.0 };
+    let seconds = (0..302_400).step_by(5);
+    let mut history = Stored::of([samples("p", "bar", seconds.map(|second| (second * 1000, value(second))))]);
+    let report = history.backtest(&alarm("sensor = 'p'\nabove = 6.0\nfor = '20s'"), 0..5040);
+    assert_eq!(Vec::from_iter(report.rang.iter().map(|it| (it.duration_ms, it.rang_ms))), [(40_000, 20_000)]);
+    assert!(history.rows_read < 15_000, "{}", history.rows_read);
+}
+
+#[test]
+fn a_limit_without_a_unit_keeps_that_of_its_first_sensor() {
+    let sensors = [("a", "°C", 0, 20.0), ("b", "°F", 60, 68.0), ("c", "°F", 60, 104.0)];
+    let series =
+        sensors.map(|(name, unit, first, value)| samples(name, unit, (first..90).map(|it| (it * MINUTE, value))));
+    let report = Stored::of(series).backtest(&alarm("sensor = '*'\nabove = 35.0"), 0..90);
+    assert_eq!(Vec::from_iter(report.rang.iter().map(|it| &it.about)), ["gw-1:c"]);
+}
+
+#[test]
+fn a_quantity_that_a_room_lacks_is_unmatched() {
+    let mut history = Stored::of([samples("a/temp", "°C", (0..9).map(|minute| (minute * MINUTE, 3.0)))]);
+    for (quantity, unmatched) in [("temp", 0), ("humidity", 1)] {
+        let rule = alarm(&format!("group = 'room'\nquantity = '{quantity}'\nabove = 5.0"));
+        assert_eq!(history.backtest(&format!("{ROOM}{rule}"), 0..9).unmatched.len(), unmatched);
+    }
+}
+
+#[test]
+fn skipping_spans_changes_no_excursion() {
+    let rules = [
+        "group = 'room'\nabove = 8.0\nbelow = 2.0",
+        "group = '*'\nabove = 6.0\nuntil = 5.0\nfor = '10m'",
+        "group = 'room'\nabove = -20.0",
+        "group = 'room'\nwhen = 'disagree'",
+        "sensor = '**'\nbelow = 2.0",
+        "sensor = '**'\nwhen = 'silent'\nfor = '3m'",
+        "sensor = '**'\nwhen = 'silent'\nfor = '20m'",
+    ];
+    let rooms = [ROOM.to_owned(), ROOM.replace("sigma = 0.3", "offset = 0.5"), ROOM.replace("*/temp", "[ab]/temp")];
+    for seed in 0..9 {
+        let text = rooms[seed as usize / 3].clone() + &rules.map(alarm).concat();
+        let mut rng = Rng::new(seed);
+        let (step, minutes) = [(20_000, 240), (MINUTE, 600), (4 * MINUTE, 1800)][seed as usize % 3];
+        let event = |rng: &mut Rng| {
+            let start = rng.below(minutes as usize) as u64 * MINUTE;
+            (start..start + rng.pick(&[1, 4, 15, 100]).unwrap() * MINUTE, rng.unit() * 16.0 - 6.0)
+        };
+        let shared = [event(&mut rng), event(&mut rng)];
+        let mut history = Stored::of(["a/temp", "b/temp", "c/temp"].map(|channel| {
+            let [own, (gap, _)] = [event(&mut rng), event(&mut rng)];
+            let shift = |at| shared.iter().chain([&own]).filter(|it| it.0.contains(&at)).map(|it| it.1).sum::<f64>();
+            let times =
+                (rng.below(9000) as u64..minutes * MINUTE).step_by(step as usize).filter(|at| !gap.contains(at));
+            samples(channel, "°C", times.map(|at| (at, 4.0 + rng.unit() / 4.0 + shift(at))))
+        }));
+        let fast = history.backtest(&text, 30..minutes);
+        history.hides_coverage = true;
+        assert_eq!(fast, history.backtest(&text, 30..minutes), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_stored_hour_is_replayed_with_both_extremes() {
+    let row = r#"{"time": "2026-01-01T00:00:00Z", "node": "gw-1", "region": "main", "channel": "a", "value": 4,
+        "quality": "good", "count": 60, "min": -2, "max": 11, "last": 9}"#;
+    let record = Record::of(&serde_json::from_str::<HistoryRow>(row).unwrap().try_into().unwrap()).unwrap();
+    let by_time: BTreeMap<_, _> = stand_ins(&record, HOUR).map(|it| (it.time, it.value.unwrap())).collect();
+    let mut values = Vec::from_iter(by_time.into_values());
+    values.dedup();
+    assert_eq!(values, [-2.0, 4.0, 11.0, 9.0]);
+}
+
+struct Stored {
+    past: Past,
+    /// Without the coverage, no span can be skipped.
+    hides_coverage: bool,
+    rows_read: usize,
+}
+
+impl Stored {
+    fn of(all: impl IntoIterator<Item = sensorctl_core::series::Series>) -> Self {
+        let mut past = Past::new();
+        past.seal(&all.into_iter().flatten().collect());
+        past.sum_up();
+        Self { past, hides_coverage: false, rows_read: 0 }
+    }
+
+    fn backtest(&mut self, text: &str, minutes: Range<u64>) -> BacktestReport {
+        let set = RuleSet { tables: rules::parse(text, "rules").unwrap().tables, ..RuleSet::default() };
+        let rules: Vec<_> = set.alarms().map(|rule| (rule.check().unwrap(), BTreeSet::new())).collect();
+        let backtest = Backtest {
+            period: time(minutes.start)..time(minutes.end),
+            fusion: set.fusion(&Rules::default(), &[]).unwrap(),
+            in_use: Rules::default(),
+            newest: BTreeMap::new(),
+        };
+        let mut report = BacktestReport::default();
+        let Ok(()) = backtest.run(self, &Pattern::parse("**").unwrap(), &rules, &mut report).now_or_never().unwrap();
+        report
+    }
+}
+
+impl PageSource for Stored {
+    type Error = Infallible;
+
+    async fn page(&mut self, request: HistoryRequest) -> Result<(Rows, Option<Wall>), Infallible> {
+        let (mut rows, next) = self.past.page(&request);
+        self.rows_read += rows.len();
+        if self.hides_coverage {
+            rows.iter_mut().for_each(|row| Arc::make_mut(&mut row.template).coverage = None);
+        }
+        Ok((rows, next))
+    }
+}
+
+fn alarm(keys: &str) -> String {
+    format!("[[alarm]]\nname = {:?}\n{keys}\n", keys.replace('\n', " "))
+}
+
+fn time(minute: u64) -> Wall {
+    Wall::from_millis(START + minute * MINUTE)
+}

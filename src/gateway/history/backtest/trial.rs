@@ -1,0 +1,270 @@
+//! Replays the readings of one sensor or group through one alarm rule, with the core's evaluation and state machine.
+//!
+//! It evaluates only when something can change: at a reading, at its expiry, and while an alarm is pending.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::time::Duration;
+
+use crate::api::backtest::Excursion;
+use crate::api::rfc3339;
+use sensorctl_core::alarm::about::{About, Cause, Sight};
+use sensorctl_core::alarm::judge::{Alarms, State};
+use sensorctl_core::alarm::look::{Finding, Findings, Scene, Verdict, look_with_units};
+use sensorctl_core::alarm::rule::{Checked, When};
+use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::state::entry::Key;
+use sensorctl_core::time::Wall;
+
+pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
+/// The leader's evaluation interval.
+const TICK: Duration = Duration::from_secs(1);
+
+/// What a trial is about. No trial needs the sensors of another.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Subject {
+    /// A sensor, or a device that several gateways read.
+    Sensor(String),
+    Group(About),
+    /// All derived values, which may share their inputs.
+    Derived,
+}
+
+/// A span in which all of a sensor's readings were alike but for their values.
+#[derive(Clone)]
+pub(super) struct Steady {
+    pub key: Key,
+    pub extremes: [f64; 2],
+    pub last: Reading,
+    /// No reading has followed the one before later than this.
+    pub pause_max: Duration,
+}
+
+pub(super) struct Trial {
+    rule: Checked,
+    fusion: Rules,
+    region: RegionId,
+    subject: Subject,
+    /// The start of the period. Earlier readings only set the state.
+    since: Wall,
+    queue: BTreeMap<Wall, Vec<(Key, Reading)>>,
+    /// The latest reading of each sensor, sorted.
+    readings: Vec<(Key, Reading)>,
+    /// The time of the last evaluation, its outcomes, and when they may change without a reading.
+    at: Wall,
+    outcomes: Vec<(Verdict, Option<Cause>)>,
+    deadline: Option<Wall>,
+    alarms: Alarms,
+    /// The worst observation of each pending or firing alarm.
+    worst: BTreeMap<About, Sight>,
+    /// By the number of the alarm.
+    pub excursions: BTreeMap<u64, Excursion>,
+}
+
+impl Trial {
+    pub(super) fn new(rule: Checked, fusion: Rules, region: RegionId, subject: Subject, since: Wall) -> Self {
+        Self {
+            // A subject without any readings has no trial, and is reported as unmatched.
+            rule: rule.among_regions(|_| false),
+            fusion,
+            region,
+            subject,
+            since,
+            queue: BTreeMap::from([(since, Vec::new())]),
+            readings: Vec::new(),
+            at: Wall::default(),
+            outcomes: Vec::new(),
+            deadline: None,
+            alarms: Alarms::default(),
+            worst: BTreeMap::new(),
+            excursions: BTreeMap::new(),
+        }
+    }
+
+    /// Queues a reading.
+    pub(super) fn push(&mut self, key: Key, reading: Reading) {
+        self.queue.entry(reading.time).or_default().push((key, reading));
+    }
+
+    /// Evaluates everything before `end`.
+    pub(super) fn advance(&mut self, end: Wall) {
+        while let Some(at) = self.queue.keys().next().copied().into_iter().chain(self.deadline).min()
+            && at < end
+        {
+            for (key, reading) in self.queue.remove(&at).unwrap_or_default() {
+                set(&mut self.readings, key, reading);
+            }
+            self.evaluate(at);
+        }
+    }
+
+    /// Goes on to `end` without single readings, if none within these extremes could change an alarm or its worst
+    /// value. Returns false, and changes nothing, if one might.
+    pub(super) fn skip(&mut self, end: Wall, spans: &[&Steady]) -> bool {
+        let continues = |(key, reading): &(Key, Reading)| match spans.iter().find(|span| span.key == *key) {
+            Some(Steady { last, pause_max, .. }) => {
+                (reading.quality, &reading.unit) == (last.quality, &last.unit)
+                    && self.validity(key, last) >= *pause_max
+                    && reading.time + self.validity(key, reading) > self.at
+            }
+            None => reading.time + self.validity(key, reading) < self.at,
+        };
+        let is_settled = self.subject != Subject::Derived
+            && self.queue.range(..end).next().is_none()
+            && self.alarms.alarms.iter().all(|alarm| alarm.state != State::Waiting)
+            && spans.iter().all(|span| self.readings.iter().any(|(key, _)| *key == span.key))
+            && self.readings.iter().all(continues);
+        if !is_settled || !self.scenarios(spans).iter().all(|values| self.is_unchanged_by(end, spans, values)) {
+            return false;
+        }
+        self.queue.insert(end - MILLISECOND, spans.iter().map(|span| (span.key.clone(), span.last.clone())).collect());
+        self.deadline = None;
+        true
+    }
+
+    /// The values of these sensors that are most likely to change the outcome: all at either extreme of any, and as far
+    /// from agreeing as they can be.
+    fn scenarios(&self, spans: &[&Steady]) -> Vec<Vec<f64>> {
+        let before = self.readings.iter().filter(|(key, _)| spans.iter().any(|span| span.key == *key));
+        let values = before.filter_map(|(_, reading)| reading.value).chain(spans.iter().flat_map(|span| span.extremes));
+        let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), value| (low.min(value), high.max(value)));
+        let mut scenarios = vec![vec![low; spans.len()], vec![high; spans.len()]];
+        if spans.len() > 1 {
+            let shares = (0..spans.len()).map(|index| index as f64 / (spans.len() - 1) as f64);
+            let value = |share: f64| low * (1.0 - share) + high * share;
+            scenarios.push(shares.clone().map(value).collect());
+            scenarios.push(shares.rev().map(f64::round).map(value).collect());
+        }
+        scenarios
+    }
+
+    fn is_unchanged_by(&mut self, end: Wall, spans: &[&Steady], values: &[f64]) -> bool {
+        let mut readings = self.readings.clone();
+        for (span, value) in spans.iter().zip(values) {
+            set(&mut readings, span.key.clone(), Reading { value: Some(*value), time: end, ..span.last.clone() });
+        }
+        let found = self.findings(end, &readings);
+        found.values().map(outcome).eq(self.outcomes.iter().copied())
+            && found
+                .iter()
+                .all(|((_, about), it)| self.worst.get(about).is_none_or(|worst| !is_worse(&it.sight, worst)))
+    }
+
+    /// Evaluates the rest of the period, and returns its excursions.
+    pub(super) fn finish(mut self, until: Wall) -> impl Iterator<Item = Excursion> {
+        self.advance(until);
+        self.record(until);
+        self.excursions.into_values()
+    }
+
+    fn findings(&mut self, at: Wall, readings: &[(Key, Reading)]) -> Findings {
+        let mut found = look(&mut self.rule, &self.fusion, &self.region, at, readings);
+        // These sensors may also be a part of other groups.
+        found.retain(|(_, about), _| match &self.subject {
+            Subject::Sensor(_) => true,
+            Subject::Group(group) => about == group,
+            Subject::Derived => about.group.as_ref().is_some_and(|name| self.fusion.is_derived(name)),
+        });
+        found
+    }
+
+    fn evaluate(&mut self, at: Wall) {
+        let readings = std::mem::take(&mut self.readings);
+        let found = self.findings(at, &readings);
+        self.readings = readings;
+        self.at = at;
+        self.outcomes = found.values().map(outcome).collect();
+        self.alarms.judge(slice::from_ref(&self.rule), found, at);
+        self.deadline = self.next_deadline();
+        if at >= self.since {
+            self.record(at);
+        }
+        self.alarms.alarms.retain(|alarm| alarm.is_on());
+    }
+
+    /// How long a reading counts for the rule.
+    fn validity(&self, key: &Key, reading: &Reading) -> Duration {
+        if self.rule.rule().when == Some(When::Silent) && !self.rule.delay().is_zero() {
+            return self.rule.delay();
+        }
+        Duration::from_millis(self.fusion.ttl_of(&self.region, &key.origin, &key.channel, reading.interval_s))
+    }
+
+    fn next_deadline(&self) -> Option<Wall> {
+        let expiries = self.readings.iter().map(|(key, reading)| reading.time + self.validity(key, reading));
+        let pending = self.alarms.alarms.iter().filter(|alarm| alarm.state == State::Waiting);
+        let dues = pending.map(|alarm| alarm.since + self.rule.delay()).map(|due| {
+            // The state machine may wait longer than `for`, as for the reading after a spike.
+            let Ok(overdue_ms) = u64::try_from(self.at.millis_after(due)) else { return due };
+            self.at + TICK.max(Duration::from_secs(overdue_ms / 4000))
+        });
+        expiries.flat_map(|expiry| [expiry, expiry + MILLISECOND]).chain(dues).filter(|time| *time > self.at).min()
+    }
+
+    /// Brings the excursions up to this time.
+    fn record(&mut self, at: Wall) {
+        let mut before = std::mem::take(&mut self.worst);
+        for alarm in self.alarms.alarms.iter().filter(|alarm| alarm.is_on() || at > self.since) {
+            let sight = alarm.violation();
+            let worst = before.remove(&alarm.about).filter(|worst| !is_worse(sight, worst));
+            let worst = worst.unwrap_or_else(|| sight.clone());
+            if let Some(number) = alarm.number {
+                let start = alarm.since.max(self.since);
+                let from = alarm.rang.unwrap_or(at).max(self.since);
+                let excursion = self.excursions.entry(number).or_insert_with(|| Excursion {
+                    alarm: alarm.rule.clone(),
+                    about: alarm.about.to_string(),
+                    region: self.region.to_string(),
+                    start: rfc3339(start),
+                    from: rfc3339(from),
+                    cause: sight.cause.map(Cause::as_str).unwrap_or_default().to_owned(),
+                    value: sight.value,
+                    sigma: sight.sigma,
+                    unit: sight.unit.clone(),
+                    ..Excursion::default()
+                });
+                excursion.until = alarm.over.map(rfc3339);
+                excursion.rang_ms = at.millis_after(from).unsigned_abs();
+                excursion.duration_ms = at.millis_after(start).unsigned_abs();
+                excursion.worst = worst.limit.and(worst.value);
+            }
+            if alarm.is_on() {
+                self.worst.insert(alarm.about.clone(), worst);
+            }
+        }
+    }
+}
+
+/// Evaluates one rule for these readings. A limit without a unit takes theirs.
+pub(super) fn look(
+    rule: &mut Checked,
+    rules: &Rules,
+    region: &RegionId,
+    at: Wall,
+    readings: &[(Key, Reading)],
+) -> Findings {
+    let scene = Scene { at, region, rules, readings, gateways: &BTreeMap::new(), regions: &BTreeMap::new() };
+    look_with_units(slice::from_mut(rule), &scene)
+}
+
+fn outcome(finding: &Finding) -> (Verdict, Option<Cause>) {
+    (finding.verdict, finding.sight.cause)
+}
+
+fn is_worse(sight: &Sight, than: &Sight) -> bool {
+    match (sight.cause, sight.value.zip(than.value)) {
+        (Some(Cause::Above | Cause::Below), _) if sight.cause != than.cause => true,
+        (Some(Cause::Above), Some((value, worst))) => value > worst,
+        (Some(Cause::Below), Some((value, worst))) => value < worst,
+        _ => false,
+    }
+}
+
+fn set(readings: &mut Vec<(Key, Reading)>, key: Key, reading: Reading) {
+    match readings.binary_search_by(|(known, _)| known.cmp(&key)) {
+        Ok(index) => readings[index].1 = reading,
+        Err(index) => readings.insert(index, (key, reading)),
+    }
+}
