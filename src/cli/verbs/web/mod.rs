@@ -112,8 +112,11 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Room for the one rule with which the page tries a limit.
+const TRIAL_BYTES_MAX: usize = 4096;
+
 async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAddr>, request: Request) -> Response {
-    let (head, _) = request.into_parts();
+    let (head, body) = request.into_parts();
     if let Some(refusal) = web.gate.refusal(&head, peer.ip()) {
         return refusal;
     }
@@ -129,11 +132,17 @@ async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAdd
     if let Some(file) = page::file(&head.method, head.uri.path(), &head.headers) {
         return file;
     }
-    if head.method != Method::GET {
-        return refuse(StatusCode::METHOD_NOT_ALLOWED, "bad_request", "`sensorctl web` only reads", None);
-    }
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-    match web.ask(path).await {
+    let request = if head.method == Method::GET {
+        request::Request::get(path)
+    } else if path == endpoints::TRY_ALARMS.request.path
+        && let Ok(body) = axum::body::to_bytes(body, TRIAL_BYTES_MAX).await
+    {
+        request::Request { body, ..endpoints::TRY_ALARMS.request }
+    } else {
+        return refuse(StatusCode::METHOD_NOT_ALLOWED, "bad_request", "`sensorctl web` only reads", None);
+    };
+    match web.ask(request).await {
         Ok(answer) => forward(answer),
         Err(error) => refuse(StatusCode::BAD_GATEWAY, "unreachable", &error.message, error.hint),
     }
@@ -141,8 +150,7 @@ async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAdd
 
 impl Web {
     /// Queries the gateway that responded last, and falls back to the others.
-    async fn ask(&self, path: &str) -> Result<reqwest::Response, CliError> {
-        let request = request::Request::get(path);
+    async fn ask(&self, request: request::Request) -> Result<reqwest::Response, CliError> {
         let known = self.found.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(addr) = known
             && let Ok(answer) = self.client.at(&addr).ask(&request).await

@@ -14,8 +14,10 @@ export class Refused extends Error {
   }
 }
 
-export async function ask(path, patience = /^v1\/(fuse\/)?history/.test(path) ? HISTORY_PATIENCE_MS : PATIENCE_MS) {
-  const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(patience) });
+/** @type {(path: string, patience?: number, body?: object) => Promise<any>} */
+export async function ask(path, patience = /^v1\/((fuse\/)?history|alarms\/try)/.test(path) ? HISTORY_PATIENCE_MS : PATIENCE_MS, body) {
+  const post = body && { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
+  const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(patience), ...post });
   if (answer.ok) return answer.json();
   throw await refusal(answer);
 }

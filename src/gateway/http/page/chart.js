@@ -4,21 +4,21 @@ import { make, show } from './dom.js';
 import { limits, runs } from './line.js';
 import { link } from './place.js';
 import { LEAST_SIGMAS } from './spark.js';
-import { clock, date, number, unit } from './words.js';
+import { clock, date, length, number, unit } from './words.js';
 
 const DRAG_MIN_PX = 12;
 const ZOOM_MIN_MS = 10e3;
 /** A shorter annotation is drawn this wide. */
 const MARK_MIN_PX = 3;
 const FONT = '12px system-ui, sans-serif';
-/** The times and both edges of the uncertainty band come before the lines. */
-const FIRST_LINE = 3;
+/** The times come before the lines. */
+const FIRST_LINE = 1;
 const ANNOTATIONS = { alarm: 'alarm', rejected: 'sensor rejected' };
 
 const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 
 /**
- * `past` is `{from, to, step, values, low, high, sensors: [{name, values, colour, sigma, isWrong}]}`. `options` are `unit`, `sigma`,
+ * `past` is `{from, to, step, values, min, max, sensors: [{name, values, colour, sigma, isWrong}]}`. `options` are `unit`, `sigma`,
  * `bounds` (the limits of alarms), `annotations`, `isSmall`, and `zoomTo`: the screen that a drag opens.
  */
 export function chart(past, options) {
@@ -26,7 +26,7 @@ export function chart(past, options) {
   const hasEstimate = past.values.length > 0;
   const sensors = past.sensors.map(sensor => ({ colour: sensor.isWrong ? 'warn' : 'faint', width: hasEstimate && !sensor.isWrong ? 1 : 1.5, sigma, ...sensor }));
   const lines = hasEstimate ? [...sensors, { name: 'estimate', colour: 'link', width: 2, sigma, values: past.values }] : sensors;
-  const range = limits([...past.low, ...past.high, ...lines.flatMap(line => line.values)], LEAST_SIGMAS * (sigma || 0));
+  const range = limits([...past.min, ...past.max, ...lines.flatMap(line => line.values)], LEAST_SIGMAS * (sigma || 0));
   if (!range) return make('p', { class: 'chart soft' }, 'There are no readings in this period.');
   const marks = annotations.filter(({ from, to }) => to >= past.from && from <= past.to);
   const element = make('time-chart', { role: 'group', tabindex: 0, 'aria-label': `Chart from ${clock(past.from)} to ${clock(past.to)}. The arrow keys show its values.` });
@@ -35,7 +35,8 @@ export function chart(past, options) {
   return make('div', { class: 'chart' }, element, !isSmall && make('p', { class: 'legend' },
     hasEstimate && [key('link', 'estimate'), key('faint', 'sensors'), sensors.filter(line => line.isWrong).map(line => key('warn', line.name))],
     Object.entries(ANNOTATIONS).filter(([kind]) => marks.some(mark => mark.kind === kind)).map(([kind, name]) => key(kind, name)),
-    make('span', {}, 'Drag to zoom.')));
+    past.min.some(value => value != null) && key('range', 'lowest to highest reading'),
+    make('span', {}, `Each point stands for ${length(past.step)}. Drag to zoom.`)));
 }
 
 /** A limit that is near is part of the picture. */
@@ -50,14 +51,14 @@ function withBounds([low, high], bounds) {
 /** uPlot joins a line across `undefined`, and interrupts it at `null`. */
 function columns({ past, lines }) {
   const times = lines[0].values.map((_, index) => Math.min(past.from + (index + 0.5) * past.step, past.to));
-  return [times, ...[past.high, past.low, ...lines.map(line => line.values)].map(values => {
+  return [times, ...lines.map(({ values }) => {
     const column = times.map(() => null);
-    for (const run of runs(values)) for (let index = run[0]; index <= run.at(-1); index += 1) column[index] = values[index] ?? undefined;
+    for (const run of runs(values, past.step)) for (let index = run[0]; index <= run.at(-1); index += 1) column[index] = values[index] ?? undefined;
     return column;
   })];
 }
 
-const isolatedPoints = (plot, series) => runs(plot.data[series]).filter(run => run.length === 1).flat();
+const isolatedPoints = step => (plot, series) => runs(plot.data[series], step).filter(run => run.length === 1).flat();
 const withSeconds = time => new Date(time).toLocaleTimeString([], { hourCycle: 'h23' });
 const timeLabel = (time, step) => (step < 60e3 ? withSeconds(time) : time === new Date(time).setHours(0, 0, 0, 0) ? date(time) : clock(time));
 
@@ -87,7 +88,6 @@ class TimeChart extends HTMLElement {
 
   create() {
     const axis = { stroke: colour('soft'), font: FONT, ticks: { show: false }, grid: { stroke: colour('line'), width: 1 } };
-    const edge = { stroke: 'transparent', points: { show: false } };
     this.plot?.destroy();
     this.tooltip = make('div', { class: 'tooltip', role: 'status' });
     this.plot = new this.Plot({
@@ -98,11 +98,10 @@ class TimeChart extends HTMLElement {
         { ...axis, space: 26, size: (plot, labels) => 12 + 7.5 * Math.max(3, ...(labels ?? []).map(label => label.length)),
           values: (plot, values) => values.map(value => String(Number(value.toPrecision(12)))) },
       ],
-      series: [{}, edge, edge, ...this.spec.lines.map(line =>
-        ({ stroke: colour(line.colour), width: line.width, points: { show: false, size: 5, fill: colour(line.colour), filter: isolatedPoints } }))],
-      bands: [{ series: [1, 2], fill: colour('band') }],
+      series: [{}, ...this.spec.lines.map(line =>
+        ({ stroke: colour(line.colour), width: line.width, points: { show: false, size: 5, fill: colour(line.colour), filter: isolatedPoints(this.spec.past.step) } }))],
       cursor: { y: false, drag: { setScale: false, dist: DRAG_MIN_PX }, hover: { skip: [undefined] } },
-      hooks: { drawClear: [plot => this.drawMarks(plot)], draw: [plot => this.drawBounds(plot)], setCursor: [plot => this.showValues(plot)], setSelect: [() => this.zoom()] },
+      hooks: { drawClear: [plot => this.drawMarks(plot), plot => this.drawRanges(plot)], draw: [plot => this.drawBounds(plot)], setCursor: [plot => this.showValues(plot)], setSelect: [() => this.zoom()] },
     }, columns(this.spec), this);
     this.plot.over.append(this.tooltip);
     this.plot.over.ondblclick = () => (location.hash = link({ from: null, to: null }));
@@ -166,6 +165,23 @@ class TimeChart extends HTMLElement {
     ctx.restore();
   }
 
+  /** A bar for each step, so that a single extreme is as wide as its step. */
+  drawRanges(plot) {
+    const { from, to, step, min, max } = this.spec.past;
+    const { ctx } = plot;
+    ctx.save();
+    ctx.fillStyle = colour('range');
+    ctx.beginPath();
+    min.forEach((low, index) => {
+      if (low == null) return;
+      const [left, right] = [index, index + 1].map(edge => plot.valToPos(Math.min(to, from + edge * step), 'x', true));
+      const [top, bottom] = [max[index], low].map(value => plot.valToPos(value, 'y', true));
+      ctx.rect(Math.floor(left), top, Math.ceil(right) - Math.floor(left), bottom - top);
+    });
+    ctx.fill();
+    ctx.restore();
+  }
+
   drawBounds(plot) {
     const { ctx, bbox } = plot;
     const { bounds, range: [low, high] } = this.spec;
@@ -191,6 +207,8 @@ class TimeChart extends HTMLElement {
       make('b', {}, number(line.values[idxs[FIRST_LINE + index]], line.sigma), unit(this.spec))));
     const here = marks.filter(mark => this.extent(plot, mark)[0] <= left + 2 && left - 2 <= this.extent(plot, mark)[1]);
     show(this.tooltip, make('time', {}, `${date(time)} ${past.step < 60e3 ? withSeconds(time) : clock(time)}`), past.values.length ? rows.reverse() : rows,
+      past.min[idx] != null && make('div', {}, make('span', {}, make('i', { class: 'swatch range' }), 'readings'),
+        make('b', {}, `${number(past.min[idx])} to ${number(past.max[idx])}`, unit(this.spec))),
       [...new Map(here.map(mark => [mark.label, mark.kind]))].slice(0, 4).map(([label, kind]) => make('p', { class: kind === 'alarm' ? 'bad' : 'warn' }, label)));
     const width = this.tooltip.offsetWidth;
     const room = plot.over.clientWidth;
@@ -203,7 +221,7 @@ customElements.define('time-chart', TimeChart);
 /** The coarse line that comes with a room in the overview. */
 export function sketch({ past }) {
   const from = Date.parse(past.from);
-  return { ...past, from, to: from + past.step_ms * past.values.length, step: past.step_ms, sensors: [] };
+  return { min: [], max: [], ...past, from, to: from + past.step_ms * past.values.length, step: past.step_ms, sensors: [] };
 }
 
 export const boundsOf = row => (row.limits ?? []).flatMap(({ above, below }) => [above, below]).filter(limit => limit != null);

@@ -28,7 +28,7 @@ export function gateways({ overview, answer, place, width }) {
     make('div', { class: 'columns picture' }, make('div', {}, topology(overview, width > PANEL_BESIDE ? width - PANEL_WIDTH : width, selected)),
       selected ? panel(selected, overview, answer?.targets) : make('aside', { class: 'soft' }, 'Select a gateway to see its neighbours, or to send a probe.')),
     regions.map(region => {
-      const own = gateways.filter(gateway => gateway.region === region.id);
+      const own = gateways.filter(gateway => gateway.region === region.id).sort((a, b) => a.id.localeCompare(b.id, 'en', { numeric: true }));
       const rows = own.map(gateway => {
         const [state, level] = STATES[gateway.liveness] ?? [gateway.liveness, ''];
         const heard = gateway.id === by ? 'here' : gateway.last_heard_ms == null ? '–' : span(gateway.last_heard_ms);

@@ -2,31 +2,32 @@
 
 import { ask } from './ask.js';
 
-/** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null, summary?: string, last?: number }} Row */
+/** @typedef {{ time: string, node: string, region: string, channel: string, value: number | null, unit: string | null, sigma: number | null, quality: string, note: string | null, summary?: string, last?: number, min?: number, max?: number, interval_s?: number, kind?: string, kind_by_rule?: string }} Row */
 /** @typedef {{ from: number, to: number }} Period */
 
 /** Most rows of a download. The browser holds all of them in memory. */
 const ROWS_MAX = 500000;
 /** @type {(keyof Row)[]} */
-const COLUMNS = ['time', 'region', 'node', 'channel', 'value', 'unit', 'sigma', 'quality', 'note'];
+const COLUMNS = ['time', 'region', 'node', 'channel', 'value', 'unit', 'sigma', 'quality', 'note', 'interval_s', 'kind'];
 
 /**
- * The readings of one sensor, and whether a gateway that may have more could not be asked.
+ * The readings of one sensor, whether a gateway that may have more could not be asked, and whether estimates correct them.
  * @param {string} sensor `NODE:CHANNEL`
  * @param {Period} period
  * @param {number} [step] milliseconds that each row sums up; single readings without it
- * @returns {Promise<{ rows: Row[], isPartial: boolean }>}
+ * @returns {Promise<{ rows: Row[], isPartial: boolean, isCalibrated: boolean }>}
  */
 export async function askHistory(sensor, { from, to }, step) {
   const pattern = sensor.replace(/[[\]*?]/g, '[$&]');
   const query = { pattern, until: new Date(to).toISOString(), ...(step && { every: `${step}ms` }) };
-  /** @type {{ rows: Row[], isPartial: boolean }} */
-  const found = { rows: [], isPartial: false };
+  /** @type {{ rows: Row[], isPartial: boolean, isCalibrated: boolean }} */
+  const found = { rows: [], isPartial: false, isCalibrated: false };
   for (let since = new Date(from).toISOString(); since;) {
     const page = await ask(`v1/history?${new URLSearchParams({ ...query, since })}`);
     // A chart shows what a counter reads, as the estimates beside it do.
     found.rows.push(...page.rows.map((/** @type {Row} */ row) => (row.summary === 'increase' ? { ...row, value: row.last ?? null } : row)));
     found.isPartial ||= page.silent.length > 0;
+    found.isCalibrated ||= page.calibrated != null;
     if (found.rows.length > ROWS_MAX) throw new Error('There are too many readings. Choose a shorter period, or run sensorctl get --since.');
     since = page.next;
   }
@@ -48,6 +49,19 @@ export function onGrid({ from, to, step }, rows, read) {
 }
 
 /**
+ * The lowest and the highest reading behind the means of each step.
+ * @type {(grid: Period & { step: number }, rows: { time: string, summary?: string, min?: number, max?: number }[]) => Record<'min' | 'max', (number | null)[]>}
+ */
+export function extremes(grid, rows) {
+  const means = rows.filter(row => row.min != null && (row.summary ?? 'mean') === 'mean');
+  // Of several rows in a step, the last one counts.
+  return {
+    min: onGrid(grid, means.toSorted((a, b) => Number(b.min) - Number(a.min)), row => Number(row.min)),
+    max: onGrid(grid, means.toSorted((a, b) => Number(a.max) - Number(b.max)), row => Number(row.max)),
+  };
+}
+
+/**
  * A field of CSV. Text that a spreadsheet would take for a formula gets an apostrophe first.
  * @param {string | number | null | undefined} value
  */
@@ -66,7 +80,7 @@ export async function download(sensors, period) {
   const answers = await Promise.all(sensors.map(sensor => askHistory(sensor, period)));
   if (answers.some(answer => answer.isPartial)) throw new Error('A gateway that keeps these readings is offline.');
   const rows = answers.flatMap(answer => answer.rows).sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
-  const lines = [COLUMNS, ...rows.map(row => COLUMNS.map(name => field(row[name])))].map(fields => `${fields.join(',')}\r\n`);
+  const lines = [COLUMNS, ...rows.map(row => COLUMNS.map(name => field((name === 'kind' && row.kind_by_rule) || row[name])))].map(fields => `${fields.join(',')}\r\n`);
   const anchor = document.createElement('a');
   // Without the byte order mark, Excel does not read UTF-8.
   anchor.href = URL.createObjectURL(new Blob(['\uFEFF', ...lines], { type: 'text/csv' }));

@@ -10,9 +10,10 @@ import { mark } from './marks.js';
 import { isAutomatic, nameOf } from './names.js';
 import { SPANS, link, roomLink, roomOf } from './place.js';
 import { spark } from './spark.js';
-import { Count, clock, count, number, quantity, sure, unit } from './words.js';
+import { Count, clock, count, number, quantity, sure, unit, length } from './words.js';
 
 export function now({ overview, alarms, wanted, place }) {
+  const step = overview.rooms[0]?.past?.step_ms;
   return [
     make('h1', {}, place.at && make('span', { class: 'then' }, `${clock(overview.time)} `), headline(wanted.length, overview, alarms, place.at)),
     make('p', { class: 'sum' }, summary(overview, place.at), !alarms.rules && !alarms.unavailable && !place.at && ' No alarm is set up.'),
@@ -26,8 +27,8 @@ export function now({ overview, alarms, wanted, place }) {
       make('aside', {},
         make('h2', {}, 'What happened'), happened(overview.events ?? [], 9),
         make('p', {}, make('a', { class: 'plain', href: link({ screen: 'events' }) }, 'All events →')),
-        overview.rooms.length > 0 && make('p', { class: 'key' }, `Lines show ${SPANS[place.span]}. `
-          + 'Shaded: where the truth is, 19 times in 20. '
+        overview.rooms.length > 0 && make('p', { class: 'key' }, `Lines show ${SPANS[place.span]}${step ? `, as means of ${length(step)}` : ''}. `
+          + 'Shaded: from the lowest to the highest reading. '
           + (overview.rooms.length > CARDS_MAX ? 'Each dot is one sensor; a red mark is one that is rejected.' : 'The latest alarms are red, and rejections yellow. Drag to zoom.')))),
   ];
 }

@@ -125,7 +125,7 @@ function draw() {
   show(at('main'), isEmpty ? unknown(trouble) : screen.draw({ overview, alarms: held.alarms, answer, trouble, place, wanted, redraw: draw, width: at('main').clientWidth }));
   show(at('foot'), make('span', {}, `${overview.answered_by} answered at ${new Date(overview.time).toLocaleTimeString([], { hour12: false })}`),
     make('span', {}, 'Keys: / find, j k move, Enter open, Esc back'),
-    make('span', {}, '± is the standard uncertainty: two of three times the truth is this close'));
+    make('span', {}, '± is the standard uncertainty. Without a calibration, it lacks any error that the sensors share'));
   at('time').hidden = !hasPast(place.screen);
   timeBar(at('time'), { overview, events: overview.events ?? [], place, now: place.at == null ? Date.parse(overview.time) : Date.now() }, go);
   document.title = (wanted.length ? `(${wanted.length}) ` : '') + name;

@@ -5,13 +5,13 @@ import { askEventsOf, fromEstimates, fromEvents, isAboutRoom } from './annotatio
 import { ask } from './ask.js';
 import { boundsOf, chart, sketch } from './chart.js';
 import { breakable, make } from './dom.js';
-import { askHistory, onGrid } from './history.js';
-import { rings, trial, typed } from './limit.js';
+import { askHistory, extremes, onGrid } from './history.js';
 import { isAutomatic, nameOf, regionName, rejection, spotOf } from './names.js';
 import { need, value } from './now.js';
 import { periodBar, periodOf } from './period.js';
 import { keyOf, link, roomOf, sensorLink } from './place.js';
 import { cell, head } from './table.js';
+import { trial } from './trial.js';
 import { count, number, quantity, unit, zone } from './words.js';
 
 /** Sensors that are drawn one by one. */
@@ -30,15 +30,15 @@ export async function askPast(row, place, overview) {
   const grid = { from: Math.floor(Date.parse(fused.since) / step) * step, to: Date.parse(fused.until), step };
   const isOwn = one => (one.unit ?? '') === (row.unit ?? '');
   const own = fused.estimates.filter(one => isOwn(one) && one.status === 'ok');
-  const edge = sign => onGrid(grid, own, one => (one.value == null ? null : one.value + sign * 2 * (one.sigma ?? 0)));
   const sensors = [...row.rejected.map(sensor => ({ ...sensor, isWrong: true })), ...row.sensors].slice(0, DRAWN);
+  const ranges = fused.estimates.filter(one => isOwn(one) && one.sensors_min != null).map(one => ({ time: one.time, min: one.sensors_min, max: one.sensors_max }));
   const drawn = await Promise.all(sensors.map(async sensor => {
-    const { rows, isPartial } = await askHistory(keyOf(sensor), grid, step);
-    return { name: spotOf(row)(sensor), isPartial, isWrong: sensor.isWrong, values: onGrid(grid, rows.filter(isOwn), one => one.value) };
+    const { rows, ...flags } = await askHistory(keyOf(sensor), grid, step);
+    return { name: spotOf(row)(sensor), ...flags, isWrong: sensor.isWrong, values: onGrid(grid, rows.filter(isOwn), one => one.value) };
   }));
   const isPartial = fused.silent?.length > 0 || drawn.some(sensor => sensor.isPartial);
   const annotations = [...fromEvents(events?.filter(event => isAboutRoom(event, row)) ?? []), ...fromEstimates(own, step)];
-  return { ...grid, isPartial, annotations, lacksEvents: !events, values: edge(0), low: edge(-1), high: edge(1), sensors: drawn };
+  return { ...grid, isPartial, annotations, lacksEvents: !events, values: onGrid(grid, own, one => one.value), ...extremes(grid, ranges), sensors: drawn };
 }
 
 function limitText({ name, above, below }, row) {
@@ -46,15 +46,15 @@ function limitText({ name, above, below }, row) {
   return `The alarm “${name}” rings ${sides.filter(Boolean).join(' or ')}. `;
 }
 
-export function room({ overview, alarms, answer, trouble, place }) {
+export function room({ overview, alarms, answer, trouble, place, redraw }) {
   const row = find(overview, place.of);
   const back = make('p', {}, make('a', { class: 'plain back', href: link({ screen: 'now' }) }, '← Now'));
   if (!row) return [back, make('h1', {}, 'There is no such room.'), make('p', { class: 'sum' }, 'It may have had another name, or be grouped in another way.')];
-  const [wish, past, limits] = [typed(), answer ?? (row.past && place.from == null && place.to == null ? sketch(row) : null), row.limits ?? []];
+  const [past, limits] = [answer ?? (row.past && place.from == null && place.to == null ? sketch(row) : null), row.limits ?? []];
   const [listed, all] = [[...row.rejected, ...row.sensors], row.n + row.stale];
   const ringing = ringingIn(row, alarms).map(alarm => ring(alarm, overview));
-  const bounds = [...(wish ? [wish.above] : []), ...boundsOf(row)];
-  const tried = wish && past ? rings(past, wish).map(([from, to]) => ({ kind: 'alarm', label: 'would have rung', from, to })) : [];
+  const tried = answer && row.kind === 'amount' ? trial(row, periodOf(place), redraw) : { bounds: [], marks: [] };
+  const bounds = [...tried.bounds, ...boundsOf(row)];
   const region = overview.regions.length > 1 && row.region && row.region !== row.group ? `, ${regionName(overview, row.region)}` : '';
   const kind = nameOf(row) === quantity(row.quantity) ? '' : `, ${quantity(row.quantity)}`;
   return [
@@ -68,10 +68,11 @@ export function room({ overview, alarms, answer, trouble, place }) {
     make('p', { class: 'warn' }, answer?.isPartial && 'Readings may be missing: a gateway that keeps them is offline. ',
       answer?.lacksEvents && 'Marks of alarms may be missing. ',
       listed.length < all && `The download has only the sensors that are listed below: ${listed.length} of ${all}.`),
-    past ? chart(past, { unit: row.unit, sigma: row.sigma, bounds, annotations: [...(past.annotations ?? []), ...tried] }) : make('p', { class: 'chart soft' }, !trouble && 'Loading the history…'),
+    past ? chart(past, { unit: row.unit, sigma: row.sigma, bounds, annotations: [...(past.annotations ?? []), ...tried.marks] }) : make('p', { class: 'chart soft' }, !trouble && 'Loading the history…'),
     make('p', { class: 'key' }, trouble && `The full history is not available: ${trouble.message}. `, limits.map(limit => limitText(limit, row)),
+      answer?.sensors.some(sensor => sensor.isCalibrated) && 'The lines of sensors and the download are raw, without their calibration. ',
       row.unit && `Values in ${row.unit}, `, zone()),
-    answer && row.kind === 'amount' && trial(row, answer, wish),
+    tried.form,
     table(row),
   ];
 }
@@ -86,7 +87,7 @@ function proof(row) {
   const [low, high] = row.interval.map(end => number(end, (row.interval[1] - row.interval[0]) / PARTS));
   if (row.spare > 0) {
     const any = row.spare === 1 ? 'any one' : `any ${row.spare}`;
-    return [doubted, `Even if ${any} of the ${out.length ? 'other ' : ''}${row.used} sensors ${row.spare === 1 ? 'is' : 'are'} wrong, it is between ${low} and ${high}${unit(row)}.`];
+    return [doubted, `Even if ${any} of the ${out.length ? 'other ' : ''}${row.used} sensors ${row.spare === 1 ? 'is' : 'are'} wrong, the rest put it between ${low} and ${high}${unit(row)}.`];
   }
   const more = LEAST_FOR_ONE * (out.length + 1) + 1 - row.n;
   return [doubted, more > 0 && `With ${count(more, 'more sensor')} here, the safe interval would hold even if ${out.length ? 'another' : 'one'} were wrong.`];

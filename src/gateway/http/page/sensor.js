@@ -7,7 +7,7 @@ import { askBaselines, baselines } from './baselines.js';
 import { askCalibrations, calibrations } from './calibrations.js';
 import { chart } from './chart.js';
 import { breakable, make } from './dom.js';
-import { askHistory, onGrid } from './history.js';
+import { askHistory, extremes, onGrid } from './history.js';
 import { need } from './now.js';
 import { periodBar, periodOf } from './period.js';
 import { keyOf, link } from './place.js';
@@ -81,7 +81,7 @@ function charts({ grid, past, rooms }, keys, ringing) {
     rooms.some(found => !found || found.isPartial) && make('p', { class: 'warn' }, 'Marks of alarms and rejections may be missing.'),
     units.length === 0 && make('p', { class: 'chart soft' }, 'There are no readings in this period.'),
     units.map(name => [make('p', { class: 'key' }, name && `${name}, `, zone()),
-      chart({ ...grid, values: [], low: [], high: [], sensors: lines(name) }, { unit: name,
+      chart({ ...grid, values: [], ...extremes(grid, past.flatMap(({ rows }) => rows.filter(row => (row.unit ?? '') === name))), sensors: lines(name) }, { unit: name,
         bounds: ringing.filter(alarm => (alarm.unit ?? '') === name).flatMap(alarm => alarm.limit ?? []), annotations: lines(name).flatMap(line => line.annotations) })]),
   ];
 }

@@ -34,6 +34,9 @@ export function span(ms) {
   return `${Math.round(ms / 86400e3)} days`;
 }
 
+/** The same for a time that is not an age. */
+export const length = ms => (ms < 1500 ? '1 s' : span(ms));
+
 export const clock = time => new Date(time).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' });
 
 export const day = time => new Date(time).toLocaleDateString([], { weekday: 'long', day: 'numeric', month: 'long' });

@@ -1,0 +1,84 @@
+// "Try a limit": asks the gateway when an alarm on a room would have rung, as `sensorctl alarms try` does.
+
+/** @import { Annotation, Room } from './types.js' */
+import { ask } from './ask.js';
+import { make } from './dom.js';
+import { NUMERIC, parseNumber } from './form.js';
+import { link } from './place.js';
+import { length, list, moment, number, unit } from './words.js';
+
+/** @typedef {{ above: number, until: number, delay: number }} Limit in the room's unit, and in seconds */
+/** @typedef {{ start: string, from: string, until: string | null, duration_ms: number, cause: string, worst: number | null }} Excursion */
+/** @typedef {{ rang: Excursion[], unmatched: string[], silent: string[], notes: string[] }} Report */
+
+/** Excursions that are named one by one. */
+const NAMED = 5;
+/** The gateway is asked after this pause in typing. */
+const TYPING_MS = 300;
+
+/** @type {{ key: string, report?: Report, error?: Error }} */
+let latest = { key: '' };
+
+/** @type {() => Limit | null} */
+function typed() {
+  const [above, until, delay] = ['above', 'until', 'delay'].map(name => document.getElementById(`limit-${name}`))
+    .map(field => (field instanceof HTMLInputElement ? parseNumber(field.value) : null));
+  return above === null ? null : { above, until: until ?? above, delay: Math.round(Math.max(0, delay ?? 0) * 60) };
+}
+
+/**
+ * The form, and what its limit adds to the chart.
+ * @type {(row: Room, period: { from: number, to: number }, redraw: () => void) => { form: Element, bounds: number[], marks: Annotation[] }}
+ */
+export function trial(row, period, redraw) {
+  const limit = typed();
+  if (limit) request(ruleText(row, limit), period, redraw);
+  else latest = { key: '' };
+  /** @type {(name: string, label: string) => Element} */
+  const field = (name, label) => make('input', { id: `limit-${name}`, ...NUMERIC, 'aria-label': label });
+  const form = make('form', { class: 'try', 'data-do': 'nothing' }, make('h2', {}, 'Try a limit on this history'),
+    make('p', { class: 'fields' }, 'Rings above ', field('above', `Limit in${unit(row)}`), `${unit(row)} for `, field('delay', 'Delay in minutes'), ' min, until below ',
+      field('until', `End in${unit(row)}`), unit(row)),
+    make('p', { role: 'status' }, limit ? outcome(row) : make('span', { class: 'soft' }, 'Type a limit to see when it would have rung.')),
+    limit && make('a', { class: 'button primary', href: formLink(row, limit) }, 'Make an alarm of it'));
+  /** @type {(excursion: Excursion) => Annotation} */
+  const mark = ({ from, until }) => ({ kind: 'alarm', label: 'would have rung', from: Date.parse(from), to: until ? Date.parse(until) : Infinity });
+  return { form, bounds: limit ? [limit.above] : [], marks: latest.report?.rang.map(mark) ?? [] };
+}
+
+/** @type {(row: Room, limit: Limit) => string} */
+function ruleText({ group, quantity, region, unit }, { above, until, delay }) {
+  const keys = { name: 'trial', group, quantity, regions: region && [region], unit, above, until: until === above ? null : until, for: delay ? `${delay}s` : null };
+  return ['[[alarm]]', ...Object.entries(keys).filter(([, value]) => value != null).map(([key, value]) => `${key} = ${JSON.stringify(value)}`)].join('\n');
+}
+
+/** @type {(text: string, period: { from: number, to: number }, redraw: () => void) => void} */
+function request(text, { from, to }, redraw) {
+  const own = { key: text + location.hash };
+  if (latest.key === own.key) return;
+  latest = own;
+  setTimeout(async () => {
+    if (latest !== own) return;
+    const answer = ask('v1/alarms/try', undefined, { text, since: new Date(from), until: new Date(to) });
+    Object.assign(own, await answer.then(report => ({ report }), error => ({ error })));
+    redraw();
+  }, TYPING_MS);
+}
+
+/** @type {(row: Room) => string} */
+function outcome(row) {
+  const { report, error } = latest;
+  if (!report) return error ? `The limit could not be tried: ${error.message.replace(/^rules:\d+: /, '')}` : 'Trying…';
+  const { rang, unmatched, silent, notes } = report;
+  const remarks = [...silent.map(name => `readings of ${name} may be missing`), ...notes].map(note => ` Note: ${note}.`).join('');
+  if (unmatched.length) return `There are no readings to try it on.${remarks}`;
+  if (!rang.length) return `Would not have rung in this period.${remarks}`;
+  const named = rang.slice(0, NAMED).map(({ start, duration_ms: ms, cause, worst }) =>
+    `${moment(start)} for ${length(ms)} (${worst == null ? cause : `up to ${number(worst, row.sigma)}${unit(row)}`})`);
+  const more = rang.length > NAMED ? [`${rang.length - NAMED} more`] : [];
+  return `Would have rung ${['', 'once', 'twice'][rang.length] ?? `${rang.length} times`}: ${list([...named, ...more])}.${remarks}`;
+}
+
+/** @type {(row: Room, limit: Limit) => string} */
+const formLink = (row, { above, until, delay }) => link({ screen: 'new-alarm',
+  of: ['group', row.group, row.quantity, above, until === above ? '' : until, delay ? `${delay}s` : ''] });
