@@ -7,6 +7,8 @@
 //!
 //! Invariant: a span's samples and its rows give the same result, except for the rounding of their means.
 
+mod outlier;
+
 use smol_str::SmolStr;
 
 use super::detail::Detail;
@@ -25,6 +27,11 @@ const WEIGHT: f64 = 1.0 / (1u64 << 44) as f64;
 /// True if a counter cannot go from one value to the next without a reset.
 pub fn is_fall(before: f64, after: f64) -> bool {
     after < before - before.abs() * FALL_ABOVE
+}
+
+/// The value from which a counter was reset in this step, or 0.
+fn lost_by_reset(before: f64, after: f64) -> f64 {
+    if (0.0..before * RESET_BELOW).contains(&after) { before } else { 0.0 }
 }
 
 /// A weighted sum of numbers, or of directions as vectors.
@@ -64,6 +71,8 @@ pub struct Summarizer {
     /// The last good value, also of an earlier span.
     last: Option<f64>,
     last_value_at: Wall,
+    /// A counter's value before `last`, while the next one may show that `last` is wrong.
+    before_jump: Option<f64>,
     /// When the last sample came, and whether it was good.
     newest: Option<(Wall, bool)>,
     span: Totals,
@@ -111,6 +120,7 @@ impl Summarizer {
             unit: None,
             turn: profile.turn(None),
             last: None,
+            before_jump: None,
             newest: None,
             span: Totals::default(),
         }
@@ -173,7 +183,7 @@ impl Summarizer {
     /// Adds the next row. One that overlaps earlier ones, as late readings do, adds no time between them.
     pub fn add(&mut self, row: &Row) {
         let detail = row.detail.unwrap_or_else(|| Detail::assumed(row, 1));
-        let tally = detail.tally.unwrap_or_default();
+        let mut tally = detail.tally.unwrap_or_default();
         if row.samples() == 0 {
             // Struck samples are counted, and otherwise treated as if they had never been there.
             return self.span.tally.add(tally);
@@ -192,9 +202,16 @@ impl Summarizer {
                 self.profile = self.base.with(detail.declared);
             }
             self.convert(&values.unit);
-            let (first, resets) = detail.counter_state(values);
+            let (mut first, mut resets) = detail.counter_state(values);
             if self.profile.kind == Kind::Counter && !is_late {
+                self.look_ahead(row);
+                if let Some(last) = self.last.filter(|last| outlier::begins_wrong(row, *last, first)) {
+                    resets = (resets - lost_by_reset(first, last)).max(0.0);
+                    tally.falls = tally.falls.saturating_sub(is_fall(first, last).into());
+                    first = last;
+                }
                 self.check_counter(first, first_at);
+                self.before_jump = outlier::before_last_jump(row, self.last);
             }
             let span = &mut self.span;
             span.gap_minutes = span.gap_minutes.max(detail.gap_minutes);
@@ -210,8 +227,8 @@ impl Summarizer {
             span.by_count.add(values.mean, detail.resultant, values.count, self.turn);
             span.first = span.first.or(Some(first));
             if !is_late || self.last.is_none() {
-                let before = self.last.filter(|last| *last > 0.0 && (0.0..last * RESET_BELOW).contains(&first));
-                span.resets = (span.resets + before.unwrap_or(0.0) + resets).min(f64::MAX);
+                let before = self.last.map_or(0.0, |last| lost_by_reset(last, first));
+                span.resets = (span.resets + before + resets).min(f64::MAX);
                 self.last = Some(values.last);
                 self.last_value_at = last_at;
             }
@@ -219,6 +236,29 @@ impl Summarizer {
         self.span.tally.add(tally);
         if !is_late {
             self.newest = Some((last_at, detail.holds));
+        }
+    }
+
+    /// True if the next value may show that a counter's last one is wrong.
+    pub fn ends_in_jump(&self) -> bool {
+        self.before_jump.is_some()
+    }
+
+    /// Takes back a counter's last value if the next row shows that it is wrong. The row itself is not added.
+    pub fn look_ahead(&mut self, next: &Row) {
+        let Some((before, wrong)) = self.before_jump.take().zip(self.last) else { return };
+        let Some(values) = next.values.as_ref().filter(|values| values.unit == self.unit) else { return };
+        let (first, _) = next.detail.unwrap_or_default().counter_state(values);
+        if !outlier::continues(before, first) {
+            return;
+        }
+        self.last = Some(before.min(first));
+        let span = &mut self.span;
+        if span.count == 0 {
+            span.first = self.last;
+        } else {
+            span.resets = (span.resets - lost_by_reset(before, wrong)).max(0.0);
+            span.tally.falls = span.tally.falls.saturating_sub(is_fall(before, wrong).into());
         }
     }
 
@@ -263,6 +303,7 @@ impl Summarizer {
         let both = self.unit.as_deref().zip(unit.as_deref());
         let conversion = both.and_then(|(from, to)| Conversion::between(Some(from), to).ok());
         self.unit = unit.clone();
+        self.before_jump = None;
         self.turn = self.profile.turn(unit.as_deref());
         let span = &mut self.span;
         let Some(by) = conversion else {

@@ -26,6 +26,8 @@ const HELD_MAX: u64 = 31 * DAY;
 const LOOKBACK: [u64; 4] = [5 * MINUTE, HOUR, 2 * DAY, HELD_MAX];
 /// How far back the last value of a counter or switch is searched, if it has samples in the page.
 const LOOKBACK_MAX: u64 = 400 * DAY;
+/// How far after a span the reading is searched that tells a counter's reset from a wrong value.
+const LOOKAHEAD_MAX: u64 = 2 * DAY;
 
 /// Reads until a page overflows or no rows remain.
 pub(super) fn read(
@@ -274,6 +276,11 @@ impl Page<'_> {
         let Range { start, end } = self.span;
         self.open.retain(|source| {
             let progress = self.all.get_mut(source).expect("an open channel has an entry");
+            if progress.summarizer.ends_in_jump()
+                && let Some(next) = next_value(self.reader, source, end.min(self.request.until))
+            {
+                progress.summarizer.look_ahead(&next);
+            }
             let pruned_ms = std::mem::take(&mut progress.pruned_ms);
             let region = (self.region)(&source.0);
             let row = span_row(source, &region, &progress.summarizer, start..end, self.request.until, pruned_ms);
@@ -282,6 +289,20 @@ impl Page<'_> {
             progress.is_open = holds(&progress.summarizer, self.request, self.spans);
             progress.is_open
         });
+    }
+}
+
+/// A channel's first row with a value from this time on, within [`LOOKAHEAD_MAX`].
+fn next_value(reader: Reader<'_>, source: &Source, mut at: Wall) -> Option<Row> {
+    let wanted = |node: &NodeId, channel: &Channel| *node == source.0 && *channel == source.1;
+    let reader = Reader { wanted: &wanted, ..reader };
+    let until = later(at, LOOKAHEAD_MAX);
+    loop {
+        let part;
+        (part, at) = reader.coarsest(Kind::Minute, reader.next(at, until, Kind::Minute)?, until, HOUR / MINUTE);
+        if let Some(row) = part.into_rows().flat_map(|(_, rows)| rows).find(|row| row.values.is_some()) {
+            return Some(row);
+        }
     }
 }
 

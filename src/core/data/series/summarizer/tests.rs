@@ -124,3 +124,38 @@ fn a_minute_with_one_sample_has_the_same_row_alone_and_after_others() {
         assert_eq!(rows(&samples), samples.chunks(1).flat_map(rows).collect::<Vec<_>>(), "{kind:?}");
     }
 }
+
+/// The increases of the second hour from samples, minutes and hours, of values that are `pause` seconds apart.
+fn increases(values: &[f64], start: u64, pause: usize) -> [f64; 3] {
+    let samples = (start..).step_by(pause).zip(values).map(|(at, value)| (at, *value, true)).collect();
+    summed_up(&samples, Kind::Counter, |_, value| (value, "kWh"))
+        .map(|row| (row.increase().unwrap() * 1e6).round() / 1e6)
+}
+
+#[test]
+fn one_wrong_reading_of_a_meter_is_no_reset_wherever_rows_and_spans_end() {
+    for wrong in [14.21, 0.0, 6553.5] {
+        let values = [302.0, 302.1, wrong, 302.2, 302.3];
+        for (start, pause) in [(0, 10), (20, 10), (30, 10), (40, 10), (50, 10), (0, 30), (0, 60)] {
+            assert_eq!(increases(&values, HOUR + start, pause), [0.3; 3], "{wrong} {start} {pause}");
+        }
+        for (before, pause) in [(20, 10), (30, 10), (120, 60), (180, 60)] {
+            assert_eq!(increases(&values, HOUR - before, pause), [0.2; 3], "{wrong} {before} {pause}");
+        }
+    }
+}
+
+#[test]
+fn small_counters_and_those_that_count_on_from_zero_are_reset() {
+    for (values, increase) in [
+        (&[0.2, 0.0, 0.4][..], 0.4),
+        (&[0.254, 0.0, 0.254], 0.254),
+        (&[5.0, 0.0, 5.0], 5.0),
+        (&[302.1, 0.1, 0.2], 0.2),
+        (&[302.1, 0.0, 150.0, 302.2], 302.2),
+    ] {
+        for (start, pause) in [(HOUR, 10), (HOUR + 40, 10), (HOUR - 10, 10), (HOUR, 60)] {
+            assert_eq!(increases(values, start, pause), [increase; 3], "{values:?} {start} {pause}");
+        }
+    }
+}
