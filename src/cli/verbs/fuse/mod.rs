@@ -261,12 +261,9 @@ pub(crate) fn estimate_text(row: &EstimateRow) -> Option<String> {
     if row.kind != "state" {
         return Some(value_text(value, row.sigma));
     }
-    let opens = ["door", "window", "contact", "opening", "gate", "lid", "valve", "garage"];
-    let name = row.quantity.to_lowercase();
-    let (on, off) = if opens.iter().any(|word| name.contains(word)) { ("open", "closed") } else { ("on", "off") };
     Some(match row.used {
-        1 => (if value == 0.0 { off } else { on }).to_owned(),
-        used => format!("{value} of {used} {on}"),
+        1 => (if value == 0.0 { "off" } else { "on" }).to_owned(),
+        used => format!("{value} of {used} on"),
     })
 }
 
@@ -490,8 +487,8 @@ mod tests {
                 ..EstimateRow::default()
             })
         };
-        assert_eq!(doors("front_door", 8).unwrap(), "1 of 8 open");
-        assert_eq!((doors("hall/motion", 1).unwrap(), doors("door", 1).unwrap()), ("on".to_owned(), "open".to_owned()));
+        assert_eq!(doors("front_door", 8).unwrap(), "1 of 8 on");
+        assert_eq!(doors("front/contact", 1).unwrap(), "on", "for Zigbee, 1 is a closed door");
         let from = Some(FromRow { node: "gw-2".into(), channel: "kitchen/smoke".into() });
         let smoke = EstimateRow { kind: "alarm".into(), from, ..temp() };
         assert_eq!(notes(&smoke), "the highest of 9: gw-2:kitchen/smoke");
