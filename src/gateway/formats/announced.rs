@@ -9,11 +9,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::formats::description::stated_interval;
+use crate::formats::description::{meaning_of, stated_interval};
 use crate::formats::profile::{Content, Envelope, Origin, Profiles, Transport};
 use crate::formats::{Readings, path, payload, topics, value};
+use sensorctl_core::fusion::groups::{is_meant, quantity};
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Reading, SeriesKind, UNIT_BYTES_MAX};
+use sensorctl_core::reading::{Meaning, Reading, SeriesKind, UNIT_BYTES_MAX};
 use sensorctl_core::time::Wall;
 
 /// Where zigbee2mqtt lists its devices, and where ESPHome and others tell Home Assistant of each sensor.
@@ -32,6 +33,20 @@ pub(crate) const MORE_TOPICS: [&str; 7] = [
 const DEPTH_MAX: usize = 4;
 /// Sensors and topics that are remembered.
 const ENTRIES_MAX: usize = 50_000;
+/// The interval that is assumed for a device in deep sleep, which does not announce its own.
+const SLEEP_INTERVAL: Duration = Duration::from_secs(3600);
+/// Values that have the class `temperature` for their unit only. No announcement tells them from a thermometer's.
+const NO_TEMPERATURES: [&str; 9] = [
+    "dewpoint",
+    "windchill",
+    "humidex",
+    "heatindex",
+    "apparent",
+    "feelslike",
+    "setpoint",
+    "target",
+    "temperatureinput",
+];
 
 /// What was announced. A source stores it, since devices may say it only once.
 #[derive(Default, Serialize, Deserialize)]
@@ -45,10 +60,17 @@ pub struct Announced {
     pub(crate) filters: Vec<String>,
     sensors: BTreeMap<Channel, Details>,
     state_topics: BTreeSet<String>,
+    /// The channel prefixes of the announced Zigbee devices.
+    #[serde(skip)]
+    bridged: BTreeSet<String>,
     /// The topics whose fields were announced, and whether all of those announcements were understood.
     listed_topics: BTreeMap<String, bool>,
     /// The devices that disconnect between their reports.
     sleepers: BTreeSet<String>,
+    /// The intervals of those that a profile has recognized by one of their messages.
+    sleep_intervals: BTreeMap<String, Duration>,
+    /// The last retained value of each sensor that reports changes.
+    retained: BTreeMap<Channel, Option<f64>>,
     /// The last message on each availability topic.
     #[serde(skip)]
     availability: BTreeMap<String, Value>,
@@ -70,7 +92,7 @@ struct Announcement {
     details: Details,
 }
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Details {
     #[serde(default)]
     topic: String,
@@ -78,12 +100,24 @@ struct Details {
     quantity: Option<String>,
     interval: Option<Duration>,
     kind: Option<SeriesKind>,
+    meaning: Option<Meaning>,
+    /// Absent if the announcement does not say.
+    role: Option<Role>,
     availability: Vec<AvailabilityTopic>,
     /// Whether the sensor is offline only if all its availability topics say so.
     needs_one_online: bool,
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+/// What a value is to its device.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+enum Role {
+    Sensor,
+    /// The state of something that the user operates, such as a switch or a setpoint.
+    Control,
+    Setting,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct AvailabilityTopic {
     topic: String,
     /// The path of the state within the topic's messages.
@@ -99,6 +133,33 @@ struct AvailabilityTopic {
 pub(crate) enum Offline {
     Device,
     Bridge,
+}
+
+impl Details {
+    /// Several announcements may describe one field, some of them with little more than its unit.
+    fn merged_with(self, before: Self) -> Self {
+        let unit = self.unit.clone().or(before.unit.clone());
+        let meaning = self.meaning.or(before.meaning);
+        match (self.role, before.role) {
+            (None, _) | (Some(Role::Control), Some(Role::Sensor)) => {
+                Self { topic: self.topic, unit, meaning, ..before }
+            }
+            _ => Self { unit, meaning, quantity: self.quantity.or(before.quantity), ..self },
+        }
+    }
+
+    /// What the field of this name measures. The class of anything but a sensor says only which unit it has.
+    fn quantity_of(&self, name: &str) -> Option<String> {
+        if matches!(self.role, Some(Role::Control | Role::Setting)) {
+            // Without a quantity, rooms would take it by its name.
+            let is_like_climate = ["temperature", "humidity", "co2"].iter().any(|climate| is_meant(climate, name));
+            return is_like_climate.then(|| format!("{name}_setting"));
+        }
+        let class = self.quantity.as_deref()?;
+        let letters = name.to_lowercase().replace(['_', '-'], "");
+        let other = NO_TEMPERATURES.into_iter().find(|word| class == "temperature" && letters.contains(word));
+        Some(other.unwrap_or(class).to_owned())
+    }
 }
 
 impl AvailabilityTopic {
@@ -130,7 +191,8 @@ impl Announced {
         if let Some(base) = topic.strip_suffix("/bridge/devices") {
             json().as_array().into_iter().flatten().for_each(|device| self.device(base, device));
         } else if topic.starts_with("homeassistant/") && topic.ends_with("/config") {
-            home_assistant::sensors(&json()).into_iter().for_each(|sensor| self.discovered(sensor));
+            let platform = topic.split('/').nth(1).unwrap_or_default();
+            home_assistant::sensors(platform, &json()).into_iter().for_each(|sensor| self.discovered(sensor));
         } else if let Some(rest) = topic.strip_prefix("tasmota/discovery/") {
             match rest.split_once('/') {
                 Some((mac, "config")) => self.tasmota(mac, &json()),
@@ -165,6 +227,7 @@ impl Announced {
         reading.unit = details.unit.clone().or(reading.unit.take());
         reading.quantity = reading.quantity.take().or_else(|| details.quantity.as_deref().map(Into::into));
         reading.kind = reading.kind.or(details.kind);
+        reading.meaning = details.meaning.or(reading.meaning).or(details.kind.map(meaning_of));
         reading.interval_s = details.interval.map_or(reading.interval_s, stated_interval);
     }
 
@@ -177,6 +240,16 @@ impl Announced {
         self.sensors.contains_key(channel)
     }
 
+    pub(crate) fn is_setting(&self, channel: &Channel) -> bool {
+        self.sensors.get(channel).is_some_and(|details| details.role == Some(Role::Setting))
+    }
+
+    /// Whether a channel is announced, or belongs to a Zigbee device that is. Its lights and thermostats name no fields.
+    pub(crate) fn covers(&self, channel: &Channel) -> bool {
+        self.lists(channel)
+            || channel.as_str().rsplit_once('/').is_some_and(|(device, _)| self.bridged.contains(device))
+    }
+
     /// The announced sensors on the source's topics that have a quantity, whether they have reported or not.
     pub(crate) fn quantities(&self) -> impl Iterator<Item = (&Channel, &str)> {
         let is_read = |topic: &str| self.filters.iter().any(|filter| topics::matched(filter, topic).is_some());
@@ -184,8 +257,36 @@ impl Announced {
         read.filter_map(|(channel, details)| Some((channel, details.quantity.as_deref()?)))
     }
 
-    pub(crate) fn sleeps(&self, device: &str) -> bool {
-        self.sleepers.contains(device)
+    /// The time between the reports of a device that disconnects meanwhile.
+    pub(crate) fn sleep_interval(&self, device: &str) -> Option<Duration> {
+        let mut names = device.match_indices('/').map(|(end, _)| &device[..end]).chain([device]);
+        let recognized = names.find_map(|name| self.sleep_intervals.get(name).copied());
+        recognized.or(self.sleepers.contains(device).then_some(SLEEP_INTERVAL))
+    }
+
+    /// The interval of a sensor that is announced without an availability topic, if that means deep sleep.
+    pub(crate) fn interval_without_will(&self, channel: &Channel) -> Option<Duration> {
+        let details = self.sensors.get(channel).filter(|details| details.availability.is_empty())?;
+        Some(details.interval.unwrap_or(SLEEP_INTERVAL))
+    }
+
+    /// Records that a device sleeps, if this message of it shows that.
+    pub(crate) fn record_sleeper(&mut self, origin: &Origin<'_>) {
+        let interval = origin.interval.unwrap_or(SLEEP_INTERVAL);
+        if let Some(name) = &origin.sleeper
+            && self.sleep_intervals.get(name) < Some(&interval)
+            && self.sleep_intervals.len() < ENTRIES_MAX
+        {
+            self.sleep_intervals.insert(name.clone(), interval);
+            self.is_changed = true;
+        }
+    }
+
+    /// Records a retained value, and returns whether the broker had another one before, or none.
+    pub(crate) fn record_retained(&mut self, channel: &Channel, value: Option<f64>) -> bool {
+        let is_new = self.retained.len() < ENTRIES_MAX && self.retained.insert(channel.clone(), value) != Some(value);
+        self.is_changed |= is_new;
+        is_new
     }
 
     pub(crate) fn is_state_topic(&self, topic: &str) -> bool {
@@ -265,11 +366,8 @@ impl Announced {
             return;
         };
         for value in payload::all(&origin, message, Wall::default()).values {
-            if let Some(quantity) = value.reading.quantity
-                && self.sensors.len() < ENTRIES_MAX
-                && !self.sensors.contains_key(&value.channel)
-            {
-                let quantity = Some(quantity.to_string());
+            if self.sensors.len() < ENTRIES_MAX && !self.sensors.contains_key(&value.channel) {
+                let quantity = value.reading.quantity.as_deref().map(str::to_owned);
                 self.sensors
                     .insert(value.channel, Details { topic: origin.topic.clone(), quantity, ..Details::default() });
                 self.is_changed = true;
@@ -308,8 +406,15 @@ impl Announced {
                     |value: Value| within(property.map_or(value.clone(), |property| json!({ property: value })));
                 if let Some(inner) = feature.get("features").and_then(Value::as_array) {
                     self.features(topic, inner, &at_path, depth + 1);
-                } else if property.is_some() && text("category") != Some("config") {
-                    self.learn_unit(topic, at_path(json!(0)), text("unit").unwrap_or_default());
+                } else if property.is_some() {
+                    let is_contact = text("name") == Some("contact");
+                    let details = Details {
+                        unit: text("unit").map(str::to_owned),
+                        meaning: if is_contact { home_assistant::meaning("door", &feature["value_on"]) } else { None },
+                        role: (text("category") == Some("config")).then_some(Role::Setting),
+                        ..Details::default()
+                    };
+                    self.learn(Announcement { topic: topic.to_owned(), message: at_path(json!(0)), details });
                 }
             }
         }
@@ -348,15 +453,18 @@ impl Announced {
         details.quantity.take_if(is_unusable);
         details.unit.take_if(is_unusable);
         details.topic = topic;
-        // Several announcements may describe one field, some without its unit or its quantity.
-        let before = self.sensors.get(&value.channel);
-        details.unit = details.unit.or_else(|| before?.unit.clone());
+        if let Some(before) = self.sensors.get(&value.channel) {
+            details = details.merged_with(before.clone());
+        }
         let of_profile = value.reading.quantity.as_deref().map(str::to_owned);
-        details.quantity = of_profile.or(details.quantity).or_else(|| before?.quantity.clone());
+        details.quantity = of_profile.or_else(|| details.quantity_of(quantity(&value.channel)));
         // Ignore the announced availability topics of a bridged device: the bridge reports it online only after its
         // first message, and the bridge's profile already covers those topics.
         if origin.bridge.is_some() {
             details.availability.clear();
+            if message.is_object() {
+                self.bridged.extend(value.channel.as_str().rsplit_once('/').map(|(device, _)| device.to_owned()));
+            }
         }
         for it in &details.availability {
             self.availability_topics.insert(it.topic.clone());

@@ -8,7 +8,7 @@ use std::time::Duration;
 use reqwest::Url;
 
 use crate::formats::names::{digest, short};
-use sensorctl_core::reading::{DEVICE_BYTES_MAX, NOTE_BYTES_MAX, Quality, Reading, SeriesKind};
+use sensorctl_core::reading::{DEVICE_BYTES_MAX, Meaning, NOTE_BYTES_MAX, Quality, Reading, SeriesKind};
 use sensorctl_core::time::Wall;
 
 /// Readings state their interval only if it is longer than this. For shorter ones, the default `ttl` already tolerates
@@ -40,6 +40,7 @@ pub(crate) struct Description<'a> {
     /// The longest time between two reports.
     pub interval: Option<Duration>,
     pub kind: Option<SeriesKind>,
+    pub meaning: Option<Meaning>,
 }
 
 impl Description<'_> {
@@ -72,6 +73,7 @@ impl Description<'_> {
             quantity: self.quantity.map(Into::into),
             interval_s: self.interval.and_then(stated_interval),
             kind: self.kind,
+            meaning: self.meaning.or(self.kind.map(meaning_of)),
             ..reading
         }
     }
@@ -90,6 +92,11 @@ impl Description<'_> {
             _ => Ok(value),
         }
     }
+}
+
+/// What other gateways learn of a declared kind.
+pub(crate) fn meaning_of(kind: SeriesKind) -> Meaning {
+    if kind == SeriesKind::Counter { Meaning::Total } else { Meaning::Other }
 }
 
 /// [`Reading::interval_s`] of a sensor with this interval.

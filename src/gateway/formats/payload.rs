@@ -43,17 +43,18 @@ pub struct Pick {
 /// What a message holds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Decoded {
-    /// This field and the next seven are copied from the message's [`Origin`].
+    /// This field and the next six are copied from the message's [`Origin`].
     pub device: String,
     pub bridge: Option<String>,
     pub topic: String,
     pub profile: String,
     pub sleeps: bool,
-    pub on_change: bool,
     pub is_relayed: bool,
     pub is_copy: bool,
     /// The MQTT client that has sent it, if that is known.
     pub client: Option<String>,
+    /// Whether it was sent with QoS 0, so that nobody keeps such messages while a connection is down.
+    pub is_at_most_once: bool,
     /// Whether the user has named the channels.
     pub is_picked: bool,
     pub values: Vec<Measured>,
@@ -86,6 +87,12 @@ pub(crate) struct Measured {
     pub shape: Vec<u64>,
     /// Whether the device always lists all sensors of this kind together, so that a missing sensor is gone.
     pub is_listed: bool,
+    /// Whether it holds until its device reports a change.
+    pub on_change: bool,
+    /// Whether it is on or off.
+    pub is_switch: bool,
+    /// Whether it has a time of its own, apart from the message's.
+    pub has_time: bool,
 }
 
 impl Decoded {
@@ -96,7 +103,6 @@ impl Decoded {
             topic: origin.topic.clone(),
             profile: origin.profile.name.clone(),
             sleeps: origin.sleeps,
-            on_change: origin.on_change,
             is_relayed: origin.is_relayed,
             is_copy: origin.is_copy,
             ..Self::default()
@@ -255,20 +261,22 @@ pub(crate) fn pick(
     decoded
 }
 
-/// A message's own timestamp: RFC 3339, or seconds or milliseconds since 1970. Ignored if it has no zone, or comes from
-/// a clock that is unset or ahead.
+/// A message's own timestamp.
 fn own_time(profile: &Profile, message: &Value, now: Wall) -> Option<Wall> {
-    let time_at = |key: &str| {
-        let millis = match path::find(message, key)? {
-            Value::String(text) => text.parse::<jiff::Timestamp>().ok()?.as_millisecond() as f64,
-            other => other.as_f64().map(|count| if count < 1e11 { count * 1000.0 } else { count })?,
-        };
-        Some(Wall::from_millis(millis as u64)).filter(|time| (CLOCKS_SET..=now).contains(time))
-    };
     match &profile.time {
-        Some(keys) => keys.iter().find_map(|key| time_at(key)),
-        None => TIME_KEYS.into_iter().find_map(time_at),
+        Some(keys) => keys.iter().find_map(|key| time_at(message, key, now)),
+        None => TIME_KEYS.into_iter().find_map(|key| time_at(message, key, now)),
     }
+}
+
+/// A timestamp: RFC 3339, or seconds or milliseconds since 1970. Ignored if it has no zone, or comes from a clock that
+/// is unset or ahead.
+fn time_at(object: &Value, key: &str, now: Wall) -> Option<Wall> {
+    let millis = match path::find(object, key)? {
+        Value::String(text) => text.parse::<jiff::Timestamp>().ok()?.as_millisecond() as f64,
+        other => other.as_f64().map(|count| if count < 1e11 { count * 1000.0 } else { count })?,
+    };
+    Some(Wall::from_millis(millis as u64)).filter(|time| (CLOCKS_SET..=now).contains(time))
 }
 
 /// Why a field of a message yields no reading.

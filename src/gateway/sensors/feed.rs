@@ -1,7 +1,7 @@
 //! The interface through which a source sends readings, reports failures and exposes its status.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -21,6 +21,7 @@ use crate::sensors::tracker::{CHANNELS_MAX, TrackedSensor, Tracker};
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::runner::NodeHandle;
 
 /// Maximum skipped inputs listed in status. Further ones are counted together, under [`OTHERS`].
 const SKIPPED_MAX: usize = 100;
@@ -40,6 +41,8 @@ pub struct Feed {
     announced: Mutex<Announced>,
     /// Notified when the tracked channels or the announcements may need to be persisted.
     pub(super) state_changed: Notify,
+    /// Absent while a source is tried without a gateway.
+    pub(super) node: OnceLock<NodeHandle>,
 }
 
 #[derive(Default)]
@@ -74,6 +77,7 @@ impl Feed {
             tracker: Mutex::default(),
             announced: Mutex::default(),
             state_changed: Notify::new(),
+            node: OnceLock::new(),
         }
     }
 
@@ -335,6 +339,7 @@ impl Feed {
             failures: state.failures,
             channels,
             quantities,
+            copies: tracker.copies().map(Channel::to_string).collect(),
             skipped: state.skipped.iter().map(skipped).collect(),
             last_reading_ms: state.last.map(|last| self.clock.now().mono.since(last).as_millis() as u64),
         }

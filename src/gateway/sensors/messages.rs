@@ -19,14 +19,13 @@ use crate::formats::{payload, topics};
 use crate::sensors::feed::Feed;
 use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::tracker::CHANNELS_MAX;
+use crate::sensors::{retained, valves};
 use sensorctl_core::id::Hash;
 use sensorctl_core::reading::Quality;
-use sensorctl_core::time::Wall;
+use sensorctl_core::time::{Mono, Wall};
 
 /// For how long after its start zigbee2mqtt may be sending its cache.
 const CACHE_MS: i64 = 30_000;
-/// The interval that is assumed for a device in deep sleep, which does not announce its own.
-const SLEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// Base topics of zigbee2mqtt that are remembered.
 const BASES_MAX: usize = 100;
 /// Topics that are remembered of a Zigbee device, which may have one for each value.
@@ -37,6 +36,7 @@ const RECENT_IDS: usize = 32;
 /// Bounds of [`tolerated_wait`].
 pub(super) const TOLERATED_WAIT_MIN: Duration = Duration::from_secs(60);
 const TOLERATED_WAIT_MAX: Duration = Duration::from_secs(600);
+const RETAINED: &str = "the broker has kept it from before, and nobody knows how old it is";
 const REPEATED: &str = "the bridge has started, and repeats it from its cache";
 
 /// How a message has come.
@@ -48,6 +48,8 @@ pub(super) struct Delivery<'a> {
     pub client: Option<&'a str>,
     /// Whether that client is a broker, which passes on the messages of others.
     pub is_relayed: bool,
+    /// Whether it has QoS 0.
+    pub is_at_most_once: bool,
 }
 
 /// The reader of one source's messages.
@@ -66,6 +68,7 @@ pub(super) struct Messages {
     zigbee: BTreeMap<String, ZigbeeDevice>,
     /// By topic: recent values of an id that may identify messages rather than devices.
     recent_ids: BTreeMap<String, VecDeque<String>>,
+    valves_reviewed: Mono,
 }
 
 #[derive(Default)]
@@ -89,6 +92,7 @@ impl Messages {
             started: BTreeMap::new(),
             zigbee: BTreeMap::new(),
             recent_ids: BTreeMap::new(),
+            valves_reviewed: Mono::ZERO,
         }
     }
 
@@ -104,8 +108,17 @@ impl Messages {
 
     /// Suspends, resumes and repeats readings as the states of their devices require.
     pub(super) async fn review(&mut self, feed: &Feed) {
-        let readings = self.presence.review(&mut feed.tracker(), &feed.announced(), feed.clocks());
-        if feed.tracker().is_changed() {
+        let now = feed.clocks().mono;
+        for message in self.presence.take_retained(now) {
+            retained::send(message, feed).await;
+        }
+        let mut readings = self.presence.review(&mut feed.tracker(), &feed.announced(), feed.clocks());
+        if now.since(self.valves_reviewed) >= valves::REVIEW_INTERVAL {
+            self.valves_reviewed = now;
+            readings.extend(valves::review(feed).await.into_iter().flatten());
+        }
+        let has_announcements = feed.announced().is_changed();
+        if has_announcements || feed.tracker().is_changed() {
             feed.state_changed.notify_one();
         }
         feed.send_inferred(readings).await;
@@ -159,8 +172,8 @@ impl Messages {
             Content::Ignored(why, _) if self.picks.is_empty() => return feed.skip(topic, why),
             Content::Data(origin) | Content::Ignored(_, origin) => origin,
         };
-        if message.is_retained {
-            return feed.skip(topic, "the broker has kept it from before, and nobody knows how old it is");
+        if message.is_retained && (parsed.is_err() || !origin.on_change && origin.bridge.is_none()) {
+            return feed.skip(topic, RETAINED);
         }
         let mut decoded = match parsed {
             Ok(json) if self.picks.is_empty() => payload::measurements(&origin, &json, now, feed),
@@ -169,6 +182,17 @@ impl Messages {
         };
         if self.reads_units() {
             self.add_announced(&origin, &mut decoded, feed);
+        }
+        allow_for_sleep(&origin, &mut decoded, feed);
+        decoded.client = delivery.client.map(str::to_owned);
+        decoded.is_relayed |= delivery.is_relayed;
+        decoded.is_at_most_once = delivery.is_at_most_once;
+        if message.is_retained {
+            retained::keep_states(&mut decoded, feed);
+            if decoded.values.iter().all(|value| !value.on_change) {
+                feed.skip(topic, RETAINED);
+            }
+            return self.presence.on_retained(decoded);
         }
         if let Err(why) = self.check_cache(&origin, &message.payload, &mut decoded, feed) {
             return feed.skip(topic, why);
@@ -183,8 +207,6 @@ impl Messages {
                 "shared topic: several devices seem to differ in `id`; name that in `devices_by` of a profile",
             );
         }
-        decoded.client = delivery.client.map(str::to_owned);
-        decoded.is_relayed |= delivery.is_relayed;
         if !is_about_presence {
             self.presence.on_message(&decoded);
         }
@@ -240,14 +262,15 @@ impl Messages {
 
     fn add_announced(&mut self, origin: &Origin<'_>, decoded: &mut Decoded, feed: &Feed) {
         let announced = feed.announced();
+        // A setting that has a channel keeps it, so that its next reading takes it out of its room.
+        decoded.skip("it is a setting; `pick` reads it", |value| {
+            announced.is_setting(&value.channel) && feed.tracker().get(&value.channel).is_none()
+        });
         for value in &mut decoded.values {
             // A user's profile takes precedence over announced units.
             let own_unit = if origin.profile.is_builtin { None } else { value.reading.unit.clone() };
             announced.complete_one(&value.channel, &mut value.reading);
             value.reading.unit = own_unit.or(value.reading.unit.take());
-            if announced.sleeps(&origin.device) {
-                value.reading.interval_s = value.reading.interval_s.max(stated_interval(SLEEP_INTERVAL));
-            }
             self.presence.fail_if_offline(&value.channel, &mut value.reading, &announced, feed.clocks().mono);
             for topic in announced.availability_topics(&value.channel) {
                 if self.matched(topic).is_none() {
@@ -267,6 +290,9 @@ impl Messages {
             }
             self.presence.set(Subject::Bridge(name), state);
         } else {
+            if !message.is_retained {
+                self.presence.drop_retained(&name);
+            }
             if let Some(known) = self.zigbee_device(&name) {
                 known.is_offline = !is_online;
             }
@@ -321,6 +347,20 @@ impl Messages {
     fn zigbee_device(&mut self, name: &str) -> Option<&mut ZigbeeDevice> {
         let has_room = self.zigbee.len() < CHANNELS_MAX || self.zigbee.contains_key(name);
         has_room.then(|| self.zigbee.entry(name.to_owned()).or_default())
+    }
+}
+
+/// Gives the values of a device that sleeps its interval. They are not repeated, since it may never wake again.
+fn allow_for_sleep(origin: &Origin<'_>, decoded: &mut Decoded, feed: &Feed) {
+    let mut announced = feed.announced();
+    announced.record_sleeper(origin);
+    for value in &mut decoded.values {
+        let without_will =
+            if origin.sleeps_without_will { announced.interval_without_will(&value.channel) } else { None };
+        if let Some(interval) = announced.sleep_interval(&origin.device).or(without_will) {
+            value.reading.interval_s = value.reading.interval_s.max(stated_interval(interval));
+            value.on_change = false;
+        }
     }
 }
 

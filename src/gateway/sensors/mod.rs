@@ -18,6 +18,8 @@ mod mqtt_listener;
 pub mod opcua;
 mod owners;
 mod presence;
+mod retained;
+mod valves;
 mod replay;
 pub mod scrape;
 mod simulated;

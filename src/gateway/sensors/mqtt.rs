@@ -56,6 +56,7 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
         let why = match Subscriber::open(&broker, &id, is_persistent).await.map_err(|error| error.to_string()) {
             Ok(mut link) => {
                 feed.find();
+                feed.tracker().on_connected(None, link.is_resumed);
                 source.messages.presence.on_broker_connected(feed.clocks().mono);
                 if session.topics != config.topics {
                     session
@@ -143,7 +144,7 @@ impl Source<'_> {
                 match incoming {
                     Incoming::Message(message, receipt) => {
                         let waited = if is_late && receipt.is_some() { offline } else { Duration::ZERO };
-                        let delivery = Delivery { waited, ..Delivery::default() };
+                        let delivery = Delivery { waited, is_at_most_once: receipt.is_none(), ..Delivery::default() };
                         self.messages.take(&message, delivery, self.feed).await;
                         receipts.extend(receipt);
                     }

@@ -141,6 +141,8 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
         earlier.cancel();
     }
     let name = if connect.client_id.is_empty() { peer.addr.ip().to_string() } else { connect.client_id };
+    // The client itself keeps the messages that were not acknowledged.
+    shared.feed.tracker().on_connected(Some(&name), true);
     shared.set_state(&name, State::Online).await;
     let end = client.answer_packets(&shared, &name, connect.keep_alive, &replaced).await;
     shared.clients.lock().await.retain(|_, (own, _)| *own != number);
@@ -176,7 +178,7 @@ impl Shared {
 
 impl Client {
     fn delivery<'a>(&self, name: &'a str) -> Delivery<'a> {
-        Delivery { waited: Duration::ZERO, client: Some(name), is_relayed: self.replay.is_some() }
+        Delivery { client: Some(name), is_relayed: self.replay.is_some(), ..Delivery::default() }
     }
 
     /// Reads the first packet, and lets the client in if it may write.
@@ -265,7 +267,8 @@ impl Client {
             // Devices set the retain flag on live measurements too.
             let age = self.replay.as_mut().map_or(Age::New, |replay| replay.age(&message, Instant::now()));
             let topic = String::from_utf8_lossy(&message.topic).into_owned();
-            shared.take(topic, &message.payload, age, self.delivery(name)).await;
+            let delivery = Delivery { is_at_most_once: message.qos == QoS::AtMostOnce, ..self.delivery(name) };
+            shared.take(topic, &message.payload, age, delivery).await;
         }
         let answer = match message.qos {
             QoS::AtMostOnce => return Ok(()),

@@ -9,7 +9,8 @@
 //! A gateway takes no reading that is older than the channel's newest. So the bad reading and the resumed one each
 //! follow their predecessor by a millisecond.
 //!
-//! Invariant: a value gets a new time only while it is still valid and its device is known to be connected.
+//! Invariant: a value gets a new time only while it is still valid, its device is known to be connected, and no change
+//! can have been missed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::formats::announced::{Announced, Offline};
 use crate::formats::description::bad;
 use crate::formats::payload::Decoded;
 use crate::sensors::held::Held;
-use crate::sensors::tracker::{TrackedSensor, Tracker};
+use crate::sensors::tracker::{TrackedSensor, Tracker, is_within};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::{Mono, Now, Wall};
@@ -71,6 +72,8 @@ pub(super) struct Presence {
     started: Option<Mono>,
     /// The number of suspended values at the last review.
     suspended: Option<usize>,
+    /// By topic: the retained states that wait until their devices are known to be online.
+    retained: BTreeMap<String, Decoded>,
 }
 
 impl Presence {
@@ -91,6 +94,7 @@ impl Presence {
 
     /// A live message shows that its device is not offline, nor is anything between the device and this gateway.
     pub(super) fn on_message(&mut self, message: &Decoded) {
+        self.retained.remove(&message.topic);
         for subject in subjects(&message.device, message.bridge.as_ref(), message.client.as_ref()) {
             if matches!(self.states.get(&subject), Some(State::Offline { .. })) {
                 self.states.remove(&subject);
@@ -98,8 +102,34 @@ impl Presence {
         }
     }
 
+    pub(super) fn on_retained(&mut self, message: Decoded) {
+        if !message.values.is_empty() && self.retained.len() < STATES_MAX {
+            self.retained.insert(message.topic.clone(), message);
+        }
+    }
+
+    /// A device connects or disconnects now, so what the broker has retained of it is from an earlier connection.
+    pub(super) fn drop_retained(&mut self, device: &str) {
+        self.retained.retain(|_, message| !is_within(&message.device, device));
+    }
+
+    /// Takes the retained states of the devices that are online. A broker that has restarted may have old ones, so
+    /// devices first get the time to reconnect.
+    pub(super) fn take_retained(&mut self, now: Mono) -> Vec<Decoded> {
+        if self.broker_back.is_some_and(|back| now.since(back) < BRIDGE_GRACE) {
+            return Vec::new();
+        }
+        let is_online = |_: &String, message: &mut Decoded| {
+            let all = || subjects(&message.device, message.bridge.as_ref(), message.client.as_ref());
+            all().all(|it| !matches!(self.states.get(&it), Some(State::Offline { .. })))
+                && all().any(|it| matches!(it, Subject::Device(_)) && self.states.contains_key(&it))
+        };
+        self.retained.extract_if(.., is_online).map(|(_, message)| message).collect()
+    }
+
     pub(super) fn on_broker_lost(&mut self, now: Mono) {
         self.broker_lost.get_or_insert(now);
+        self.retained.clear();
         // A will may be missed from now on.
         self.states.retain(|_, state| matches!(state, State::Offline { .. }));
     }
@@ -125,6 +155,7 @@ impl Presence {
             let cause = self.cause(channel, known, announced);
             let since = offline_before.get(channel).copied().unwrap_or(now.mono);
             if cause.is_some() {
+                known.is_live = false;
                 self.offline_since.insert(channel.clone(), since);
             }
             let reading = match (self.broker_lost, cause) {
@@ -165,7 +196,7 @@ impl Presence {
 
     /// What is offline, of all that a sensor depends on. A bridge that stops may call its devices offline too.
     fn cause(&self, channel: &Channel, known: &TrackedSensor, announced: &Announced) -> Option<Offline> {
-        let sleeps = known.sleeps || announced.sleeps(&known.device);
+        let sleeps = known.sleeps || announced.sleep_interval(&known.device).is_some();
         let of_subject = |subject: Subject| {
             let State::Offline { except } = self.states.get(&subject)? else { return None };
             match subject {
@@ -190,7 +221,7 @@ impl Presence {
 
     /// The unchanged value of a sensor that reports only changes. `heard` is when its device last sent a measurement.
     fn repeat(&self, known: &mut TrackedSensor, heard: Option<Wall>, now: Wall) -> Option<Reading> {
-        if !known.on_change {
+        if !known.on_change || known.may_lose_changes && !known.is_live {
             return None;
         }
         let held = known.held.as_mut()?;

@@ -64,6 +64,7 @@ pub(super) async fn with_state(positions: &Positions, name: &str, feed: &Arc<Fee
         Tracker::restore(files.channels.read().unwrap_or_default(), Claims::new(positions.owners(), name), feed.now());
     *feed.announced() = files.announced.read().unwrap_or_default();
     if let Some(node) = positions.node() {
+        feed.node.get_or_init(|| node.clone());
         restore_values(node, feed).await;
     }
     let writer = Writer { files: Arc::new(Mutex::new(files)), feed: feed.clone() };

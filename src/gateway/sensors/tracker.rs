@@ -23,8 +23,9 @@ use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::held::Held;
 use crate::sensors::owners::Claims;
 use crate::sensors::timestamps::Timestamps;
+use crate::sensors::valves;
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
+use sensorctl_core::reading::{Meaning, Reading};
 use sensorctl_core::time::Wall;
 
 use naming::has_moved;
@@ -46,6 +47,12 @@ pub(super) struct TrackedSensor {
     pub sleeps: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub on_change: bool,
+    /// Whether a change may have been missed unless it `is_live`: its messages are not queued, or the queue was lost.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_lose_changes: bool,
+    /// Whether it and this gateway have been connected ever since its last message.
+    #[serde(skip)]
+    pub is_live: bool,
     #[serde(skip)]
     pub is_relayed: bool,
     /// The channel that the sensor would have without a name collision.
@@ -65,6 +72,8 @@ pub(super) struct TrackedSensor {
     unit: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quantity: Option<Arc<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    meaning: Option<Meaning>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval_s: Option<u32>,
     pub is_listed: bool,
@@ -95,6 +104,7 @@ impl TrackedSensor {
             unit: self.unit.clone(),
             device: self.reading_device.clone(),
             quantity: self.quantity.clone(),
+            meaning: self.meaning,
             interval_s: self.interval_s,
             machine: self.machine,
             ..reading
@@ -167,6 +177,29 @@ impl Tracker {
         self.known.get(channel)
     }
 
+    /// The sensor that a value is of, if it is known.
+    pub(super) fn sensor_of(&mut self, value: &Measured) -> Option<(&Channel, &mut TrackedSensor)> {
+        self.known.iter_mut().find(|(_, known)| known.key.as_ref() == Some(&value.key))
+    }
+
+    /// The channels that repeat the measurement of an earlier one.
+    pub(super) fn copies(&self) -> impl Iterator<Item = &Channel> {
+        let mut seen = BTreeSet::new();
+        let stated = self.fed().filter(|(_, known)| known.reading_device.is_some() && known.quantity.is_some());
+        stated.filter(move |(_, known)| !seen.insert(known.reading_device.clone())).map(|(channel, _)| channel)
+    }
+
+    /// A connection has begun: to the broker, or else of this client. `is_resumed` if it delivers what was queued.
+    pub(super) fn on_connected(&mut self, client: Option<&str>, is_resumed: bool) {
+        for known in self.known.values_mut().filter(|known| known.client.as_deref() == client) {
+            known.is_live = false;
+            if known.on_change && !is_resumed {
+                known.may_lose_changes = true;
+                self.is_changed = true;
+            }
+        }
+    }
+
     /// Takes note of a reading that the source sends.
     pub(super) fn record(&mut self, channel: &Channel, reading: &Reading) {
         let known = self.known.entry(channel.clone()).or_default();
@@ -176,6 +209,7 @@ impl Tracker {
         }
         known.reading_device.clone_from(&reading.device);
         known.quantity.clone_from(&reading.quantity);
+        known.meaning = reading.meaning;
         known.interval_s = reading.interval_s;
         known.machine = reading.machine;
         known.is_bad = reading.value.is_none();
@@ -247,11 +281,15 @@ impl Tracker {
                 "its list has changed, so this may be another sensor; pick it by FIELD=VALUE, or as a new channel";
             return Some((channel, known.fail(why, now)));
         }
-        let Measured { channel: named, mut reading, key, entry_id, shape, is_listed, .. } = value;
+        let Measured { channel: named, mut reading, key, entry_id, shape, is_listed, on_change, has_time, .. } = value;
         self.is_changed |= known.profile.as_ref() != Some(&message.profile) || known.is_listed != is_listed;
-        self.is_changed |= known.entry_id != entry_id || known.on_change != message.on_change;
+        self.is_changed |= known.entry_id != entry_id || known.on_change != on_change;
+        let may_lose_changes = on_change && message.is_at_most_once;
+        self.is_changed |= known.may_lose_changes != may_lose_changes;
         known.entry_id = entry_id;
-        known.on_change = message.on_change;
+        known.on_change = on_change;
+        known.may_lose_changes = may_lose_changes;
+        known.is_live = true;
         known.is_relayed = message.is_relayed;
         known.profile = Some(message.profile.clone());
         known.named = Some(named);
@@ -266,8 +304,12 @@ impl Tracker {
         if reading.value.is_none() && reading.unit.is_none() {
             reading.unit.clone_from(&known.unit);
         }
-        reading.time =
-            if message.has_time { known.times.stated_time(&reading, now) } else { known.times.next_time(now) };
+        valves::keep_quantity(known, &mut reading);
+        reading.time = if message.has_time || has_time {
+            known.times.stated_time(&reading, now)
+        } else {
+            known.times.next_time(now)
+        };
         Some((channel, reading))
     }
 

@@ -23,6 +23,7 @@ impl Reading {
             quantity,
             retry_s,
             queued_s,
+            meaning,
             kind: _,
         } = self;
         let start = into.len();
@@ -39,6 +40,7 @@ impl Reading {
         write_field(into, r#","quantity":"#, quantity.as_deref());
         write_field(into, r#","retry_s":"#, retry_s.as_ref());
         write_field(into, r#","queued_s":"#, queued_s.as_ref());
+        write_field(into, r#","meaning":"#, meaning.as_ref());
         // Overwrites the first field's leading comma.
         into[start] = b'{';
         into.push(b'}');
@@ -76,8 +78,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::reading::Quality;
     use crate::reading::usual::RawReading;
+    use crate::reading::{Meaning, Quality};
     use crate::time::Wall;
 
     proptest! {
@@ -89,19 +91,21 @@ mod tests {
             time: u64,
             machine: bool,
             interval_s: Option<u32>,
+            meaning in prop::option::weighted(0.1, Just(Meaning::Closed)),
             waits: [Option<u32>; 2],
         ) {
             let (time, device) = (Wall::from_millis(time), device.map(Into::into));
             let quantity = quantity.map(Into::into);
             let [retry_s, queued_s] = if quality.is_good() { [None; 2] } else { waits };
             let reading = Reading {
-                value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity, retry_s, queued_s, kind: None,
+                value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity, retry_s, queued_s,
+                meaning, kind: None,
             };
             let (json, mut written) = (serde_json::to_string(&reading).unwrap(), Vec::new());
             reading.write_json(&mut written);
             prop_assert_eq!(written, json.as_bytes());
             let is_signed = [sigma, step].into_iter().flatten().any(f64::is_sign_negative);
-            let is_usual = value.is_some() && quality.is_good() && !is_signed && !json.contains('\\');
+            let is_usual = value.is_some() && quality.is_good() && meaning.is_none() && !is_signed && !json.contains('\\');
             prop_assert_eq!(RawReading::of(&json).map(Reading::from), is_usual.then_some(reading));
         }
     }

@@ -57,11 +57,33 @@ pub struct Reading {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queued_s: Option<u32>,
+    /// What its values stand for, if a profile or an announcement says so.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub meaning: Option<Meaning>,
     /// How the history summarizes the sensor's values, if a profile or an import says so. Only the history of the
     /// sensor's own gateway needs it, so it is not sent to others.
     #[doc(hidden)]
     #[serde(skip)]
     pub kind: Option<SeriesKind>,
+}
+
+/// What a sensor's values stand for. Outputs describe the sensor by it, and estimates do not depend on it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Meaning {
+    /// 1 is an open door or window.
+    Open,
+    /// 1 is a closed door or window.
+    Closed,
+    /// 1 is a leak.
+    Wet,
+    /// A total that rises until it is reset.
+    Total,
+    /// None of these, whatever its unit suggests. Also stands for the words of later versions.
+    #[serde(other)]
+    Other,
 }
 
 /// What a source can declare about how a sensor's values add up over time.
@@ -170,6 +192,7 @@ impl Reading {
             quantity: None,
             retry_s: None,
             queued_s: None,
+            meaning: None,
             kind: None,
         }
     }

@@ -59,6 +59,10 @@ pub struct SourceStatus {
     /// have been fed yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub quantities: BTreeMap<String, String>,
+    /// The channels that repeat the measurement of another one.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<String>,
     /// Time since its last reading.
     pub last_reading_ms: Option<u64>,
     /// Input that the source has skipped.

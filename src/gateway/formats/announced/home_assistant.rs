@@ -4,20 +4,21 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Announcement, AvailabilityTopic, Details};
-use sensorctl_core::reading::SeriesKind;
+use super::{Announcement, AvailabilityTopic, Details, Role};
+use crate::formats::value;
+use sensorctl_core::reading::{Meaning, SeriesKind};
 
 /// Maximum availability topics per sensor, and keys per template.
 const TOPICS_MAX: usize = 4;
 const KEYS_MAX: usize = 8;
 
-/// The sensors in a discovery message.
-pub(super) fn sensors(config: &Value) -> Vec<Announcement> {
+/// The sensors in a discovery message. `platform` is the second level of its topic.
+pub(super) fn sensors(platform: &str, config: &Value) -> Vec<Announcement> {
     let root = Component { own: config, device: config };
     let Some(components) = root.get(["components", "cmps"]).and_then(Value::as_object) else {
-        return root.sensor().into_iter().collect();
+        return root.sensor(platform).into_iter().collect();
     };
-    components.values().filter_map(|own| Component { own, device: config }.sensor()).collect()
+    components.values().filter_map(|own| Component { own, device: config }.sensor("sensor")).collect()
 }
 
 /// The settings of a sensor, and those that it inherits.
@@ -44,11 +45,19 @@ impl<'a> Component<'a> {
         }
     }
 
-    fn sensor(&self) -> Option<Announcement> {
+    fn sensor(&self, platform: &str) -> Option<Announcement> {
         let topic = self.topic(self.text(["state_topic", "stat_t"])?);
         let keys = self.text(["value_template", "val_tpl"]).map_or(Some(Vec::new()), selected_keys);
         let expiry = self.get(["expire_after", "exp_aft"]).and_then(|seconds| word(seconds).parse::<u64>().ok());
+        let platform = self.text(["platform", "p"]).unwrap_or(platform);
+        let role = match (self.text(["entity_category", "ent_cat"]), platform) {
+            (Some("config"), _) => Role::Setting,
+            (_, "sensor" | "binary_sensor") => Role::Sensor,
+            _ => Role::Control,
+        };
         let details = Details {
+            role: Some(role),
+            meaning: if platform == "binary_sensor" { self.meaning() } else { None },
             unit: self.text(["unit_of_measurement", "unit_of_meas"]).map(str::to_owned),
             quantity: self.quantity().map(str::to_owned),
             // A reading stays valid for two intervals.
@@ -72,6 +81,10 @@ impl<'a> Component<'a> {
             "carbon_dioxide" => "co2",
             class => class,
         })
+    }
+
+    fn meaning(&self) -> Option<Meaning> {
+        meaning(self.quantity()?, self.get(["payload_on", "pl_on"]).unwrap_or(&Value::Bool(true)))
     }
 
     fn availability(&self) -> Vec<AvailabilityTopic> {
@@ -99,6 +112,19 @@ impl<'a> Component<'a> {
             .into_iter()
             .filter_map(|own| read(&Self { own, device: own }, ["topic", "t"], ["value_template", "val_tpl"]));
         listed.chain(read(self, ["availability_topic", "avty_t"], ["availability_template", "avty_tpl"])).collect()
+    }
+}
+
+/// What 1 stands for in a binary sensor of this class, which is open or wet when it sends `on`.
+pub(super) fn meaning(class: &str, on: &Value) -> Option<Meaning> {
+    let on = word(on);
+    let is_inverted = value::switch(&on).or(on.parse().ok())? == 0.0;
+    match class {
+        "door" | "garage_door" | "opening" | "window" => {
+            Some(if is_inverted { Meaning::Closed } else { Meaning::Open })
+        }
+        "moisture" if !is_inverted => Some(Meaning::Wet),
+        _ => None,
     }
 }
 

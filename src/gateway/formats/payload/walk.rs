@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Decoded, Known, Measured, Number, Pick, SkipReason, entries, number, own_time};
+use super::{Decoded, Known, Measured, Number, Pick, SkipReason, entries, number, own_time, time_at};
 use crate::formats::conventions::{is_identifier, name_and_unit};
-use crate::formats::description::{Description, Identity};
+use crate::formats::description::Identity;
 use crate::formats::names::channel_of;
 use crate::formats::path;
 use crate::formats::profile::{InvalidRule, Origin};
@@ -210,7 +210,7 @@ impl<'a> Walk<'a> {
         channel: Channel,
         pick: Option<&Pick>,
     ) -> Result<Measured, SkipReason> {
-        let Origin { profile, key, identity, interval, is_complete, .. } = self.origin;
+        let Origin { profile, key, interval, is_complete, on_change, .. } = self.origin;
         if pick.is_none() && found.is_string() && at.names.last().is_some_and(|name| is_identifier(name)) {
             return Err(SkipReason::Identifier);
         }
@@ -233,13 +233,11 @@ impl<'a> Walk<'a> {
         }
         sensor.unit = number.unit.or(sensor.unit).or_else(|| at.unit.clone());
         if number.is_switch {
-            sensor = Description { interval: sensor.interval, ..Description::default() };
+            sensor = profile.describe_switch(rule);
         }
-        let mut keys = at.keys.clone();
-        if let Some((last, other)) = keys.last_mut().zip(rule.and_then(|rule| rule.same_as.as_ref())) {
-            last.clone_from(other);
-        }
-        sensor.identity = Some(below(identity, &keys));
+        sensor.identity = Some(self.identity(at, rule.and_then(|rule| rule.same_as.as_deref())));
+        let relayed_at = if *on_change { rule.and_then(|rule| rule.relayed_at.as_ref()) } else { None };
+        let time = relayed_at.and_then(|key| time_at(at.parent?, key, self.time));
         sensor.interval = sensor.interval.or(*interval);
         let is_flag = profile.invalid.iter().any(|rule| at.keys.last() == Some(&rule.key));
         let invalid =
@@ -249,13 +247,27 @@ impl<'a> Walk<'a> {
         }
         Ok(Measured {
             channel,
-            reading: sensor.reading(number.value, self.time),
+            reading: sensor.reading(number.value, time.unwrap_or(self.time)),
             key: below(key, &at.keys).id(),
             entry_id: (!at.id_keys.is_empty()).then(|| below(key, &at.id_keys).id()),
             is_described: rule.is_some() || at.unit.is_some(),
             shape: at.shape.clone(),
             is_listed: at.is_probe || *is_complete,
+            on_change: *on_change && relayed_at.is_none(),
+            is_switch: number.is_switch,
+            has_time: time.is_some(),
         })
+    }
+
+    /// The identity of a field, or of the key or topic that has the same measurement.
+    fn identity(&self, at: &Cursor<'a>, same_as: Option<&str>) -> Identity {
+        if let Some(topic) = same_as.and_then(|other| other.strip_prefix("../")) {
+            return self.origin.parent.below(topic);
+        }
+        match at.keys.split_last().zip(same_as) {
+            Some(((_, above), other)) => below(&self.origin.identity, above).below(other),
+            None => below(&self.origin.identity, &at.keys),
+        }
     }
 
     fn channel(&self, at: &Cursor<'a>) -> Channel {

@@ -66,6 +66,8 @@ pub(crate) struct Origin<'a> {
     /// Identifies it within the source. Unlike `identity`, this survives a change of address.
     pub key: Identity,
     pub identity: Identity,
+    /// The identity of the level above its topic.
+    pub parent: Identity,
     /// An id that may identify either the message or one of several devices that share the topic.
     pub unclear_id: Option<String>,
     pub interval: Option<Duration>,
@@ -77,6 +79,10 @@ pub(crate) struct Origin<'a> {
     pub is_complete: bool,
     /// Whether it disconnects between its reports.
     pub sleeps: bool,
+    /// The name below which all topics are of that sleeping device.
+    pub sleeper: Option<String>,
+    /// Whether it sleeps if it announces no availability topic.
+    pub sleeps_without_will: bool,
     /// Whether it reports a value only when that changes.
     pub on_change: bool,
     /// Whether a receiver passes its messages on.
@@ -97,12 +103,15 @@ impl Origin<'_> {
             path: String::new(),
             key: Identity::worldwide(name),
             identity: Identity::worldwide(name),
+            parent: Identity::worldwide(name),
             unclear_id: None,
             interval: None,
             is_lowercase: false,
             keeps_keys: false,
             is_complete: false,
             sleeps: false,
+            sleeper: None,
+            sleeps_without_will: false,
             on_change: false,
             is_relayed: false,
             is_copy: false,
@@ -194,12 +203,15 @@ impl<'a> Match<'a, '_> {
             path: self.fill(rule.path.as_ref()).map(|path| format!(".{}", path.replace('/', "."))).unwrap_or_default(),
             key,
             identity,
+            parent: envelope.scoped(envelope.topic.rsplit_once('/').map_or("", |(parent, _)| parent)),
             unclear_id: None,
             interval: rule.interval.or(profile.interval).map(|interval| interval.0),
             is_lowercase: rule.lowercase,
             keeps_keys: envelope.transport == Transport::Weather,
             is_complete: rule.complete,
-            sleeps: rule.sleeps,
+            sleeps: rule.sleeps || rule.sleeper.is_some(),
+            sleeper: self.fill(rule.sleeper.as_ref()),
+            sleeps_without_will: rule.sleeps_without_will,
             on_change: rule.on_change,
             is_relayed: rule.bridge.is_some() || rule.scope == Scope::Worldwide,
             is_copy: rule.same_as.is_some(),

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::patterns::{Paths, Template, TopicPattern};
 use crate::formats::columns;
 use crate::formats::description::Description;
-use sensorctl_core::reading::{SeriesKind, UNIT_BYTES_MAX};
+use sensorctl_core::reading::{Meaning, SeriesKind, UNIT_BYTES_MAX};
 
 /// The profile of one make of device.
 #[derive(Debug, Default, Deserialize)]
@@ -23,6 +23,7 @@ pub(crate) struct Profile {
     pub(super) extends: Option<String>,
     pub(super) priority: i8,
     pub(super) interval: Option<Interval>,
+    pub(super) switch_interval: Option<Interval>,
     pub time: Option<Vec<String>>,
     pub headers: Paths,
     pub skip: Paths,
@@ -118,6 +119,8 @@ pub(super) struct MessageRule {
     pub lowercase: bool,
     pub complete: bool,
     pub sleeps: bool,
+    pub sleeper: Option<Template>,
+    pub sleeps_without_will: bool,
     pub on_change: bool,
     pub secret: bool,
     pub interval: Option<Interval>,
@@ -185,6 +188,9 @@ pub(crate) struct FieldRule {
     errors: Option<Vec<f64>>,
     range: Option<[f64; 2]>,
     interval: Option<Interval>,
+    switch_interval: Option<Interval>,
+    meaning: Option<Meaning>,
+    pub relayed_at: Option<String>,
     pub same_as: Option<String>,
     words: BTreeMap<String, f64>,
 }
@@ -225,8 +231,16 @@ impl Profile {
             errors: rule.errors.as_ref().unwrap_or(&self.errors),
             range: rule.range,
             kind: rule.kind,
+            meaning: rule.meaning,
             interval: rule.interval.map(|interval| interval.0),
         }
+    }
+
+    /// Describes a field that is on or off.
+    pub(crate) fn describe_switch(&self, rule: Option<&FieldRule>) -> Description<'_> {
+        let interval = rule.and_then(|rule| rule.switch_interval.or(rule.interval)).or(self.switch_interval);
+        let meaning = rule.and_then(|rule| rule.meaning);
+        Description { interval: interval.map(|interval| interval.0), meaning, ..Description::default() }
     }
 
     /// Checks constraints that the types cannot express.
@@ -267,7 +281,8 @@ impl MessageRule {
             return Err(MessageRuleError::OfflineWithoutSubject);
         }
         let is_captured = |name: &str| self.topic.iter().any(|pattern| pattern.has_name(name));
-        let templates = [&self.device, &self.bridge, &self.channel, &self.identity, &self.same_as, &self.path];
+        let templates =
+            [&self.device, &self.bridge, &self.channel, &self.identity, &self.same_as, &self.path, &self.sleeper];
         match templates.into_iter().flatten().find_map(|template| template.unknown_part(is_captured)) {
             Some(part) => Err(MessageRuleError::UnknownCapture { part: part.to_string() }),
             None => Ok(()),
@@ -288,6 +303,8 @@ impl FieldRule {
             Err("`path` is missing; write [\"temp\"], for instance")
         } else if self.scale.is_some_and(|scale| !scale.is_normal()) {
             Err("`scale` must be a number other than 0")
+        } else if self.meaning == Some(Meaning::Other) {
+            Err("`meaning` says what 1 stands for: open, closed or wet")
         } else if !self.range.is_none_or(|[min, max]| min < max) {
             Err("`range` is the lowest value, then the highest")
         } else if !self.quantity.as_deref().is_none_or(is_word) {

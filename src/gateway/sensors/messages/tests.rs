@@ -1,3 +1,6 @@
+mod descriptions;
+mod renewal;
+
 use tokio::sync::mpsc;
 
 use super::*;
@@ -33,6 +36,9 @@ impl Reader {
     async fn readings(&mut self, topic: &str, payload: &str) -> Readings {
         let message = IncomingMessage { topic: topic.into(), payload: payload.into(), is_retained: self.is_retained };
         self.messages.take(&message, self.delivery, &self.feed).await;
+        for message in self.messages.presence.take_retained(self.now(self.waited).mono) {
+            retained::send(message, &self.feed).await;
+        }
         let sent: Readings =
             std::iter::from_fn(|| self.sensed.try_recv().ok()).flat_map(|sensed| sensed.readings).collect();
         [sent, self.wait(1)].concat()

@@ -1,0 +1,85 @@
+//! When the value of a sensor that reports only changes gets a new time.
+
+use super::*;
+
+const LEAK: &str = "sump/binary_sensor/leak/state";
+const ONLINE: (&str, &str, &str) = ("sump/status", "online", "");
+
+/// A reader that has heard a dry sensor, and has connected again since. The next messages are retained ones.
+async fn reconnected(is_at_most_once: bool, is_resumed: bool) -> Reader {
+    let mut reader = Reader { delivery: Delivery { is_at_most_once, ..Delivery::default() }, ..Reader::new() };
+    reader.expect(&[(LEAK, "OFF", "sump/leak 0")]).await;
+    reader.feed.tracker().on_connected(None, is_resumed);
+    Reader { is_retained: true, ..reader }
+}
+
+#[tokio::test]
+async fn a_value_is_renewed_after_a_new_connection_only_if_changes_were_queued() {
+    for (is_at_most_once, is_resumed, expected) in [(true, true, ""), (false, false, ""), (false, true, "sump/leak 0")]
+    {
+        let mut reader = reconnected(is_at_most_once, is_resumed).await;
+        reader.feed.tracker().on_connected(None, true);
+        reader.expect(&[ONLINE, (WAIT, "100", expected)]).await;
+    }
+}
+
+#[tokio::test]
+async fn a_retained_state_counts_once_its_device_is_known_to_be_online() {
+    for (state, value) in [("ON", "sump/leak 1"), ("OFF", "sump/leak 0")] {
+        let steps = [
+            (LEAK, state, ""),
+            ("sump/status", "online", value),
+            (WAIT, "100", value),
+            ("sump/sensor/t/state", "4", ""),
+        ];
+        reconnected(true, true).await.expect(&steps).await;
+    }
+}
+
+#[tokio::test]
+async fn the_retained_state_of_an_offline_device_does_not_count_when_it_is_back() {
+    let mut reader = reconnected(true, true).await;
+    reader.expect(&[(LEAK, "ON", ""), ("sump/status", "offline", "sump/leak bad")]).await;
+    reader.is_retained = false;
+    reader.expect(&[("sump/status", "online", "sump/leak 0"), (WAIT, "100", "")]).await;
+}
+
+#[tokio::test]
+async fn a_retained_state_replaces_no_newer_live_value() {
+    let mut reader = Reader::new();
+    reader.expect(&[ONLINE, (LEAK, "ON", "sump/leak 1")]).await;
+    reader.is_retained = true;
+    reader.expect(&[(LEAK, "OFF", "")]).await;
+    reader.feed.tracker().on_connected(None, true);
+    reader.expect(&[(LEAK, "OFF", "")]).await;
+}
+
+#[tokio::test]
+async fn a_retained_zigbee_state_counts_only_as_a_change_of_a_device_that_is_itself_online() {
+    let sink = "zigbee2mqtt/sink";
+    let mut reader = Reader::new();
+    reader
+        .expect(&[(sink, r#"{"water_leak":false,"tamper":false,"t":4}"#, "sink/t 4, sink/tamper 0, sink/water_leak 0")])
+        .await;
+    reader.feed.tracker().on_connected(None, true);
+    reader.is_retained = true;
+    let steps = [
+        ("zigbee2mqtt/bridge/state", "online", ""),
+        (sink, r#"{"water_leak":true,"tamper":false,"t":5}"#, ""),
+        ("zigbee2mqtt/sink/availability", "online", "sink/water_leak 1"),
+        (WAIT, "100", ""),
+    ];
+    reader.expect(&steps).await;
+}
+
+#[tokio::test]
+async fn a_bluetooth_sensor_has_its_own_time_and_is_not_renewed_with_its_relay() {
+    let mut reader = Reader::new();
+    reader.readings("s/online", "true").await;
+    let measured = reader.feed.now().as_millis() / 1000 - 600;
+    let params =
+        serde_json::json!({"bthomesensor:200": {"value": 4, "last_updated_ts": measured}, "input:0": {"state": true}});
+    let readings = reader.readings("s/events/rpc", &format!(r#"{{"params":{params}}}"#)).await;
+    assert_eq!(readings[0].1.time.as_millis(), measured * 1000);
+    reader.expect(&[(WAIT, "100", "s/events/rpc/params/input_0/state 1")]).await;
+}
