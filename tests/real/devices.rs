@@ -129,6 +129,68 @@ fn a_value_from_before_a_reload_is_suspended_and_resumed() {
     shows(json!(4.5));
 }
 
+#[test]
+fn a_room_takes_one_shelly_once_and_a_valve_only_without_a_thermometer() {
+    let c = start();
+    let addr = free(1).remove(0);
+    append(&c, &format!("[[sources]]\nkind = 'mqtt-listener'\nlisten = '{addr}'"));
+    c.ok(&["reload"]);
+    let mut link = connect_device(&c, &addr);
+    let add = |room: &[&str]| c.run(&[&["source", "add", "mqtt-listener", &addr, "--room"], room].concat());
+    let parts = json!({"temperature:0": {"tC": 23.5}, "humidity:0": {"rh": 60}});
+    publish(&mut link, "shellyhtg3-1/events/rpc", &json!({"params": parts}), false);
+    for (part, status) in parts.as_object().unwrap() {
+        publish(&mut link, &format!("shellyhtg3-1/status/{part}"), status, false);
+    }
+    succeeds(&add(&["bath"]));
+    expect_room(&c, "bath", &["humidity 60 of 1", "temperature 23.5 of 1"]);
+
+    publish(&mut link, "zigbee2mqtt/Guest room valve", &json!({"local_temperature": 22.5}), false);
+    succeeds(&add(&["guests", "--channels", "Guest room*/**"]));
+    expect_room(&c, "guests", &["temperature 22.5 of 1"]);
+    publish(&mut link, "zigbee2mqtt/Guest room wall", &json!({"temperature": 19.0}), false);
+    expect_room(&c, "guests", &["temperature 19 of 1"]);
+
+    publish(&mut link, "zigbee2mqtt/plug", &json!({"power": 5}), false);
+    assert_eq!(add(&["empty", "--channels", "plug/**"]).status.code(), Some(3));
+}
+
+#[test]
+fn a_retained_state_may_begin_an_alarm_and_ends_none() {
+    let c = start();
+    let broker = TcpListener::bind("127.0.0.1:0").unwrap();
+    let alarms = "[[alarm]]\nname = 'wet'\nsensor = 'e/leak*'\nabove = 0.5\n[[alarm]]\nname = 'off'\nsensor = 'e/pump'\nbelow = 0.5";
+    let names = ["leak1", "leak2", "pump", "unwatched"];
+    let server = broker.local_addr().unwrap();
+    append(&c, &format!("{alarms}\n[[sources]]\nkind = 'mqtt'\nserver = '{server}'\ntopics = ['e/#']"));
+    let (subscribed, subscribers) = mpsc::channel();
+    thread::spawn(move || {
+        for mut link in broker.incoming().map(Result::unwrap) {
+            accept_subscriber(&mut link, "e/#");
+            let _ = subscribed.send(link);
+        }
+    });
+    let mut links = Vec::new();
+    for (states, expected) in [([0, 1, 0, 1], [0.0, 1.0, 0.0, 1.0]), ([1, 0, 1, 0], [1.0, 1.0, 0.0, 0.0])] {
+        c.ok(&["cluster", "restart", "gw-1"]);
+        let mut link = c.until("the source subscribes", || subscribers.try_iter().last());
+        for (name, state) in names.iter().zip(states) {
+            publish(&mut link, &format!("e/binary_sensor/{name}/state"), &json!(state), true);
+        }
+        publish(&mut link, "e/status", &json!("online"), true);
+        let value = |name| c.json(&["get", &format!("e/{name}")])["readings"][0]["value"].as_f64();
+        c.until("the last state is read", || (value("unwatched") == Some(expected[3])).then_some(()));
+        assert_eq!(names.map(value), expected.map(Some));
+        links.push(link);
+    }
+}
+
+/// Appends settings to the gateway's file.
+fn append(c: &Cluster, settings: &str) {
+    let file = c.dir("gw-1").join("node.toml");
+    std::fs::write(&file, format!("{}\n{settings}\n", std::fs::read_to_string(&file).unwrap())).unwrap();
+}
+
 fn start() -> Cluster {
     let c = Cluster::of(1);
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use clap::Args;
 use toml::Table;
 
-use super::room::{self, Room};
+use super::room::Room;
 use super::settings::{SettingsArgs, complete};
 use super::trial::{Trial, WaitArgs, port_of};
-use super::{TrialReport, config_error, show};
+use super::{TrialReport, config_error, show, spelling};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
@@ -32,7 +32,7 @@ pub(super) struct AddArgs {
     #[arg(long, value_name = "NAME")]
     room: Option<String>,
     /// The room's sensors, also those that report later: 'attic*/**'; can be repeated
-    #[arg(long, value_name = "PATTERN", requires = "room", value_parser = room::pattern)]
+    #[arg(long, value_name = "PATTERN", requires = "room", value_parser = spelling::pattern)]
     channels: Vec<String>,
     /// The gateway's file [default: that of the running gateway]
     #[arg(long, value_name = "FILE", value_parser = values::path())]
@@ -99,7 +99,7 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
             tried
         }
     };
-    if let Some(room) = &room {
+    if let Some(room) = room {
         room.add(&edit.source, &tried.sources[0], if args.force { &[] } else { &elsewhere }).await?;
     }
     if delivers(&tried) || args.force {

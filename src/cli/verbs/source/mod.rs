@@ -4,6 +4,7 @@ mod add;
 mod choices;
 mod registers;
 mod room;
+mod spelling;
 mod settings;
 mod trial;
 
@@ -70,6 +71,9 @@ struct Source {
     /// The stated quantities by channel, also of announced sensors that have not reported.
     #[serde(skip)]
     quantities: BTreeMap<String, String>,
+    /// The channels that repeat the measurement of another one.
+    #[serde(skip)]
+    copies: Vec<String>,
     /// Modbus registers, decoded in every data type and byte order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     registers: Vec<Register>,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Map;
 
 use super::choices::{self, Candidate, Choice, parent_of};
-use super::{Source, registers};
+use super::{Source, registers, spelling};
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
@@ -15,7 +15,6 @@ use crate::verbs::gateway_file::API_TIMEOUT;
 use crate::verbs::rules;
 use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::fusion::params::GroupRule;
-use sensorctl_core::pattern::{Pattern, PatternError};
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::ReadingRow;
 use sensorctl_shell::config::SourceConfig;
@@ -25,20 +24,11 @@ const CLIMATE: [&str; 3] = ["temperature", "humidity", "co2"];
 /// The released versions that refuse a group with `quantities`.
 const WITHOUT_QUANTITIES: [&str; 2] = ["0.1.0", "0.1.1"];
 
-/// Reads `--channels` as a group writes it: without a gateway.
-pub(super) fn pattern(text: &str) -> Result<String, PatternError> {
-    Pattern::parse(text)?;
-    let channel = text.split_once(':').map_or(text, |(_, channel)| channel);
-    Ok(if channel == "*" { "**" } else { channel }.to_owned())
-}
-
 /// A room, before the source has been tried.
 pub(super) struct Room {
     client: Client,
     /// The user's patterns, and the quantities that they select.
     wanted: GroupRule,
-    /// The patterns of `wanted`, compiled.
-    patterns: Vec<Pattern>,
     in_file: Option<GroupRule>,
     /// The channels that are in other groups, and not in this one.
     taken: BTreeSet<String>,
@@ -66,7 +56,6 @@ impl Room {
                 quantities,
                 ..GroupRule::default()
             },
-            patterns: patterns.iter().filter_map(|text| Pattern::parse(text).ok()).collect(),
             in_file: in_file.iter().find(|group| group.name == name).cloned(),
             taken,
         })
@@ -74,23 +63,31 @@ impl Room {
 
     /// Whether the wait for devices can end once this channel has a reading.
     pub(super) fn awaits(&self, channel: &str, quantity: Option<&str>) -> bool {
-        if self.patterns.is_empty() {
+        if self.wanted.channels.is_empty() {
             self.wanted.selects(channel, quantity) && !self.taken.contains(channel)
         } else {
-            self.matches(channel)
+            self.matches(channel) || self.wanted.channels.iter().any(|it| spelling::respelled(it, channel).is_some())
         }
     }
 
     /// Adds the source's sensors to the room. `elsewhere` are readings of other gateways that must not join it.
     pub(super) async fn add(
-        &self,
+        mut self,
         config: &SourceConfig,
         source: &Source,
         elsewhere: &[ReadingRow],
     ) -> Result<(), CliError> {
+        let mut channels = channels_of(source);
+        for pattern in &mut self.wanted.channels {
+            if !channels.keys().any(|channel| spelling::matches(pattern, channel))
+                && let Some(spelled) = channels.keys().find_map(|channel| spelling::respelled(pattern, channel))
+            {
+                *pattern = spelled;
+            }
+        }
         let name = &self.wanted.name;
-        let channels = channels_of(source);
-        let Choice { patterns, members } = if self.patterns.is_empty() {
+        let Choice { patterns, members } = if self.wanted.channels.is_empty() {
+            channels.retain(|channel, _| source.copies.iter().all(|copy| copy != channel));
             self.choose(config, &self.candidates(&channels, source))?
         } else {
             let matching = channels.iter().filter(|(channel, _)| self.matches(channel));
@@ -119,9 +116,9 @@ impl Room {
         if !members.is_empty() {
             print_note(&format!("{name} takes {stored}, now {}; `sensorctl fuse` shows it", members.join(", ")));
         } else if channels.keys().any(|channel| self.matches(channel)) {
-            print_note(&format!(
-                "{name} takes {stored}; a temperature, humidity or CO2 there joins once it is reported"
-            ));
+            let why = format!("{name} takes {stored}, where no channel is known as a temperature, humidity or CO2");
+            return Err(CliError::new(Kind::Unhealthy, why)
+                .hint("one joins once it is reported; --channels CHANNEL, without a wildcard, takes any other"));
         } else {
             let error = CliError::new(Kind::Unhealthy, format!("{name} takes {stored}, which matches no channel yet"));
             return Err(error.hint("a sensor joins once it reports; `sensorctl rules` shows the pattern"));
@@ -130,7 +127,7 @@ impl Room {
     }
 
     fn matches(&self, channel: &str) -> bool {
-        self.patterns.iter().any(|pattern| pattern.matches("", "", channel))
+        self.wanted.channels.iter().any(|pattern| spelling::matches(pattern, channel))
     }
 
     /// Those of the channels that the room selects.
@@ -189,7 +186,7 @@ impl Room {
                 Some(_) => {}
             }
         }
-        let added = if group.quantities.is_empty() && self.patterns.is_empty() { members } else { patterns };
+        let added = if group.quantities.is_empty() && self.wanted.channels.is_empty() { members } else { patterns };
         let new: Vec<String> = added.iter().filter(|pattern| !group.channels.contains(pattern)).cloned().collect();
         group.channels.extend(new);
         keys.insert("channels".to_owned(), group.channels.into());

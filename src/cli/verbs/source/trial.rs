@@ -186,6 +186,7 @@ impl Trial<'_> {
             readings,
             skipped: status.skipped,
             quantities: status.quantities,
+            copies: status.copies,
             registers: Vec::new(),
         }
     }
