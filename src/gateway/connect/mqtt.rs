@@ -78,9 +78,14 @@ impl Link {
     /// # Errors
     /// If the connection has ended.
     pub async fn listen(&self, filter: &str) -> Result<(), Ended> {
+        self.listen_with(filter, QoS::AtLeastOnce).await
+    }
+
+    /// Like `listen`, with this quality of service.
+    pub(crate) async fn listen_with(&self, filter: &str, qos: QoS) -> Result<(), Ended> {
         let mut subscribed = self.subscribed.clone();
         subscribed.mark_unchanged();
-        self.client.subscribe(filter, QoS::AtLeastOnce).await?;
+        self.client.subscribe(filter, qos).await?;
         // The answer may wait behind messages that the caller has yet to read.
         timeout(CONNECT_TIMEOUT, subscribed.changed()).await.unwrap_or(Ok(())).map_err(|_| Ended)
     }

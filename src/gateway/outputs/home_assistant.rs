@@ -2,11 +2,14 @@
 //!
 //! Each entity has its own retained message. An empty one removes the entity.
 
+use std::sync::Arc;
+
 use serde_json::{Map, Value, json};
 
 use crate::outputs::published::REFRESH_INTERVAL;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::id::Hash;
+use sensorctl_core::reading::Meaning;
 
 /// Maximum number of gateways in an entity's availability list. More than these rarely fail at once.
 const GATEWAYS_MAX: usize = 10;
@@ -15,7 +18,7 @@ const GATEWAYS_MAX: usize = 10;
 const EXPIRE_AFTER_S: u64 = 3 * REFRESH_INTERVAL.as_secs();
 
 /// Something that Home Assistant shows.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Entity {
     /// The topic of its value.
     pub topic: String,
@@ -27,12 +30,26 @@ pub(super) struct Entity {
     pub kind: Kind,
     /// Whether its value is a difference.
     pub is_difference: bool,
-    /// True for the binary sensor that shows whether a sensor is rejected.
-    pub is_rejection_flag: bool,
-    /// True for the binary sensor that shows whether an alarm is firing.
-    pub is_alarm: bool,
+    /// What its sensors state that they measure.
+    pub quantity: Option<Arc<str>>,
+    pub shows: Shows,
+    /// Whether Home Assistant has the same value in another entity.
+    pub is_copy: bool,
     /// True while its sensors are dead, or nobody knows its state.
     pub is_unavailable: bool,
+}
+
+/// What an entity shows of its topic. All but the value are binary sensors.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Shows {
+    #[default]
+    Value,
+    /// Whether any of its sensors is open, wet or on.
+    State(Meaning),
+    /// Whether a sensor is rejected.
+    Rejection,
+    /// Whether an alarm is firing.
+    Alarm,
 }
 
 /// The device that holds all entities of a cluster.
@@ -51,15 +68,15 @@ impl Device<'_> {
         format!("sensorctl-{}", short(self.prefix))
     }
 
-    /// The filter that matches all discovery topics of this device.
-    pub(super) fn topics(&self) -> String {
-        format!("{}/+/{}/+/config", self.discovery, self.id())
+    /// Whether a discovery topic is one of this device.
+    pub(super) fn has(&self, topic: &str) -> bool {
+        topic.rsplit('/').nth(2) == Some(&self.id())
     }
 
     /// The discovery topic and payload of an entity. It is available while one of `gateways` is online.
     pub(super) fn announce<'b>(&self, entity: &Entity, gateways: impl Iterator<Item = &'b str>) -> (String, String) {
         let id = entity.id();
-        let component = if entity.is_rejection_flag || entity.is_alarm { "binary_sensor" } else { "sensor" };
+        let component = if entity.shows == Shows::Value { "sensor" } else { "binary_sensor" };
         let topic = format!("{}/{component}/{}/{id}/config", self.discovery, self.id());
         let status = |gateway| json!({"topic": format!("{}/status/{gateway}", self.prefix)});
         let mut config = json!({
@@ -77,12 +94,14 @@ impl Device<'_> {
             "origin": {"name": "sensorctl", "sw_version": env!("CARGO_PKG_VERSION")},
         });
         let fields = config.as_object_mut().expect("the value was built as an object");
-        if entity.is_rejection_flag {
-            fields.extend(rejection_flag())
-        } else if entity.is_alarm {
-            fields.extend(alarm(entity))
-        } else {
-            fields.extend(value(entity))
+        fields.extend(match entity.shows {
+            Shows::Value => value(entity),
+            Shows::State(meaning) => state(meaning),
+            Shows::Rejection => rejection_flag(),
+            Shows::Alarm => alarm(entity),
+        });
+        if entity.is_copy {
+            fields.insert("enabled_by_default".into(), false.into());
         }
         if entity.is_unavailable {
             // Any listed topic can make the entity available, so remove the gateways' topics.
@@ -96,7 +115,12 @@ impl Device<'_> {
 impl Entity {
     /// Stays the same for as long as the topic does.
     fn id(&self) -> String {
-        format!("{}{}", short(&self.topic), if self.is_rejection_flag { "-doubt" } else { "" })
+        let suffix = match self.shows {
+            Shows::Value | Shows::Alarm => "",
+            Shows::State(_) => "-state",
+            Shows::Rejection => "-doubt",
+        };
+        format!("{}{suffix}", short(&self.topic))
     }
 }
 
@@ -118,15 +142,38 @@ fn alarm(entity: &Entity) -> Map<String, Value> {
     fields.as_object().cloned().unwrap_or_default()
 }
 
+/// The value of an estimate is the number of its sensors that are 1.
+fn state(meaning: Meaning) -> Map<String, Value> {
+    let (class, comparison) = match meaning {
+        Meaning::Open => (Some("opening"), "> 0"),
+        Meaning::Closed => (Some("opening"), "< value_json.get('used', 1)"),
+        Meaning::Wet => (Some("moisture"), "> 0"),
+        Meaning::Total | Meaning::Other => (None, "> 0"),
+    };
+    let template =
+        format!("{{{{ None if value_json.value is none else 'ON' if value_json.value {comparison} else 'OFF' }}}}");
+    let mut fields = Map::from_iter([("value_template".to_owned(), template.into())]);
+    fields.extend(class.map(|class| ("device_class".to_owned(), class.into())));
+    fields
+}
+
 fn value(entity: &Entity) -> Map<String, Value> {
     let mut fields = Map::new();
     fields.insert("json_attributes_topic".into(), entity.topic.clone().into());
     fields.insert("value_template".into(), "{{ value_json.value }}".into());
-    let state_class = if entity.kind == Kind::Counter { "total_increasing" } else { "measurement" };
+    // Home Assistant takes angles and meters only with its own spelling of their units.
+    let (state_class, unit) = match (entity.kind, entity.unit.as_deref()) {
+        (Kind::Direction, None | Some("°" | "deg")) => ("measurement_angle", Some("°")),
+        (Kind::Counter, Some("m3")) => ("total_increasing", Some("m³")),
+        (Kind::Counter, Some("l")) => ("total_increasing", Some("L")),
+        (Kind::Counter, unit) => ("total_increasing", unit),
+        (_, unit) => ("measurement", unit),
+    };
     fields.insert("state_class".into(), state_class.into());
-    if let Some(unit) = &entity.unit {
-        fields.insert("unit_of_measurement".into(), unit.clone().into());
-        let mut class = class_of(unit, &entity.name, entity.kind);
+    if let Some(unit) = unit {
+        fields.insert("unit_of_measurement".into(), unit.into());
+        let stated = entity.quantity.as_deref().and_then(|quantity| class_of(unit, quantity, entity.kind));
+        let mut class = stated.or_else(|| class_of(unit, &entity.name, entity.kind));
         // Home Assistant would show a difference of 1 °C as 33.8 °F. Its older versions reject `temperature_delta`.
         class.take_if(|class| *class == "temperature" && entity.is_difference);
         fields.extend(class.map(|class| ("device_class".to_owned(), class.into())));
@@ -140,7 +187,10 @@ fn class_of(unit: &str, name: &str, kind: Kind) -> Option<&'static str> {
     let name = name.to_lowercase();
     let mentions = |words: &[&str]| words.iter().any(|word| name.contains(word));
     match (kind, unit) {
-        (Kind::Counter, "Wh" | "kWh" | "MWh") => Some("energy"),
+        (Kind::Counter, "Wh" | "kWh" | "MWh" | "MJ" | "GJ") => Some("energy"),
+        (Kind::Counter, "m³" | "ft³") if mentions(&["gas"]) => Some("gas"),
+        (Kind::Counter, "m³" | "ft³" | "L" | "gal") if mentions(&["water", "liter"]) => Some("water"),
+        (Kind::Counter, "mm" | "in") if mentions(&["rain", "precipitation"]) => Some("precipitation"),
         (Kind::Counter, _) => None,
         (_, "°C" | "°F" | "K") => Some("temperature"),
         (_, "%") if mentions(&["humid", "/rh"]) => Some("humidity"),
@@ -173,7 +223,7 @@ mod tests {
             name: name.into(),
             unit: Some(unit.into()),
             kind: Kind::Amount,
-            is_rejection_flag,
+            shows: if is_rejection_flag { Shows::Rejection } else { Shows::Value },
             ..Entity::default()
         }
     }
@@ -204,13 +254,37 @@ mod tests {
             dead["availability"],
             json!([{ "topic": dead["state_topic"], "value_template": "{{ 'offline' }}" }])
         );
-        assert_eq!(config(Entity { is_alarm: true, ..Entity::default() })["device_class"], "problem");
+        assert_eq!(config(Entity { shows: Shows::Alarm, ..Entity::default() })["device_class"], "problem");
     }
 
     #[test]
     fn a_temperature_difference_has_no_class_that_would_add_a_zero_point() {
         let fields = value(&Entity { is_difference: true, ..entity("spread", "°C", false) });
         assert_eq!((fields.get("device_class"), &fields["unit_of_measurement"]), (None, &json!("°C")));
+    }
+
+    #[test]
+    fn meters_and_directions_have_the_classes_of_their_statistics() {
+        for (name, unit, kind, class, state_class) in [
+            ("gas/total", "m3", Kind::Counter, Some("gas"), "total_increasing"),
+            ("water/total", "l", Kind::Counter, Some("water"), "total_increasing"),
+            ("water/level", "L", Kind::Amount, None, "measurement"),
+            ("vane", "°", Kind::Direction, None, "measurement_angle"),
+        ] {
+            let fields = Value::from(value(&Entity { kind, ..entity(name, unit, false) }));
+            assert_eq!((fields["device_class"].as_str(), &fields["state_class"]), (class, &json!(state_class)));
+        }
+    }
+
+    #[test]
+    fn a_copy_keeps_its_id_and_a_binary_sensor_has_another() {
+        let device = Device { prefix: "sensorctl/lab", cluster: "lab", discovery: "homeassistant" };
+        let number = entity("contact", "", false);
+        let copy = Entity { is_copy: true, ..number.clone() };
+        let binary = Entity { shows: Shows::State(Meaning::Closed), ..number.clone() };
+        assert_eq!([&copy, &binary].map(|it| it.id() == short(&number.topic)), [true, false]);
+        let is_disabled = |entity| device.announce(entity, [].into_iter()).1.contains(r#""enabled_by_default":false"#);
+        assert_eq!([&number, &copy].map(is_disabled), [false, true]);
     }
 
     #[test]

@@ -3,38 +3,35 @@
 //! Messages are retained, so late subscribers see everything at once. There is no backfill after an outage: Home
 //! Assistant accepts no old values.
 
+mod topics;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rumqttc::mqttbytes::QoS;
 use serde_json::json;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::info;
 
-use crate::api::rfc3339;
-use crate::config::mqtt::{MqttConfig, topic_part};
+use crate::config::mqtt::MqttConfig;
 use crate::connect::mqtt::{Ended, IncomingMessage, Link};
-use crate::fusion::{EstimateFilter, EstimateView, Fuser};
-use crate::membership::regions::Regions;
-use crate::outputs::home_assistant::{Device, Entity};
+use crate::formats::announced::Announced;
+use crate::fusion::{EstimateFilter, Fuser};
+use crate::outputs::home_assistant::{Device, Entity, Shows};
 use crate::outputs::monitor::Monitor;
 use crate::outputs::mqtt_rights::Rights;
 use crate::outputs::published::{LastPublished, Publication};
 use crate::outputs::sender::{Claim, Table};
-use crate::status::rooms::{rounded, worthy};
 use crate::status::rules::Reports;
-use sensorctl_core::fusion::estimate::Status;
-use sensorctl_core::fusion::kind::Kind;
-use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::units;
 use sensorctl_core::ledger::rules::ALARM;
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_core::spelling::{encode, written};
-use sensorctl_core::state::entry::{Entry, KeyRef};
-use sensorctl_core::time::{Mono, Now};
+use sensorctl_core::spelling::encode;
+use sensorctl_core::time::Mono;
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
+
+use topics::Topic;
 
 /// Interval for polling for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,9 +48,10 @@ const INBOX: usize = 100_000;
 /// Sends for as long as the gateway runs.
 pub(super) async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, monitor: Monitor) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+    let mut reads_tasmota = true;
     loop {
         let began = node.clock().now().mono;
-        let why = match Session::open(&config, &node, &fuser, &monitor).await {
+        let why = match Session::open(&config, &node, &fuser, &monitor, &mut reads_tasmota).await {
             Ok(session) => {
                 info!(host = config.broker.host, port = config.broker.port, "reached the MQTT broker");
                 session.run().await
@@ -81,6 +79,8 @@ struct Session<'a> {
     last_published: LastPublished,
     /// The published discovery messages by topic, and since when each has had nothing to send.
     announced: BTreeMap<String, (String, Option<Mono>)>,
+    /// What others announce to Home Assistant at this broker.
+    of_others: Announced,
 }
 
 /// Why a connection cannot go on.
@@ -98,6 +98,7 @@ impl<'a> Session<'a> {
         node: &'a NodeHandle,
         fuser: &'a Fuser,
         monitor: &'a Monitor,
+        reads_tasmota: &mut bool,
     ) -> Result<Self, String> {
         let me = node.params().node.as_str();
         let prefix = &config.prefix;
@@ -106,12 +107,23 @@ impl<'a> Session<'a> {
         let id = format!("{prefix}/{me}");
         let link = Link::open(&config.broker, &id, Some((&status, "offline")), INBOX).await?;
         let subscribe = async {
+            if let Some(discovery) = &config.discovery {
+                // With QoS 1, the retained messages of a large house would overflow the broker's queue.
+                for levels in ["+/+", "+/+/+"] {
+                    link.listen_with(&format!("{discovery}/{levels}/config"), QoS::AtMostOnce).await?;
+                }
+                // Some brokers disconnect a user without the right to these. They are then not asked for again.
+                if std::mem::take(reads_tasmota) {
+                    for topic in ["tasmota/discovery/+/config", "tasmota/discovery/+/sensors"] {
+                        link.listen_with(topic, QoS::AtMostOnce).await?;
+                    }
+                    *reads_tasmota = true;
+                }
+                link.listen(&format!("{discovery}/status")).await?;
+            }
+            // The claim comes last, since it starts the sending.
             for topic in [format!("{prefix}/status/+"), format!("{prefix}/sender")] {
                 link.listen(&topic).await?;
-            }
-            if let Some(discovery) = &config.discovery {
-                link.listen(&format!("{discovery}/status")).await?;
-                link.listen(&device(config, node, discovery).topics()).await?;
             }
             link.keep(&status, "online").await
         };
@@ -132,6 +144,7 @@ impl<'a> Session<'a> {
             table,
             last_published: LastPublished::default(),
             announced: BTreeMap::new(),
+            of_others: Announced::default(),
         })
     }
 
@@ -161,6 +174,7 @@ impl<'a> Session<'a> {
             self.rights.on_received(&received.topic);
         }
         let text = String::from_utf8_lossy(&received.payload);
+        let discovery = self.config.discovery.as_deref().unwrap_or_default();
         let below = received.topic.strip_prefix(&self.config.prefix).and_then(|rest| rest.strip_prefix('/'));
         match below.map(|topic| topic.split_once('/').unwrap_or((topic, ""))) {
             Some(("sender", "")) => {
@@ -188,6 +202,10 @@ impl<'a> Session<'a> {
                     self.last_published = LastPublished::default();
                     self.announced.clear();
                 }
+            }
+            None if !device(self.config, self.node, discovery).has(&received.topic) => {
+                let usual = received.topic.strip_prefix(discovery).map(|rest| format!("homeassistant{rest}"));
+                self.of_others.hear(usual.as_ref().unwrap_or(&received.topic), &received.payload);
             }
             None if text.is_empty() => {
                 self.announced.remove(&received.topic);
@@ -258,15 +276,22 @@ impl<'a> Session<'a> {
     /// Sends all that is new.
     async fn publish_changes(&mut self) -> Result<(), SessionError> {
         let views = self.fuser.estimates(&EstimateFilter::default(), true).await?;
-        let mut all = fused(views, &self.config.prefix, &self.node.rules().get());
-        all.extend(self.single().await?);
+        let pattern = self.config.sensors.clone();
+        let sensors = self.node.inspect(move |node, now| topics::sensors(node, pattern.as_ref(), now.wall)).await?;
+        let mut all = topics::all(views, &sensors, &self.config.prefix, &self.node.rules().get(), &self.of_others);
         all.extend(self.alarms().await?);
         let now = self.node.clock().now().mono;
         if let Some(discovery) = &self.config.discovery {
             let entities = all.iter().flat_map(|(entities, _)| entities);
             let device = device(self.config, self.node, discovery);
-            let config = |entity| device.announce(entity, self.table.gateways());
-            let configs: BTreeMap<String, String> = entities.map(config).collect();
+            let mut configs = BTreeMap::new();
+            for entity in entities {
+                let (topic, config) = device.announce(entity, self.table.gateways());
+                if self.announced.get(&topic).is_none_or(|(last, _)| *last != config) {
+                    self.last_published.on_announced(&entity.topic, now);
+                }
+                configs.insert(topic, config);
+            }
             self.announce(configs, now).await?;
         }
         for publication in self.last_published.due(all.into_iter().map(|(_, publication)| publication).collect(), now) {
@@ -304,39 +329,6 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// The topics of the individual sensors that the configuration selects.
-    async fn single(&self) -> Result<Vec<Topic>, AskError> {
-        let Some(pattern) = self.config.sensors.clone() else { return Ok(Vec::new()) };
-        let prefix = self.config.prefix.clone();
-        let own = self.node.params().region.clone();
-        let read = move |node: &Node, now: Now| {
-            let regions = Regions::known_to(node);
-            let rules = node.fusion_rules();
-            let region = |of| regions.get(of).unwrap_or(&own);
-            let stored = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
-            let wanted = stored.filter(|(key, _)| {
-                pattern.matches(region(key.origin).as_str(), key.origin.as_str(), &key.channel.written())
-            });
-            let topic = |(key, entry): (KeyRef<'_>, &Entry)| {
-                let reading = entry.value.reading()?;
-                let kind = rules.kind(
-                    regions.get(key.origin).unwrap_or(&own),
-                    key.origin,
-                    key.channel,
-                    reading.unit.as_deref(),
-                );
-                let ttl_ms =
-                    rules.ttl_of(regions.get(key.origin).unwrap_or(&own), key.origin, key.channel, reading.interval_s);
-                let is_stale = now.wall.millis_after(reading.time) > ttl_ms as i64;
-                let calibrated =
-                    rules.calibrated(regions.get(key.origin).unwrap_or(&own), key.origin, key.channel, &reading);
-                Some(single(&prefix, key, reading, calibrated, kind, is_stale))
-            };
-            wanted.filter_map(topic).collect()
-        };
-        self.node.inspect(read).await
-    }
-
     /// The number of firing alarms in the cluster, per rule.
     async fn alarms(&self) -> Result<Vec<Topic>, AskError> {
         let known = |node: &Node, now| (node.view(now), node.alarm_rules(), node.rules_in_use().clone());
@@ -357,7 +349,7 @@ impl<'a> Session<'a> {
             let entity = Entity {
                 topic: topic.clone(),
                 name: name.to_owned(),
-                is_alarm: true,
+                shows: Shows::Alarm,
                 is_unavailable,
                 ..Entity::default()
             };
@@ -367,130 +359,6 @@ impl<'a> Session<'a> {
     }
 }
 
-/// The topic of one sensor. One that has been silent for longer than its `ttl` has no value.
-fn single(
-    prefix: &str,
-    key: KeyRef<'_>,
-    reading: Reading,
-    calibrated: Option<f64>,
-    kind: Kind,
-    is_stale: bool,
-) -> Topic {
-    let gateway = key.origin.as_str();
-    let channel = key.channel.written();
-    let topic = format!("{prefix}/sensor/{gateway}/{}", topic_part(&channel));
-    let quality = if is_stale { Quality::Bad } else { reading.quality };
-    let value = if is_stale { None } else { reading.usable_value() };
-    let payload = json!({
-        "value": value,
-        "calibrated": value.and(calibrated),
-        "sigma": reading.sigma,
-        "unit": reading.unit,
-        "quality": quality,
-        "note": if is_stale { Some(format!("silent since {}", rfc3339(reading.time))) } else { reading.note },
-    });
-    let name = format!("{gateway} {channel}");
-    let is_unavailable = quality == Quality::Bad;
-    let is_difference = units::names_difference(&channel);
-    let entity = Entity {
-        topic: topic.clone(),
-        name,
-        unit: reading.unit,
-        kind,
-        is_difference,
-        is_unavailable,
-        ..Entity::default()
-    };
-    (vec![entity], Publication { topic, payload: payload.to_string(), state: quality.as_str().to_owned() })
-}
-
-/// What Home Assistant shows of one topic, and the topic's message.
-type Topic = (Vec<Entity>, Publication);
-
 fn device<'a>(config: &'a MqttConfig, node: &'a NodeHandle, discovery: &'a str) -> Device<'a> {
     Device { prefix: &config.prefix, cluster: &node.params().cluster, discovery }
-}
-
-/// The topics of the estimates worth showing, except counters, which have no fused value.
-fn fused(fused: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
-    let fused: Vec<EstimateView> =
-        worthy(fused, true).into_iter().filter(|fused| fused.estimate.kind != Kind::Counter).collect();
-    let regions: BTreeSet<_> = fused.iter().filter_map(|fused| fused.estimate.subject.region.as_ref()).collect();
-    let has_several = regions.len() > 1;
-    let mut all: BTreeMap<String, (u64, Topic)> = BTreeMap::new();
-    for one in &fused {
-        let estimate = &one.estimate;
-        let subject = &estimate.subject;
-        let quantity = written(&subject.quantity);
-        let region = subject.region.as_ref().map(|region| region.as_str()).filter(|region| *region != subject.group);
-        let region_level = if has_several { region } else { None };
-        let location: Vec<&str> = region_level.into_iter().chain([subject.group.as_str()]).collect();
-        let topic = format!("{prefix}/fused/{}/{}", topic_part(&quantity), topic_part(&location.join("/")));
-        let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
-        let name = if is_automatic && !has_several {
-            quantity.to_string()
-        } else {
-            format!("{} {quantity}", one.label(rules).unwrap_or_else(|| location.join(" ")))
-        };
-        let size = estimate.n + estimate.stale;
-        let entity = |name: String, is_rejection_flag| Entity {
-            topic: topic.clone(),
-            name,
-            unit: subject.unit.clone(),
-            kind: estimate.kind,
-            is_difference: estimate.is_difference(),
-            is_rejection_flag,
-            is_alarm: false,
-            is_unavailable: !is_rejection_flag && estimate.status == Status::Insufficient && estimate.used == 0,
-        };
-        let suspect_entity = (size > 1).then(|| entity(format!("{name} doubted"), true));
-        let entities = [entity(name, false)].into_iter().chain(suspect_entity).collect();
-        let entry = (size, (entities, publication(one, topic.clone())));
-        // Sensors with no unit or a different unit form a separate group; only the larger group is published.
-        if all.get(&topic).is_none_or(|(other, _)| *other < size) {
-            all.insert(topic, entry);
-        }
-    }
-    all.into_values().map(|(_, entry)| entry).collect()
-}
-
-fn publication(fused: &EstimateView, topic: String) -> Publication {
-    let estimate = &fused.estimate;
-    let valid = (estimate.status == Status::Ok).then_some(estimate);
-    let interval = valid.and_then(|estimate| estimate.interval);
-    let round = |value| rounded(value, estimate.sigma);
-    let suspect_row = |sensor: &sensorctl_core::fusion::partial::Rejected| {
-        format!("{}:{} ({})", sensor.node, sensor.channel.written(), sensor.reason)
-    };
-    let rejected: Vec<String> = estimate.rejected.iter().map(suspect_row).collect();
-    let state = format!("{} {}", estimate.status.as_str(), rejected.join(" "));
-    let payload = json!({
-        "value": valid.and_then(|estimate| estimate.value).map(round),
-        "sigma": valid.and_then(|estimate| estimate.sigma).map(round),
-        "interval": interval.map(|interval| [round(interval.lo), round(interval.hi)]),
-        "unit": estimate.subject.unit,
-        "status": estimate.status.as_str(),
-        "sensors": estimate.n,
-        "used": estimate.used,
-        "not_believed": rejected,
-    });
-    Publication { topic, payload: payload.to_string(), state }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use sensorctl_core::id::{Channel, NodeId};
-    use sensorctl_core::state::entry::Key;
-    use sensorctl_core::time::Wall;
-
-    #[test]
-    fn a_silent_sensor_has_no_value_and_a_meter_stays_a_counter() {
-        let key = Key::new(NodeId::new("gw-1").unwrap(), Channel::new("meter").unwrap());
-        let of =
-            |is_stale| single("p", key.borrowed(), Reading::new(7.0, Wall::default()), None, Kind::Counter, is_stale);
-        let [(alive, value), (dead, none)] = [false, true].map(of);
-        assert!(value.payload.contains(r#""value":7.0"#) && none.payload.contains(r#""value":null"#));
-        assert_eq!((alive[0].kind, alive[0].is_unavailable, dead[0].is_unavailable), (Kind::Counter, false, true));
-    }
 }

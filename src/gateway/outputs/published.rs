@@ -1,6 +1,6 @@
 //! Published values: what was sent last on each topic, and when a change is worth a message.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sensorctl_core::time::Mono;
@@ -9,6 +9,8 @@ use sensorctl_core::time::Mono;
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// An unchanged value is sent again after this time, so that subscribers can tell it from an abandoned one.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+/// Home Assistant takes an entity for expired when its discovery changes, and may apply that change after a later value.
+const REPEAT_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(500), Duration::from_secs(5)];
 
 /// A message for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,24 +25,39 @@ pub(super) struct Publication {
 
 /// The last message published on each topic.
 #[derive(Debug, Default)]
-pub(super) struct LastPublished(BTreeMap<String, (Publication, Mono)>);
+pub(super) struct LastPublished {
+    messages: BTreeMap<String, (Publication, Mono)>,
+    /// When topics are sent again, changed or not.
+    repeats: BTreeSet<(Mono, String)>,
+}
 
 impl LastPublished {
+    /// An entity of this topic has been announced anew, and needs its value again.
+    pub(super) fn on_announced(&mut self, topic: &str, now: Mono) {
+        self.repeats.extend(REPEAT_DELAYS.map(|delay| (now + delay, topic.to_owned())));
+    }
+
     /// The publications that are due now.
     pub(super) fn due(&mut self, publications: Vec<Publication>, now: Mono) -> Vec<Publication> {
-        let is_due = |publication: &Publication| match self.0.get(&publication.topic) {
+        let repeated: BTreeSet<String> =
+            self.repeats.extract_if(.., |(at, _)| *at <= now).map(|(_, topic)| topic).collect();
+        let is_due = |publication: &Publication| match self.messages.get(&publication.topic) {
             None => true,
+            Some(_) if repeated.contains(&publication.topic) => true,
             Some((last, at)) if last.payload == publication.payload => now.since(*at) >= REFRESH_INTERVAL,
             Some((last, at)) => last.state != publication.state || now.since(*at) >= INTERVAL_MIN,
         };
         let due: Vec<Publication> = publications.into_iter().filter(is_due).collect();
-        self.0.extend(due.iter().map(|publication| (publication.topic.clone(), (publication.clone(), now))));
+        self.messages.extend(due.iter().map(|publication| (publication.topic.clone(), (publication.clone(), now))));
         due
     }
 
     /// Removes and returns the topics that have had no message for so long that their group, sensor or rule must be gone.
     pub(crate) fn take_abandoned(&mut self, now: Mono) -> Vec<String> {
-        self.0.extract_if(.., |_, (_, at)| now.since(*at) >= 2 * REFRESH_INTERVAL).map(|(topic, _)| topic).collect()
+        self.messages
+            .extract_if(.., |_, (_, at)| now.since(*at) >= 2 * REFRESH_INTERVAL)
+            .map(|(topic, _)| topic)
+            .collect()
     }
 }
 
@@ -63,5 +80,10 @@ mod tests {
         assert_eq!(published.due(publish("4", "bad"), at(33)).len(), 1);
         assert_eq!(published.due(publish("4", "bad"), at(93)).len(), 1, "it would expire");
         assert_eq!([212, 213, 214].map(|second| published.take_abandoned(at(second)).len()), [0, 1, 0]);
+        published.on_announced("t", at(300));
+        assert_eq!(
+            [300, 301, 302, 305, 306].map(|second| published.due(publish("4", "ok"), at(second)).len()),
+            [1, 1, 0, 1, 0]
+        );
     }
 }

@@ -43,7 +43,8 @@ pub(super) struct Table {
 impl Table {
     /// The initial state for a new connection of gateway `me`.
     pub(super) fn new(me: &str, now: Mono) -> Self {
-        Self { me: me.to_owned(), connected: now, online: BTreeMap::new(), claim: None, better_since: None }
+        let online = BTreeMap::from([(me.to_owned(), true)]);
+        Self { me: me.to_owned(), connected: now, online, claim: None, better_since: None }
     }
 
     /// A gateway has come or gone.
@@ -98,6 +99,7 @@ mod tests {
     fn no_gateway_publishes_before_the_broker_delivers_the_current_claim() {
         let mut table = Table::new("gw-1", at(0));
         assert_eq!(table.claims(3, at(100)), None);
+        assert!(table.gateways().eq(["gw-1"]), "its first discovery names the gateway itself");
         assert_eq!(table.claims(3, at(1000)), Some(claim("gw-1", 3)));
         assert!(!table.is_mine(), "not before the broker has passed it on");
         table.on_claim(Some(claim("gw-1", 3)), at(1010));

@@ -59,7 +59,8 @@ pub fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
     by_location(by_rule).into_iter().chain(derived).chain(automatic).collect()
 }
 
-fn is_automatic(fused: &EstimateView) -> bool {
+/// Whether an estimate is that of one channel, and not of a rule.
+pub(crate) fn is_automatic(fused: &EstimateView) -> bool {
     let subject = &fused.estimate.subject;
     subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group)
 }
