@@ -1,4 +1,4 @@
-"""Tries what gateways tell others with the real programs: an MQTT broker, and Home Assistant if HASS names a Python that has it.
+"""Tries what gateways tell others with a real MQTT broker.
 
 The ports from PORT on, 28000 if unset, must be free. SENSORCTL names the program to test.
 """
@@ -14,8 +14,7 @@ from pathlib import Path
 from report import check, end
 
 PORT = int(os.environ.get("PORT", "28000"))
-BROKER, HTTP, SECURE, BASE = PORT, PORT + 1, PORT + 2, PORT + 100
-HERE = Path(__file__).parent
+BROKER, SECURE, BASE = PORT, PORT + 2, PORT + 100
 PASSWORD = "not%a secret"
 # The files lie beside the cluster's own.
 LOGIN = f'server = "mqtts://127.0.0.1:{SECURE}"\nuser = "gateways"\npassword_file = "mqtt.password"\nca_file = "cert.pem"\n'
@@ -106,23 +105,6 @@ class Cluster:
         return {f"{row['node']}:{row['channel']}": row for row in rows}
 
 
-class HomeAssistant:
-    def __init__(self, python, folder):
-        command = [python, HERE / "home_assistant.py", folder / "home-assistant", str(BROKER), str(HTTP)]
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.DEVNULL}
-        self.process = subprocess.Popen(command, text=True, **pipes)
-        print(f"       Home Assistant {json.loads(self.process.stdout.readline())['version']}")
-
-    def entities(self):
-        self.process.stdin.write("\n")
-        self.process.stdin.flush()
-        return json.loads(self.process.stdout.readline())
-
-    def stop(self):
-        self.process.stdin.close()
-        self.process.wait()
-
-
 def sender(broker):
     said = broker.kept("sensorctl/lab/sender")
     return json.loads(said)["gateway"] if said else None
@@ -152,33 +134,15 @@ def mqtt(broker, cluster):
     check("values go on after the broker was restarted", "value" in broker.next(fused, 60))
 
 
-def home_assistant(home):
-    value, doubt = "sensor.sensorctl_lab_temp", "binary_sensor.sensorctl_lab_temp_doubted"
-    is_number = lambda state: state not in ("unknown", "unavailable")
-    seen, took = within(60, lambda: value in (all := home.entities()) and is_number(all[value]["state"]) and all)
-    check(f"Home Assistant shows the estimate after {took:.1f} s", seen, home.entities())
-    if seen:
-        check("with its unit and class", (seen[value]["device_class"], seen[value]["unit_of_measurement"]) == ("temperature", "°C"))
-        check("and says that a sensor is not believed", seen[doubt]["state"] == "on", seen[doubt])
-    check("nothing is unavailable", all(entity["state"] != "unavailable" for entity in home.entities().values()))
-
-
 def main():
     with tempfile.TemporaryDirectory() as folder:
         folder = Path(folder)
         broker = Broker(folder)
-        home = HomeAssistant(os.environ["HASS"], folder) if os.environ.get("HASS") else None
         cluster = Cluster(folder)
         try:
-            if home:
-                home_assistant(home)
             mqtt(broker, cluster)
-            if home:
-                home_assistant(home)
         finally:
             cluster.run("destroy", "--name", "lab", "--yes")
-            if home:
-                home.stop()
             broker.stop()
     end()
 

@@ -1,28 +1,21 @@
-"""Runs Home Assistant's core with its MQTT integration, without a page.
+"""Runs Home Assistant's core with MQTT, statistics and its API, without a page and without discovery of the network.
 
 home_assistant.py FOLDER BROKER_PORT HTTP_PORT
 
-For each line on standard input it prints all entities as a line of JSON. FOLDER is its configuration, made anew.
+Prints a token for the API, and ends with its standard input. FOLDER has its configuration and its data.
 """
 
 import asyncio
-import json
 import logging
 import sys
 from pathlib import Path
 
 from homeassistant import auth, bootstrap, config_entries, core, loader
 from homeassistant.components.mqtt import config_flow
-from homeassistant.const import __version__
+from homeassistant.helpers import recorder
 from homeassistant.setup import async_setup_component
 
 logging.basicConfig(level=logging.WARNING, stream=sys.stderr, format="home assistant: %(levelname)s %(message).300s")
-
-
-def entities(hass):
-    """What a user would see."""
-    states = hass.states.async_all(["sensor", "binary_sensor"])
-    return {state.entity_id: {"state": state.state, **state.attributes} for state in states}
 
 
 async def main(folder, broker, http):
@@ -35,6 +28,9 @@ async def main(folder, broker, http):
     await bootstrap.async_load_base_functionality(hass)
     hass.auth = await auth.auth_manager_from_config(hass, [], [])
     await async_setup_component(hass, "http", {"http": {"server_host": ["127.0.0.1"], "server_port": http}})
+    recorder.async_initialize_recorder(hass)
+    for component in ("recorder", "api", "sensor", "energy", "mqtt"):
+        assert await async_setup_component(hass, component, {"recorder": {}}), component
     entry = config_entries.ConfigEntry(
         domain="mqtt",
         title="broker",
@@ -48,12 +44,13 @@ async def main(folder, broker, http):
         subentries_data=(),
     )
     await hass.async_start()
-    await hass.config_entries.async_add(entry)
-    print(json.dumps({"version": __version__, "mqtt": entry.state.value}), flush=True)
+    if not hass.config_entries.async_entries("mqtt"):
+        await hass.config_entries.async_add(entry)
+    user = await hass.auth.async_create_system_user("check", group_ids=["system-admin"])
+    print(hass.auth.async_create_access_token(await hass.auth.async_create_refresh_token(user)), flush=True)
     lines = asyncio.StreamReader()
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
-    while await lines.readline():
-        print(json.dumps(entities(hass), default=str), flush=True)
+    await lines.read()
     await hass.async_stop(force=True)
 
 
