@@ -344,6 +344,20 @@ fn an_increase_across_a_gap_is_marked() {
 }
 
 #[test]
+fn a_wrong_meter_reading_adds_to_neither_of_two_days() {
+    for (wrong_hour, expected) in [(12, [23.0, 24.0]), (23, [22.0, 25.0]), (24, [23.0, 24.0])] {
+        let hours = (0..48).map(|hour| (hour * HOUR, if hour == wrong_hour { 14.21 } else { 300.0 + hour as f64 }));
+        let mut past = Past::new();
+        past.seal(&samples("meter", "kWh", hours));
+        for page_rows in [1, 999] {
+            let days: Vec<_> = past.query(Some("1d"), page_rows).iter().map(|row| row.value).collect();
+            assert_eq!(days, expected.map(Some), "hour {wrong_hour}");
+            past.sum_up();
+        }
+    }
+}
+
+#[test]
 fn a_switch_holds_its_value_until_it_changes() {
     let row = day(&samples("door", "", [(0, 0.0), (8 * HOUR, 1.0), (14 * HOUR, 0.0)].into_iter()));
     assert_eq!((row.value, row.coverage), (Some(0.25), Some(1.0)));
