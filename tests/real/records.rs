@@ -90,10 +90,6 @@ fn alarms_try_resolves_names_as_rules_apply_does_and_defaults_to_the_rules_in_us
     let csv = c.ok(&["alarms", "try", "--since", "1mo", "-o", "csv"]);
     let header = "alarm,about,region,from,until,rang_ms,cause,value,sigma,unit,start,duration_ms,worst";
     assert!(csv.starts_with(&format!("{header}\nthaw,gw-1:freezer/temp,")), "{csv}");
-
-    let id = c.until("it rings", || Some(c.json(&["alarms"])["alarms"][0]["number"].as_u64()?.to_string()));
-    c.ok(&["alarms", "acknowledge", &id]);
-    c.until("an event names who has acknowledged", || c.ok(&["events"]).contains("cknowledged by ").then_some(()));
 }
 
 #[test]
@@ -130,6 +126,22 @@ fn fuse_names_a_gateway_only_while_it_is_offline() {
     c.until("its estimate says so", || fuse("far/level").contains("offline: gw-3").then_some(()));
     let other = c.json(&["fuse", "own/level", "--node", "gw-1"]);
     assert_eq!((&other["unreachable"], &other["estimates"][0]["unreachable"]), (&json!(["gw-3"]), &Value::Null));
+}
+
+#[test]
+fn events_name_who_has_acknowledged_on_a_gateway_that_does_not_lead() {
+    let c = Cluster::start();
+    c.ok(&["put", "door", "1"]);
+    c.ok(&["rules", "apply", &write(&c, "[[alarm]]\nname = 'open'\nsensor = 'door'\nabove = 0.5\n")]);
+    let id = c.until("it rings", || Some(c.json(&["alarms"])["alarms"][0]["number"].as_u64()?.to_string()));
+    let follower = if c.leader() == "gw-1" { "gw-2" } else { "gw-1" };
+
+    c.ok(&["alarms", "acknowledge", &id, "--node", follower]);
+
+    let by = c.until("another gateway has the event", || {
+        Some(c.ok(&["events", "--node", "gw-3"]).split_once("acknowledged by ")?.1.lines().next()?.to_owned())
+    });
+    assert!(by.ends_with(&format!(" on {follower}")) && !by.starts_with("a client"), "{by}");
 }
 
 fn gateway() -> Cluster {

@@ -128,8 +128,13 @@ impl Since {
         self.local_spans(every).map_or_else(|| format!("&every={}", encode(every)), |local| local.query())
     }
 
+    /// The spans that [`Since::spans`] asks for.
+    pub(crate) fn parse_spans(&self, every: &str) -> Option<Spans> {
+        self.local_spans(every).or_else(|| Spans::parse(every, None).ok())
+    }
+
     /// The spans in the user's zone, if they apply and differ from those in UTC.
-    pub(crate) fn local_spans(&self, every: &str) -> Option<Spans> {
+    fn local_spans(&self, every: &str) -> Option<Spans> {
         let name = zone().iana_name().map_or_else(|| zone().to_offset(self.time).to_string(), str::to_owned);
         let local = Spans::parse(every, Some(&name)).ok()?;
         let utc = Spans::parse(every, None).ok()?;

@@ -25,12 +25,13 @@ use crate::verbs::fuse::history;
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::Subject;
 use crate::verbs::get::history::PastArgs;
-use crate::verbs::get::view::View;
+use crate::verbs::get::view::{View, gap_notes};
 use crate::verbs::selection::{self, Selection, suggestions};
 use crate::verbs::watch::{Events, WatchEvent};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
+use sensorctl_shell::api::backtest::Gap;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{CheckpointRow, HistoryPage, PastEstimate, ReadingRow};
 use sensorctl_shell::api::rfc3339;
@@ -176,11 +177,7 @@ async fn past(
     if args.past.begin.is_some() {
         let (gaps, notes) = view.omissions().await;
         notes.iter().for_each(|note| print_note(note));
-        for gap in &gaps {
-            let (node, channel) = gap.sensor.split_once(':').unwrap_or_default();
-            let times = [millis(&gap.from), millis(&gap.until).map(|end| end - 1)];
-            lines.entry((node.into(), channel.into())).and_modify(|line| line.breaks.extend(times.iter().flatten()));
-        }
+        add_gaps(lines, &gaps, "");
     }
     Ok(view.pages.silent)
 }
@@ -199,27 +196,32 @@ fn answered(silent: &[String]) -> Result<(), CliError> {
     }
 }
 
+/// The lines of an estimate: the ends of their names, and their distances from it in sigmas.
+const FUSED_LINES: [(&str, f64); 3] = [("", 0.0), (" + 2 sigma", 2.0), (" - 2 sigma", -2.0)];
+
 /// Estimates since a time, each with its sensors' range, a line above and one below.
 async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut Lines) -> Result<Missing, CliError> {
     let PastArgs { until, every, .. } = args.past.clone();
     let query = Subject { quantity: Some(args.pattern.clone()), group: None }.resolve(client).await?.query();
     let found = history::ask(client, &query, since, &BandArgs { since: None, until, every }).await?;
     for PastEstimate { time, estimate, sensors_min, sensors_max } in &found.estimates {
-        let range = sensors_min.zip(*sensors_max).map(Into::into);
-        for (name, sigmas, range) in [("", 0.0, range), (" + 2 sigma", 2.0, None), (" - 2 sigma", -2.0, None)] {
+        // Only the first line has it.
+        let mut range = sensors_min.zip(*sensors_max).map(Into::into);
+        for (name, sigmas) in FUSED_LINES {
             let value = estimate.value.map(|value| value + sigmas * estimate.sigma.unwrap_or(0.0));
-            let sample = Sample { time, unit: estimate.unit.as_deref(), value, range, every_ms: Some(found.every_ms) };
+            let sample = Sample {
+                time,
+                unit: estimate.unit.as_deref(),
+                value,
+                range: range.take(),
+                every_ms: Some(found.every_ms),
+            };
             add_point(lines, &estimate.group, &format!("{}{name}", estimate.quantity), &sample);
         }
     }
-    // Days and months differ in length, so only half a span more is a gap.
-    let longest = (found.every_ms + found.every_ms / 2) as i64;
-    for Series { points, breaks, .. } in lines.values_mut() {
-        let following = points.iter().skip(1).map(|(at, _)| *at).chain(millis(&found.until));
-        breaks.extend(
-            points.iter().zip(following).filter(|((at, _), next)| next - at > longest).map(|(_, next)| next - 1),
-        );
-    }
+    let gaps = history::gaps(&found, since, args.past.every.as_deref());
+    gap_notes(&gaps).iter().for_each(|note| print_note(note));
+    FUSED_LINES.iter().for_each(|(name, _)| add_gaps(lines, &gaps, name));
     Ok(found.silent)
 }
 
@@ -350,6 +352,16 @@ fn add_point(lines: &mut Lines, node: &str, channel: &str, sample: &Sample<'_>) 
     if line.points.last().is_none_or(|(last, _)| *last < at) {
         line.points.extend(value.map(|value| (at, converted(value))));
         line.ranges.extend(range.map(|[min, max]| (at, converted(min), converted(max))));
+    }
+}
+
+/// Breaks lines at both ends of their gaps. `suffix` follows the channel in their names.
+fn add_gaps(lines: &mut Lines, gaps: &[Gap], suffix: &str) {
+    for gap in gaps {
+        let (node, channel) = gap.sensor.rsplit_once(':').unwrap_or_default();
+        if let Some(line) = lines.get_mut(&(node.to_owned(), format!("{channel}{suffix}"))) {
+            line.breaks.extend(millis(&gap.from).into_iter().chain(millis(&gap.until).map(|end| end - 1)));
+        }
     }
 }
 

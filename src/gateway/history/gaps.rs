@@ -47,16 +47,21 @@ impl Gaps {
             return self.expect(&row.node, &row.channel);
         }
         let interval = Duration::from_secs(row.interval_s.or(row.inferred_interval_s).unwrap_or(0).into());
+        self.add_value(&row.node, &row.channel, *time, interval, row.valid_until.as_deref().and_then(parse_time));
+    }
+
+    /// Adds the next usable value of a sensor or an estimate, which comes at this interval.
+    pub fn add_value(&mut self, node: &str, channel: &str, time: Wall, interval: Duration, valid_until: Option<Wall>) {
         let (end, pause) = match &self.spans {
-            Some(spans) => (spans.around(*time).1, interval.saturating_sub(Duration::from_millis(1))),
-            None => (*time, PAUSE_MAX.max(2 * interval)),
+            Some(spans) => (spans.around(time).1, interval.saturating_sub(Duration::from_millis(1))),
+            None => (time, PAUSE_MAX.max(2 * interval)),
         };
-        let progress = self.progress(&row.node, &row.channel);
-        if *time > progress.due.max(progress.end + pause) {
-            progress.gaps.push(progress.end..*time);
+        let progress = self.progress(node, channel);
+        if time > progress.due.max(progress.end + pause) {
+            progress.gaps.push(progress.end..time);
         }
         progress.end = progress.end.max(end);
-        progress.due = row.valid_until.as_deref().and_then(parse_time).unwrap_or_default().max(end + pause);
+        progress.due = valid_until.unwrap_or_default().max(end + pause);
     }
 
     /// False if the period is too short to have a gap.

@@ -13,8 +13,13 @@ use crate::print::output::{Column, Format, number, or_dash, print_note, text, va
 use crate::print::time::Since;
 use crate::print::{fields, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
+use crate::verbs::get::view::{gap_notes, print_notes};
+use sensorctl_shell::api::backtest::Gap;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{EstimateRow, PastEstimate, PastEstimates};
+use sensorctl_shell::history::gaps::Gaps;
+use sensorctl_shell::history::parse_time;
+use sensorctl_shell::spans::Spans;
 
 /// Request timeout. Long periods are read from disk.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -48,6 +53,22 @@ pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) ->
     client.get(&call.with_encoded(&every).with_encoded(query), TIMEOUT).await
 }
 
+/// The spans in which the sensors of an estimate have no usable reading. Each is named `GROUP:QUANTITY`.
+pub(crate) fn gaps(found: &PastEstimates, since: Since, every: Option<&str>) -> Vec<Gap> {
+    let wall = |time: &str| parse_time(time).unwrap_or_default();
+    let spans = every.and_then(|every| since.parse_spans(every)).unwrap_or(Spans::fixed(found.every_ms));
+    let mut gaps =
+        Gaps::new(wall(&found.since)..wall(&found.until).min(wall(&Timestamp::now().to_string())), Some(spans));
+    for row in found
+        .estimates
+        .iter()
+        .filter(|row| row.estimate.n > row.estimate.rejected.len() as u64 || row.sensors_min.is_some())
+    {
+        gaps.add_value(&row.estimate.group, &row.estimate.quantity, wall(&row.time), Duration::ZERO, None);
+    }
+    gaps.list()
+}
+
 /// Prints the estimates since a time.
 pub async fn run(format: Format, client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<(), CliError> {
     since.warn_if_empty(args.until);
@@ -70,6 +91,7 @@ pub async fn run(format: Format, client: &Client, query: &str, since: Since, arg
     if found.estimates.is_empty() && format.is_for_people() {
         eprintln!("the history has nothing in that time that could be fused");
     }
+    print_notes(format, &gap_notes(&gaps(&found, since, args.every.as_deref())));
     if found.silent.is_empty() {
         return Ok(());
     }

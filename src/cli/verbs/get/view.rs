@@ -19,7 +19,6 @@ use sensorctl_shell::api::history_page::{Page, PageRow};
 use sensorctl_shell::api::model::HistoryRow;
 use sensorctl_shell::api::{endpoints, rfc3339};
 use sensorctl_shell::history::gaps::Gaps;
-use sensorctl_shell::spans::Spans;
 use sensorctl_shell::text::first_few;
 
 /// Maximum sensors or gaps in a note, and notes on gaps.
@@ -50,7 +49,7 @@ impl<'a> View<'a> {
     ) -> Self {
         let wall = |time: Timestamp| Wall::from_millis(time.as_millisecond().max(0).unsigned_abs());
         let period = wall(since)..wall(past.until.unwrap_or(Timestamp::MAX).min(Timestamp::now()));
-        let spans = |every| past.begin.and_then(|it| it.local_spans(every)).or(Spans::parse(every, None).ok());
+        let spans = |every| past.begin.unwrap_or(since.into()).parse_spans(every);
         Self {
             client,
             selection,
@@ -171,7 +170,7 @@ fn name(row: &HistoryRow) -> String {
     format!("{}:{}", row.node, row.channel)
 }
 
-/// Prints notes, unless the output is a JSON document, which has what they say.
+/// Prints notes, unless the output is a JSON document.
 pub(crate) fn print_notes(format: Format, notes: &[String]) {
     if format != Format::Json {
         notes.iter().for_each(|note| print_note(note));

@@ -25,10 +25,11 @@ use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::RegionId;
+use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::series::Span;
+use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 use trial::{MILLISECOND, Steady, Subject, Trial};
 
@@ -54,6 +55,8 @@ pub(crate) struct Backtest {
     pub in_use: Rules,
     /// The latest readings, for the sensor metadata that the history omits.
     pub newest: BTreeMap<Sensor, Reading>,
+    /// The region of each gateway.
+    pub regions: BTreeMap<NodeId, RegionId>,
 }
 
 impl Backtest {
@@ -105,6 +108,7 @@ impl Backtest {
                 break;
             }
         }
+        run.expect_known_sensors();
         run.finish(report);
         Ok(())
     }
@@ -193,7 +197,7 @@ impl Run<'_> {
             let rule = self.regional.entry((number, region.clone())).or_insert_with(|| rule.clone());
             trial::look(rule, fusion, region, records[0].reading.time, &readings);
             for (record, trials) in records.iter().zip(&mut trials) {
-                for subject in subjects(rule, &groups, record) {
+                for subject in subjects(rule, &groups, region, &record.sensor, &record.reading) {
                     trials.push(*self.indices.entry((number, region.clone(), subject.clone())).or_insert_with(|| {
                         self.trials.push(Trial::new(
                             rule.clone(),
@@ -260,6 +264,20 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Notes the watched sensors that have a latest reading, so that one without any in the period has a gap.
+    fn expect_known_sensors(&mut self) {
+        let Backtest { fusion, newest, regions, .. } = self.backtest;
+        let mut groups = Groups::new(fusion.clone());
+        for (sensor, reading) in newest {
+            let Some(region) = regions.get(&sensor.node) else { continue };
+            groups.put(region, &sensor.node, &sensor.channel, reading);
+            let mut rules = self.rules.iter().filter(|(_, regions)| regions.is_empty() || regions.contains(region));
+            if rules.any(|(rule, _)| !subjects(rule, &groups, region, sensor, reading).is_empty()) {
+                self.gaps.expect(sensor.node.as_str(), &sensor.channel.written());
+            }
+        }
+    }
+
     fn finish(self, report: &mut BacktestReport) {
         let matched: BTreeSet<usize> = self.indices.keys().map(|(number, ..)| *number).collect();
         let unmatched = self.rules.iter().enumerate().filter(|(number, _)| !matched.contains(number));
@@ -277,15 +295,20 @@ impl Run<'_> {
 }
 
 /// The subjects of a rule that depend on this sensor, which is in `groups`.
-fn subjects(rule: &Checked, groups: &Groups, record: &Record) -> BTreeSet<Subject> {
-    let Record { region, sensor, reading, .. } = record;
+fn subjects(
+    rule: &Checked,
+    groups: &Groups,
+    region: &RegionId,
+    sensor: &Sensor,
+    reading: &Reading,
+) -> BTreeSet<Subject> {
+    let key = Key::new(sensor.node.clone(), sensor.channel.clone());
     let mut subjects = BTreeSet::new();
-    if !rule.watches_sensor(region, &record.key(), groups.rules()) {
+    if !rule.watches_sensor(region, &key, groups.rules()) {
         return subjects;
     }
     if !rule.watches_groups() {
-        return [Subject::Sensor(reading.device.as_deref().map_or_else(|| record.key().to_string(), str::to_owned))]
-            .into();
+        return [Subject::Sensor(reading.device.as_deref().map_or_else(|| key.to_string(), str::to_owned))].into();
     }
     for (key, _) in groups.of(sensor) {
         let name = key.rule.clone().unwrap_or_else(|| region.to_string());

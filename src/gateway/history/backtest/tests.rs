@@ -134,6 +134,7 @@ impl Stored {
             fusion: set.fusion(&Rules::default(), &[]).unwrap(),
             in_use: Rules::default(),
             newest: BTreeMap::new(),
+            regions: BTreeMap::new(),
         };
         let mut report = BacktestReport::default();
         let Ok(()) = backtest.run(self, &Pattern::parse("**").unwrap(), &rules, &mut report).now_or_never().unwrap();

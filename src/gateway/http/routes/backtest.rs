@@ -48,11 +48,11 @@ pub(super) async fn run(
     let in_use = (*api.node.rules().get()).clone();
     let mut fusion = request.fusion.map_or_else(|| Ok(in_use.clone()), Rules::new).map_err(Failure::bad_request)?;
     let mut history = ClusterHistory { api: &api, since, silent: BTreeSet::new(), notes: BTreeSet::new() };
+    let (agreed, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
+    let members: Vec<_> = view.members.into_iter().map(|member| (member.node, member.region)).collect();
     let alarms = if let Some(text) = request.text {
-        let (agreed, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
         let mut set = RuleSet { tables: rules::parse(text, "rules").await?.tables, ..RuleSet::default() };
         history.notes.extend(rules::resolve_names(&api, &agreed.tables, &mut set.tables).await?);
-        let members: Vec<_> = view.members.into_iter().map(|member| (member.node, member.region)).collect();
         fusion = set.fusion(&fusion, &members).map_err(Failure::bad_request)?;
         alarms_of(&set)
     } else {
@@ -70,7 +70,7 @@ pub(super) async fn run(
         ..BacktestReport::default()
     };
     let newest = api.node.inspect(|node, _| newest_readings(node)).await?;
-    let backtest = Backtest { period: since..until, fusion, in_use, newest };
+    let backtest = Backtest { period: since..until, fusion, in_use, newest, regions: members.into_iter().collect() };
     for (pattern, alarms) in by_pattern(alarms, &backtest.fusion)? {
         backtest.run(&mut history, &parse_pattern(Some(&pattern))?, &alarms, &mut report).await?;
     }
@@ -106,7 +106,7 @@ fn alarms_in_use(node: &Node) -> Vec<ScopedRule> {
 }
 
 fn newest_readings(node: &Node) -> BTreeMap<Sensor, Reading> {
-    let readings = node.replica().iter().filter_map(|(key, entry)| {
+    let readings = node.replica().iter().filter(|(key, _)| !key.channel.is_system()).filter_map(|(key, entry)| {
         Some((Sensor { node: key.origin.clone(), channel: key.channel.clone() }, entry.value.reading()?))
     });
     readings.collect()
