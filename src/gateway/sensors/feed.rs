@@ -36,6 +36,8 @@ pub struct Feed {
     defaults: ReadingDefaults,
     /// The time between two readings, if the settings say it.
     interval: Option<Duration>,
+    /// The time until a failed poll is repeated, in seconds.
+    retry_s: Option<u32>,
     state: Mutex<State>,
     tracker: Mutex<Tracker>,
     announced: Mutex<Announced>,
@@ -73,6 +75,7 @@ impl Feed {
             out,
             defaults: ReadingDefaults::default(),
             interval: None,
+            retry_s: None,
             state: Mutex::default(),
             tracker: Mutex::default(),
             announced: Mutex::default(),
@@ -87,8 +90,9 @@ impl Feed {
     }
 
     /// The same feed, whose readings state this interval.
-    pub(super) fn with_interval(self, interval: Option<Duration>) -> Self {
-        Self { interval, ..self }
+    pub(super) fn with_interval(self, interval: Option<Duration>, is_polled: bool) -> Self {
+        let retry_s = if is_polled { interval.and_then(|it| it.as_secs().try_into().ok()) } else { None };
+        Self { interval, retry_s, ..self }
     }
 
     pub(super) fn tracker(&self) -> MutexGuard<'_, Tracker> {
@@ -175,6 +179,9 @@ impl Feed {
         for (_, reading) in readings {
             self.defaults.apply(reading);
             reading.interval_s = self.interval.map_or(reading.interval_s, stated_interval);
+            if reading.usable_value().is_none() {
+                reading.retry_s = self.retry_s;
+            }
         }
     }
 

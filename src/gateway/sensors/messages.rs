@@ -199,7 +199,10 @@ impl Messages {
         }
         if !decoded.has_time {
             let late = decoded.values.iter_mut().filter(|value| delivery.waited > tolerated_wait(value));
-            mark_uncertain(late, "it has waited at the broker, and has the time of its arrival");
+            for value in late.filter(|value| value.reading.quality.is_good()) {
+                value.reading.queued_s = Some(delivery.waited.as_secs().try_into().unwrap_or(u32::MAX));
+                mark_uncertain([value], "it has waited at the broker, and has the time of its arrival");
+            }
         }
         if self.has_returning_ids(&origin) {
             mark_uncertain(

@@ -87,7 +87,7 @@ pub(crate) fn start_guarded(
         let feed = Arc::new(
             Feed::new(config.name(), config.kind(), clock, out.clone())
                 .with_defaults(config.defaults())
-                .with_interval(config.interval()),
+                .with_interval(config.interval(), !config.listens()),
         );
         let span = tracing::info_span!("source", name = config.name());
         sources.tasks.push(task::spawn(
