@@ -6,6 +6,8 @@
 //!
 //! Invariant: runs of the same plan are identical.
 
+mod places;
+
 use std::collections::BTreeMap;
 
 use crate::queue::Queue;
@@ -24,13 +26,16 @@ use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::view::Activity;
 use sensorctl_core::work::Done;
 
+#[doc(hidden)]
+pub use places::{Crossings, Places};
+
 /// How links behave.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Links {
-    /// Mean latency between gateways of a region, in µs. Each link draws its own, from half to one and a half times
+    /// Mean latency between gateways of one place, in µs. Each link draws its own, from half to one and a half times
     /// this.
     pub near_us: u64,
-    /// Mean latency between gateways of different regions, in µs.
+    /// Mean latency between two places, in µs. Each pair of places draws one, within a quarter of this.
     pub far_us: u64,
     /// Maximum extra delay of a message, as a fraction of its link's minimum latency.
     pub jitter: f64,
@@ -94,8 +99,6 @@ impl Plan {
         params.bootstrap = voters.values().flatten().map(|id| id.as_str().into()).collect();
         params.initial_voters = voters;
         params.gossip.overlay_degree = self.degree;
-        // Results show up in checkpoints, so use the interval that applies while a client waits for one.
-        params.consensus.checkpoint_interval = params.consensus.checkpoint_wait;
         params
     }
 }
@@ -155,6 +158,11 @@ pub type Traffic = BTreeMap<&'static str, (u64, u64)>;
 /// A running scale simulation.
 pub struct ScaleSim {
     plan: Plan,
+    places: Places,
+    /// True if regions make checkpoints as often as while a client waits for one.
+    has_frequent_checkpoints: bool,
+    /// What was sent since the last [`ScaleSim::take_crossings`].
+    crossings: Crossings,
     members: Vec<Gateway>,
     conns: Vec<Conn>,
     queue: Queue<ScaleEvent>,
@@ -173,8 +181,16 @@ pub struct ScaleSim {
 }
 
 impl ScaleSim {
-    /// A simulation whose gateways start one after another, voters first, `apart_us` apart.
+    /// A simulation whose gateways start one after another, voters first, `apart_us` apart. Each region is at a place of
+    /// its own, and makes checkpoints as often as while a client waits for one.
     pub fn new(plan: Plan, apart_us: u64) -> Self {
+        let places = Places::new(plan.regions, &plan);
+        Self { has_frequent_checkpoints: true, ..Self::at_places(plan, apart_us, places) }
+    }
+
+    /// Like [`ScaleSim::new`], at these places and with default timers.
+    #[doc(hidden)]
+    pub fn at_places(plan: Plan, apart_us: u64, places: Places) -> Self {
         let member = || Gateway {
             node: None,
             links: Vec::new(),
@@ -195,6 +211,9 @@ impl ScaleSim {
             onlooker: None,
             scratch: Vec::new(),
             steps: 0,
+            places,
+            has_frequent_checkpoints: false,
+            crossings: Crossings::default(),
             plan,
         };
         for node in 0..scale_sim.plan.nodes {
@@ -282,6 +301,12 @@ impl ScaleSim {
         std::mem::take(&mut self.traffic)
     }
 
+    /// Returns and resets the counters of the traffic between places.
+    #[doc(hidden)]
+    pub fn take_crossings(&mut self) -> Crossings {
+        std::mem::take(&mut self.crossings)
+    }
+
     fn clock(&self) -> Now {
         Now { mono: Mono::from_micros(self.now()), wall: Self::wall_at(self.now()) }
     }
@@ -331,7 +356,11 @@ impl ScaleSim {
         let store = StoreId((u128::from(self.rng.bits()) << 64) | u128::from(self.rng.bits()));
         let identity = StoreIdentity { id: store, fresh: true };
         let seed = self.rng.bits();
-        let started = Node::recover(self.plan.params(node), identity, Recovered::default(), seed, self.clock());
+        let mut params = self.plan.params(node);
+        if self.has_frequent_checkpoints {
+            params.consensus.checkpoint_interval = params.consensus.checkpoint_wait;
+        }
+        let started = Node::recover(params, identity, Recovered::default(), seed, self.clock());
         self.members[node].node = Some(started);
         self.step(node, Event::Wake);
     }
@@ -340,8 +369,7 @@ impl ScaleSim {
         if self.members[to].node.is_none() {
             return self.step(from, Event::DialFailed { addr: addr(to), refused: true });
         }
-        let far = self.plan.region_of(from) != self.plan.region_of(to);
-        let least_us = self.plan.links.draw(&mut self.rng, far);
+        let least_us = self.places.delay_us(from, to).unwrap_or_else(|| self.plan.links.draw(&mut self.rng, false));
         let conn = self.conns.len();
         let mut end = |node: usize, side| {
             let links = &mut self.members[node].links;
@@ -423,6 +451,9 @@ impl ScaleSim {
         message.encode(&mut self.scratch);
         let sent = self.traffic.entry(message.type_name()).or_default();
         *sent = (sent.0 + 1, sent.1 + 4 + self.scratch.len() as u64);
+        if self.places.are_apart(node, self.conns[conn].ends[1 - side].0) {
+            self.crossings.count(&message, 4 + self.scratch.len());
+        }
         let delay = self.plan.links.delay(&mut self.rng, self.conns[conn].least_us);
         let last = &mut self.conns[conn].last[side];
         let arrives = (self.queue.now() + delay).max(*last);

@@ -263,3 +263,20 @@ fn a_recorded_office_is_fused_and_sunlit_sensors_are_not_marked_faulty() {
     assert!(recorded["points"][0]["coverage"].as_f64().unwrap() >= 0.99, "{}", recorded["points"][0]);
     assert!(third["rms_fused"].as_f64() < third["rms_mean"].as_f64(), "{third}");
 }
+
+#[test]
+fn flat_and_regions_are_compared_on_one_network_and_a_plain_simulation_keeps_its_own() {
+    let c = Cluster::prepare();
+    let few = ["bench", "convergence", "--nodes", "16", "--writes", "40", "--repetitions", "1"];
+    let report = c.json(&[&few[..], &["--compare"]].concat());
+    let [flat, regions] = &report["runs"].as_array().unwrap()[..] else { panic!("{report}") };
+    let figure = |run: &serde_json::Value, path| run.pointer(path).unwrap().as_f64().unwrap();
+    assert_eq!(flat["between_places"]["direct"], regions["between_places"]["direct"]);
+    assert!(figure(regions, "/between_places/direct/p99_us") <= figure(regions, "/to_all/p99_us"), "{report}");
+    for path in ["/to_all/p99_us", "/between_places/copies_per_place"] {
+        assert!(figure(regions, path) < figure(flat, path), "{path}: {report}");
+    }
+    let plain = [&few[..], &["--transport", "sim"]].concat();
+    assert!(figure(&c.json(&plain)["runs"][0], "/to_all/p99_us") < 10_000.0);
+    assert!(c.ok(&plain).trim_end().ends_with("--compare"));
+}

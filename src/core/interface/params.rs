@@ -258,6 +258,20 @@ impl ConsensusParams {
         }
     }
 
+    /// These timers for one of `nodes` nodes on one machine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_crowd(self, nodes: usize) -> Self {
+        let times = crowd_factor(nodes);
+        Self {
+            heartbeat_interval: self.heartbeat_interval * times,
+            election_timeout: self.election_timeout * times,
+            checkpoint_interval: self.checkpoint_interval * times,
+            checkpoint_wait: self.checkpoint_wait * times,
+            ..self
+        }
+    }
+
     /// Time between checkpoints while they are in demand.
     pub fn checkpoint_interval_min(&self) -> Duration {
         self.checkpoint_interval.min(self.checkpoint_wait)

@@ -15,7 +15,7 @@ use crate::config::parse::{self, SettingsFile};
 use crate::config::raw::RawNode;
 use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
 use crate::config::{address, check};
-use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams, crowd_factor};
+use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams};
 
 /// Generated clusters with more nodes than this count as large for one machine.
 const MANY: usize = 30;
@@ -195,17 +195,16 @@ impl ClusterConfig {
             ];
             let span = |(name, time): (&str, Duration)| (name.to_owned(), Value::from(Span(time).to_string()));
             defaults.insert("liveness".to_owned(), Table::from_iter(timing.map(span)).into());
-            let slower = |(name, interval): (&str, Duration)| span((name, interval * crowd_factor(total)));
-            let own = ConsensusParams::default();
+            let own = ConsensusParams::default().of_crowd(total);
             let own = [
                 ("heartbeat_interval", own.heartbeat_interval),
                 ("election_timeout", own.election_timeout),
                 ("checkpoint_interval", own.checkpoint_wait),
                 ("checkpoint_wait", own.checkpoint_wait),
             ];
-            let own = own.map(slower);
+            let own = own.map(span);
             defaults.insert("consensus".to_owned(), Table::from_iter(own).into());
-            let top = slower(("checkpoint_interval", ConsensusParams::top().checkpoint_interval));
+            let top = span(("checkpoint_interval", ConsensusParams::top().of_crowd(total).checkpoint_interval));
             defaults.insert("hierarchy".to_owned(), Table::from_iter([top]).into());
         }
         let holders = if regions.len() > 1 { each } else { total };

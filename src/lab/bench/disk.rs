@@ -24,9 +24,12 @@ use sensorctl_cli::print::output::{Column, number};
     Threshold: mb_a_day."
 )]
 pub(super) struct DiskArgs {
-    /// Number of gateways; all but the first keep their data in /dev/shm
+    /// Number of gateways of each region; all but the first keep their data in /dev/shm
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=5))]
     nodes: u32,
+    /// Number of regions
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=5))]
+    regions: u32,
     /// Seconds between two readings of a sensor
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=3600))]
     interval: u32,
@@ -63,6 +66,7 @@ struct Writes {
     /// The pages that the kernel has charged to the gateway.
     process_bytes: u64,
     mb_a_day: f64,
+    regions: u32,
 }
 
 const FIGURES: &[Figure<Writes>] = &[figure::number("mb_a_day", 1, |writes| Some(writes.mb_a_day))];
@@ -80,7 +84,8 @@ const START: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
-    let listeners = (0..args.nodes).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    let listeners =
+        (0..args.nodes * args.regions).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     let addrs =
         listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect::<io::Result<Vec<_>>>()?;
     let mut gateways =
@@ -112,6 +117,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliEr
         bytes,
         process_bytes,
         mb_a_day,
+        regions: args.regions,
     };
     let report = Report { schema: "sensorctl/bench-disk/v1", host: Host::here(), writes };
     driver.finish(Outcome {
@@ -150,7 +156,13 @@ impl Gateway {
         let names: Vec<String> = (1..=addrs.len()).map(|number| format!("gw-{number}")).collect();
         let mut text = format!("[node]\nid = {:?}\nlisten = {:?}\napi = \"\"\n", names[index], addrs[index]);
         let others = [&addrs[..index], &addrs[index + 1..]].concat();
-        text += &format!("[cluster]\nbootstrap = {others:?}\n[cluster.voters]\nmain = {names:?}\n");
+        text += &format!(
+            "region = \"r{}\"\n[cluster]\nbootstrap = {others:?}\n[cluster.voters]\n",
+            index / args.nodes as usize
+        );
+        for (region, voters) in names.chunks(args.nodes as usize).enumerate() {
+            text += &format!("r{region} = {voters:?}\n");
+        }
         for n in 1..=args.sensors {
             let seed = index as u32 * args.sensors + n;
             text += &format!("[[sources]]\nkind = \"simulated\"\nname = \"s{n}\"\nchannel = \"s{n}/temp\"\n");

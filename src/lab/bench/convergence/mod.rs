@@ -37,7 +37,8 @@ const FAR_MS: f64 = 30.0;
 const JITTER: f64 = 0.1;
 
 /// Options for the gateways that this command starts.
-const OF_STARTED_CLUSTERS: [&str; 16] = [
+const OF_STARTED_CLUSTERS: [&str; 17] = [
+    "compare",
     "sweep",
     "nodes",
     "transport",
@@ -70,14 +71,18 @@ pub(super) struct ConvergenceArgs {
     /// With --live: how long a probe waits for answers, up to 3m. Gateways that take longer are named, with exit code 4
     #[arg(long, default_value = "5s", value_parser = seconds, requires = "live", value_name = "TIME")]
     timeout: f64,
+    /// Draw flat against regions on the same simulated places, for up to 300 gateways; `--nodes 100,1000` goes further
+    #[arg(long, conflicts_with_all = ["regions", "transport"])]
+    compare: bool,
     /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
     #[arg(long, conflicts_with = "regions")]
     sweep: bool,
     /// Number of gateways
     #[arg(long, default_value = "3", default_value_if("sweep", "true", "3,10,30,100,300,1000"), value_name = "N,...")]
+    #[arg(default_value_if("compare", "true", "10,30,100,300"))]
     nodes: List<usize>,
     /// How the gateways are connected
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp", default_value_if("compare", "true", "sim"))]
     transport: Vec<Transport>,
     /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
     #[arg(long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]
@@ -104,10 +109,11 @@ pub(super) struct ConvergenceArgs {
     /// In virtual time: share of messages that are lost and sent again by TCP
     #[arg(long, default_value = "0", value_name = "SHARE,...")]
     loss: List<f64>,
-    /// In virtual time: mean latency between gateways of a region, in ms; each link draws 0.5 to 1.5 times this
+    /// In virtual time: mean latency between gateways of one place, in ms; each link draws 0.5 to 1.5 times this
     #[arg(long, default_value_t = LINK_MS, value_name = "MS")]
     link_ms: f64,
-    /// In virtual time: mean latency between regions, in ms
+    /// In virtual time: mean latency between two places, in ms; each pair draws 0.75 to 1.25 times this. Each region is at
+    /// one place, and with --sweep the flat cluster is spread over the same places
     #[arg(long, default_value_t = FAR_MS, value_name = "MS")]
     far_ms: f64,
     /// In virtual time: a message takes longer than the least latency of its link by up to this share
@@ -117,9 +123,9 @@ pub(super) struct ConvergenceArgs {
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(10..=10_000_000))]
     #[arg(default_value_if("live", "true", "100"))]
     writes: u64,
-    /// Number of repetitions of each setting; the figures are medians. With --sweep the default is 3
+    /// Number of repetitions of each setting; the figures are medians. With --sweep the default is 3, with --compare 1
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
-    #[arg(default_value_if("sweep", "true", "3"))]
+    #[arg(default_value_if("sweep", "true", "3"), default_value_if("compare", "true", "1"))]
     repetitions: u64,
     /// Seed from which the gateway of each write is drawn
     #[arg(long, default_value_t = 1)]
@@ -145,7 +151,8 @@ impl ConvergenceArgs {
     }
 }
 
-pub(super) async fn run(driver: &Driver<'_>, args: ConvergenceArgs) -> Result<(), CliError> {
+pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Result<(), CliError> {
+    args.sweep |= args.compare;
     figure::check(&args.threshold, FIGURES)?;
     let baseline = args.baseline.as_deref().map(table::read_baseline).transpose()?;
     let host = Host::here();
@@ -161,6 +168,11 @@ pub(super) async fn run(driver: &Driver<'_>, args: ConvergenceArgs) -> Result<()
     let mut notes = Vec::from_iter(curve::chart(&curve::curves(&report.runs, report.sweep)).map(|chart| chart + "\n"));
     notes.extend(table::notes(&report).iter().flat_map(|note| wrap_lines(note, table::WIDTH)));
     notes.extend(baseline.as_ref().map(|baseline| format!("\n{}", table::comparison(&report, baseline))));
+    if !args.live && !args.sweep && baseline.is_none() {
+        notes.push(
+            "To compare flat with regions as the cluster grows: sensorctl bench convergence --compare".to_owned(),
+        );
+    }
     driver.finish(Outcome {
         document: &report,
         rows: &report.runs,
@@ -195,7 +207,7 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
     let mut settings = setting::grid(args);
     if args.sweep {
         let in_regions: Vec<Setting> = settings.iter().filter_map(Setting::in_regions).collect();
-        settings.extend(in_regions);
+        settings = settings.iter().map(Setting::at_places_of_regions).chain(in_regions).collect();
     }
     settings.iter().try_for_each(|setting| setting.check()).map_err(|error| CliError::usage(error.to_string()))?;
     let shapes_links = (args.link_ms, args.far_ms, args.jitter) != (LINK_MS, FAR_MS, JITTER)

@@ -13,7 +13,7 @@ use crate::bench::pool::plan::{Hosting, PoolPlan, Schedule, Traffic};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
 use sensorctl_cli::print::output::print_note;
-use sensorctl_core::params::{CROWD, crowd_factor};
+use sensorctl_core::params::{CROWD, ConsensusParams};
 use sensorctl_runtime::clock::machine_micros;
 
 /// How much is measured for each setting.
@@ -82,6 +82,11 @@ fn shares_a_tree(setting: &Setting) -> bool {
     !setting.transport.is_virtual() && setting.nodes > CROWD && setting.rate * setting.nodes as f64 > SHARED_DELIVERIES
 }
 
+/// The time between checkpoints, in both layouts.
+pub(super) fn checkpoint_ms(setting: &Setting) -> u64 {
+    ConsensusParams::default().of_crowd(setting.nodes).checkpoint_wait.as_millis() as u64
+}
+
 /// Measures a setting, at a lower rate if the machine cannot sustain the requested one.
 pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     let hosting = match (setting.transport, setting.processes) {
@@ -96,7 +101,7 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
         regions: setting.regions,
         hosting,
         voters: setting.voters(),
-        checkpoint_ms: u64::from(crowd_factor(setting.nodes)) * 5000,
+        checkpoint_ms: checkpoint_ms(&setting),
         degree: Some(setting.degree),
         history: options.history,
         closed: options.closed,

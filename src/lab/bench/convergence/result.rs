@@ -95,9 +95,23 @@ pub(super) struct Run {
     pub cdf: Vec<(u64, f64)>,
     /// Mean times from each writer to each receiver, over all repetitions.
     pub heat: HeatMap,
+    /// Additional results of a simulation with several places.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub between_places: Option<BetweenPlaces>,
     /// Additional results of `--live`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
+}
+
+/// What the distances between places cost, over all repetitions.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct BetweenPlaces {
+    /// The delay from each update's writer to its farthest place: a lower bound of `to_all`.
+    pub direct: Percentiles,
+    /// Bytes of all frames between places.
+    pub bytes_per_update: f64,
+    /// How often an update entered each other place.
+    pub copies_per_place: f64,
 }
 
 /// Further results of probes in a running cluster. All times of the run are of the gateways that answered.
@@ -226,6 +240,9 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
         (nodes > 1.0 && run.live.is_none()).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
     }),
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
+    time("direct_p99", |run| measured(run.between_places?.direct.p99_us)),
+    number("far_bytes", 0, |run| Some(run.between_places?.bytes_per_update)),
+    number("far_copies", 2, |run| Some(run.between_places?.copies_per_place)),
     time("cpu_us", |run| run.cpu_us_per_node_update),
     memory("rss_kib", |run| measured(run.rss_per_node_kib?)),
     number("missed", 0, |run| if run.live.is_none() { measured(run.missed_sends) } else { None }),
@@ -286,6 +303,7 @@ impl Run {
             ratio_p50: raw.map(|raw| accepted_to_all.p50_us as f64 / raw.p50_us.max(1) as f64),
             cdf: cdf(&total.to_all),
             heat: total.heat,
+            between_places: None,
             live: None,
         }
     }

@@ -54,6 +54,9 @@ pub(super) struct Setting {
     pub nodes: usize,
     /// Number of regions, among which the gateways are distributed evenly.
     pub regions: usize,
+    /// With `sim`: number of places, if a flat cluster is spread over several. Otherwise each region is at one place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub places: Option<usize>,
     /// With `tcp`: number of processes in which the gateways run; 0 for this process.
     pub processes: usize,
     /// Number of neighbours that a gateway keeps in its region.
@@ -109,6 +112,16 @@ impl Setting {
     pub(crate) fn in_regions(&self) -> Option<Self> {
         let regions = ((self.nodes as f64).sqrt().round() as usize).clamp(2, SWEEP_REGIONS_MAX);
         (self.nodes > 1 && self.transport != Transport::Model).then_some(Self { regions, ..*self })
+    }
+
+    /// This flat setting on the network of [`Setting::in_regions`].
+    pub(super) fn at_places_of_regions(&self) -> Self {
+        let places = if self.transport == Transport::Sim { self.in_regions().map(|it| it.regions) } else { None };
+        Self { places, ..*self }
+    }
+
+    pub(super) fn place_count(&self) -> usize {
+        self.places.unwrap_or(self.regions)
     }
 
     /// Number of voters of each region.

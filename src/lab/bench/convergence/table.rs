@@ -3,12 +3,14 @@
 use std::path::Path;
 
 use crate::bench::convergence::live::show;
+use crate::bench::convergence::real;
 use crate::bench::convergence::result::{FIGURES, Report, Run};
-use crate::bench::convergence::setting::Transport;
+use crate::bench::convergence::setting::{Setting, Transport};
 use crate::figure;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text, wide};
+use sensorctl_core::params::crowd_factor;
 
 /// Columns of the terminal that table, chart and notes fit into.
 pub(super) const WIDTH: usize = 100;
@@ -32,6 +34,7 @@ const MEASURED: &[Column<Run>] = &[
     number("p50 to all", |run| run.render("p50")),
     wide(number("p90", |run| run.render("p90"))),
     number("p99", |run| run.render("p99")),
+    number("direct", |run| run.render("direct_p99")),
     wide(number("max", |run| run.render("max"))),
     wide(number("p50 to 50%", |run| run.render("to_50_p50"))),
     wide(number("p99 to 99%", |run| run.render("to_99_p99"))),
@@ -50,6 +53,8 @@ const MEASURED: &[Column<Run>] = &[
     number("plain TCP", |run| run.render("raw_p50")),
     number("ratio", |run| run.render("ratio")),
     number("copies", |run| run.render("copies")),
+    number("far bytes", |run| run.render("far_bytes")),
+    wide(number("far copies", |run| run.render("far_copies"))),
     wide(number("messages", |run| run.render("messages"))),
     wide(number("bytes", |run| run.render("bytes"))),
     wide(number("CPU", |run| run.render("cpu_us"))),
@@ -143,15 +148,18 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     if report.runs.iter().any(|run| run.raw_tcp.is_some()) {
         notes.push("RATIO is ACCEPTED P50 divided by PLAIN TCP, the median from a send to as many receivers.".into());
     }
-    if let Some(run) = report.runs.iter().find(|run| run.setting.transport.is_virtual()) {
+    if let Some(run) = report.runs.iter().find(|run| run.between_places.is_some()) {
         notes.push(format!(
-            "virtual time, links of {} ms on average ({} ms between regions)",
-            run.setting.link_ms, run.setting.far_ms
+            "Each region is at one place{}; places are about {} ms apart. DIRECT is the p99 of the delay to the farthest \
+             place, which nothing can beat. FAR BYTES went between places for each write.",
+            if report.sweep { ", and the flat cluster is spread over the same places" } else { "" },
+            run.setting.far_ms
         ));
     }
-    if report.runs.iter().any(|run| run.setting.transport == Transport::Model) {
-        notes.push("model computes push alone, and runs no gateways".into());
-    }
+    let mut differences: Vec<String> = report.runs.iter().map(|run| differences(report, &run.setting)).collect();
+    differences.sort();
+    differences.dedup();
+    notes.extend(differences);
     for model in report.runs.iter().filter(|run| run.setting.transport == Transport::Model) {
         let full = report.runs.iter().find(|run| is_full_twin(run, model));
         if let Some(full) = full.filter(|full| full.invalid_reason().is_none()) {
@@ -180,12 +188,40 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     notes
 }
 
+/// Names what differs from real gateways with default settings.
+fn differences(report: &Report, setting: &Setting) -> String {
+    let transport = setting.transport.as_str();
+    let factor = crowd_factor(setting.nodes);
+    match setting.transport {
+        Transport::Model => "model: push alone, a model and no measurement".to_owned(),
+        Transport::Sim => format!(
+            "sim: default timers, links of about {} ms within a place; no processor time, TLS or history",
+            setting.link_ms
+        ),
+        _ => {
+            let has_disk = setting.processes == setting.nodes;
+            let parts =
+                [(report.closed, ", no TLS"), (has_disk, ", no disk"), (has_disk && report.history, ", no history")];
+            let lacking: String = parts.iter().filter(|(is_there, _)| !is_there).map(|(_, text)| *text).collect();
+            let checkpoints = format!("a checkpoint every {} s{lacking}", real::checkpoint_ms(setting) / 1000);
+            if factor > 1 {
+                format!(
+                    "{transport} N={}: heartbeats and timeouts {factor} times as long, {checkpoints}",
+                    setting.nodes
+                )
+            } else {
+                format!("{transport}: {checkpoints}")
+            }
+        }
+    }
+}
+
 /// True if `run` has simulated full gateways with the same settings as the run of the model.
 fn is_full_twin(run: &Run, model: &Run) -> bool {
     let full = &run.setting;
     let model = &model.setting;
     full.transport == Transport::Sim
-        && (full.nodes, full.degree, full.regions) == (model.nodes, model.degree, model.regions)
+        && (full.nodes, full.degree, full.place_count()) == (model.nodes, model.degree, model.regions)
         && (full.link_ms, full.jitter, full.loss) == (model.link_ms, model.jitter, model.loss)
 }
 
@@ -193,7 +229,6 @@ fn is_full_twin(run: &Run, model: &Run) -> bool {
 mod tests {
     use super::*;
     use crate::bench::convergence::result::Repetition;
-    use crate::bench::convergence::setting::Setting;
 
     fn run() -> Run {
         let setting = Setting { nodes: 3, regions: 1, rate: 1_000_000.0, ..Setting::default() };

@@ -4,7 +4,7 @@ use indicatif::ProgressBar;
 
 use crate::bench::convergence::real;
 use crate::bench::convergence::real::RunOptions;
-use crate::bench::convergence::result::{Repetition, Run};
+use crate::bench::convergence::result::{BetweenPlaces, Repetition, Run};
 use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::Times;
 use crate::bench::pool::nodes::update_of;
@@ -12,10 +12,10 @@ use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::{Schedule, Traffic};
 use crate::bench::world::START_INTERVAL_US;
 use crate::host::resident_kib;
-use crate::stats::record;
+use crate::stats::{Percentiles, record};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
-use sensorctl_sim::crowd::{DISK_US, Links, Plan, ScaleSim};
+use sensorctl_sim::crowd::{DISK_US, Links, Places, Plan, ScaleSim};
 use sensorctl_sim::flood;
 use sensorctl_sim::flood::Flood;
 
@@ -45,7 +45,8 @@ pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBa
         seed: options.seed,
     };
     progress.set_message(format!("{setting}: starting"));
-    let mut scale_sim = ScaleSim::new(plan.clone(), START_INTERVAL_US);
+    let places = Places::new(setting.place_count(), &plan);
+    let mut scale_sim = ScaleSim::at_places(plan.clone(), START_INTERVAL_US, places);
     while !scale_sim.is_whole() {
         if scale_sim.now() > CONVERGE_TIMEOUT_US {
             return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
@@ -66,10 +67,13 @@ pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBa
     write(&mut scale_sim, warm, progress);
     let pushes = scale_sim.take_traffic();
     let (frames, bytes) = pushes.get("SENSOR_UPDATE").copied().unwrap_or_default();
+    scale_sim.take_crossings();
+    let mut direct_us = Vec::new();
     let mut repetitions = Vec::new();
     for i in 0..options.repetitions {
         progress.set_message(format!("{setting}: {} of {}", i + 1, options.repetitions));
         let schedule = schedule(&scale_sim, options.writes);
+        direct_us.extend(schedule.updates().filter_map(|(_, writer, _)| places.farthest_us(writer)));
         scale_sim.take_held();
         scale_sim.take_traffic();
         write(&mut scale_sim, schedule, progress);
@@ -81,7 +85,14 @@ pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBa
         let received = Traffic(sent.into_iter().map(|(kind, sums)| (kind.to_owned(), sums)).collect());
         repetitions.push(Repetition { times, received, rss_kib: resident_kib(), ..Repetition::default() });
     }
-    Ok(Run::of(setting, (bytes / frames.max(1)) as usize, options.writes, &repetitions))
+    let crossings = scale_sim.take_crossings();
+    let updates = direct_us.len() as f64;
+    let between_places = (setting.place_count() > 1).then(|| BetweenPlaces {
+        direct: Percentiles::of_values(direct_us),
+        bytes_per_update: crossings.bytes as f64 / updates,
+        copies_per_place: crossings.readings as f64 / updates / (setting.place_count() - 1) as f64,
+    });
+    Ok(Run { between_places, ..Run::of(setting, (bytes / frames.max(1)) as usize, options.writes, &repetitions) })
 }
 
 /// Writes all updates of a schedule, and lets virtual time pass until they have arrived, or until the timeout.

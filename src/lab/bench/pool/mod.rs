@@ -273,8 +273,7 @@ impl WorkerPool {
         for &i in workers {
             joining.push(self.join(i).await?);
         }
-        self.answers(joining, JOIN_TIMEOUT_PER_NODE * self.plan.nodes as u32).await?;
-        Ok(())
+        self.answers(joining, JOIN_TIMEOUT_PER_NODE * self.plan.nodes as u32).await.map(drop)
     }
 
     /// Lets a worker open its ports, and remembers their addresses.

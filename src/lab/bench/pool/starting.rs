@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::bench::pool::nodes::Nodes;
 use crate::bench::pool::orders::WorkerMessage;
+use sensorctl_cli::error::CliError;
 
 /// Bounds on the mean number of gateways that have started but are not yet known to the others. Within the bounds, the
 /// limit is a quarter of all gateways.
@@ -19,6 +20,8 @@ const JOINING_MAX: usize = 80;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time between two reports of progress.
 const REPORT: Duration = Duration::from_millis(500);
+/// Joining has failed if it makes no progress for this long.
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 /// Holds back new gateways, and reports progress.
 pub(super) struct Starting<'a> {
@@ -33,26 +36,40 @@ impl<'a> Starting<'a> {
     }
 
     /// Waits until the gateway with this number may start.
-    pub(crate) async fn wait_for_turn(&mut self, own: &Nodes, index: usize) {
+    pub(crate) async fn wait_for_turn(&mut self, own: &Nodes, index: usize) -> Result<(), CliError> {
         if index > JOINING_MIN {
-            self.wait_until_known(own, index - (index / 4).clamp(JOINING_MIN, JOINING_MAX)).await;
+            self.wait_until_known(own, index - (index / 4).clamp(JOINING_MIN, JOINING_MAX)).await?;
         }
+        Ok(())
     }
 
     /// Waits until the worker's gateways know `members` gateways on average, so that a slow one does not block the
     /// rest.
-    async fn wait_until_known(&mut self, own: &Nodes, members: usize) {
+    async fn wait_until_known(&mut self, own: &Nodes, members: usize) -> Result<(), CliError> {
         while let Some(known) = known(own) {
             if known > self.reported.0 && self.reported.1.elapsed() >= REPORT {
                 self.reported = (known, Instant::now());
                 let _ = self.sender.send(WorkerMessage::Joining { known });
             }
             if known >= members {
-                return;
+                break;
+            }
+            if self.reported.1.elapsed() > STALLED_AFTER {
+                return Err(stalled(&format!("the gateways know only {known} of each other")));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+        Ok(())
     }
+}
+
+/// The error of a start that has been in this state for [`STALLED_AFTER`].
+pub(super) fn stalled(state: &str) -> CliError {
+    CliError::unreachable(format!(
+        "joining has made no progress for {} s: {state}. This happens when a machine is too slow for so many gateways; \
+         take fewer, or --transport sim",
+        STALLED_AFTER.as_secs()
+    ))
 }
 
 /// Mean number of members known to the worker's joined gateways. `None` if it has no gateway, or one has stopped

@@ -20,7 +20,7 @@ use crate::bench::pool::orders::{
 };
 use crate::bench::pool::plan::{CHANNEL, Hosting, NodePlan, PoolPlan, Schedule, node_id};
 use crate::bench::pool::raw;
-use crate::bench::pool::starting::Starting;
+use crate::bench::pool::starting::{STALLED_AFTER, Starting, stalled};
 use crate::host::resident_kib;
 use crate::pace;
 use sensorctl_cli::error::CliError;
@@ -151,6 +151,8 @@ impl Worker {
             };
             let mut params = Params::new("bench", id, plan.region_id(node.node_index), addr.as_str().into());
             params.initial_voters = voters.clone();
+            params.consensus = params.consensus.of_crowd(plan.nodes);
+            params.top = params.top.of_crowd(plan.nodes);
             params.consensus.checkpoint_interval = Duration::from_millis(plan.checkpoint_ms);
             if let Some(interval) = plan.top_checkpoint_ms {
                 params.top.checkpoint_interval = Duration::from_millis(interval);
@@ -179,12 +181,12 @@ impl Worker {
         for (mut waiting, bootstrap) in std::mem::take(&mut self.waiting).into_iter().zip(join.bootstrap) {
             // All initial voters of a region must be up before others can join.
             if !waiting.plan.is_voter(waiting.node.node_index) {
-                starting.wait_for_turn(&self.own, waiting.node.node_index).await;
+                starting.wait_for_turn(&self.own, waiting.node.node_index).await?;
             }
             waiting.params.bootstrap = bootstrap.iter().map(|addr| addr.as_str().into()).collect();
             self.start(waiting, &roster, sender)?;
         }
-        starting.wait_for_turn(&self.own, join.members).await;
+        starting.wait_for_turn(&self.own, join.members).await?;
         self.wait_for_all(join.members).await
     }
 
@@ -245,7 +247,8 @@ impl Worker {
         // Poll a few at a time, so that all cores are busy and no timer fires much too late.
         for nodes in self.own.nodes.chunks(POLLS_AT_ONCE) {
             let waits: Vec<_> = nodes.iter().map(|(_, node)| wait(node)).collect();
-            try_join_all(waits).await.map_err(stopped)?;
+            let joined = tokio::time::timeout(STALLED_AFTER, try_join_all(waits)).await;
+            joined.map_err(|_| stalled("some gateways have no leader, or take others for dead"))?.map_err(stopped)?;
         }
         Ok(())
     }
