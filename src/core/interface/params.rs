@@ -125,6 +125,8 @@ pub struct UplinkParams {
     pub silence_max: Duration,
     /// While no region has new readings, global checkpoints are this many times rarer (H13).
     pub idle_factor: u32,
+    /// True if each new reading is a reason for a checkpoint at both levels, since the top's interval was chosen (H13).
+    pub follows_readings: bool,
     /// True if the region is to keep one link to a hub, and to send in batches (M1).
     pub metered: bool,
 }
@@ -135,6 +137,7 @@ impl Default for UplinkParams {
             keepalive_interval: Duration::from_secs(5),
             silence_max: Duration::from_secs(12),
             idle_factor: 6,
+            follows_readings: false,
             metered: false,
         }
     }

@@ -203,7 +203,7 @@ impl Node {
         self.rule_state.use_rules_of(topology!(self), &self.archive, document);
         self.tick_alarms(cx);
         if self.is_leader() {
-            if let Some(interval) = self.pace.next_interval(self.topology())
+            if let Some(interval) = self.pace.next_interval(self.topology(), self.rule_state.fusion())
                 && let Some(group) = self.region.group_mut()
             {
                 group.checkpoint_within(interval);

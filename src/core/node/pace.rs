@@ -5,7 +5,11 @@
 use std::time::Duration;
 
 use crate::cx::Cx;
+use crate::fusion::document::Summary;
+use crate::fusion::params::Rules;
+use crate::fusion::partial::Content;
 use crate::id::RegionId;
+use crate::message::uplink::BATCH_INTERVAL;
 use crate::node::compat;
 use crate::params::Params;
 use crate::region::{Region, TopLevel};
@@ -20,7 +24,8 @@ use crate::topology::Topology;
 pub(super) struct Pace {
     region: RegionId,
     interval_min: Duration,
-    /// True if there is a top level, and no reading of the region has changed since its last checkpoint was begun.
+    follows_readings: bool,
+    /// True if there is a top level, and nothing that it needs soon has changed since the last checkpoint was begun.
     awaits_change: bool,
 }
 
@@ -29,6 +34,7 @@ impl Pace {
         Self {
             region: params.region.clone(),
             interval_min: params.consensus.checkpoint_interval_min(),
+            follows_readings: params.uplink.follows_readings,
             awaits_change: false,
         }
     }
@@ -52,11 +58,14 @@ impl Pace {
         }
     }
 
-    /// An entry has changed. Other regions are to learn soon of new readings of ours, and of gateways that come or go.
+    /// An entry has changed. Other regions are to learn soon of gateways that come or go, and if so configured of new readings.
     #[inline]
     pub(super) fn on_entry_changed(&mut self, region: &mut Region, replication: &Replication, key: &Key) {
-        let is_relevant =
-            || !key.channel.is_system() || key.channel.as_str() == system::NODE || system::is_forget(&key.channel);
+        let is_relevant = || {
+            (self.follows_readings && !key.channel.is_system())
+                || key.channel.as_str() == system::NODE
+                || system::is_forget(&key.channel)
+        };
         if self.awaits_change && is_relevant() && !replication.is_remote(&key.origin) {
             self.on_region_changed(region);
         }
@@ -76,12 +85,45 @@ impl Pace {
     }
 
     /// For the leader, after a commit: the shortest time to the next checkpoint that any gateway or region needs.
-    pub(super) fn next_interval(&self, topology: Topology<'_>) -> Option<Duration> {
+    pub(super) fn next_interval(&self, topology: Topology<'_>, rules: &Rules) -> Option<Duration> {
         let members = topology.replication.local_members().filter(|(_, info)| !info.left);
         let for_members = members.map(|(_, info)| compat::checkpoint_interval(info)).min();
         // An older version considers a long-silent region stale.
         let must_report = !self.awaits_change || !(topology.is_quiet() || topology.replication.is_metered());
         let for_top = (topology.hierarchy.is_some() && must_report).then_some(self.interval_min);
-        for_members.into_iter().chain(for_top).min()
+        // The next summary must have reached the top before a sensor of this one expires there.
+        let transit = self.interval_min + if topology.params.uplink.metered { BATCH_INTERVAL } else { Duration::ZERO };
+        let lifetime = topology.hierarchy.and(topology.region.summary()).and_then(|summary| lifetime(summary, rules));
+        let for_estimates = lifetime.map(|lifetime| lifetime.saturating_sub(transit).max(self.interval_min));
+        for_members.into_iter().chain(for_top).chain(for_estimates).min()
+    }
+}
+
+/// For how long a summary has all sound sensors of the region's groups. One that is silent may report at any time, and
+/// so counts with its whole `ttl`.
+fn lifetime(summary: &Summary, rules: &Rules) -> Option<Duration> {
+    let general_ms = rules.params().ttl_ms;
+    let mut lifetimes_ms: Vec<u64> =
+        rules.params().groups.iter().map(|group| group.ttl.map_or(general_ms, |ttl| ttl.as_millis())).collect();
+    // A sketch does not expire.
+    for part in &summary.parts {
+        let Content::Members(members) = &part.share.content else { continue };
+        for member in members {
+            let ttl_ms = member.ttl_ms.unwrap_or(general_ms);
+            let age_ms = summary.taken.millis_after(member.time).max(0) as u64;
+            lifetimes_ms.push(ttl_ms.checked_sub(age_ms).unwrap_or(ttl_ms));
+        }
+    }
+    lifetimes_ms.into_iter().min().map(Duration::from_millis)
+}
+
+/// A region's checkpoint that follows the previous one after this time or later was needed by nobody. Its readings wait
+/// for the next global checkpoint of an idle top (H13).
+pub(super) fn routine_interval(params: &Params) -> Duration {
+    let interval = params.top.checkpoint_interval;
+    if params.uplink.follows_readings {
+        Duration::MAX
+    } else {
+        (interval * params.uplink.idle_factor).saturating_sub(interval / 2)
     }
 }

@@ -9,6 +9,7 @@ use crate::ledger::document::Document;
 use crate::message::NewsMessage;
 use crate::message::news::RegionNews;
 use crate::node::Node;
+use crate::node::pace;
 use crate::node::queries;
 use crate::node::region_reports::Timing;
 use crate::node::uplink;
@@ -32,7 +33,12 @@ impl Node {
         self.replication.publish_scoped(cx, entry.0, entry.1, Scope::Region);
         let header = document.header();
         let substance = (header.body, header.rules.as_ref().map_or(0, |set| set.number), checkpoint.observers);
-        self.reports.outbox.on_committed(checkpoint, substance, summary.map(|(_, summary)| summary));
+        self.reports.outbox.on_committed(
+            checkpoint,
+            substance,
+            summary.map(|(_, summary)| summary),
+            pace::routine_interval(&self.params),
+        );
         self.send_news(cx);
     }
 

@@ -140,6 +140,7 @@ fn known() -> Vec<(String, Vec<String>)> {
     let mut all = RawNode::default();
     // An empty `public_url` is not serialized, so that older versions can read the files.
     all.node.public_url.push('/');
+    all.hierarchy.set_checkpoint_interval = Some(all.hierarchy.checkpoint_interval);
     all.fusion.set_walk = Some(all.fusion.walk);
     let table: Table = all.to_toml().parse().expect("serialized settings parse again");
     let sections = table.into_iter().filter_map(|(section, value)| match value {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::declare::{Ranges, settings};
+use crate::config::declare::{Ranges, outside, settings};
 use crate::config::duration::Span;
 use crate::config::findings::Findings;
 use sensorctl_core::archive::THINNED_AFTER;
@@ -86,8 +86,12 @@ settings! {
         pub election_timeout: Span = Span(ConsensusParams::top().election_timeout);
             within Span::millis(50)..=Span::secs(600),
         pub election_timeout_max: Span = Span(TOP_ELECTION_TIMEOUT_MAX),
-        pub checkpoint_interval: Span = Span(ConsensusParams::top().checkpoint_interval);
-            within Span::millis(50)..=Span::days(1),
+        /// For programs that fill in this type. The setting of a file is in `set_checkpoint_interval`.
+        #[serde(skip)]
+        pub checkpoint_interval: Span = Span(ConsensusParams::top().checkpoint_interval),
+        #[doc(hidden)]
+        #[serde(rename = "checkpoint_interval", skip_serializing_if = "Option::is_none")]
+        pub set_checkpoint_interval: Option<Span> = None,
         // The transport ends a link that is silent for 30 s.
         pub keepalive_interval: Span = Span(UplinkParams::default().keepalive_interval);
             within Span::millis(10)..=Span::secs(25),
@@ -127,6 +131,10 @@ impl RawConsensus {
 impl RawHierarchy {
     pub(super) fn check(&self, f: &mut Findings<'_>) {
         self.check_ranges("hierarchy", f);
+        let interval = self.set_checkpoint_interval.unwrap_or(self.checkpoint_interval);
+        if let Some((key, why)) = outside("checkpoint_interval", &interval, Span::millis(50)..=Span::days(1)) {
+            f.add(&["hierarchy", key], why);
+        }
         check_election("hierarchy", self.election_timeout, self.heartbeat_interval, f);
         check_silence("hierarchy", self.silence_max, self.keepalive_interval, f);
         let least = self.election_timeout;
@@ -141,7 +149,8 @@ impl RawHierarchy {
         params.top.heartbeat_interval = self.heartbeat_interval.0;
         params.top.election_timeout = self.election_timeout.0;
         params.top.election_spread = election_spread(self.election_timeout.0, self.election_timeout_max.0);
-        params.top.checkpoint_interval = self.checkpoint_interval.0;
+        params.top.checkpoint_interval = self.set_checkpoint_interval.unwrap_or(self.checkpoint_interval).0;
+        params.uplink.follows_readings = self.set_checkpoint_interval.is_some();
         params.uplink.keepalive_interval = self.keepalive_interval.0;
         params.uplink.silence_max = self.silence_max.0;
     }

@@ -9,6 +9,10 @@ use crate::system::LeaderClaim;
 
 /// Regions `r0-`, `r1-` and so on with this many voters and observers each, and default intervals.
 fn regions(count: usize, voters: usize, observers: usize) -> World {
+    regions_with(count, voters, observers, |_| {})
+}
+
+fn regions_with(count: usize, voters: usize, observers: usize, configure: impl Fn(&mut Params)) -> World {
     let homes = (0..count).map(|n| format!("r{n}-"));
     let first: BTreeMap<_, _> = homes.map(|home| (region(&home), names(&home, voters))).collect();
     let mut world = World::empty();
@@ -19,6 +23,7 @@ fn regions(count: usize, voters: usize, observers: usize) -> World {
         params.bootstrap = first.values().flatten().map(|n| n.as_str().into()).collect();
         params.initial_voters = first.clone();
         (params.consensus.checkpoint_interval, params.consensus.voters_max) = (SECONDS(60), voters);
+        configure(&mut params);
         world.start_with(node.as_str(), params, store);
     }
     world.pass(SECONDS(40));
@@ -44,8 +49,8 @@ fn pushed(world: &World) -> BTreeSet<&str> {
 }
 
 #[test]
-fn idle_regions_make_a_global_checkpoint_a_minute_and_a_new_reading_is_in_one_within_the_usual_time() {
-    let mut world = regions(3, 1, 0);
+fn idle_regions_make_a_global_checkpoint_a_minute_and_a_new_reading_is_in_one_within_the_chosen_interval() {
+    let mut world = regions_with(3, 1, 0, |params| params.uplink.follows_readings = true);
     let before = global(&world).header().index.get();
     world.said.clear();
     world.pass(SECONDS(300));
@@ -139,4 +144,50 @@ fn a_second_gateway_of_one_name_is_refused_although_the_link_to_the_first_is_qui
     world.run_until(SECONDS(5), |w| !w.nodes.contains_key("twin"));
     let hub = &world.nodes["r0-1"].sessions;
     assert_eq!(hub.peer_on(hub.link_of(&name("r1-1")).unwrap()).unwrap().store, StoreId(2));
+}
+
+/// Lets each gateway measure every 5 s for five minutes. Returns the number of checkpoints of `r0-` and of the top.
+fn checkpoints_while_measuring(world: &mut World, check: impl Fn(&Document)) -> [u64; 2] {
+    let indexes = |world: &World| [world.committed("r0-1").unwrap().get(), global(world).header().index.get()];
+    let before = indexes(world);
+    for round in 0..60 {
+        ["r0-1", "r1-1", "r2-1"].into_iter().for_each(|node| put(world, node));
+        world.pass(SECONDS(5));
+        assert!(global(world).header().regions.values().all(|named| named.stale_ms.is_none()));
+        if round > 24 {
+            check(&global(world));
+        }
+    }
+    [0, 1].map(|level| indexes(world)[level] - before[level])
+}
+
+#[test]
+fn readings_alone_cost_one_checkpoint_a_minute_at_each_level() {
+    let has_all = |document: &Document| assert_eq!(document.header().counts.readings, 3);
+    assert_eq!(checkpoints_while_measuring(&mut regions(3, 1, 0), has_all), [5, 5]);
+}
+
+#[test]
+fn one_region_with_a_short_interval_gets_frequent_global_checkpoints_and_the_others_stay_fresh() {
+    let mut world = regions_with(3, 1, 0, |params| {
+        if params.node.as_str() == "r1-1" {
+            params.consensus.checkpoint_interval = SECONDS(5);
+        }
+    });
+    let [own, top] = checkpoints_while_measuring(&mut world, |_| {});
+    assert!(own == 5 && top >= 29, "{own} and {top}");
+}
+
+#[test]
+fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothing() {
+    use crate::fusion::params::{FusionParams, GroupRule, Rules};
+    for (ttl, checkpoints) in [("15s", 30..=60), ("45s", 7..=10), ("5m", 5..=5)] {
+        let ttl = Some(ttl.to_owned().try_into().unwrap());
+        let groups = vec![GroupRule { name: "all".into(), channels: vec!["temp".into()], ttl, ..GroupRule::default() }];
+        let rules = Rules::new(FusionParams { groups, ..FusionParams::default() }).unwrap();
+        let mut world = regions_with(3, 1, 0, |params| params.fusion = rules.clone());
+        let uses_all = |document: &Document| assert_eq!(document.header().fused.as_ref().unwrap().estimates[0].used, 3);
+        let [own, _] = checkpoints_while_measuring(&mut world, uses_all);
+        assert!(checkpoints.contains(&own), "{own} checkpoints with {ttl:?}");
+    }
 }

@@ -37,9 +37,20 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// A checkpoint is committed.
-    pub(crate) fn on_committed(&mut self, checkpoint: CheckpointRef, substance: Substance, summary: Option<Value>) {
-        if self.newest.as_ref().is_none_or(|(_, before)| *before != substance) {
+    /// A checkpoint is committed. New readings count as a change only if it has come sooner than `routine_interval`.
+    pub(crate) fn on_committed(
+        &mut self,
+        checkpoint: CheckpointRef,
+        substance: Substance,
+        summary: Option<Value>,
+        routine_interval: Duration,
+    ) {
+        let differs = |(previous, (body, rules, observers)): &(CheckpointRef, Substance)| {
+            let elapsed_ms = checkpoint.taken_at.wall().millis_after(previous.taken_at.wall()).max(0) as u64;
+            let is_routine = Duration::from_millis(elapsed_ms) >= routine_interval;
+            substance != (if is_routine { substance.0 } else { *body }, *rules, *observers)
+        };
+        if self.newest.as_ref().is_none_or(differs) {
             self.changed = checkpoint.index;
         }
         self.summaries.extend(summary.map(|summary| (checkpoint.index, summary)));
@@ -160,7 +171,7 @@ mod tests {
         let summary = Summary { region: region.clone(), index, taken, parts: Vec::new(), omitted: 0 };
         let (taken_at, counts) = Default::default();
         let checkpoint = CheckpointRef { region, index, hash, taken_at, counts, observers: None };
-        outbox.on_committed(checkpoint, (Some(hash), 0, None), Some(Value::of(&summary)));
+        outbox.on_committed(checkpoint, (Some(hash), 0, None), Some(Value::of(&summary)), Duration::MAX);
         summary
     }
 

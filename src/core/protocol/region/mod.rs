@@ -336,6 +336,11 @@ impl Region {
         replication.publish_scoped(cx, system::channel(system::CHECKPOINT), Value::of(&checkpoint), Scope::Region);
     }
 
+    /// The summary of the checkpoint that was proposed last, until it is taken.
+    pub(crate) fn summary(&self) -> Option<&Summary> {
+        self.summary.as_ref()
+    }
+
     /// Takes the summary of a committed checkpoint, to publish it. There is none if another checkpoint was proposed
     /// last.
     pub(crate) fn take_summary(&mut self, index: Index, taken: Wall) -> Option<(Channel, Value)> {
