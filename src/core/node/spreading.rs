@@ -213,6 +213,9 @@ impl Node {
         if votes {
             pinned.extend(voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node));
         }
+        let topology = self.topology();
+        let relies_on_voters = !votes && voters.iter().any(|voter| topology.runs_in(&self.params.region, voter));
+        self.replication.gossip_mut().set_relies_on_voters(relies_on_voters);
         let rank = quiet::campaign_rank(self.topology());
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.set_rank(rank);

@@ -191,3 +191,15 @@ fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothi
         assert!(checkpoints.contains(&own), "{own} checkpoints with {ttl:?}");
     }
 }
+
+#[test]
+fn observers_have_links_to_other_regions_only_while_no_voter_of_theirs_runs() {
+    let mut world = regions_with(3, 1, 2, |params| params.scope = Scope::Region);
+    let has_remote_link = |world: &World, node: &str| {
+        world.nodes[node].sessions.peers().iter().any(|peer| !peer.as_str().starts_with("r0-"))
+    };
+    world.run_until(SECONDS(30), |w| !has_remote_link(w, "r0-2") && !has_remote_link(w, "r0-3"));
+    assert!(has_remote_link(&world, "r0-1"));
+    world.kill("r0-1");
+    world.run_until(SECONDS(10), |w| has_remote_link(w, "r0-2") && has_remote_link(w, "r0-3"));
+}

@@ -212,6 +212,11 @@ impl Gossip {
         self.overlay.set_votes(votes);
     }
 
+    /// Sets whether this node is an observer that may leave the links to other regions to the voters (O6).
+    pub(crate) fn set_relies_on_voters(&mut self, relies: bool) {
+        self.overlay.set_relies_on_voters(relies);
+    }
+
     /// Our store belongs to a cluster.
     pub fn on_joined(&mut self) {
         self.overlay.on_joined();

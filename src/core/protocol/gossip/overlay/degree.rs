@@ -16,6 +16,8 @@ use crate::time::Mono;
 const REQUESTED_FOR: Duration = Duration::from_secs(5);
 /// Time until a gateway of another region is asked again.
 const REMOTE_RETRY: Duration = Duration::from_secs(60);
+/// A gateway that has just joined may be about to get a vote, and would then need its links to other regions.
+const BOOTSTRAP_KEPT_FOR: Duration = Duration::from_secs(15);
 /// On average at most this many nodes of a region replace a neighbour in one `swap_interval`. Each time all trees over
 /// that link change, and a larger region has more of them.
 const SWAPPING: usize = 100;
@@ -200,6 +202,26 @@ impl Overlay {
                 candidates.into_iter().for_each(|link| self.request_close(cx, link));
             }
             self.wait_for(self.settle_due);
+        }
+    }
+
+    /// An observer gives up the links to other regions by which it has joined (O6).
+    pub(super) fn release_bootstrap_links(&mut self, cx: &mut Cx<'_>) {
+        if !self.relies_on_voters {
+            return;
+        }
+        let due = |n: &Neighbour| {
+            if n.requested_at == Mono::ZERO { n.up + BOOTSTRAP_KEPT_FOR } else { n.requested_at + REMOTE_RETRY }
+        };
+        let links: Vec<(LinkId, Mono)> =
+            self.free(true).filter(|(_, n)| n.ours).map(|(link, n)| (link, due(n))).collect();
+        for (link, due) in links {
+            if due <= cx.now.mono {
+                self.request_close(cx, link);
+                self.wait_for(cx.now.mono + REMOTE_RETRY);
+            } else {
+                self.wait_for(due);
+            }
         }
     }
 

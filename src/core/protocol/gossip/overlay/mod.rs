@@ -87,6 +87,8 @@ pub(super) struct Overlay {
     /// Neighbours whose links broke. They are dialed to learn whether they are gone or only the link (O3).
     lost: Vec<Lost>,
     votes: bool,
+    /// True for an observer while a voter of its region runs, and so keeps the links to other regions (O6).
+    relies_on_voters: bool,
     /// True for a first voter until it belongs to a cluster.
     founding: bool,
     /// True once a link has been in use.
@@ -143,6 +145,7 @@ impl Overlay {
             made_permanent: Vec::new(),
             lost: Vec::new(),
             votes: false,
+            relies_on_voters: false,
             founding: params.initial_voters.values().flatten().any(|node| *node == params.node),
             met: false,
             contact_due: Mono::ZERO,
@@ -406,6 +409,12 @@ impl Overlay {
         self.votes = votes;
     }
 
+    pub(super) fn set_relies_on_voters(&mut self, relies: bool) {
+        if std::mem::replace(&mut self.relies_on_voters, relies) != relies {
+            self.due = Mono::ZERO;
+        }
+    }
+
     /// Our store belongs to a cluster.
     pub(super) fn on_joined(&mut self) {
         self.founding = false;
@@ -455,6 +464,7 @@ impl Overlay {
             self.settle_due = now + SETTLE;
         }
         self.shed(cx, settled);
+        self.release_bootstrap_links(cx);
         self.swap(cx);
     }
 

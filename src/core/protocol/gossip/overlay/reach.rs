@@ -41,6 +41,7 @@ impl Overlay {
         let least = self.params.gossip.redial_min;
         let most = self.params.gossip.redial_max;
         let member_of = |contact: &Contact| contact.node.as_ref().and_then(|node| self.members.get(node));
+        let has_remote_link = self.links.iter().any(|(_, n)| n.foreign);
         let wanted = |addr: &Addr, contact: &Contact| {
             let is_missing = |known: &Candidate| matches!(known.membership, Membership::Dead | Membership::Nowhere);
             match member_of(contact) {
@@ -52,6 +53,9 @@ impl Overlay {
                         |region: &RegionId| *region != self.params.region && !self.may_be_hub(region, Some(addr));
                     self.lacks_uplink() && !contact.region.as_ref().is_some_and(is_other_site)
                 }
+                Some(known) if known.foreign && self.relies_on_voters => self.links.is_empty(),
+                // Behind NAT these addresses are the only way to the other regions, once the voters that had links are gone.
+                Some(known) if known.foreign && !self.founding && !has_remote_link => true,
                 known => self.links.is_empty() || known.is_none_or(is_missing),
             }
         };
