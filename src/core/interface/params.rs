@@ -129,6 +129,8 @@ pub struct UplinkParams {
     pub follows_readings: bool,
     /// True if the region is to keep one link to a hub, and to send in batches (M1).
     pub metered: bool,
+    /// True if the region is to have such a link, but to send at once (M8).
+    pub filtered: bool,
 }
 
 impl Default for UplinkParams {
@@ -139,6 +141,7 @@ impl Default for UplinkParams {
             idle_factor: 6,
             follows_readings: false,
             metered: false,
+            filtered: false,
         }
     }
 }

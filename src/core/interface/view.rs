@@ -201,6 +201,9 @@ pub struct RegionView {
     /// True if it is metered, and so has no vote at the top.
     #[doc(hidden)]
     pub metered: bool,
+    /// True if a voter of it is configured with a filtered uplink. The filter is in use if it is also `metered`.
+    #[doc(hidden)]
+    pub filtered: bool,
     /// The region's gateway that has the link to the hub, and its report. A metered gateway knows this only for its own
     /// region.
     #[doc(hidden)]
@@ -290,6 +293,9 @@ pub struct MemberView {
     /// Whether its settings ask for a metered uplink.
     #[doc(hidden)]
     pub wants_metered: bool,
+    /// True if its uplink is configured as filtered.
+    #[doc(hidden)]
+    pub wants_filtered: bool,
     /// Its key, if announced.
     pub key: Option<Hash>,
     /// Its liveness state.

@@ -212,7 +212,7 @@ impl Node {
         }
         for node in nodes {
             let info = self.replication.info_of(node);
-            is_metered &= info.as_ref().is_some_and(|info| info.metered.is_some());
+            is_metered &= info.as_ref().is_some_and(|info| info.metered.is_some() && !info.filtered);
             match info {
                 Some(info) if info.region == region => voters.insert(Voter { node: node.clone(), store: info.store }),
                 _ => {

@@ -67,7 +67,7 @@ impl RegionReports {
         let is_gone =
             |node: &NodeId| topology.replication.liveness_of(node).is_some_and(|liveness| liveness != Liveness::Alive);
         let leader = sends.then(|| topology.top_claim()).flatten().filter(|leader| !is_gone(&leader.node))?;
-        let delay = if is_metered { BATCH_INTERVAL } else { Duration::ZERO };
+        let delay = if is_metered && topology.params.uplink.metered { BATCH_INTERVAL } else { Duration::ZERO };
         let report = self.outbox.take(now, &topology.me.node, leader, RETRY + 2 * delay)?;
         let next_ms = (topology.params.consensus.checkpoint_interval + delay).as_millis() as u64;
         Some(RegionNews { next_ms, ..report })

@@ -45,7 +45,7 @@ impl Node {
             let hubs = self.topology().hubs();
             self.replication.gossip_mut().want_uplink(cx, is_wanted, regions, hubs);
         }
-        if self.params.uplink.metered
+        if (self.params.uplink.metered || self.params.uplink.filtered)
             && let Some(report) = self.metering.take_due_report(topology!(self), cx.now.mono)
         {
             self.replication.publish(cx, system::channel(system::UPLINK), Value::of(&report));
@@ -85,7 +85,7 @@ impl Node {
         {
             return None;
         }
-        if is_metered {
+        if is_metered || self.replication.is_metered() {
             return topology.own_uplink().and_then(|link| self.sessions.name_on(link)).cloned();
         }
         let can_host = |hub: &NodeId| {
@@ -100,7 +100,7 @@ impl Node {
     #[inline]
     pub(super) fn on_sent_metered(&mut self, now: Mono, link: LinkId, message: &Message) {
         self.metering.count_frame(topology!(self), now, link, message);
-        if let (Message::Uplink(UplinkMessage::UplinkBatch(batch)), true) = (message, self.params.uplink.metered) {
+        if let (Message::Uplink(UplinkMessage::UplinkBatch(batch)), true) = (message, self.replication.is_metered()) {
             let messages = batch.messages(self.params.frame_bytes_max).unwrap_or_default();
             messages.iter().for_each(|message| self.probes.on_sent(now, link, message));
         }

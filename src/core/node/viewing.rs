@@ -124,6 +124,7 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
         observers: None,
         stale: false,
         metered: false,
+        filtered: false,
         uplink: None,
     };
     let Some(hierarchy) = topology.hierarchy else { return vec![own] };
@@ -137,6 +138,8 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
     }
     let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
         let metered = topology.is_region_metered(region);
+        let filtered =
+            listed.iter().any(|voter| topology.replication.info_of(&voter.node).is_some_and(|info| info.filtered));
         let uplink = uplinks.remove(region);
         let voters: Vec<Voter> = announced.voters(region).unwrap_or(listed).iter().cloned().collect();
         let top_voters = match outline {
@@ -146,7 +149,7 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
             None => listed.iter().cloned().collect(),
         };
         if *region == own.id {
-            return RegionView { top_voters, metered, uplink, ..own.clone() };
+            return RegionView { top_voters, metered, filtered, uplink, ..own.clone() };
         }
         let claim = announced.leader(region);
         let referenced = global.and_then(|document| document.header().regions.get(region));
@@ -169,6 +172,7 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
             observers: newest.and_then(|(.., observers)| observers),
             stale: outline.map_or(referenced.is_none_or(|it| it.stale_ms.is_some()), |it| it.stale.contains(region)),
             metered,
+            filtered,
             uplink,
         }
     };
@@ -247,7 +251,8 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
                 addr: info.addr.clone(),
                 api: info.api.clone(),
                 regional: info.regional,
-                wants_metered: info.metered.is_some(),
+                wants_metered: info.metered.is_some() && !info.filtered,
+                wants_filtered: info.filtered,
                 version: info.version.clone(),
                 key: info.key,
                 liveness: if own { Liveness::Alive } else { state },

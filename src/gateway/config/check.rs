@@ -105,6 +105,7 @@ pub(super) fn node(
     raw.consensus.apply(&mut params.consensus);
     raw.hierarchy.apply(&mut params);
     params.uplink.metered = raw.node.uplink == RawUplink::Metered;
+    params.uplink.filtered = raw.node.uplink == RawUplink::Filtered;
     let offset = raw.node.clock_offset.0.as_millis();
     Ok(NodeConfig {
         params,

@@ -110,6 +110,8 @@ settings! {
 pub enum RawUplink {
     Unmetered,
     Metered,
+    #[doc(hidden)]
+    Filtered,
 }
 
 settings! {

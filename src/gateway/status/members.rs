@@ -63,6 +63,7 @@ fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> 
         queries: false,
         regional: false,
         wants_metered: false,
+        wants_filtered: false,
         key: node.roster().keys_of(name).next(),
         liveness: Liveness::Dead,
         voter: voter.is_some(),

@@ -47,6 +47,7 @@ fn info(n: u8) -> system::NodeInfo {
         probes: false,
         signs: false,
         shares_tree: false,
+        filtered: false,
         level: 0,
         confirms: false,
         regional: false,

@@ -14,7 +14,7 @@
 use crate::system::NodeInfo;
 
 /// The protocol level of this version.
-pub(crate) const LEVEL: u32 = 2;
+pub(crate) const LEVEL: u32 = 3;
 
 /// A part of the protocol that some released version lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,8 @@ pub enum Feature {
     HostsAnySite,
     /// Checks the limits of its own sensors, and lists their episodes (W11).
     Episodes,
+    /// Serves uplinks that send at once (M8).
+    FilteredUplinks,
 }
 
 impl NodeInfo {
@@ -52,6 +54,7 @@ impl NodeInfo {
             Feature::Uplinks => (1, self.cross_ms.is_some()),
             Feature::Epochs | Feature::CompressedStore => (1, false),
             Feature::FifthEdition | Feature::RulesByHash | Feature::HostsAnySite | Feature::Episodes => (2, false),
+            Feature::FilteredUplinks => (3, false),
         };
         self.level >= level || is_announced
     }

@@ -89,6 +89,10 @@ pub struct NodeInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub metered: Option<Metering>,
+    /// True if its uplink is configured as filtered. `metered` is `On` while the filter is in use (M8).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub filtered: bool,
     /// Its [`LEVEL`]; 0 for a version that does not say.
     #[serde(default, skip_serializing_if = "is_level_zero")]
     #[doc(hidden)]

@@ -25,6 +25,9 @@ pub struct UplinkSync {
     /// closes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<Rest>,
+    /// True if both ends send at once, and keep the timers of other links between regions (M8).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub prompt: bool,
 }
 
 /// Number and sum of the fingerprints of the entries that both ends are to hold, and what the sender has of the history.

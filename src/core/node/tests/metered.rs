@@ -266,3 +266,64 @@ fn a_region_gives_up_its_vote_when_all_its_gateways_are_metered_and_gets_it_back
         assert!(world.nodes.values().all(|node| node.view(world.now).regions.len() == 2));
     }
 }
+
+/// A hub of three, and sites without a vote. `is_filtered` says which gateways have the setting.
+fn filtered(mut world: World, sites: &[(&str, usize)], is_filtered: fn(&str) -> bool) -> World {
+    let gateways = sites.iter().flat_map(|(site, size)| names(site, *size)).chain(THREE.map(name));
+    let keys = gateways.map(|node| (key_of(node.as_str()), Grant::Gateway(Assignment { node, region: None })));
+    let no_votes = world.roster.setting_note(crate::roster::Setting::SitesVote, false);
+    world.roster =
+        keys.chain([no_votes]).map(|(id, grant)| (id, Line::new(grant, &name("gw-1"), Wall::default()))).collect();
+    world.configure = Box::new(move |params| {
+        params.uplink.filtered = std::mem::take(&mut params.uplink.metered) && is_filtered(params.node.as_str());
+    });
+    in_world(
+        world,
+        sites,
+        &Rule { name: "lost".into(), region: Some("*".into()), when: Some(When::Lost), ..Rule::default() },
+    )
+}
+
+/// Whether a site's gateway gets a new reading of the hub. Its own must be at the hub at once in any case.
+fn gets_readings_of_the_hub(world: &mut World, node: &str) -> bool {
+    let value = world.now.mono.as_micros() as f64;
+    put(world, "gw-1", value, Ack::Memory);
+    put(world, node, value, Ack::Memory);
+    world.pass(Duration::from_millis(100));
+    assert_eq!(held(world, "gw-3", node), Some(value));
+    world.pass(SECONDS(10));
+    held(world, node, "gw-1") == Some(value)
+}
+
+#[test]
+fn a_filtered_site_sends_at_once_gets_no_readings_and_is_missed_soon() {
+    let mut world = filtered(World::empty(), &[("a", 3), ("b", 1)], |_| true);
+    assert_eq!((uplinks(&world, "a").len(), uplinks(&world, "b").len()), (1, 1));
+    for node in ["a1", "a2", "a3", "b1"] {
+        assert!(!gets_readings_of_the_hub(&mut world, node));
+    }
+    assert_eq!(
+        world.nodes["b1"].history.as_ref().unwrap().host(),
+        None,
+        "it has no copy at the hub unless that is set"
+    );
+    assert_eq!(world.told, []);
+    world.nodes.remove("b1");
+    world.run_until(SECONDS(20), |w| w.nodes["gw-3"].liveness_of(&name("b1")) == Some(Liveness::Dead));
+}
+
+#[test]
+fn a_site_is_unfiltered_while_one_of_its_gateways_lacks_the_setting() {
+    let mut world = filtered(World::empty(), &[("a", 3)], |node| node != "a3");
+    assert!(gets_readings_of_the_hub(&mut world, "a1") && gets_readings_of_the_hub(&mut world, "a3"));
+    assert_eq!(world.told, []);
+}
+
+#[test]
+fn a_site_with_a_vote_is_unfiltered() {
+    let mut world = filtered(World::empty(), &[("a", 1)], |_| true);
+    let (token, grant) = world.roster.setting_note(crate::roster::Setting::Votes(&region("a")), true);
+    world.ask("gw-1", Command::Grant { token, grant });
+    world.pass(SECONDS(30));
+    assert!(global(&world).header().metered.is_empty() && gets_readings_of_the_hub(&mut world, "a1"));
+}

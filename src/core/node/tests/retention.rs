@@ -42,6 +42,7 @@ fn introduce(node: &mut Node, other: &str) {
         probes: false,
         signs: false,
         shares_tree: false,
+        filtered: false,
         level: 0,
         confirms: false,
         regional: false,

@@ -664,6 +664,7 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         probes: false,
         signs: false,
         shares_tree: false,
+        filtered: false,
         level: 0,
         confirms: false,
         regional: false,

@@ -46,7 +46,7 @@ impl Gossip {
             return self.decline(cx, peer.link);
         }
         self.overlay.on_uplink(peer.link);
-        self.uplinks.open(peer.link, self.params.region.clone(), true);
+        self.uplinks.open(peer.link, self.params.region.clone(), true, self.params.uplink.filtered);
         self.uplinks.ask(cx, replica, peer.link, true);
         // Offer our `@node` entry now. A hub that does not know that we are metered dials us, and its link may replace
         // this one before the hub has requested our entries.
@@ -57,7 +57,7 @@ impl Gossip {
     /// Closes a link without making the peer suspect this node.
     fn decline(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.uplinks.close(link);
-        cx.send(link, UplinkMessage::UplinkSync(UplinkSync { held: None }));
+        cx.send(link, UplinkMessage::UplinkSync(UplinkSync { held: None, prompt: false }));
         self.overlay.part(cx, link);
     }
 
@@ -66,7 +66,7 @@ impl Gossip {
         let Some(peer) = self.peers.get(&link).filter(|peer| peer.region != self.params.region) else { return };
         let Some(peer_fingerprints) = sync.held else { return self.overlay.part(cx, link) };
         if !self.uplinks.has(link) {
-            self.uplinks.open(link, peer.region.clone(), false);
+            self.uplinks.open(link, peer.region.clone(), false, sync.prompt);
             self.overlay.on_uplink(link);
             self.repair.on_link_down(cx, link);
             self.push.on_link_down(cx.now.mono, link);
@@ -116,6 +116,11 @@ impl Gossip {
     /// True if the link is an uplink.
     pub(crate) fn is_uplink(&self, link: LinkId) -> bool {
         self.uplinks.has(link)
+    }
+
+    /// True if the link is an uplink that collects entries for a while.
+    pub(crate) fn is_batching(&self, link: LinkId) -> bool {
+        self.uplinks.is_batching(link)
     }
 
     /// The uplink of this metered region, if it ends here.

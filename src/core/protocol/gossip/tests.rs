@@ -136,6 +136,7 @@ fn info(region: &str) -> NodeInfo {
         probes: false,
         signs: false,
         shares_tree: false,
+        filtered: false,
         level: 0,
         confirms: false,
         regional: false,

@@ -29,6 +29,8 @@ const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
 const SUSPICION_RESENT_FOR: Duration = Duration::from_secs(60);
 /// Bytes of entries in a batch before it is deflated, roughly, and of the messages that wait.
 const BATCH_BYTES: usize = 256 << 10;
+/// Least time between two batches of a prompt uplink, since each one is deflated.
+const PROMPT_PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of queued messages.
 const MESSAGES_MAX: usize = 256;
 /// Longest filter, in bytes.
@@ -43,6 +45,10 @@ struct Uplink {
     site: RegionId,
     /// True at the site's end.
     is_own: bool,
+    /// True if everything is urgent (M8).
+    is_prompt: bool,
+    /// No batch is sent before this time.
+    paused_until: Mono,
     /// Keys that wait, and whether the hub is to confirm them.
     keys: BTreeMap<Key, bool>,
     messages: Vec<Message>,
@@ -109,6 +115,11 @@ impl Uplinks {
         self.0.contains_key(&link)
     }
 
+    /// True for an uplink that collects entries for a while.
+    pub(super) fn is_batching(&self, link: LinkId) -> bool {
+        self.0.get(&link).is_some_and(|uplink| !uplink.is_prompt)
+    }
+
     /// The link of our own region, if it ends here.
     pub(super) fn own(&self) -> Option<LinkId> {
         self.0.iter().find(|(_, uplink)| uplink.is_own).map(|(link, _)| *link)
@@ -124,10 +135,12 @@ impl Uplinks {
         self.0.values().any(|uplink| uplink.is_own && uplink.is_filled)
     }
 
-    pub(super) fn open(&mut self, link: LinkId, site: RegionId, is_own: bool) {
+    pub(super) fn open(&mut self, link: LinkId, site: RegionId, is_own: bool, is_prompt: bool) {
         let uplink = Uplink {
             site,
             is_own,
+            is_prompt,
+            paused_until: Mono::ZERO,
             keys: BTreeMap::new(),
             messages: Vec::new(),
             bytes: 0,
@@ -152,7 +165,10 @@ impl Uplinks {
         let stored: Vec<u64> = shared(replica, &uplink.site).map(|(fingerprint, _)| fingerprint).collect();
         let salt = cx.rng.bits() >> 12;
         let filter = Filter::of(stored.len(), FILTER_BYTES_MAX, salt, stored.into_iter()).into_bytes();
-        cx.send(link, UplinkMessage::UplinkSync(UplinkSync { held: Some(Rest { filter, salt, both }) }));
+        cx.send(
+            link,
+            UplinkMessage::UplinkSync(UplinkSync { held: Some(Rest { filter, salt, both }), prompt: uplink.is_prompt }),
+        );
     }
 
     /// Sends what the peer's filter lacks.
@@ -238,7 +254,7 @@ impl Uplinks {
                 _ => home == Some(&uplink.site),
             };
             *uplink.keys.entry(key.clone()).or_default() |= confirm && uplink.is_own;
-            if is_urgent {
+            if is_urgent || uplink.is_prompt {
                 uplink.due = Mono::ZERO;
             }
         }
@@ -274,7 +290,7 @@ impl Uplinks {
             // The link is stalled. The hub will request the segments that it lacks.
             uplink.messages.retain(|message| !matches!(message, Message::History(_)));
             uplink.bytes = 0;
-        } else if uplink.bytes > BATCH_BYTES {
+        } else if uplink.bytes > BATCH_BYTES || uplink.is_prompt {
             uplink.due = Mono::ZERO;
         }
     }
@@ -293,13 +309,13 @@ impl Uplinks {
     }
 
     pub(super) fn deadline(&self) -> Mono {
-        self.0.values().filter(|uplink| !uplink.is_sending).map(|uplink| uplink.due).fold(Mono::NEVER, Mono::min)
+        self.0.values().map(Uplink::deadline).fold(Mono::NEVER, Mono::min)
     }
 
     /// Sends the batches that are due.
     pub(super) fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
         let now = cx.now.mono;
-        for (link, uplink) in self.0.iter_mut().filter(|(_, uplink)| !uplink.is_sending && uplink.due <= now) {
+        for (link, uplink) in self.0.iter_mut().filter(|(_, uplink)| uplink.deadline() <= now) {
             let entries = uplink.take_entries(replica);
             let update = (!entries.is_empty()).then(|| GossipMessage::SensorUpdate(SensorUpdate { entries }).into());
             let mut messages: Vec<Message> = update.into_iter().chain(uplink.messages.drain(..)).collect();
@@ -314,12 +330,20 @@ impl Uplinks {
             }
             uplink.bytes = 0;
             uplink.is_sending = true;
-            cx.send_then_notify(*link, UplinkMessage::UplinkBatch(UplinkBatch::of(&messages, is_all && uplink.is_own)));
+            if uplink.is_prompt {
+                uplink.paused_until = now + PROMPT_PAUSE;
+            }
+            let polls = is_all && uplink.is_own && !uplink.is_prompt;
+            cx.send_then_notify(*link, UplinkMessage::UplinkBatch(UplinkBatch::of(&messages, polls)));
         }
     }
 }
 
 impl Uplink {
+    fn deadline(&self) -> Mono {
+        if self.is_sending { Mono::NEVER } else { self.due.max(self.paused_until) }
+    }
+
     /// Takes the newest global entries of the keys that wait, as many as a batch holds.
     fn take_entries(&mut self, replica: &Replica) -> Vec<KeyedEntry> {
         let mut entries = Vec::new();
@@ -360,7 +384,7 @@ mod tests {
             let value = Value::of(&system::Suspicion { of: Hlc::from_bits(of), refused: false });
             replica.insert_own(suspicion.clone(), entry(value, 30));
             let mut uplinks = Uplinks::default();
-            uplinks.open(LinkId(1), RegionId::new("shop").unwrap(), false);
+            uplinks.open(LinkId(1), RegionId::new("shop").unwrap(), false, false);
             uplinks.offer(&replica, &suspicion, false, Some(LinkId(1)), false);
             let uplink = uplinks.0.get(&LinkId(1)).unwrap();
             assert_eq!(uplink.keys.contains_key(&description) && uplink.due == Mono::ZERO, is_outdated);

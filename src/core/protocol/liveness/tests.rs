@@ -47,6 +47,7 @@ impl World {
             probes: false,
             signs: false,
             shares_tree: false,
+            filtered: false,
             level: 0,
             confirms: false,
             regional: false,

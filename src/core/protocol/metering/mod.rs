@@ -12,7 +12,7 @@ use crate::message::Message;
 use crate::metering::traffic::Traffic;
 use crate::state::entry::Key;
 use crate::system;
-use crate::system::UplinkReport;
+use crate::system::{Feature, UplinkReport};
 use crate::time::Mono;
 use crate::topology::Topology;
 use crate::vec_map::VecMap;
@@ -40,7 +40,7 @@ pub(crate) struct Metering {
 }
 
 impl Metering {
-    /// Whether our region is metered now (M1).
+    /// Whether our region has a single uplink now, as a metered or a filtered one (M1, M8).
     pub(crate) fn is_metered(&self, topology: Topology<'_>) -> bool {
         let region = &topology.params.region;
         let top = topology.top();
@@ -51,7 +51,7 @@ impl Metering {
             None => topology.group().is_none() && !topology.params.initial_voters.contains_key(region),
         };
         let is_listed = header.is_some_and(|header| header.metered.contains_key(region));
-        topology.params.uplink.metered && (is_listed || (!self.is_hub_outdated && is_new()))
+        (topology.params.uplink.metered || may_filter(topology)) && (is_listed || (!self.is_hub_outdated && is_new()))
     }
 
     pub(crate) fn on_hub_outdated(&mut self) {
@@ -133,10 +133,20 @@ impl Metering {
     /// Counts a frame that is sent or received, if the link is our uplink.
     #[inline]
     pub(crate) fn count_frame(&mut self, topology: Topology<'_>, now: Mono, link: LinkId, message: &Message) {
-        if topology.params.uplink.metered && topology.own_uplink() == Some(link) {
+        if topology.replication.is_metered() && topology.own_uplink() == Some(link) {
             let mut frame = Vec::new();
             message.encode(&mut frame);
             self.traffic.add(now, frame.len());
         }
     }
+}
+
+/// Whether the region's gateways want a filtered uplink, and the hub can serve one. A gateway that is not known yet counts
+/// as agreeing: otherwise each start would fetch all readings of the fleet.
+fn may_filter(topology: Topology<'_>) -> bool {
+    let replication = topology.replication;
+    let serves = |hub: &NodeId| replication.info_of(hub).is_none_or(|info| info.supports(Feature::FilteredUplinks));
+    topology.params.uplink.filtered
+        && replication.local_members().all(|(node, info)| info.filtered || info.left || *node == topology.me.node)
+        && topology.hubs().iter().all(serves)
 }

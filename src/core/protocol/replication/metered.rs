@@ -32,9 +32,9 @@ impl Replication {
         }
     }
 
-    /// Gives a link the timers of an uplink, if it is one.
+    /// Gives a link the timers of a metered uplink, if it is one.
     pub(super) fn time_uplink(&mut self, link: LinkId) {
-        if self.gossip.is_uplink(link) {
+        if self.gossip.is_batching(link) {
             self.liveness.on_metered(link);
         }
     }

@@ -273,11 +273,12 @@ impl Replication {
             confirms: self.keeps_history,
             regional: self.params.scope == Scope::Region,
             cross_ms: Some((millis(self.params.uplink.keepalive_interval), millis(self.params.uplink.silence_max))),
-            metered: self.params.uplink.metered.then_some(if self.is_metered() {
-                Metering::On
+            metered: if self.is_metered() {
+                Some(Metering::On)
             } else {
-                Metering::Wanted
-            }),
+                self.params.uplink.metered.then_some(Metering::Wanted)
+            },
+            filtered: self.params.uplink.filtered,
             left,
         };
         let channel = system::node_channel();
