@@ -22,7 +22,16 @@ pub async fn is_closed(client: &Client) -> Result<bool, CliError> {
 }
 
 pub fn wanted(may: &str, name: Option<String>) -> WantedToken {
-    WantedToken { may: may.to_owned(), name, region: None, uses: None, valid_ms: None, outpost: false, metered: false }
+    WantedToken {
+        may: may.to_owned(),
+        name,
+        region: None,
+        uses: None,
+        valid_ms: None,
+        outpost: false,
+        metered: false,
+        filtered: false,
+    }
 }
 
 pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, CliError> {

@@ -76,6 +76,7 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
                 // Older gateways do not report this.
                 if let Ok(found) = client.get(&endpoints::DISK, TIMEOUT).await {
                     findings.push(disk(&found));
+                    findings.extend(traffic(&status.regions, found.pushed_bytes, found.uptime_ms));
                     findings.extend(
                         found.history.iter().flat_map(|it| [history(it)].into_iter().chain(copies(&status, it))),
                     );
@@ -153,6 +154,25 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
 fn warning_about(check: &'static str, names: &[String], what: &str, remedy: &str) -> Option<Finding> {
     let what = format!("{what} {}; {remedy}", names.join(", "));
     (!names.is_empty()).then_some(Finding { check, ok: true, warning: true, what })
+}
+
+/// Advises filtered uplinks if the gateway passes many readings on, and several sites get all of them.
+fn traffic(regions: &[RegionStatus], pushed_bytes: u64, uptime_ms: u64) -> Option<Finding> {
+    const SITES_MIN: usize = 3;
+    const BYTES_A_DAY_MAX: u64 = 300_000_000;
+    let sites: Vec<&str> =
+        regions.iter().filter(|it| it.non_voting && it.uplink.is_none() && !it.closed).map(|it| &*it.id).collect();
+    // The first seconds are no sample: trees are being learned.
+    let bytes_a_day = pushed_bytes / (uptime_ms / 1000).max(60) * 86_400;
+    (sites.len() >= SITES_MIN && bytes_a_day > BYTES_A_DAY_MAX).then(|| {
+        let what = format!(
+            "this gateway sends {} of readings a day, and each of {} gets those of all sites; to end that, set \
+             node.uplink = \"filtered\" on their gateways",
+            size(bytes_a_day),
+            first_few(sites, LISTED_MAX)
+        );
+        Finding { check: "traffic", ok: true, warning: true, what }
+    })
 }
 
 /// Warns of each gateway whose history is on its own disk only. `history` is that of the gateway that was asked.
@@ -280,6 +300,18 @@ fn home(cx: &Context) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_filter_is_advised_only_for_much_traffic_to_several_unfiltered_sites() {
+        let site = r#"{"id":"shop","leader":null,"term":1,"checkpoint":null,"alive":1,"voters":1,"non_voting":true}"#;
+        let site: RegionStatus = serde_json::from_str(site).unwrap();
+        let filtered = RegionStatus { uplink: Some(Default::default()), ..site.clone() };
+        let is_advised = |site: &RegionStatus, count, mb: u64| {
+            traffic(&vec![site.clone(); count], mb * 1_000_000, 24 * HOUR_MS).is_some()
+        };
+        assert!(is_advised(&site, 12, 3000));
+        assert!(!is_advised(&site, 12, 100) && !is_advised(&site, 1, 3000) && !is_advised(&filtered, 12, 3000));
+    }
 
     #[test]
     fn a_sensor_that_contradicts_the_others_is_reported() {

@@ -70,6 +70,9 @@ pub struct GatewayArgs {
     /// For a site whose uplink is paid by the byte: it keeps one link to the hub, and sends readings within a minute
     #[arg(long, requires = "region")]
     metered: bool,
+    /// For a site that does not need the readings of other regions: it sends its own at once, and queries fetch the rest
+    #[arg(long, requires = "region", conflicts_with = "metered")]
+    filtered: bool,
     /// Lifetime [default: 1h]
     #[arg(long = "for", value_name = "DURATION")]
     valid: Option<Span>,
@@ -164,6 +167,7 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
         valid_ms: args.valid.map(|valid| valid.0.as_millis() as u64),
         outpost: args.outpost,
         metered: args.metered,
+        filtered: args.filtered,
     };
     if let Some(path) = &args.file {
         // An unwritable file must not leave a valid token behind.

@@ -133,6 +133,47 @@ pub struct UplinkParams {
     pub filtered: bool,
 }
 
+/// What a region's link to other regions carries, and when.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[doc(hidden)]
+pub enum UplinkKind {
+    Unmetered,
+    Metered,
+    Filtered,
+}
+
+impl UplinkKind {
+    /// The value of the setting `node.uplink`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Unmetered => "unmetered",
+            Self::Metered => "metered",
+            Self::Filtered => "filtered",
+        }
+    }
+}
+
+impl Params {
+    /// The uplink of this gateway after it has joined `region` again, with a token for the kind `of_token`.
+    #[doc(hidden)]
+    pub fn uplink_after_rejoin(&self, region: &RegionId, of_token: UplinkKind) -> UplinkKind {
+        if of_token == UplinkKind::Unmetered && self.region == *region { self.uplink.kind() } else { of_token }
+    }
+}
+
+impl UplinkParams {
+    pub fn kind(&self) -> UplinkKind {
+        if self.metered {
+            UplinkKind::Metered
+        } else if self.filtered {
+            UplinkKind::Filtered
+        } else {
+            UplinkKind::Unmetered
+        }
+    }
+}
+
 impl Default for UplinkParams {
     fn default() -> Self {
         Self {

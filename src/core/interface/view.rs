@@ -210,6 +210,14 @@ pub struct RegionView {
     pub uplink: Option<(NodeId, UplinkReport)>,
 }
 
+impl RegionView {
+    /// True if its uplink is paid by the byte, and not only filtered.
+    #[doc(hidden)]
+    pub fn pays_for_traffic(&self) -> bool {
+        self.metered && !self.filtered
+    }
+}
+
 /// A committed checkpoint in short.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckpointView {

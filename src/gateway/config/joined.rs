@@ -11,6 +11,7 @@ use crate::config::error::{ConfigError, typed};
 use crate::config::overrides::Overrides;
 use crate::config::raw::{RawCluster, RawIdentity, RawNode};
 use crate::config::text;
+use sensorctl_core::params::UplinkKind;
 use sensorctl_core::roster::Welcome;
 use sensorctl_runtime::access::seed;
 
@@ -79,12 +80,12 @@ pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path)
 
 /// Persists the settings that a gateway received on joining.
 pub fn write(dir: &Path, welcome: &Welcome) -> io::Result<()> {
-    write_with(dir, welcome, false)
+    write_with(dir, welcome, UplinkKind::Unmetered)
 }
 
-/// Like `write`, and also records whether the gateway's token marks its uplink as `metered`.
+/// Like `write`, and also records the `uplink` that the gateway's token names.
 #[doc(hidden)]
-pub fn write_with(dir: &Path, welcome: &Welcome, metered: bool) -> io::Result<()> {
+pub fn write_with(dir: &Path, welcome: &Welcome, uplink: UplinkKind) -> io::Result<()> {
     let voters = welcome.voters.iter();
     let voters = voters.map(|(region, nodes)| (region.to_string(), nodes.iter().map(ToString::to_string).collect()));
     let voters: BTreeMap<String, Vec<String>> = voters.collect();
@@ -92,7 +93,9 @@ pub fn write_with(dir: &Path, welcome: &Welcome, metered: bool) -> io::Result<()
         ("id".to_owned(), Value::from(welcome.node.to_string())),
         ("region".to_owned(), Value::from(welcome.region.to_string())),
     ]);
-    node.extend(metered.then(|| ("uplink".to_owned(), Value::from("metered"))));
+    if uplink != UplinkKind::Unmetered {
+        node.insert("uplink".to_owned(), uplink.as_str().into());
+    }
     let cluster = RawCluster { name: welcome.cluster.clone(), bootstrap: welcome.peers.clone(), voters };
     let cluster = Value::try_from(cluster).expect("the value serializes to TOML");
     let all = Table::from_iter([("node".to_owned(), node.into()), ("cluster".to_owned(), cluster)]);
@@ -129,7 +132,7 @@ mod tests {
             ("gw-4", "eu", "greenhouse")
         );
         assert_eq!((params.bootstrap.len(), params.initial_voters.len(), params.uplink.metered), (1, 1, false));
-        write_with(&dir.path().join("data"), &welcome(), true).unwrap();
+        write_with(&dir.path().join("data"), &welcome(), UplinkKind::Metered).unwrap();
         assert!(load("").unwrap().params.uplink.metered);
         assert!(!load("[node]\nuplink = \"unmetered\"\n").unwrap().params.uplink.metered);
         let params = load("[node]\nid = \"attic\"\n[cluster]\nbootstrap = [\"gw-9:1\", \"gw-8:1\"]\n").unwrap().params;

@@ -104,15 +104,7 @@ settings! {
     }
 }
 
-/// What the link to other regions costs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum RawUplink {
-    Unmetered,
-    Metered,
-    #[doc(hidden)]
-    Filtered,
-}
+pub use sensorctl_core::params::UplinkKind as RawUplink;
 
 settings! {
     pub struct RawCluster {

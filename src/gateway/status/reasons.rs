@@ -335,6 +335,28 @@ fn not_metered(view: &View, region: &RegionView) -> Option<String> {
     Some(format!("region {} is not metered, although node.uplink of {} says so: {why}", region.id, with[0].node))
 }
 
+/// Why a region gets all readings, although the settings of some of its gateways say that it is filtered (M8).
+fn not_filtered(view: &View, region: &RegionView) -> Option<String> {
+    let id = &region.id;
+    let members = view.members.iter().filter(|it| it.region == *id && it.liveness != Liveness::Left && it.entries > 0);
+    let (with, without): (Vec<&MemberView>, Vec<&MemberView>) = members.partition(|member| member.wants_filtered);
+    if with.is_empty() || region.metered || view.top.is_none() {
+        return None;
+    }
+    let why = if !without.is_empty() {
+        let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
+        format!("set node.uplink = \"filtered\" on {} as well", names.join(", "))
+    } else if !region.top_voters.is_empty() {
+        format!("it has a vote; a site needs none: `sensorctl regions vote {id} off`")
+    } else {
+        "upgrade the gateways of the hub that run an older version".to_owned()
+    };
+    Some(format!(
+        "the traffic of region {id} is unfiltered, although node.uplink of {} asks for the filter: {why}",
+        with[0].node
+    ))
+}
+
 /// How old the newest checkpoint may be, if one is taken this often.
 pub fn stale_after(interval: Duration) -> Duration {
     (interval * 3).min(interval + Duration::from_secs(30)) + Duration::from_secs(2)
@@ -364,6 +386,7 @@ pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
         .then(note)
         .into_iter()
         .chain(fragile_top(view, &node.params().initial_voters))
+        .chain(view.regions.iter().filter_map(|region| not_filtered(view, region)))
         .chain(Reports::of(view).findings().notes)
         .collect()
 }

@@ -18,6 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::entropy;
 use sensorctl_core::id::Hash;
+use sensorctl_core::params::UplinkKind;
 use sensorctl_core::system::Addr;
 
 const PREFIX: &str = "sctl_";
@@ -52,9 +53,9 @@ pub enum Kind {
 pub struct Token {
     /// Whether the token is for a gateway or a client.
     pub kind: Kind,
-    /// True if it is for a gateway with a metered uplink.
+    /// The uplink of the gateway that it is for.
     #[doc(hidden)]
-    pub metered: bool,
+    pub uplink: UplinkKind,
     secret: Secret,
     key: [u8; 16],
     addrs: Vec<Addr>,
@@ -102,7 +103,13 @@ impl Token {
     pub fn new(kind: Kind, key: &Hash, addrs: impl IntoIterator<Item = Addr>) -> Self {
         let short = |addr: &Addr| addr.len() <= usize::from(u8::MAX);
         let addrs = addrs.into_iter().filter(short).take(ADDRS_MAX).collect();
-        Self { kind, metered: false, secret: Secret(entropy::bits().to_le_bytes()), key: half(key), addrs }
+        Self {
+            kind,
+            uplink: UplinkKind::Unmetered,
+            secret: Secret(entropy::bits().to_le_bytes()),
+            key: half(key),
+            addrs,
+        }
     }
 
     /// Its id in the roster: the SHA-256 of its secret.
@@ -126,24 +133,26 @@ impl Token {
     }
 
     fn read(mut bytes: &[u8]) -> Option<Self> {
-        let (kind, metered) = match take(&mut bytes)? {
-            [1] => (Kind::Gateway, false),
-            [2] => (Kind::Client, false),
-            [3] => (Kind::Gateway, true),
+        let (kind, uplink) = match take(&mut bytes)? {
+            [1] => (Kind::Gateway, UplinkKind::Unmetered),
+            [2] => (Kind::Client, UplinkKind::Unmetered),
+            [3] => (Kind::Gateway, UplinkKind::Metered),
+            [4] => (Kind::Gateway, UplinkKind::Filtered),
             _ => return None,
         };
         let secret = take(&mut bytes)?;
         let key = take(&mut bytes)?;
         let [count] = take(&mut bytes)?;
         let addrs = (0..count).map(|_| read_addr(&mut bytes)).collect::<Option<_>>()?;
-        bytes.is_empty().then_some(Self { kind, metered, secret: Secret(secret), key, addrs })
+        bytes.is_empty().then_some(Self { kind, uplink, secret: Secret(secret), key, addrs })
     }
 }
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match self.kind {
-            Kind::Gateway if self.metered => 3,
+            Kind::Gateway if self.uplink == UplinkKind::Metered => 3,
+            Kind::Gateway if self.uplink == UplinkKind::Filtered => 4,
             Kind::Gateway => 1,
             Kind::Client => 2,
         };

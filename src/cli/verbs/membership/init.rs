@@ -17,6 +17,7 @@ use crate::verbs::membership::join::until;
 use crate::verbs::membership::{Gateway, is_new, print_location, staging_dir};
 use crate::verbs::token;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::params::UplinkKind;
 use sensorctl_core::roster::{Assignment, Grant, Line, Welcome};
 use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::clock::Clock;
@@ -73,7 +74,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
             (identity.key(), line),
         ],
     };
-    let node = Gateway { welcome, host, port: args.port, data, metered: false }.install(cx)?;
+    let node = Gateway { welcome, host, port: args.port, data, uplink: UplinkKind::Unmetered }.install(cx)?;
     process::run_node(&node, &[]).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADER_TIMEOUT, |status| status.leader.is_some()).await?;

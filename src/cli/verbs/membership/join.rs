@@ -75,7 +75,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let node = welcome.node.clone();
     let host = args.address.clone().unwrap_or(Host::Ip(ip));
     let region = welcome.region.clone();
-    let own = install(cx, Gateway { welcome, host, port: args.port, data, metered: token.metered }, &args).await?;
+    let own = install(cx, Gateway { welcome, host, port: args.port, data, uplink: token.uplink }, &args).await?;
     process::run_node(&own, &[]).await?;
     let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
     let others = |status: &Status| status.nodes.iter().filter(|other| other.id != *node.as_str()).count();

@@ -24,6 +24,7 @@ use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::Host;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::params::UplinkKind;
 use sensorctl_core::roster::{Roster, Welcome};
 use sensorctl_shell::api::fleet::RosterBackup;
 use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
@@ -44,14 +45,13 @@ struct Gateway {
     port: Option<u16>,
     /// The data directory with its key.
     data: PathBuf,
-    /// True if its uplink is metered.
-    metered: bool,
+    uplink: UplinkKind,
 }
 
 impl Gateway {
     /// Writes the files of a gateway that is new on this machine.
     fn install(self, cx: &Context) -> Result<LocalNode, CliError> {
-        let Self { welcome, host, port, data, metered } = self;
+        let Self { welcome, host, port, data, uplink } = self;
         let name = &welcome.cluster;
         // A second gateway on one machine belongs to the same local cluster.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
@@ -65,7 +65,7 @@ impl Gateway {
             None => cluster_of(&welcome, listen),
         };
         let index = config.nodes.len();
-        config.nodes.push(gateway_of(&welcome, &host, (listen, api), metered));
+        config.nodes.push(gateway_of(&welcome, &host, (listen, api), uplink));
         let text = config.to_toml();
         // Validate the received settings like user input.
         ClusterConfig::parse(&text, "the new configuration")
@@ -112,7 +112,7 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
         voters,
         roster: backup.lines.clone().into_iter().collect(),
     };
-    Gateway { welcome, host, port, data, metered: false }.install(cx).map(drop)
+    Gateway { welcome, host, port, data, uplink: UplinkKind::Unmetered }.install(cx).map(drop)
 }
 
 /// Prints where to configure sensors.
@@ -175,11 +175,13 @@ fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
     }
 }
 
-fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), metered: bool) -> ClusterNode {
+fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), uplink: UplinkKind) -> ClusterNode {
     let reached = host.with_port(listen);
     let listen = host.listen(listen);
     let mut node = Table::from_iter((listen != reached).then(|| ("advertise".to_owned(), Value::from(reached))));
-    node.extend(metered.then(|| ("uplink".to_owned(), Value::from("metered"))));
+    if uplink != UplinkKind::Unmetered {
+        node.insert("uplink".to_owned(), uplink.as_str().into());
+    }
     let settings = Table::from_iter((!node.is_empty()).then(|| ("node".to_owned(), Value::Table(node))));
     ClusterNode {
         id: welcome.node.to_string(),

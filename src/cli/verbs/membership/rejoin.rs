@@ -126,8 +126,9 @@ fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Res
     if params.region != welcome.region {
         changes.push(("node", "region", Value::from(welcome.region.as_str())));
     }
-    if params.uplink.metered != gateway.metered && (gateway.metered || params.region != welcome.region) {
-        changes.push(("node", "uplink", Value::from(if gateway.metered { "metered" } else { "unmetered" })));
+    let uplink = params.uplink_after_rejoin(&welcome.region, gateway.uplink);
+    if uplink != params.uplink.kind() {
+        changes.push(("node", "uplink", Value::from(uplink.as_str())));
     }
     let mut peers: Vec<&str> = params.bootstrap.iter().map(|addr| &**addr).collect();
     if let Some(issuer) = welcome.peers.first()

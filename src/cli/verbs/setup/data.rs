@@ -17,7 +17,7 @@ use crate::verbs::membership::rejoin;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::params::Params;
+use sensorctl_core::params::{Params, UplinkKind};
 use sensorctl_core::roster::{Assignment, Grant, Line, NotAdmitted, Welcome};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
@@ -93,7 +93,7 @@ impl DataDir {
                     (identity.key(), line),
                 ],
             };
-            persist_membership(&self.path, welcome, false).map_err(|error| failed(&self.path, &error))
+            persist_membership(&self.path, welcome, UplinkKind::Unmetered).map_err(|error| failed(&self.path, &error))
         })
     }
 
@@ -110,7 +110,7 @@ impl DataDir {
         let (welcome, _, from) = joined.map_err(|error| admission_error(&error))?;
         self.write(|| lost::on_joined(&staging_dir, &welcome).map_err(|error| failed(&staging_dir, &error)))?;
         self.write(|| {
-            persist_membership(&staging_dir, welcome, token.metered).map_err(|error| failed(&staging_dir, &error))
+            persist_membership(&staging_dir, welcome, token.uplink).map_err(|error| failed(&staging_dir, &error))
         })?;
         Ok(from.ip())
     }
@@ -122,13 +122,13 @@ impl DataDir {
         let answer = rejoin::ask(token, params, &open(&staging_dir)?, &open(&self.path)?)
             .await
             .map_err(|error| admission_error(&error))?;
-        let metered = token.metered || (params.uplink.metered && params.region == answer.welcome.region);
+        let uplink = params.uplink_after_rejoin(&answer.welcome.region, token.uplink);
         self.write(|| {
             if answer.keeps_key {
                 fs::copy(self.path.join(KEY), staging_dir.join(KEY))?;
             }
             write_json(&staging_dir.join(READMISSION), &answer.welcome)?;
-            joined::write_with(&staging_dir, &answer.welcome, metered).map_err(|error| failed(&staging_dir, &error))
+            joined::write_with(&staging_dir, &answer.welcome, uplink).map_err(|error| failed(&staging_dir, &error))
         })?;
         Ok(answer.ip)
     }
@@ -188,10 +188,10 @@ impl DataDir {
 }
 
 /// Persists a gateway's cluster membership. It takes effect with the last file.
-fn persist_membership(dir: &Path, mut welcome: Welcome, metered: bool) -> io::Result<()> {
+fn persist_membership(dir: &Path, mut welcome: Welcome, uplink: UplinkKind) -> io::Result<()> {
     let roster = std::mem::take(&mut welcome.roster);
     seed::write(dir, &roster.into_iter().collect())?;
-    joined::write_with(dir, &welcome, metered)
+    joined::write_with(dir, &welcome, uplink)
 }
 
 /// Moves the key of a gateway that joins again, so that [`switch_cluster`] archives nothing.

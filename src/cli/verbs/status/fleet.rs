@@ -43,7 +43,8 @@ pub(super) fn regions(status: &Status) -> String {
 
 /// The daily traffic of a metered uplink, if known.
 pub(super) fn traffic(uplink: &UplinkStatus) -> String {
-    uplink.bytes_per_day.map_or_else(|| "metered".to_owned(), |bytes| format!("{:.1} MB a day", bytes as f64 / 1e6))
+    let kind = if uplink.filtered { "filtered" } else { "metered" };
+    uplink.bytes_per_day.map_or_else(|| kind.to_owned(), |bytes| format!("{:.1} MB a day", bytes as f64 / 1e6))
 }
 
 const OK: &str = "ok";

@@ -100,7 +100,9 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
     let mut status = client.get(call, TIMEOUT).await?;
     // No requests are sent over a metered link.
     let home = status.home();
-    let is_metered = |id: &String| status.regions.iter().any(|region| region.id == *id && region.uplink.is_some());
+    let is_metered = |id: &String| {
+        status.regions.iter().any(|region| region.id == *id && region.uplink.as_ref().is_some_and(|it| !it.filtered))
+    };
     let is_asked = |node: &NodeStatus| {
         let is_free = Some(&node.region) == home || !home.into_iter().chain([&node.region]).any(is_metered);
         node.id != status.answered_by && node.is_alive() && is_free

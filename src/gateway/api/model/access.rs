@@ -63,6 +63,9 @@ pub struct WantedToken {
     /// With `join` and a `region`, whether the gateway's uplink is metered.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub metered: bool,
+    /// With `join` and a `region`, whether the gateway's uplink is filtered. `metered` takes precedence.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub filtered: bool,
 }
 
 /// The response to `POST /v1/tokens`.

@@ -62,6 +62,9 @@ pub struct DiskUse {
     pub uptime_ms: u64,
     /// Bytes that the process has written to disk since its start, if the kernel counts them.
     pub written_bytes: Option<u64>,
+    /// Bytes of `SENSOR_UPDATE` that it has written to its links since its start.
+    #[serde(default)]
+    pub pushed_bytes: u64,
     /// Free bytes on the data directory's disk; absent for an in-memory store.
     pub free_bytes: Option<u64>,
     /// Projected size of its ledger documents at the current rate, once old ones are pruned.

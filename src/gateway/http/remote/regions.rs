@@ -76,7 +76,7 @@ impl Region {
         } else {
             None
         };
-        let has_copy = api.keyring.roster().has_copy_at_hub(&region.id, region.metered);
+        let has_copy = api.keyring.roster().has_copy_at_hub(&region.id, region.pays_for_traffic());
         let hosted = only.filter(|_| has_copy).map(|member| member.node.clone());
         in_region.retain(|member| member.node != params.node);
         in_region

@@ -50,6 +50,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
         node: params.node.to_string(),
         uptime_ms: api.node.clock().now().mono.since(Mono::ZERO).as_millis() as u64,
         written_bytes: written_bytes(),
+        pushed_bytes: api.node.metrics().frames("out", "SENSOR_UPDATE").1,
         free_bytes: storage.free_bytes(),
         ledger_bytes,
         ledger_bytes_a_year,

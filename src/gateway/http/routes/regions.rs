@@ -37,7 +37,7 @@ pub(super) async fn set(
     if (votes == Some(false) || closed == Some(true)) && !has_other_voter {
         return refused("is the only one that votes, and a cluster needs one");
     }
-    if votes == Some(true) && region.is_some_and(|region| region.metered) {
+    if votes == Some(true) && region.is_some_and(|region| region.pays_for_traffic()) {
         return refused("is metered, and such a region has no vote");
     }
     if votes == Some(true) && closed.unwrap_or_else(|| roster.is_region_closed(&id)) {

@@ -216,9 +216,12 @@ fn region_status(view: &View, roster: &Roster, region: &RegionView, scope: Scope
         lag_ms: None,
         non_voting: view.top.is_some() && region.top_voters.is_empty(),
         closed: roster.is_region_closed(&region.id),
-        copy_at_hub: roster.has_copy_at_hub(&region.id, region.metered)
-            && (region.metered || !in_region().any(|member| member.regional)),
-        uplink: region.metered.then(|| region.uplink.as_ref().map(uplink_status).unwrap_or_default()),
+        copy_at_hub: roster.has_copy_at_hub(&region.id, region.pays_for_traffic())
+            && (region.pays_for_traffic() || !in_region().any(|member| member.regional)),
+        uplink: region.metered.then(|| UplinkStatus {
+            filtered: region.filtered,
+            ..region.uplink.as_ref().map(uplink_status).unwrap_or_default()
+        }),
     }
 }
 
@@ -228,6 +231,7 @@ fn uplink_status((gateway, report): &(NodeId, UplinkReport)) -> UplinkStatus {
     UplinkStatus {
         gateway: Some(gateway.to_string()),
         hub: report.hub.as_ref().map(|(hub, _)| hub.to_string()),
+        filtered: false,
         bytes_per_day: rate,
         counted_ms: rate.map(|_| report.seconds.saturating_mul(1000)),
     }

@@ -18,6 +18,7 @@ use crate::http::state::Api;
 use crate::membership::new_regions::is_removed;
 use sensorctl_core::event::{Command, RefusedCommand};
 use sensorctl_core::id::{Hash, NodeId};
+use sensorctl_core::params::UplinkKind;
 use sensorctl_core::roster::{Action, Grant, Line, Role, Roster, Setting};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Kind, Token};
@@ -56,8 +57,10 @@ pub(super) async fn make(
             if valid > VALID_MS_MAX {
                 return Err(Failure::bad_request("a token for gateways is valid for a year at most"));
             }
-            if wanted.metered && wanted.region.is_none() {
-                return Err(Failure::bad_request("a metered uplink applies to a whole region: name one with `region`"));
+            if (wanted.metered || wanted.filtered) && wanted.region.is_none() {
+                return Err(Failure::bad_request(
+                    "a filtered or metered uplink applies to a whole region: name one with `region`",
+                ));
             }
             let until = now + Duration::from_millis(valid);
             let grant = Grant::Newcomers {
@@ -69,7 +72,7 @@ pub(super) async fn make(
                 outpost: wanted.outpost,
             };
             let mut token = Token::new(Kind::Gateway, &key, [params.addr.clone()]);
-            token.metered = check_region(&api, &wanted).await?;
+            token.uplink = check_region(&api, &wanted).await?;
             (token, grant, Some(until))
         }
         Some(role) => {
@@ -103,12 +106,13 @@ pub(super) async fn make(
     }))
 }
 
-/// Refuses a token for a removed region. Returns true if the new gateway is metered, as a replacement at a metered site is.
-async fn check_region(api: &Api, wanted: &WantedToken) -> Result<bool, Failure> {
+/// Refuses a token for a removed region. Returns the new gateway's uplink: a replacement at a metered site is metered,
+/// and any gateway of a filtered site is filtered.
+async fn check_region(api: &Api, wanted: &WantedToken) -> Result<UplinkKind, Failure> {
     let name = wanted.name.as_deref().map(parse).transpose()?;
     let former = name.and_then(|name| api.keyring.roster().last_region_of(&name).cloned());
     let Some(region) = wanted.region.as_deref().map(parse_region).transpose()?.or(former.clone()) else {
-        return Ok(false);
+        return Ok(UplinkKind::Unmetered);
     };
     let id = region.clone();
     if api.node.inspect(move |node, _| is_removed(node, &id)).await? {
@@ -121,10 +125,15 @@ async fn check_region(api: &Api, wanted: &WantedToken) -> Result<bool, Failure> 
     }
     if wanted.metered {
         regions::write(api, Setting::Metered(&region), true).await?;
-        return Ok(true);
+        return Ok(UplinkKind::Metered);
     }
-    let reported = view.regions.iter().find(|known| known.id == region).map(|known| known.metered);
-    Ok(former.is_some() && reported.or_else(|| api.keyring.roster().setting(Setting::Metered(&region))) == Some(true))
+    let known = view.regions.iter().find(|known| known.id == region);
+    if wanted.filtered || known.is_some_and(|known| known.filtered) {
+        return Ok(UplinkKind::Filtered);
+    }
+    let is_metered =
+        known.map(|known| known.metered).or_else(|| api.keyring.roster().setting(Setting::Metered(&region)));
+    Ok(if former.is_some() && is_metered == Some(true) { UplinkKind::Metered } else { UplinkKind::Unmetered })
 }
 
 /// Lists the valid tokens.

@@ -27,7 +27,8 @@ const CAUTIOUS_FOR: Duration = Duration::from_secs(10);
 /// Other nodes send when their parent does. If it sends nothing, they wait for this long.
 const PAUSE: Duration = Duration::from_millis(60);
 /// Links to other regions collect entries for this long. They only stand in for the backbone, which does not wait.
-static XP: std::sync::LazyLock<u64> = std::sync::LazyLock::new(|| std::env::var("XP").map_or(0, |v| v.parse().unwrap()));
+static XP: std::sync::LazyLock<u64> =
+    std::sync::LazyLock::new(|| std::env::var("XP").map_or(0, |v| v.parse().unwrap()));
 /// How long the tree is used after the root's announcement.
 const USED_FOR: Duration = Duration::from_secs(10);
 /// Entries are remembered for this long, which is more than it takes to give up a silent neighbour by default.
@@ -161,7 +162,9 @@ impl Push {
 
     /// Sets the next hops towards the roots of other regions.
     pub(crate) fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
-        if std::env::var("XB").is_ok() { self.shared.backbone = next_hops; }
+        if std::env::var("XB").is_ok() {
+            self.shared.backbone = next_hops;
+        }
     }
 
     /// True if new entries are put on the shared tree.

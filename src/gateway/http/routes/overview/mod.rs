@@ -234,7 +234,7 @@ fn region_row(view: &View, region: &RegionView, is_past: bool) -> RegionRow {
         voters: region.voters.len() as u64,
         voters_alive: voters_alive(view, region),
         state: region_state(view, region).to_owned(),
-        metered: region.metered,
+        metered: region.pays_for_traffic(),
     }
 }
 
