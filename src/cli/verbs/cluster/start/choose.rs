@@ -25,6 +25,9 @@ pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterCon
     if let Some(name) = &args.name {
         config.name.clone_from(name);
     }
+    if args.config.is_none() && args.regions > Some(1) {
+        show_global_checkpoints(cx, &mut config);
+    }
     match values::cluster_name(&config.name) {
         Ok(_) => Ok(config),
         Err(why) => Err(CliError::usage(format!("{:?} is not a valid name for a cluster", config.name)).hint(why)),
@@ -47,6 +50,15 @@ pub(super) fn make_current(cx: &Context, cluster: &LocalCluster, is_demo: bool) 
         ));
     }
     cx.home.make_current(name)
+}
+
+/// Makes global checkpoints frequent enough to be watched. A cluster that was made without this setting stays without it.
+fn show_global_checkpoints(cx: &Context, config: &mut ClusterConfig) {
+    let known = cx.home.cluster(&config.name).and_then(|known| files::config_of(&known));
+    if known.ok().is_none_or(|known| known.defaults.contains_key("hierarchy")) {
+        let interval = toml::Table::from_iter([("checkpoint_interval".to_owned(), "10s".into())]);
+        config.defaults.entry("hierarchy").or_insert(interval.into());
+    }
 }
 
 fn shape(nodes: Option<u16>, regions: Option<u16>) -> ClusterConfig {
