@@ -82,6 +82,10 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     if view.cluster.is_none() {
         return vec![format!("{}: {}", params.node, not_joined(node, view))];
     }
+    if view.group.checkpoint.is_none() && node.storage().loss().is_some() {
+        // It knows only the cluster's first document, so advice about voters and regions would be wrong.
+        return vec![format!("{} has not received the checkpoints of region {}", params.node, params.region)];
+    }
     let is_alone = view.members.iter().all(|other| other.node == params.node || other.liveness != Liveness::Alive);
     if is_alone && let Some(why) = view.refused.as_ref() {
         // All other symptoms follow from this refusal.
