@@ -27,7 +27,7 @@ use crate::verbs::fuse::subject::{Subject, is_automatic, is_single, replace_reje
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{ContributionRow, EstimateRow, Estimates};
-use sensorctl_shell::text::and_more;
+use sensorctl_shell::text::{and_more, first_few};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -91,6 +91,10 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         explained(&estimates)?
     } else {
         print(cx, &args, &estimates)?
+    }
+    if !estimates.unreachable.is_empty() && cx.format != Format::Json {
+        let gateways = first_few(&estimates.unreachable, LISTED_MAX);
+        output::print_note(&format!("sensors of offline gateways are missing, or have old values: {gateways}"));
     }
     if !estimates.silent.is_empty() {
         let regions = estimates.silent.join(", ");
@@ -287,6 +291,9 @@ pub fn notes(row: &EstimateRow) -> String {
         }
         None if row.reference => notes.push("references only".to_owned()),
         _ => {}
+    }
+    if !row.unreachable.is_empty() {
+        notes.push(format!("offline: {}", first_few(&row.unreachable, LISTED_MAX)));
     }
     if !row.rejected.is_empty() || row.unnamed > 0 {
         let listed = row.rejected.iter().take(LISTED_MAX);
