@@ -30,6 +30,7 @@ mod lost_stores;
 mod pages;
 mod readme;
 #[cfg(feature = "lab")]
+mod records;
 mod reference;
 mod regions;
 mod reload;

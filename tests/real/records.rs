@@ -63,13 +63,15 @@ fn all_views_of_random_series_have_their_extremes_and_gaps() {
         }
 
         let path = format!("/v1/fuse/history?quantity={channel}&since={}&until={}&every=6h", PERIOD[1], PERIOD[3]);
-        let page: Value = serde_json::from_str(&ask(&c.apis[0], "GET", &path, &[("Host", "localhost")], "").unwrap().1).unwrap();
+        let page: Value =
+            serde_json::from_str(&ask(&c.apis[0], "GET", &path, &[("Host", "localhost")], "").unwrap().1).unwrap();
         assert_eq!(of_rows(&page["estimates"], ["sensors_min", "sensors_max"]), expected, "seed {seed}: the page");
 
         let rule = write(&c, &format!("[[alarm]]\nname = 'out'\nsensor = '{channel}'\nabove = 8.0\nbelow = 2.0\n"));
         let tried = c.json(&during(&["alarms", "try", &rule]));
         let (beyond, unknown): (Vec<_>, Vec<_>) = list(&tried["rang"]).iter().partition(|it| it["worst"].is_f64());
-        let found = beyond.iter().map(|it| (seconds(&it["start"]), seconds(&it["until"]), it["worst"].as_f64().unwrap()));
+        let found =
+            beyond.iter().map(|it| (seconds(&it["start"]), seconds(&it["until"]), it["worst"].as_f64().unwrap()));
         let peaks = readings.iter().filter(|(_, value)| !(2.0..=8.0).contains(value));
         assert_eq!(Vec::from_iter(found), Vec::from_iter(peaks.map(|(time, value)| (*time, time + STEP, *value))));
         assert_eq!(Vec::from_iter(unknown.iter().map(|it| seconds(&it["until"]))), [gap.end], "seed {seed}");
@@ -109,7 +111,8 @@ fn an_imported_export_has_the_same_summaries_and_notes_name_only_what_applies() 
 
     c.ok(&["history", "rename", "a/flow", "a/water"]);
     c.ok(&["history", "strike", "a/visits", "--since", PERIOD[1], "--until", "2024-01-01T01:00Z"]);
-    let struck = |more: &[&str]| c.ok(&during(&[&["get", "a/*", "-o", "csv"], more].concat())).matches("struck").count();
+    let struck =
+        |more: &[&str]| c.ok(&during(&[&["get", "a/*", "-o", "csv"], more].concat())).matches("struck").count();
     assert_eq!((struck(&[]), struck(&["--struck"])), (4, 964));
 }
 

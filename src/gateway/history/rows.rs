@@ -96,11 +96,11 @@ pub(super) fn span_row(
     source: &Source,
     region: &str,
     summarizer: &Summarizer,
+    spacing: &Spacing,
     span: Range<Wall>,
     until: Wall,
     pruned_ms: u64,
 ) -> PageRow {
-    let spacing = Spacing::default();
     let end = span.end.min(until);
     let row = summarizer.row(Some(end));
     let length_ms = end.millis_after(row.from).unsigned_abs().max(1);

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use super::{DAY, HOUR, HistoryRequest, MINUTE, PART_RECORDS, Part, Reader, Rows, later, unit_of};
 use crate::history::rows::span_row;
+use crate::history::spacing::Spacing;
 use crate::spans::Spans;
 use sensorctl_core::fusion::kind::Kind as Quantity;
 use sensorctl_core::id::{Channel, NodeId};
@@ -69,11 +70,24 @@ struct Page<'a> {
 /// How far a channel is summarized.
 struct Progress {
     summarizer: Summarizer,
+    spacing: Spacing,
     is_open: bool,
     /// Whether it has had samples in the page.
     is_seen: bool,
     /// The length of the longest rollup in the span that stands for pruned samples.
     pruned_ms: u64,
+}
+
+impl Progress {
+    fn add(&mut self, row: &Row) {
+        self.summarizer.add(row);
+        self.spacing.add(row, self.summarizer.profile());
+    }
+
+    fn restart(&mut self, from: Wall) {
+        self.summarizer.restart(from);
+        self.spacing.restart(from);
+    }
 }
 
 /// The page has no room for the current span.
@@ -150,15 +164,19 @@ impl Page<'_> {
     fn open_held(&mut self) {
         let wanted = self.reader.wanted;
         for millis in LOOKBACK {
-            let found: BTreeSet<Source> =
-                self.all.iter().filter(|(_, it)| it.summarizer.has_value()).map(|(source, _)| source.clone()).collect();
+            let found: BTreeSet<Source> = self
+                .all
+                .iter()
+                .filter(|(_, it)| it.summarizer.has_value() && it.spacing.is_settled())
+                .map(|(source, _)| source.clone())
+                .collect();
             let is_lacking = |node: &NodeId, channel: &Channel| {
                 wanted(node, channel) && !found.contains(&(node.clone(), channel.clone()))
             };
             self.look_back(&is_lacking, millis);
         }
         for (source, progress) in &mut self.all {
-            progress.summarizer.restart(self.request.since);
+            progress.restart(self.request.since);
             progress.is_open = holds(&progress.summarizer, self.request, self.spans);
             if progress.is_open {
                 self.open.push(source.clone());
@@ -178,8 +196,8 @@ impl Page<'_> {
             let part;
             (part, at) = reader.coarsest(kind, from, since, (PART_RECORDS / channels) as u64);
             for (source, rows) in part.into_rows() {
-                let summarizer = &mut self.progress(&mut found, source, &rows).summarizer;
-                rows.iter().for_each(|row| summarizer.add(row));
+                let progress = self.progress(&mut found, source, &rows);
+                rows.iter().for_each(|row| progress.add(row));
             }
             channels = found.len().max(channels / 8).max(1);
         }
@@ -191,6 +209,7 @@ impl Page<'_> {
         let profile = self.reader.store.profile(&source, unit_of(rows));
         let new = || Progress {
             summarizer: Summarizer::new(profile, Wall::default()),
+            spacing: Spacing::default(),
             is_open: false,
             is_seen: false,
             pruned_ms: 0,
@@ -219,10 +238,10 @@ impl Page<'_> {
             let progress = self.all.get_mut(source).expect("all channels of the part are prepared");
             if !progress.is_open {
                 progress.is_open = true;
-                progress.summarizer.restart(self.span.start.max(self.request.since));
+                progress.restart(self.span.start.max(self.request.since));
                 self.open.push(source.clone());
             }
-            progress.summarizer.add(row);
+            progress.add(row);
             progress.pruned_ms = progress.pruned_ms.max(pruned_ms.get(source).copied().unwrap_or(0));
         }
         Ok(table.len())
@@ -283,9 +302,17 @@ impl Page<'_> {
             }
             let pruned_ms = std::mem::take(&mut progress.pruned_ms);
             let region = (self.region)(&source.0);
-            let row = span_row(source, &region, &progress.summarizer, start..end, self.request.until, pruned_ms);
+            let row = span_row(
+                source,
+                &region,
+                &progress.summarizer,
+                &progress.spacing,
+                start..end,
+                self.request.until,
+                pruned_ms,
+            );
             self.rows.push(row);
-            progress.summarizer.restart(end);
+            progress.restart(end);
             progress.is_open = holds(&progress.summarizer, self.request, self.spans);
             progress.is_open
         });
