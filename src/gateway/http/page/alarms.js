@@ -50,9 +50,10 @@ export function ring(alarm, overview) {
 
 function what(alarm) {
   const value = alarm.value == null ? '' : `${number(alarm.value, alarm.sigma)}${sure(alarm)}${unit(alarm)}`;
-  const beyond = `${value}, limit ${alarm.limit}${alarm.detail ? ` (${alarm.detail})` : ''}.`;
-  const told = { above: beyond, below: beyond, silent: 'The sensor is offline.',
-    disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': 'There is no reliable value.', overflow: `${alarm.value} more are not listed.`,
+  const detail = alarm.detail ? ` (${alarm.detail})` : '';
+  const beyond = `${value}, limit ${alarm.limit}${detail}.`;
+  const told = { above: beyond, below: beyond, silent: `The sensor is offline${detail}.`,
+    disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': `There is no reliable value${detail}.`, overflow: `${alarm.value} more are not listed.`,
     unhealthy: `The gateway reports: ${alarm.detail}.` };
   return told[alarm.cause] ?? 'It is over by now.';
 }
