@@ -117,9 +117,9 @@ pub enum Command {
     Close { closed: Closed },
     /// Acknowledge the alarm with this number (leader only).
     SeeAlarm { number: u64 },
-    /// Acknowledge an alarm of a region in which no gateway runs.
+    /// Like `SeeAlarm`, and records who has done so. `lost_region` is another region, in which no gateway runs.
     #[doc(hidden)]
-    SeeAlarmOfLostRegion { region: RegionId, number: u64 },
+    AcknowledgeAlarm { lost_region: Option<RegionId>, number: u64, by: Option<String> },
     /// Agree on this rule set as the successor of the newest one (only the top-level leader, or the leader of a flat
     /// cluster).
     ApplyRules { set: Arc<RuleSet> },

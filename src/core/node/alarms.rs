@@ -131,14 +131,20 @@ impl Node {
     }
 
     /// Acknowledges a firing alarm. The next document records that, and without a leader this gateway's disk does.
-    pub(super) fn on_acknowledge_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
+    pub(super) fn on_acknowledge_alarm(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        number: u64,
+        by: Option<String>,
+    ) {
         if self.are_alarms_unconfirmed() {
-            return self.acknowledge_unconfirmed(cx, request, &self.params.region.clone(), number);
+            return self.acknowledge_unconfirmed(cx, request, &self.params.region.clone(), number, by);
         }
         if index_or_redirect(cx, self.topology(), request).is_none() {
             return;
         }
-        match self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, cx.now.wall)) {
+        match self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, by, cx.now.wall)) {
             Some(true) => {
                 // The site may be switched off before the next tick.
                 self.tick_rules(cx);
@@ -155,9 +161,10 @@ impl Node {
         request: RequestId,
         region: &RegionId,
         number: u64,
+        by: Option<String>,
     ) {
         let is_listed = !self.topology().is_outpost(&self.me.node)
-            && self.with_alerting(cx, |it, cx, inputs| it.acknowledge_unconfirmed(cx.now, inputs, region, number))
+            && self.with_alerting(cx, |it, cx, inputs| it.acknowledge_unconfirmed(cx.now, inputs, region, number, by))
                 == Some(true);
         // A leader that this gateway cannot reach may know the number.
         let write = if is_listed { Ok(self.replication.write_own(cx)) } else { Err(RefusedCommand::NoLeader) };

@@ -61,9 +61,12 @@ impl Node {
             Command::Revoke { about } => {
                 self.change_roster(cx, request, Ok(admission::revoke(self.topology(), cx.now.wall, about)))
             }
-            Command::SeeAlarm { number } => self.on_acknowledge_alarm(cx, request, number),
-            Command::SeeAlarmOfLostRegion { region, number } => {
-                self.acknowledge_unconfirmed(cx, request, &region, number)
+            Command::SeeAlarm { number } => self.on_acknowledge_alarm(cx, request, number, None),
+            Command::AcknowledgeAlarm { lost_region: None, number, by } => {
+                self.on_acknowledge_alarm(cx, request, number, by)
+            }
+            Command::AcknowledgeAlarm { lost_region: Some(region), number, by } => {
+                self.acknowledge_unconfirmed(cx, request, &region, number, by)
             }
             Command::ApplyRules { set } => self.on_apply_rules(cx, request, set),
             Command::OffHours { receivers } => {

@@ -43,7 +43,9 @@ impl AlarmEvents {
                 new_events.push(known.clone());
             }
             if alarm.seen.is_some() && known.kind == FIRING {
-                new_events.push(next(known, SEEN));
+                let mut event = next(known, SEEN);
+                event.text.extend(alarm.seen_by.iter().map(|by| format!("; acknowledged by {by}")));
+                new_events.push(event);
             }
             if alarm.state == State::Over && known.kind != RESOLVED {
                 next(known, RESOLVED);

@@ -21,6 +21,7 @@ use crate::http::state::Api;
 use crate::http::stream_limit::StreamLimit;
 use crate::http::{body, error, page, stream_limit};
 use sensorctl_core::roster::Role;
+use sensorctl_core::spelling::encode;
 
 /// Routes with the roles that they need. Only these become the API's router, and its description.
 #[derive(Default)]
@@ -127,6 +128,8 @@ async fn guard(
         Some(admitted) => admitted.guard(body),
         None => body,
     };
+    // The leader records who has acknowledged.
+    let actor = acknowledges.then(|| encode(&caller.actor()));
     head.extensions.insert(caller);
     if streaming == Streaming::Request && via.is_none() {
         let body = guarded(body);
@@ -145,7 +148,8 @@ async fn guard(
                 return relay::via(&api, via, &request.into_parts().0, body, role).await;
             }
             let method = request.method().clone();
-            let path = request.uri().path_and_query().map(ToString::to_string);
+            let with_actor = actor.map(|actor| format!("{}?by={actor}", request.uri().path()));
+            let path = with_actor.or_else(|| request.uri().path_and_query().map(ToString::to_string));
             let response = next.run(request).await;
             // Only the gateway that the client contacted follows redirects to the leader.
             if connection.forwarded.is_none()

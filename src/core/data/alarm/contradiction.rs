@@ -10,7 +10,7 @@ use crate::reading::{Quality, Reading};
 use crate::time::Wall;
 
 /// The most by which the time of a reading differs from that of the evaluation that first sees it.
-const SEEN_WITHIN: Duration = Duration::from_secs(3);
+pub const SEEN_WITHIN: Duration = Duration::from_secs(3);
 
 /// A contradiction within a group, at one instant.
 #[derive(Clone, Debug, PartialEq)]

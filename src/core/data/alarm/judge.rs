@@ -111,6 +111,10 @@ pub struct Alarm {
     /// When it was acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Wall>,
+    /// Who has acknowledged it last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub seen_by: Option<String>,
     /// Revision of its latest notification. Incremented when it fires, repeats and ends.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub news: u64,
@@ -569,10 +573,15 @@ impl Alarms {
 
     /// Acknowledges the alarm with this number. Returns false if no such alarm is firing.
     pub fn see(&mut self, number: u64, now: Wall) -> bool {
+        self.acknowledge(number, None, now)
+    }
+
+    pub(crate) fn acknowledge(&mut self, number: u64, by: Option<String>, now: Wall) -> bool {
         let ringing = self.alarms.iter_mut().find(|alarm| alarm.fires_as(number));
         let Some(alarm) = ringing else { return false };
         if alarm.seen.is_none() || alarm.missing.is_some() {
             alarm.seen = Some(now);
+            alarm.seen_by = by;
         }
         true
     }
@@ -675,7 +684,8 @@ pub(crate) fn repeat(alarm: &mut Alarm, rule: &Checked, now: Wall) {
 
 /// When a condition will have lasted for the rule's delay, or else for its grace. Never, while it is a contradiction
 /// that one reading explains.
-fn due(since: Wall, rule: &Checked, finding: &Finding, now: Wall) -> Wall {
+#[doc(hidden)]
+pub fn due(since: Wall, rule: &Checked, finding: &Finding, now: Wall) -> Wall {
     if finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.may_be_spike(since, now)) {
         return Wall::from_millis(u64::MAX);
     }

@@ -129,6 +129,9 @@ impl Alarm {
         let is_same = self.rang == theirs.rang;
         if theirs.seen.is_some() && theirs.continues_as(self, now) {
             self.seen = self.seen.max(theirs.seen);
+            if self.seen == theirs.seen {
+                self.seen_by.clone_from(&theirs.seen_by);
+            }
         } else if self.rang < theirs.rang && self.seen.take_if(|seen| Some(*seen) < theirs.rang).is_some() {
             // The other side has resolved this alarm and fired a new one, which nobody has acknowledged.
             self.is_unverified = true;

@@ -41,3 +41,6 @@ pub(crate) mod hovering;
 mod readers;
 #[doc(hidden)]
 pub mod silence;
+
+#[doc(hidden)]
+pub use contradiction::SEEN_WITHIN;

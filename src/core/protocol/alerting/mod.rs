@@ -203,8 +203,8 @@ impl Alerting {
     }
 
     /// As the leader, acknowledges an alarm. Returns false if none fires with this number.
-    pub(crate) fn acknowledge(&mut self, inputs: &Inputs<'_>, number: u64, now: Wall) -> bool {
-        let is_firing = self.evaluator.leading_mut(inputs).see(number, now);
+    pub(crate) fn acknowledge(&mut self, inputs: &Inputs<'_>, number: u64, by: Option<String>, now: Wall) -> bool {
+        let is_firing = self.evaluator.leading_mut(inputs).acknowledge(number, by, now);
         if is_firing {
             self.facts.push(Fact::CheckpointNow);
         }
@@ -218,16 +218,18 @@ impl Alerting {
         inputs: &Inputs<'_>,
         region: &RegionId,
         number: u64,
+        by: Option<String>,
     ) -> bool {
         let mut lost = self.lost_regions(inputs, now.wall);
         let own = self.evaluator.branch.as_ref().map_or(inputs.committed, |branch| &branch.shown);
         let table = if *region == inputs.params.region { own } else { lost.entry(region.clone()).or_default() };
         let Some(alarm) = table.alarms.iter().find(|alarm| alarm.fires_as(number)) else { return false };
-        let incident = Incident::unsent(region, "", &Alarm { seen: Some(now.wall), ..alarm.clone() });
+        let incident =
+            Incident::unsent(region, "", &Alarm { seen: Some(now.wall), seen_by: by.clone(), ..alarm.clone() });
         if *region == inputs.params.region
             && let Some(branch) = &mut self.evaluator.branch
         {
-            branch.alarms.see(incident.alarm.handle(), now.wall);
+            branch.alarms.acknowledge(incident.alarm.handle(), by, now.wall);
         }
         self.incidents.add(incident);
         self.incidents.tick(now, inputs, &mut self.facts);

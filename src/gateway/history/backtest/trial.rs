@@ -1,6 +1,6 @@
 //! Replays the readings of one sensor or group through one alarm rule, with the core's evaluation and state machine.
 //!
-//! It evaluates only when something can change: at a reading, at its expiry, and while an alarm is pending.
+//! It evaluates only when something can change: at a reading, at its expiry, and when a pending alarm is due.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use crate::api::backtest::Excursion;
 use crate::api::rfc3339;
+use sensorctl_core::alarm::SEEN_WITHIN;
 use sensorctl_core::alarm::about::{About, Cause, Sight};
-use sensorctl_core::alarm::judge::{Alarms, State};
+use sensorctl_core::alarm::judge::{Alarms, State, due};
 use sensorctl_core::alarm::look::{Finding, Findings, Scene, Verdict, look_with_units};
 use sensorctl_core::alarm::rule::{Checked, When};
 use sensorctl_core::fusion::params::Rules;
@@ -19,8 +20,6 @@ use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 
 pub(super) const MILLISECOND: Duration = Duration::from_millis(1);
-/// The leader's evaluation interval.
-const TICK: Duration = Duration::from_secs(1);
 
 /// What a trial is about. No trial needs the sensors of another.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -176,8 +175,8 @@ impl Trial {
         self.readings = readings;
         self.at = at;
         self.outcomes = found.values().map(outcome).collect();
-        self.alarms.judge(slice::from_ref(&self.rule), found, at);
-        self.deadline = self.next_deadline();
+        self.alarms.judge(slice::from_ref(&self.rule), found.clone(), at);
+        self.deadline = self.next_deadline(&found);
         if at >= self.since {
             self.record(at);
         }
@@ -192,13 +191,13 @@ impl Trial {
         Duration::from_millis(self.fusion.ttl_of(&self.region, &key.origin, &key.channel, reading.interval_s))
     }
 
-    fn next_deadline(&self) -> Option<Wall> {
+    fn next_deadline(&self, found: &Findings) -> Option<Wall> {
         let expiries = self.readings.iter().map(|(key, reading)| reading.time + self.validity(key, reading));
         let pending = self.alarms.alarms.iter().filter(|alarm| alarm.state == State::Waiting);
-        let dues = pending.map(|alarm| alarm.since + self.rule.delay()).map(|due| {
-            // The state machine may wait longer than `for`, as for the reading after a spike.
-            let Ok(overdue_ms) = u64::try_from(self.at.millis_after(due)) else { return due };
-            self.at + TICK.max(Duration::from_secs(overdue_ms / 4000))
+        // A contradiction has no due time in its first seconds.
+        let dues = pending.flat_map(|alarm| {
+            let settled = alarm.since + SEEN_WITHIN;
+            found.values().map(move |finding| due(alarm.since, &self.rule, finding, self.at)).chain([settled])
         });
         expiries.flat_map(|expiry| [expiry, expiry + MILLISECOND]).chain(dues).filter(|time| *time > self.at).min()
     }

@@ -90,8 +90,9 @@ fn alarm_of(row: &AlarmRow) -> Alarm {
 
 async fn acknowledge(api: &Api, alarm: &LinkedAlarm) -> bool {
     let id = format!("{}:{}", alarm.region, id_of(alarm.number));
-    let request = endpoints::ACKNOWLEDGE.at(&id).request;
-    let here = alarms::acknowledge(api, &id).await.into_response();
+    let by = "the link in a notification";
+    let request = endpoints::ACKNOWLEDGE.at(&id).with("by", by).request;
+    let here = alarms::acknowledge(api, &id, by.to_owned()).await.into_response();
     relay::to_leader(api, request, here).await.status().is_success()
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Extension, Path, State};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
@@ -13,10 +13,12 @@ use crate::api::endpoints;
 use crate::api::request::Call;
 use crate::api::rfc3339;
 use crate::api::rules::SilenceRow;
+use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote::{self, regions};
 use crate::http::routes::commands;
+use crate::http::routes::rule_changes::ActorQuery;
 use crate::http::state::Api;
 use sensorctl_core::alarm::judge::{Alarm, Delivery, HANDLE_BIT, State as Ring};
 use sensorctl_core::alarm::silence::Silence;
@@ -162,24 +164,30 @@ fn silence_row(silence: &Silence) -> SilenceRow {
     SilenceRow { id, alarm, about, region, from, until, comment, by }
 }
 
-pub(super) async fn seen(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {
-    acknowledge(&api, &id).await
+pub(super) async fn seen(
+    State(api): State<Api>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    Query(query): Query<ActorQuery>,
+) -> Result<Json<Value>, Failure> {
+    acknowledge(&api, &id, query.actor(&api, &caller)).await
 }
 
 /// Acknowledges the alarm `NUMBER` of this region, or `REGION:NUMBER`.
-pub(super) async fn acknowledge(api: &Api, id: &str) -> Result<Json<Value>, Failure> {
+pub(super) async fn acknowledge(api: &Api, id: &str, by: String) -> Result<Json<Value>, Failure> {
+    let command = |lost_region, number| Command::AcknowledgeAlarm { lost_region, number, by: Some(by) };
     let (region, number) = id.rsplit_once(':').map_or((None, id), |(region, number)| (Some(region), number));
     let wrong = || Failure::bad_request(format!("{id:?} is not an alarm; write its number, as in `sensorctl alarms`"));
     let number = number_of(number).ok_or_else(wrong)?;
     if let Some(region) = region.filter(|region| *region != api.node.params().region.as_str()) {
         let region = commands::parse_region(region)?;
         if of_lost_region(api, &region).await.is_some() {
-            return commands::run(api, Command::SeeAlarmOfLostRegion { region, number }, TIMEOUT).await;
+            return commands::run(api, command(Some(region), number), TIMEOUT).await;
         }
         let gateway = of_region(api, &region).await.and_then(|list| NodeId::new(&list.answered_by).ok());
         let gateway = gateway.or(leader_of(&api.node.view().await?, &region));
         let gateway = gateway.ok_or_else(|| Failure::not_found(format!("no leader is known for region {region}")))?;
         return Err(api.redirect(&gateway).await);
     }
-    commands::run(api, Command::SeeAlarm { number }, TIMEOUT).await
+    commands::run(api, command(None, number), TIMEOUT).await
 }

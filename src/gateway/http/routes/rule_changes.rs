@@ -33,6 +33,19 @@ pub(super) struct ActorQuery {
     by: Option<String>,
 }
 
+impl ActorQuery {
+    /// Who has made the request, and on which gateway.
+    pub(super) fn actor(self, api: &Api, caller: &Caller) -> String {
+        let by = match (&caller.requester, self.by) {
+            (Some(gateway), Some(by)) => {
+                format!("{} on {gateway}", by.chars().take(ACTOR_CHARS_MAX).collect::<String>())
+            }
+            _ => format!("{} on {}", caller.actor(), api.node.params().node),
+        };
+        by.replace(char::is_control, " ")
+    }
+}
+
 /// A change that is being made.
 pub(super) struct Change<'a> {
     api: &'a Api,
@@ -47,13 +60,7 @@ impl<'a> Change<'a> {
     /// Begins with the newest rules that this gateway knows.
     pub(super) async fn begin(api: &'a Api, caller: &Caller, query: ActorQuery) -> Result<Self, Failure> {
         let (base, at) = api.node.inspect(|node, now| (node.newest_rules().clone(), now.wall)).await?;
-        let by = match (&caller.requester, query.by) {
-            (Some(gateway), Some(by)) => {
-                format!("{} on {gateway}", by.chars().take(ACTOR_CHARS_MAX).collect::<String>())
-            }
-            _ => format!("{} on {}", caller.actor(), api.node.params().node),
-        };
-        Ok(Self { api, is_forwarded: caller.requester.is_some(), base, at, by: by.replace(char::is_control, " ") })
+        Ok(Self { api, is_forwarded: caller.requester.is_some(), base, at, by: query.actor(api, caller) })
     }
 
     /// The dry-run response for a change that results in these tables.

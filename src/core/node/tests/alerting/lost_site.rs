@@ -49,7 +49,7 @@ fn the_alarm_of_a_dead_site_is_acknowledged_on_any_gateway_and_the_site_learns_o
     let mut fleet = site_with_an_alarm();
     fleet.world.kill("shop-1");
     fleet.world.pass(SECONDS(40));
-    fleet.world.ask("gw-3", Command::SeeAlarmOfLostRegion { region: region("shop"), number: 1 });
+    fleet.world.ask("gw-3", Command::AcknowledgeAlarm { lost_region: Some(region("shop")), number: 1, by: None });
     assert_eq!(fleet.world.replies.last().unwrap().2, Reply::Done);
     assert_eq!(fleet.received(300), [""; 0]);
     fleet.restart("shop-1");
