@@ -171,3 +171,17 @@ fn a_removed_gateway_that_joins_again_keeps_its_history_sources_and_receivers() 
     second.ok(&words(&format!("join {} --port {}", token(&first), free_row(101))));
     assert_eq!(gateways_here(), 2, "a member is not replaced");
 }
+
+#[test]
+fn a_removed_voter_that_joins_again_votes_again() {
+    let [first, second, third] = [Machine::new(), Machine::new(), Machine::new()];
+    init(&first, free_row(101));
+    for machine in [&second, &third] {
+        machine.ok(&words(&format!("join {} --port {}", token(&first), free_row(101))));
+    }
+    let all_vote = || second.json(&["status"])["regions"][0]["voters_alive"] == 3;
+    until("all three vote", all_vote);
+    second.ok(&words("remove gw-1 --force"));
+    first.ok(&["join", &token(&second)]);
+    until("all three vote again", all_vote);
+}

@@ -11,6 +11,7 @@ use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
+use crate::poll;
 use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::membership::host::Host;
@@ -22,6 +23,7 @@ use sensorctl_runtime::access::{ClusterIdentity, Identity, Kind, Token};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
+use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::Status;
 use std::path::{Path, PathBuf};
 
@@ -75,6 +77,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let node = welcome.node.clone();
     let host = args.address.clone().unwrap_or(Host::Ip(ip));
     let region = welcome.region.clone();
+    let was_here = cx.home.cluster(&name).is_ok_and(|cluster| cluster.node(node.as_str()).is_ok());
     let own = install(cx, Gateway { welcome, host, port: args.port, data, uplink: token.uplink }, &args).await?;
     process::run_node(&own, &[]).await?;
     let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
@@ -86,6 +89,9 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let status =
         until(&client, JOIN_TIMEOUT, |status| others(status) > 0 && status.leader.is_some() && has_region(status))
             .await?;
+    if was_here && !status.nodes.iter().any(|it| it.id == own.id && it.voter) {
+        allow_vote(&client, &own.id).await;
+    }
     let others = others(&status);
     println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
     if !args.rejoin {
@@ -98,6 +104,20 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         );
     }
     Ok(())
+}
+
+/// Ends the ban on voting that a removal has put on the gateway's store.
+async fn allow_vote(client: &Client, node: &str) {
+    let attempt = async || match client.try_command(&endpoints::ALLOW_VOTER.at(node), JOIN_TIMEOUT).await {
+        Ok(_) => Some(()),
+        // An outpost never votes. Other failures pass once the leader knows the gateway.
+        Err(error) => (error.is("refused") || error.is("forbidden")).then_some(()),
+    };
+    if poll::until(JOIN_TIMEOUT, attempt).await.is_none() {
+        print_note(&format!(
+            "warning: no leader has confirmed that {node} may vote; if it was removed, join again with --rejoin"
+        ));
+    }
 }
 
 /// Requests admission, under the name of this machine's gateway if the cluster has removed that.

@@ -146,7 +146,7 @@ fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Res
     })
 }
 
-/// Writes the new roster, and sets the store aside if it belongs to a cluster with another id or to a removed gateway.
+/// Writes the new roster, and sets the store aside if it belongs to a cluster with another id.
 pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(), CliError> {
     let stored = Storage::open(data)?.recovered;
     let mut roster: Roster = welcome.roster.iter().cloned().collect();
@@ -161,25 +161,15 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
     }
     merge_removals(&mut roster, known);
     keys::write(data, &roster)?;
-    if stored.cluster.zip(welcome.cluster_id).is_none_or(|(ours, theirs)| ours == theirs) {
-        // The store of a removed voter never votes again.
-        if was_removed(data, &roster) {
-            Storage::set_aside(data)?;
-        }
-    } else if let Some(aside) = set_aside(data, stored, &welcome.node)? {
+    if stored.cluster.zip(welcome.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
+        && let Some(aside) = set_aside(data, stored, &welcome.node)?
+    {
         print_note(&format!(
             "the history stays; the checkpoints of the former cluster are kept in {}",
             aside.display()
         ));
     }
     Ok(())
-}
-
-/// Whether the key in this data directory was removed, and not replaced by the next one in the same step.
-fn was_removed(data: &Path, roster: &Roster) -> bool {
-    let key = if Identity::exists(data) { Identity::open(data).ok() } else { None };
-    let Some((at, _)) = key.and_then(|own| roster.line(&own.key())?.removed.as_ref()) else { return false };
-    !roster.lines().any(|(_, line)| line.place().is_some() && line.at == *at)
 }
 
 /// Sets the store aside if its roster says that a restored cluster continues its own. The gateway must not be running.
