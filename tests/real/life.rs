@@ -196,6 +196,7 @@ fn nodes_of_one_process_are_a_cluster_and_end_with_it() {
     c.until("it greets", || std::fs::read_to_string(&output).unwrap().contains("is healthy").then_some(()));
     let committed = || (c.status_of("gw-2")?["checkpoint"]["index"].as_u64() >= Some(2)).then_some(());
     c.until("they commit", committed);
+    c.until("the election is an event", || c.ok(&["events"]).contains("leads").then_some(()));
     let kept = c.ledger("gw-1");
     let pid = rustix::process::Pid::from_raw(process.id() as i32).unwrap();
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();

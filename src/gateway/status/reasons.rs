@@ -414,6 +414,19 @@ fn of_others(node: &NodeHandle, view: &View) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use sensorctl_core::id::StoreId;
+
+    #[tokio::test]
+    async fn recovery_is_not_advised_while_the_own_links_keep_breaking() {
+        let closed = crate::testing::closed("").await;
+        let mut view = closed.gateway.node.view().await.unwrap();
+        let other = NodeId::new("gw-2").unwrap();
+        view.regions[0].voters = vec![Voter { node: other.clone(), store: StoreId(2) }];
+        let advises_recovery = |view: &View| lost_majority(view, &view.regions[0]).unwrap().contains(RECOVER);
+        assert!(advises_recovery(&view));
+        view.condition.breaking.push(other);
+        assert!(!advises_recovery(&view));
+    }
 
     #[test]
     fn an_open_cluster_is_noted_only_where_others_reach_it() {
