@@ -24,14 +24,6 @@ def passed(what: str) -> None:
     print(f"ok after {time.monotonic() - BEGAN:.0f} s: {what}", flush=True)
 
 
-def says(machine: Machine, command: str, text: str, code: int = 0, seconds: float = 60) -> None:
-    def check() -> None:
-        said = machine.sensorctl(*command.split(), code=code)
-        assert text in said, f"{machine.name}: `{command}` lacks {text!r}:\n{said}"
-
-    eventually(check, seconds)
-
-
 def uplinks(site: list[Machine]) -> list[Machine]:
     """The machines of a site, once for each of their connections to the hub."""
     command = "ss -Htn state established dst 10.77.0.0/16"
@@ -44,7 +36,7 @@ def settle(machines: list[Machine], sites: list[list[Machine]]) -> None:
 
     eventually(has_one_link_each)
     for machine in machines:
-        says(machine, "status", "healthy", seconds=120)
+        machine.says("status", "healthy", seconds=120)
 
 
 def start(machines: list[Machine]) -> None:
@@ -62,7 +54,7 @@ def main(bed: Fleet) -> None:
         for machine in machines:
             machine.sensorctl("join", token, "--name", machine.name)
     settle(hub + kiosk + shop, [kiosk, shop])
-    says(hub[2], "status", "uplink to hub-")
+    hub[2].says("status", "uplink to hub-")
     passed("each site has one link, and all are healthy")
 
     hub[1].sensorctl("put", "door/temp", "11.5")
@@ -75,35 +67,35 @@ def main(bed: Fleet) -> None:
         ("checkpoint verify --group top", "whole"),
     ]:
         says(shop[2], command, text, seconds=10)
-    says(hub[2], "get kiosk-1:door/temp", "12.5", seconds=55)
+    hub[2].says("get kiosk-1:door/temp", "12.5", seconds=55)
     passed("a site reads the hub, another site and the global ledger, and the hub has its readings within a minute")
 
     kiosk[0].sensorctl("put", "freezer/temp", "3.25")
-    says(hub[2], "alarms", "freezer warm", code=UNHEALTHY, seconds=10)
-    says(hub[2], "get kiosk-1:freezer/temp", "3.25", seconds=10)
+    hub[2].says("alarms", "freezer warm", code=UNHEALTHY, seconds=10)
+    hub[2].says("get kiosk-1:freezer/temp", "3.25", seconds=10)
     passed("an alarm takes its reading along at once")
 
     holder = uplinks(shop)[0]
     killed = [kiosk[0], holder]
     for machine in killed:
         machine.kill()
-    says(hub[1], "status", "kiosk-1 is dead", code=UNHEALTHY)
-    says(hub[1], "get kiosk-1:door/temp --since 10m", "12.5", code=UNREACHABLE, seconds=10)
-    says(next(machine for machine in shop if machine is not holder), "get hub-2:door/temp", "11.5")
+    hub[1].says("status", "kiosk-1 is dead", code=UNHEALTHY)
+    hub[1].says("get kiosk-1:door/temp --since 10m", "12.5", code=UNREACHABLE, seconds=10)
+    next(machine for machine in shop if machine is not holder).says("get hub-2:door/temp", "11.5")
     start(killed)
     settle(hub + kiosk + shop, [kiosk, shop])
-    says(hub[1], "get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
+    hub[1].says("get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
     passed("after kill -9 the hub has the past of the kiosk and calls it incomplete, and another gateway takes the shop's link")
 
     status = json.loads(hub[1].sensorctl("-o", "json", "status"))
     hosts = {(region.get("uplink") or {}).get("hub") for region in status["regions"]}
     host = next(machine for machine in hub if machine.name in hosts)
     host.kill()
-    says(kiosk[0], "--node shop-2 sensors", "")
+    kiosk[0].says("--node shop-2 sensors", "")
     start([host])
     settle(hub + kiosk + shop, [kiosk, shop])
     # A reading that was only in the memory of the two killed gateways may be lost.
-    says(hub[1], "get kiosk-1:safe/temp --since 10m", "7.75", seconds=10)
+    hub[1].says("get kiosk-1:safe/temp --since 10m", "7.75", seconds=10)
     passed("after kill -9 at the hub the sites dial another gateway")
 
     kiosk[0].kill()

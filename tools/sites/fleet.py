@@ -5,6 +5,7 @@ way out of the test bed. Needs root, iproute2 and nftables.
 """
 
 import contextlib
+import json
 import os
 import re
 import select
@@ -95,6 +96,20 @@ class Machine:
         with next(self.home.rglob("node.toml")).open("a") as file:
             file.write(f'\n[[send]]\nname = "duty"\ncommand = ["/bin/sh", "-c", "/bin/cat >>{inbox}"]\n')
         self.sensorctl("reload")
+
+    def traffic(self) -> int:
+        """The bytes that its interface has sent and received."""
+        counters = json.loads(run(f"ip -n {self.namespace} -s -j link show eth0"))[0]["stats64"]
+        return int(counters["rx"]["bytes"] + counters["tx"]["bytes"])
+
+    def says(self, command: str, text: str, code: int = 0, seconds: float = 60) -> None:
+        """Waits until a command prints this text, and ends with this code."""
+
+        def check() -> None:
+            said = self.sensorctl(*command.split(), code=code)
+            assert text in said, f"{self.name}: `{command}` lacks {text!r}:\n{said}"
+
+        eventually(check, seconds)
 
     def kill(self) -> None:
         kill_all(self.namespace)

@@ -49,11 +49,6 @@ def start_bridge(bed: Fleet) -> Machine:
     return bridge
 
 
-def counted(machine: Machine) -> int:
-    counters = json.loads(fleet.run(f"ip -n {machine.namespace} -s -j link show eth0"))[0]["stats64"]
-    return int(counters["rx"]["bytes"] + counters["tx"]["bytes"])
-
-
 def measure(seconds: float, metered: list[Machine], bridge: Machine) -> None:
     """Lets each site take a reading of each sensor once a minute, one sensor after another."""
     began = time.monotonic()
@@ -70,11 +65,11 @@ def main(bed: Fleet, seconds: float) -> None:
     (_, *idle), (hub, *metered), bridge = set_up(bed, "idle"), set_up(bed, "lte", "--metered"), start_bridge(bed)
     measure(WARM_UP, metered, bridge)
     groups = {"idle": idle, "metered": metered, "Mosquitto": [bridge]}
-    before, began = {machine.name: counted(machine) for group in groups.values() for machine in group}, time.monotonic()
+    before, began = {machine.name: machine.traffic() for group in groups.values() for machine in group}, time.monotonic()
     measure(seconds, metered, bridge)
     per_day = 86_400 / (time.monotonic() - began) / 1e6
     for name, group in groups.items():
-        print(name, *(f"{mb:.1f}" for mb in sorted((counted(it) - before[it.name]) * per_day for it in group)), "MB a day")
+        print(name, *(f"{mb:.1f}" for mb in sorted((it.traffic() - before[it.name]) * per_day for it in group)), "MB a day")
     print(*(line for line in hub.sensorctl("status").splitlines() if "uplink" in line), sep="\n")
 
 

@@ -1,0 +1,80 @@
+#!/usr/bin/env python3
+"""check_filtered.py PROGRAM [OLDER.xz]: filtered sites send at once, give complete answers, and come back after a restore.
+
+With the packed program of version 0.1.2, it also checks that a site is unfiltered while the hub runs that.
+"""
+
+import json
+import lzma
+import shutil
+import sys
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+import fleet  # noqa: E402
+from fleet import Fleet, Machine, eventually  # noqa: E402
+
+
+def all_are_filtered(bed: Fleet) -> None:
+    def check() -> None:
+        for machine in bed.machines:
+            regions = json.loads(machine.sensorctl("-o", "json", "status"))["regions"]
+            assert [it["id"] for it in regions if it.get("uplink", {}).get("filtered")] == ["kiosk", "shop"], regions
+
+    eventually(check, 120)
+
+
+def start(machine: Machine, program: Path) -> None:
+    machine.kill()
+    machine.program = program
+    machine.sensorctl("cluster", "start", "--name", "fleet", "--detach")
+
+
+def main(bed: Fleet) -> None:
+    (hub,), (kiosk,), shop = bed.hub("hub", 1), bed.site("kiosk", 1), bed.site("shop", 2)
+    hub.sensorctl("init", "fleet", "--name", hub.name, "--region", "hub")
+    # A later token for a filtered site needs no option.
+    for machine, flags in (kiosk, ["--filtered"]), (shop[0], ["--filtered"]), (shop[1], []):
+        machine.sensorctl("join", hub.token("gateway", "--region", machine.region, *flags), "--name", machine.name)
+    all_are_filtered(bed)
+
+    kiosk.sensorctl("put", "door/temp", "12.5", "--ack", "disk")
+    for machine in hub, shop[1]:
+        machine.says("get kiosk-1:door/temp", "12.5", seconds=10)
+        machine.says("get kiosk-1:door/temp --since 10m", "12.5", seconds=10)
+    kiosk.kill()
+    shop[1].says("status", "kiosk-1 is dead", code=3, seconds=30)
+    hub.says("get kiosk-1:door/temp --since 10m", "12.5", code=4, seconds=10)
+    start(kiosk, bed.program)
+    all_are_filtered(bed)
+    print("ok: readings and deaths are known at once, and the hub has its copy of the history")
+
+    backup = str(bed.folder / "backup")
+    hub.sensorctl("backup", backup, "--all")
+    hub.kill()
+    shutil.rmtree(hub.home)
+    hub.sensorctl("restore", backup)
+    start(hub, bed.program)
+    all_are_filtered(bed)
+    print("ok: the sites follow a restored hub")
+
+    for packed in sys.argv[2:]:
+        older = bed.folder / "older"
+        older.write_bytes(lzma.decompress(Path(packed).read_bytes()))
+        older.chmod(0o755)
+        start(hub, older)
+        kiosk.says("status", "region kiosk is unfiltered")
+        shop[1].sensorctl("put", "door/temp", "13.5")
+        hub.says("get shop-2:door/temp", "13.5", seconds=20)
+        start(hub, bed.program)
+        all_are_filtered(bed)
+        print("ok: an older hub gets unfiltered traffic")
+
+
+if len(sys.argv) not in (2, 3):
+    sys.exit(__doc__)
+if not fleet.is_possible():
+    print("SKIPPED: filtered sites in network namespaces, since that needs root, iproute2 and nftables")
+    sys.exit(0)
+with fleet.start(Path(sys.argv[1])) as started:
+    main(started)
