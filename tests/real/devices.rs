@@ -162,7 +162,10 @@ fn a_retained_state_may_begin_an_alarm_and_ends_none() {
     let alarms = "[[alarm]]\nname = 'wet'\nsensor = 'e/leak*'\nabove = 0.5\n[[alarm]]\nname = 'off'\nsensor = 'e/pump'\nbelow = 0.5";
     let names = ["leak1", "leak2", "pump", "unwatched"];
     let server = broker.local_addr().unwrap();
-    append(&c, &format!("{alarms}\n[[sources]]\nkind = 'mqtt'\nserver = '{server}'\ntopics = ['e/#']"));
+    let rules = c.dir("gw-1").with_extension("rules").display().to_string();
+    std::fs::write(&rules, alarms).unwrap();
+    c.ok(&["rules", "apply", &rules]);
+    append(&c, &format!("[[sources]]\nkind = 'mqtt'\nserver = '{server}'\ntopics = ['e/#']"));
     let (subscribed, subscribers) = mpsc::channel();
     thread::spawn(move || {
         for mut link in broker.incoming().map(Result::unwrap) {
