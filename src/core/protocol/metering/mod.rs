@@ -146,7 +146,10 @@ impl Metering {
 fn may_filter(topology: Topology<'_>) -> bool {
     let replication = topology.replication;
     let serves = |hub: &NodeId| replication.info_of(hub).is_none_or(|info| info.supports(Feature::FilteredUplinks));
+    let region = &topology.params.region;
+    // A region that is about to get a vote must be reachable before the top can commit that.
     topology.params.uplink.filtered
+        && !topology.access.roster().may_vote(region, topology.params.initial_voters.contains_key(region))
         && replication.local_members().all(|(node, info)| info.filtered || info.left || *node == topology.me.node)
         && topology.hubs().iter().all(serves)
 }
