@@ -329,7 +329,7 @@ await check('a sensor has a chart, is compared with another, and is downloaded',
     URL.createObjectURL = blob => blob.text().then(done);
     document.querySelector('[data-download]').dispatchEvent(new Event('click', { bubbles: true }));
   })`);
-  assert.match(csv, /^time,region,node,channel,value,unit,sigma,quality,note\r\n/);
+  assert.match(csv, /^time,region,node,channel,value,unit,sigma,quality,note,interval_s,kind\r\n/);
   assert.match(csv, /Z,hamburg,hamburg-2,cold-store\/shelf-2\/temp,6\.\d+,°C,/);
   assert.match(csv, /cold-store\/back\/temp,[34]/);
   await tab.get('{ const to = document.querySelector("[name=to]"); to.value = "2021-03-04T05:06"; to.dispatchEvent(new Event("change", { bubbles: true })); }');
