@@ -14,6 +14,7 @@ use crate::print::hints::in_context;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
+use sensorctl_shell::api::alarms::SINGLE_SENDER;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{DiskUse, Estimates, HistoryUse, RegionStatus, Status};
 use sensorctl_shell::status::reasons::FRAGILE_TOP;
@@ -110,11 +111,17 @@ fn versions(status: &Status) -> Finding {
     Finding { warning: false, check: "versions", ok, what: format!("versions in use: {}{remedy}", listed.join(", ")) }
 }
 
-/// Warns if a single failure would cost the top group its quorum, or if a configuration file is not loaded.
+/// Warns if a single failure would cost the top group its quorum or a receiver its sender, or if a file is not loaded.
 fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
     let votes = status.notes.iter().filter(|note| note.starts_with(FRAGILE_TOP)).map(|note| ("votes", note));
     let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
-    votes.chain(files).map(|(check, what)| Finding { check, ok: true, warning: true, what: what.clone() })
+    let senders = status.notes.iter().filter(|note| note.starts_with(SINGLE_SENDER)).map(|note| ("alarms", note));
+    votes.chain(senders).chain(files).map(|(check, what)| Finding {
+        check,
+        ok: true,
+        warning: true,
+        what: what.clone(),
+    })
 }
 
 /// Warnings about who may administer, files that all users can read, and tokens of removed gateways.
