@@ -603,6 +603,8 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     let is_ringing = alarm.state == State::Ringing;
     if !is_ringing {
         alarm.severity = rule.rule().severity;
+        // It may have begun by a clock that was ahead.
+        alarm.since = alarm.since.min(now);
     }
     let new_fault = alarm.new_fault.take().unwrap_or(if is_ringing { now } else { Wall::default() });
     alarm.new_fault = finding.failed_member.and(Some(new_fault));

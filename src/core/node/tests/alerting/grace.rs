@@ -100,3 +100,14 @@ fn more_failed_sensors_than_can_be_listed_have_the_grace_too() {
     fleet.world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
     assert_eq!(fleet.states(10), []);
 }
+
+#[test]
+fn a_clock_that_jumps_does_not_prolong_the_grace() {
+    for node in ["gw-1", "gw-2"] {
+        let mut fleet = Fleet::retaining(&[("main", &["gw-1", "gw-2"])], warm());
+        fail(&mut fleet, None);
+        assert_eq!(fleet.states(5), []);
+        fleet.world.ahead.insert(node.to_owned(), SECONDS(3 * 3600));
+        assert_eq!(fleet.states(60).last(), Some(&State::Ringing), "{node}");
+    }
+}

@@ -203,8 +203,8 @@ fn the_all_clear_for_a_group_that_was_missing_has_no_cause() {
 
 /// Two gateways, so that neither can tell whose clock is wrong. The follower has a sensor whose value is within the
 /// limit.
-fn pair_with_clocks_ahead(by: Duration) -> (Fleet, String, &'static str) {
-    let mut fleet = Fleet::with(&[("main", &["gw-1", "gw-2"])], warm(), |params| {
+fn pair_with_clocks_ahead(by: Duration, rule: Rule) -> (Fleet, String, &'static str) {
+    let mut fleet = Fleet::with(&[("main", &["gw-1", "gw-2"])], rule, |params| {
         params.fusion = Rules::new(FusionParams { ttl_ms: 20_000, ..FusionParams::default() }).unwrap();
     });
     fleet.world.ahead = ["gw-1", "gw-2"].map(|node| (node.to_owned(), by)).into();
@@ -218,7 +218,7 @@ fn pair_with_clocks_ahead(by: Duration) -> (Fleet, String, &'static str) {
 
 #[test]
 fn a_leader_whose_clock_is_set_back_misses_the_sensors_that_it_refuses() {
-    let (mut fleet, leader, _) = pair_with_clocks_ahead(SECONDS(3 * 3600));
+    let (mut fleet, leader, _) = pair_with_clocks_ahead(SECONDS(3 * 3600), warm());
     fleet.world.ahead.remove(&leader);
     assert_eq!(fleet.states(60), [State::Ringing]);
 }
@@ -273,10 +273,10 @@ fn a_region_is_not_back_when_its_gateway_runs_in_another() {
 
 #[test]
 fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hours() {
-    let (mut fleet, _, follower) = pair_with_clocks_ahead(Duration::ZERO);
+    let (mut fleet, _, follower) = pair_with_clocks_ahead(Duration::ZERO, Rule { for_ms: 1, ..warm() });
     fleet.world.ahead.insert(follower.to_owned(), SECONDS(3 * 3600));
     fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + SECONDS(3 * 3600)));
-    fleet.world.pass(SECONDS(60 + 45));
+    fleet.world.pass(SECONDS(60));
     // The follower takes its leader for dead for a moment, and sends an unconfirmed alarm too.
     fleet.world.told.retain(|(_, notification)| !notification.unconfirmed);
     assert_eq!(fleet.states(0), [State::Ringing]);
