@@ -156,6 +156,7 @@ impl Worker {
             params.consensus.checkpoint_interval = Duration::from_millis(plan.checkpoint_ms);
             if let Some(interval) = plan.top_checkpoint_ms {
                 params.top.checkpoint_interval = Duration::from_millis(interval);
+                params.uplink.follows_readings = true;
             }
             if let Some(degree) = plan.degree {
                 params.gossip.overlay_degree = degree;
