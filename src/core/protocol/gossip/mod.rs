@@ -2,11 +2,11 @@
 //!
 //! The [`overlay`] keeps links to some other nodes, [`push`] sends new entries over them at once, and [`repair`] finds
 //! and mends what push has missed. Between a metered region and its hub, [`uplink`] does the work of both. These
-//! do not know each other. This file merges the entries that come, and
-//! tells the node which of them were new.
+//! do not know each other. [`merge`] takes the entries that come, and tells the node which of them were new.
 
 #[cfg(test)]
 mod congestion_tests;
+mod merge;
 mod metered;
 mod overlay;
 mod push;
@@ -28,11 +28,10 @@ use crate::id::{LinkId, NodeId};
 use crate::message::GossipMessage;
 use crate::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
 use crate::params::Params;
-use crate::replica::{Outcome, Replica};
+use crate::replica::Replica;
 use crate::session::Peer;
-use crate::signature::is_batch;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::system::{Addr, Metering, NodeInfo, SystemValue, has_priority, policy};
+use crate::system::{Addr, Metering, NodeInfo, SystemValue, policy};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::view::{AntiEntropy, Footprint, Liveness as Life};
@@ -77,16 +76,6 @@ enum Mechanism {
     Push,
     Repair,
     Uplink,
-}
-
-/// The tree on which a new entry is forwarded.
-#[derive(Clone, Copy, Debug)]
-enum Route {
-    OfOrigin,
-    /// The shared tree if the entry came on it or it is in use, and otherwise its origin's (P17).
-    SharedIfUsed,
-    /// Its origin's tree among voters, and the shared tree for observers (P20).
-    Foreign,
 }
 
 impl Gossip {
@@ -315,139 +304,6 @@ impl Gossip {
         let merged = Merged { session: update.session, settled: &settled, more: update.more };
         self.repair.on_update(cx, replica, link, merged);
         self.push.flush(cx, replica);
-    }
-
-    /// Merges entries, and passes on those that are new. Returns the origins of new entries that are older than
-    /// `settle_after`: push should have brought them.
-    fn merge(
-        &mut self,
-        cx: &mut Cx<'_>,
-        replica: &mut Replica,
-        (link, way): (LinkId, Mechanism),
-        entries: Vec<KeyedEntry>,
-    ) -> BTreeSet<NodeId> {
-        let mut settled = BTreeSet::new();
-        let Some(peer) = self.peers.get(&link) else { return settled };
-        let from = peer.node.clone();
-        let remote = peer.region != self.params.region;
-        let wall = cx.now.wall;
-        let settled_by = wall - self.params.gossip.settle_after;
-        let mut confirmed = Vec::new();
-        self.facts.reserve_exact(entries.len());
-        for keyed in entries {
-            let origin = keyed.origin.clone();
-            let own = origin == self.params.node;
-            let is_shared = keyed.is_shared();
-            let repaired = way == Mechanism::Repair || (keyed.repaired && !is_shared);
-            let to_confirm =
-                (keyed.confirm && !is_shared && origin == from).then(|| (keyed.channel.clone(), keyed.stamp));
-            let marked = (is_shared && way == Mechanism::Push && !remote)
-                .then(|| (Key::new(origin.clone(), keyed.channel.clone()), keyed.stamp));
-            let is_reading = !has_priority(&keyed.channel);
-            let marked_on = marked.as_ref().map(|_| link);
-            let outcome = if remote && !own && keyed.scope == Scope::Region {
-                Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign }
-            } else {
-                replica.admit(keyed, wall)
-            };
-            // A refused entry is not held, so it is not confirmed.
-            if let Some(to_confirm) = to_confirm
-                && !matches!(outcome, Outcome::Refused { .. })
-            {
-                confirmed.push(to_confirm);
-            }
-            match outcome {
-                Outcome::New { key, entry, meaning } => {
-                    let lag = Duration::from_millis(wall.millis_after(entry.stamp.wall()).try_into().unwrap_or(0));
-                    let is_settled = entry.stamp.wall() < settled_by;
-                    let is_first = is_settled && settled.insert(origin.clone());
-                    let has_own_tree =
-                        !(is_reading || is_batch(&key.channel)) || !self.push.uses_shared_tree(cx.now.mono);
-                    let is_missed = way == Mechanism::Repair && is_settled && has_own_tree;
-                    if is_missed && (is_first || self.push.is_looking_for(&origin)) {
-                        // Push should have brought it (P9).
-                        self.push.on_missed(cx.now.mono, link, &origin, lag);
-                    }
-                    let mut is_suitable = marked.is_some() || policy(&key.channel).suits_shared_tree;
-                    if let SystemValue::Node(info) = &meaning {
-                        is_suitable |= self.push.is_newcomer(&origin);
-                        self.push.on_start(&origin, info.start);
-                    }
-                    if way == Mechanism::Uplink {
-                        self.push.on_uplink_entry(link, &origin);
-                    } else if marked.is_some() {
-                        // The shared tree says nothing about the origin's own (P17).
-                    } else if !repaired && !own {
-                        self.push.on_new_entry(cx.now.mono, link, &origin, lag);
-                    } else if !own {
-                        self.push.on_repaired(cx.now.mono, &origin, lag);
-                    }
-                    let is_off_the_tree = repaired || marked.is_some() || (!own && !self.push.is_parent(link, &origin));
-                    let is_foreign = || match &meaning {
-                        SystemValue::Node(info) => info.region != self.params.region,
-                        _ => self.overlay.is_foreign(&origin),
-                    };
-                    let passing = SharedEntry { key: &key, stamp: entry.stamp, lag, marked_on };
-                    let route = if !is_reading && self.push.marks_foreign(way == Mechanism::Repair) && is_foreign() {
-                        Route::Foreign
-                    } else if is_suitable {
-                        Route::SharedIfUsed
-                    } else {
-                        Route::OfOrigin
-                    };
-                    self.forward(
-                        cx.now.mono,
-                        (passing, entry.scope, route),
-                        (link, way),
-                        is_off_the_tree && way != Mechanism::Uplink,
-                    );
-                    self.offer_to_uplinks(replica, &key, entry.scope, Some(link), false);
-                    self.facts.push(if own {
-                        Fact::OwnOrigin { key, entry }
-                    } else {
-                        Fact::Accepted { from: from.clone(), key, entry, meaning }
-                    });
-                }
-                Outcome::Duplicate if let Some((key, stamp)) = &marked => {
-                    self.push.on_marked_copy(
-                        cx.now.mono,
-                        SharedEntry { key, stamp: *stamp, lag: Duration::ZERO, marked_on },
-                    );
-                }
-                Outcome::Duplicate if way == Mechanism::Push => {
-                    // Cross-region and off-tree duplicates occur even after all trees have formed.
-                    if is_reading && !remote && !repaired {
-                        self.push.count_copy();
-                    }
-                    self.push.on_duplicate(cx.now.mono, link, &origin, repaired);
-                }
-                Outcome::Duplicate => {}
-                Outcome::Refused { key, why } => self.facts.push(Fact::Refused { from: from.clone(), key, why }),
-            }
-        }
-        if !confirmed.is_empty() {
-            cx.send(link, GossipMessage::Confirm(Confirm { entries: confirmed }));
-        }
-        settled
-    }
-
-    /// Passes a new entry on to the neighbours. One that a repair brought does not go to neighbours with which no
-    /// repair has ended yet: a new node, filled by one neighbour, would send everything to the others, which have it.
-    fn forward(
-        &mut self,
-        now: Mono,
-        (passing, scope, route): (SharedEntry<'_>, Scope, Route),
-        (link, way): (LinkId, Mechanism),
-        repaired: bool,
-    ) {
-        let repair = &self.repair;
-        let skip = |other| way == Mechanism::Repair && !repair.has_compared(other);
-        let offer = Offer::From { link, repaired };
-        match route {
-            Route::OfOrigin => self.push.offer(passing.key, scope, offer, skip),
-            Route::SharedIfUsed => self.push.offer_shared(now, passing, (scope, offer), skip),
-            Route::Foreign => self.push.offer_foreign(now, passing, (scope, offer), skip),
-        }
     }
 
     /// Sets the region's voters if they put other regions' system entries on the shared tree (P20); otherwise empty.

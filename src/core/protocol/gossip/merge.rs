@@ -1,0 +1,208 @@
+//! What happens to each entry that a neighbour sends: the replica admits it, its origin's tree learns which link has
+//! brought it, and it is passed on if it was new.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::gossip::push::{Offer, SharedEntry};
+use crate::gossip::{Fact, Gossip, Mechanism};
+use crate::hlc::Hlc;
+use crate::id::{LinkId, NodeId};
+use crate::message::GossipMessage;
+use crate::message::gossip::Confirm;
+use crate::replica::{Outcome, Replica};
+use crate::signature::is_batch;
+use crate::state::entry::{EntryRefusal, Key, KeyedEntry, Scope};
+use crate::system::{SystemValue, has_priority, policy};
+use crate::time::{Mono, Now};
+
+/// How an entry has arrived.
+struct Arrival {
+    link: LinkId,
+    mechanism: Mechanism,
+    origin: NodeId,
+    stamp: Hlc,
+    tree: Tree,
+    is_from_other_region: bool,
+    is_own: bool,
+    is_reading: bool,
+}
+
+/// The tree on which an entry has arrived.
+enum Tree {
+    OfOrigin,
+    /// The region's shared tree (P17). A copy is passed on too, so its key is needed.
+    Shared(Key),
+    /// None: it has overtaken its origin's tree (P14).
+    Overtaken,
+}
+
+impl Gossip {
+    /// Merges entries, and passes on those that are new. Returns the origins of new entries that are older than
+    /// `settle_after`: push should have brought them.
+    pub(super) fn merge(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &mut Replica,
+        (link, mechanism): (LinkId, Mechanism),
+        entries: Vec<KeyedEntry>,
+    ) -> BTreeSet<NodeId> {
+        let mut settled = BTreeSet::new();
+        let Some(peer) = self.peers.get(&link) else { return settled };
+        let from = peer.node.clone();
+        let is_from_other_region = peer.region != self.params.region;
+        let mut confirmed = Vec::new();
+        self.facts.reserve_exact(entries.len());
+        for keyed in entries {
+            let arrival = self.arrival_of(&keyed, link, mechanism, is_from_other_region);
+            let asks_to_confirm = keyed.confirm && !keyed.is_shared() && keyed.origin == from;
+            let confirmation = asks_to_confirm.then(|| (keyed.channel.clone(), keyed.stamp));
+            match admit(replica, keyed, &arrival, cx.now) {
+                Outcome::New { key, entry, meaning } => {
+                    self.note_if_missed(cx.now, &arrival, &key, &mut settled);
+                    let is_newcomer = matches!(meaning, SystemValue::Node(_)) && self.push.is_newcomer(&key.origin);
+                    self.update_tree(cx.now, &arrival, &meaning);
+                    self.forward(cx.now, &arrival, (&key, entry.scope), &meaning, is_newcomer);
+                    self.offer_to_uplinks(replica, &key, entry.scope, Some(link), false);
+                    self.facts.push(if arrival.is_own {
+                        Fact::OwnOrigin { key, entry }
+                    } else {
+                        Fact::Accepted { from: from.clone(), key, entry, meaning }
+                    });
+                }
+                Outcome::Duplicate => self.on_copy(cx.now.mono, &arrival),
+                Outcome::Refused { key, why } => {
+                    self.facts.push(Fact::Refused { from: from.clone(), key, why });
+                    // It is not held, so it is not confirmed.
+                    continue;
+                }
+            }
+            confirmed.extend(confirmation);
+        }
+        if !confirmed.is_empty() {
+            cx.send(link, GossipMessage::Confirm(Confirm { entries: confirmed }));
+        }
+        settled
+    }
+
+    fn arrival_of(
+        &self,
+        keyed: &KeyedEntry,
+        link: LinkId,
+        mechanism: Mechanism,
+        is_from_other_region: bool,
+    ) -> Arrival {
+        let tree = if mechanism == Mechanism::Repair || (keyed.repaired && !keyed.is_shared()) {
+            Tree::Overtaken
+        } else if keyed.is_shared() && mechanism == Mechanism::Push && !is_from_other_region {
+            Tree::Shared(Key::new(keyed.origin.clone(), keyed.channel.clone()))
+        } else {
+            Tree::OfOrigin
+        };
+        Arrival {
+            link,
+            mechanism,
+            origin: keyed.origin.clone(),
+            stamp: keyed.stamp,
+            tree,
+            is_from_other_region,
+            is_own: keyed.origin == self.params.node,
+            is_reading: !has_priority(&keyed.channel),
+        }
+    }
+
+    /// Adds the origin of an old entry to `settled`. If a repair has brought the entry, push has missed it (P9).
+    fn note_if_missed(&mut self, now: Now, arrival: &Arrival, key: &Key, settled: &mut BTreeSet<NodeId>) {
+        if arrival.stamp.wall() >= now.wall - self.params.gossip.settle_after {
+            return;
+        }
+        let is_first = settled.insert(key.origin.clone());
+        let has_own_tree = !(arrival.is_reading || is_batch(&key.channel)) || !self.push.uses_shared_tree(now.mono);
+        if arrival.mechanism == Mechanism::Repair && has_own_tree && (is_first || self.push.is_looking_for(&key.origin))
+        {
+            self.push.on_missed(now.mono, arrival.link, &key.origin, arrival.lag(now));
+        }
+    }
+
+    /// Tells the origin's tree which link has brought a new entry (P2 to P4, P10).
+    fn update_tree(&mut self, now: Now, arrival: &Arrival, meaning: &SystemValue) {
+        let origin = &arrival.origin;
+        if let SystemValue::Node(info) = meaning {
+            self.push.on_start(origin, info.start);
+        }
+        if arrival.mechanism == Mechanism::Uplink {
+            self.push.on_uplink_entry(arrival.link, origin);
+        } else if !arrival.is_own {
+            match arrival.tree {
+                Tree::OfOrigin => self.push.on_new_entry(now.mono, arrival.link, origin, arrival.lag(now)),
+                Tree::Overtaken => self.push.on_repaired(now.mono, origin, arrival.lag(now)),
+                // The shared tree says nothing about the origin's own.
+                Tree::Shared(_) => {}
+            }
+        }
+    }
+
+    /// Passes a new entry on to the neighbours. It `is_newcomer` if it is the first `@node` of its origin.
+    fn forward(
+        &mut self,
+        now: Now,
+        arrival: &Arrival,
+        (key, scope): (&Key, Scope),
+        meaning: &SystemValue,
+        is_newcomer: bool,
+    ) {
+        let link = arrival.link;
+        let is_on_its_tree =
+            matches!(arrival.tree, Tree::OfOrigin) && (arrival.is_own || self.push.is_parent(link, &key.origin));
+        let offer = Offer::From { link, repaired: !is_on_its_tree && arrival.mechanism != Mechanism::Uplink };
+        let marked_on = matches!(arrival.tree, Tree::Shared(_)).then_some(link);
+        let passing = SharedEntry { key, stamp: arrival.stamp, lag: arrival.lag(now), marked_on };
+        // A new node, filled by one neighbour's repair, would otherwise send everything to the others, which have it.
+        let is_from_repair = arrival.mechanism == Mechanism::Repair;
+        let skip = |other| is_from_repair && !self.repair.has_compared(other);
+        let is_foreign = || match meaning {
+            SystemValue::Node(info) => info.region != self.params.region,
+            _ => self.overlay.is_foreign(&key.origin),
+        };
+        if !arrival.is_reading && self.push.marks_foreign(is_from_repair) && is_foreign() {
+            // Its origin's tree among voters, and the shared tree for observers (P20).
+            self.push.offer_foreign(now.mono, passing, (scope, offer), skip);
+        } else if marked_on.is_some() || is_newcomer || policy(&key.channel).suits_shared_tree {
+            // The shared tree if it came on that or that is in use, and otherwise its origin's (P17).
+            self.push.offer_shared(now.mono, passing, (scope, offer), skip);
+        } else {
+            self.push.offer(key, scope, offer, skip);
+        }
+    }
+
+    /// A copy of an entry that we hold prunes its link (P2), or goes on along the shared tree (P17).
+    fn on_copy(&mut self, now: Mono, arrival: &Arrival) {
+        if let Tree::Shared(key) = &arrival.tree {
+            let passing = SharedEntry { key, stamp: arrival.stamp, lag: Duration::ZERO, marked_on: Some(arrival.link) };
+            self.push.on_marked_copy(now, passing);
+        } else if arrival.mechanism == Mechanism::Push {
+            let has_overtaken = matches!(arrival.tree, Tree::Overtaken);
+            // Cross-region and off-tree duplicates occur even after all trees have formed.
+            if arrival.is_reading && !arrival.is_from_other_region && !has_overtaken {
+                self.push.count_copy();
+            }
+            self.push.on_duplicate(now, arrival.link, &arrival.origin, has_overtaken);
+        }
+    }
+}
+
+impl Arrival {
+    /// The time since the entry was written.
+    fn lag(&self, now: Now) -> Duration {
+        Duration::from_millis(now.wall.millis_after(self.stamp.wall()).try_into().unwrap_or(0))
+    }
+}
+
+/// Offers an entry to the replica, unless it should have stayed in its sender's region (S5).
+fn admit(replica: &mut Replica, keyed: KeyedEntry, arrival: &Arrival, now: Now) -> Outcome {
+    if arrival.is_from_other_region && !arrival.is_own && keyed.scope == Scope::Region {
+        return Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign };
+    }
+    replica.admit(keyed, now.wall)
+}
