@@ -389,34 +389,40 @@ impl Node {
             history.on_deadline(cx);
         }
         let wants_members = self.history.as_ref().is_some_and(|history| history.wants_members(cx.now.mono));
-        let is_plan_due = self.region.is_plan_due(cx.now.mono);
-        if (wants_members || is_plan_due)
+        let is_tick_due = self.region.take_tick(cx.now.mono);
+        if (wants_members || is_tick_due)
             && let Some(history) = &mut self.history
         {
             history::choose_replicas(cx, topology!(self), history, self.rule_state.fusion().clone());
         }
-        if is_plan_due {
-            if self.region.is_leader() {
-                self.plan_voters(cx);
-            }
-            self.follow_epochs(cx);
-            self.watch_leader(cx.now.mono);
-            self.announce_candidate(cx);
-            self.share_hub_time(cx);
-            self.tick_top(cx);
-            self.tick_uplink(cx);
-            self.pin_voters();
-            self.tick_alarms(cx);
-            self.restart_leases.tick(cx, &self.region, &mut self.replication);
-            self.replication.restore_shared_tree(cx);
-            self.shared_tree.share_foreign(cx, &self.region, &mut self.replication);
-            self.replication.set_backbone(shared_tree::backbone(self.topology(), cx.now.mono));
-            self.shared_tree.tick(cx, &self.region, &mut self.replication);
+        if is_tick_due {
+            self.tick(cx);
         }
         if self.leave_due <= cx.now.mono {
             self.leave_due = Mono::NEVER;
             cx.fx.push(Effect::Stop { why: StopReason::Left });
         }
+    }
+
+    /// The jobs of every second. Voters, epochs and leaders come first, since links and alarms depend on them. The shared
+    /// tree's own entry is restored before anything is decided about that tree.
+    fn tick(&mut self, cx: &mut Cx<'_>) {
+        if self.region.is_leader() {
+            self.plan_voters(cx);
+        }
+        self.follow_epochs(cx);
+        self.watch_leader(cx.now.mono);
+        self.announce_candidate(cx);
+        self.share_hub_time(cx);
+        self.tick_top(cx);
+        self.tick_uplink(cx);
+        self.pin_voters();
+        self.tick_alarms(cx);
+        self.restart_leases.tick(cx, &self.region, &mut self.replication);
+        self.replication.restore_shared_tree(cx);
+        self.shared_tree.share_foreign(cx, &self.region, &mut self.replication);
+        self.replication.set_backbone(shared_tree::backbone(self.topology(), cx.now.mono));
+        self.shared_tree.tick(cx, &self.region, &mut self.replication);
     }
 
     #[inline(never)]

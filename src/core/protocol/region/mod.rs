@@ -167,8 +167,8 @@ impl Region {
         self.group.as_ref().map_or(Mono::NEVER, Group::deadline).min(plan_due)
     }
 
-    /// True if it is time to check the voters. That sets the next time.
-    pub(crate) fn is_plan_due(&mut self, now: Mono) -> bool {
+    /// True once a second, when the node checks the voters and runs its other periodic jobs.
+    pub(crate) fn take_tick(&mut self, now: Mono) -> bool {
         let is_due = self.plan_due <= now;
         if is_due {
             self.plan_due = now + PLAN_INTERVAL;
