@@ -1,5 +1,13 @@
 //! The core logic: pure, seeded, without I/O.
 //!
+//! The protocol, in reading order:
+//!
+//! 1. [Push](gossip) sends each new entry along its origin's tree: `protocol/gossip/push`.
+//! 2. [Repair](gossip) compares two replicas, and mends what push has missed: `protocol/gossip/repair.rs`.
+//! 3. [Election](consensus) chooses a region's leader: `protocol/consensus/election.rs`.
+//! 4. [Checkpoints](consensus) are proposed by the leader and committed by a majority: `protocol/consensus/checkpoint.rs`.
+//! 5. [Hierarchy](hierarchy) runs the same agreement among regions: `protocol/hierarchy`.
+//!
 //! Each folder is a layer, and imports only those declared before it. Their modules are used without the layer's name, as in
 //! `crate::ledger`.
 

@@ -4,6 +4,8 @@
 //! `@suspect/<node>`. The suspect refutes it by publishing a newer `@node` entry, or is declared dead after a timeout.
 //! The state of all other nodes comes from the suspicions that their neighbours publish.
 //!
+//! Suspicion and refutation are those of SWIM. Lasting links take the place of its random and indirect probes.
+//!
 //! Invariant: nothing here goes through all members. Suspects are kept in the order of their deadlines.
 
 mod timers;

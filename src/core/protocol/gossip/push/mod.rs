@@ -6,6 +6,9 @@
 //! with PRUNE, and that link no longer carries the origin until a GRAFT asks for it again. What push knows of one link
 //! is its [`PushLink`].
 //!
+//! This is Plumtree (epidemic broadcast trees), with a tree for each origin and without its announcements on pruned links:
+//! repair finds what a tree misses.
+//!
 //! Invariants: an origin's parent is never pruned. `prune_sent` at one end of a link equals `pruned` at the other,
 //! except for messages in flight; `prune_uncertain` has the origins for which they may differ.
 
