@@ -174,7 +174,9 @@ fn a_retained_state_may_begin_an_alarm_and_ends_none() {
         }
     });
     let mut links = Vec::new();
-    for (states, expected) in [([0, 1, 0, 1], [0.0, 1.0, 0.0, 1.0]), ([1, 0, 1, 0], [1.0, 1.0, 0.0, 0.0])] {
+    for (states, expected) in
+        [([0, 1, 0, 1], [0.0, 1.0, 0.0, 1.0].map(Some)), ([1, 0, 1, 0], [Some(1.0), None, None, Some(0.0)])]
+    {
         c.ok(&["cluster", "restart", "gw-1"]);
         let mut link = c.until("the source subscribes", || subscribers.try_iter().last());
         for (name, state) in names.iter().zip(states) {
@@ -182,8 +184,7 @@ fn a_retained_state_may_begin_an_alarm_and_ends_none() {
         }
         publish(&mut link, "e/status", &json!("online"), true);
         let value = |name| c.json(&["get", &format!("e/{name}")])["readings"][0]["value"].as_f64();
-        c.until("the last state is read", || (value("unwatched") == Some(expected[3])).then_some(()));
-        assert_eq!(names.map(value), expected.map(Some));
+        c.until(&format!("the states are {expected:?}"), || (names.map(value) == expected).then_some(()));
         links.push(link);
     }
 }

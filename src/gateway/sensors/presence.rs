@@ -3,6 +3,7 @@
 //! | state | a sensor's last reading |
 //! |---|---|
 //! | its device is offline for [`DEVICE_GRACE`], its bridge for [`BRIDGE_GRACE`], or its broker for [`BROKER_GRACE`] | is suspended: a bad one takes its place |
+//! | the broker has retained another state, which does not count | is suspended |
 //! | online again | is resumed with its old time, and so expires when it would have |
 //! | online, and it reports only changes | is repeated with a new time before it expires |
 //!
@@ -166,6 +167,11 @@ impl Presence {
                 (Some(_), _) => None,
                 (None, Some(cause)) if self.has_lasted(cause, since, now.mono) => suspend(known, why(cause), now.wall),
                 (None, Some(_)) => None,
+                (None, None) if known.is_contradicted => suspend(
+                    known,
+                    "the broker has retained another state, which the device has not confirmed",
+                    now.wall,
+                ),
                 (None, None) if is_starting && !known.is_fed && !Held::is_not_stored(&known.held) => None,
                 (None, None) => resume(known).or_else(|| {
                     let heard = last_heard.get(&known.device).copied();

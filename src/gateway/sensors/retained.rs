@@ -12,10 +12,12 @@ use sensorctl_core::state::entry::Key;
 pub(super) fn keep_states(message: &mut Decoded, feed: &Feed) {
     message.values.retain(|value| value.on_change || value.is_switch && message.bridge.is_some());
     message.values.retain(|value| {
-        let last = feed.tracker().sensor_of(value).and_then(|(_, known)| Some(known.held.as_ref()?.value));
-        feed.announced().record_retained(&value.channel, value.reading.value)
-            || last.is_none()
-            || last == value.reading.value
+        let is_new = feed.announced().record_retained(&value.channel, value.reading.value);
+        let mut tracker = feed.tracker();
+        let Some((_, known)) = tracker.sensor_of(value) else { return true };
+        let differs = known.held.as_ref().is_some_and(|held| Some(held.value) != value.reading.value);
+        known.is_contradicted = differs && (known.is_contradicted || is_new && !known.is_live);
+        is_new || !differs
     });
 }
 
@@ -45,14 +47,9 @@ async fn is_current(value: &Measured, feed: &Feed) -> bool {
         if last.is_none() || last == value.reading.value {
             return value.on_change;
         }
-        known.may_lose_changes = true;
         (channel.clone(), value.reading.value < last)
     };
-    if may_end_alarm(channel.clone(), has_fallen, feed).await {
-        feed.skip(&channel.to_string(), "its retained state could end an alarm; the device has to report it again");
-        return false;
-    }
-    true
+    !may_end_alarm(channel, has_fallen, feed).await
 }
 
 /// Whether a rule on the sensor, or on one of its groups, has a limit that a change in this direction returns from.

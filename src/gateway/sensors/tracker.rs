@@ -53,6 +53,9 @@ pub(super) struct TrackedSensor {
     /// Whether it and this gateway have been connected ever since its last message.
     #[serde(skip)]
     pub is_live: bool,
+    /// Whether the broker has retained another state than its last one, which is then suspended until the next.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_contradicted: bool,
     #[serde(skip)]
     pub is_relayed: bool,
     /// The channel that the sensor would have without a name collision.
@@ -290,6 +293,7 @@ impl Tracker {
         known.on_change = on_change;
         known.may_lose_changes = may_lose_changes;
         known.is_live = true;
+        self.is_changed |= std::mem::take(&mut known.is_contradicted);
         known.is_relayed = message.is_relayed;
         known.profile = Some(message.profile.clone());
         known.named = Some(named);

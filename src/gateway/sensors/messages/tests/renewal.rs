@@ -25,9 +25,9 @@ async fn a_value_is_renewed_after_a_new_connection_only_if_changes_were_queued()
 
 #[tokio::test]
 async fn a_retained_state_counts_once_its_device_is_known_to_be_online() {
-    for (state, value) in [("ON", "sump/leak 1"), ("OFF", "sump/leak 0")] {
+    for (state, meanwhile, value) in [("ON", "sump/leak bad", "sump/leak 1"), ("OFF", "", "sump/leak 0")] {
         let steps = [
-            (LEAK, state, ""),
+            (LEAK, state, meanwhile),
             ("sump/status", "online", value),
             (WAIT, "100", value),
             ("sump/sensor/t/state", "4", ""),
@@ -39,9 +39,9 @@ async fn a_retained_state_counts_once_its_device_is_known_to_be_online() {
 #[tokio::test]
 async fn the_retained_state_of_an_offline_device_does_not_count_when_it_is_back() {
     let mut reader = reconnected(true, true).await;
-    reader.expect(&[(LEAK, "ON", ""), ("sump/status", "offline", "sump/leak bad")]).await;
+    reader.expect(&[(LEAK, "ON", "sump/leak bad"), ("sump/status", "offline", "")]).await;
     reader.is_retained = false;
-    reader.expect(&[("sump/status", "online", "sump/leak 0"), (WAIT, "100", "")]).await;
+    reader.expect(&[ONLINE, (WAIT, "100", "")]).await;
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_retained_zigbee_state_counts_only_as_a_change_of_a_device_that_is_its
     reader.is_retained = true;
     let steps = [
         ("zigbee2mqtt/bridge/state", "online", ""),
-        (sink, r#"{"water_leak":true,"tamper":false,"t":5}"#, ""),
+        (sink, r#"{"water_leak":true,"tamper":false,"t":5}"#, "sink/water_leak bad"),
         ("zigbee2mqtt/sink/availability", "online", "sink/water_leak 1"),
         (WAIT, "100", ""),
     ];
