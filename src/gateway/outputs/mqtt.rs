@@ -31,7 +31,7 @@ use sensorctl_core::view::Liveness;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
-use topics::Topic;
+use topics::{Meters, Topic};
 
 /// Interval for polling for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -81,6 +81,7 @@ struct Session<'a> {
     announced: BTreeMap<String, (String, Option<Mono>)>,
     /// What others announce to Home Assistant at this broker.
     of_others: Announced,
+    meters: Meters,
 }
 
 /// Why a connection cannot go on.
@@ -145,6 +146,7 @@ impl<'a> Session<'a> {
             last_published: LastPublished::default(),
             announced: BTreeMap::new(),
             of_others: Announced::default(),
+            meters: Meters::default(),
         })
     }
 
@@ -277,7 +279,8 @@ impl<'a> Session<'a> {
     async fn publish_changes(&mut self) -> Result<(), SessionError> {
         let views = self.fuser.estimates(&EstimateFilter::default(), true).await?;
         let pattern = self.config.sensors.clone();
-        let sensors = self.node.inspect(move |node, now| topics::sensors(node, pattern.as_ref(), now.wall)).await?;
+        let mut sensors = self.node.inspect(move |node, now| topics::sensors(node, pattern.as_ref(), now.wall)).await?;
+        self.meters.hold_back_jumps(&mut sensors, self.node.clock().now().wall);
         let mut all = topics::all(views, &sensors, &self.config.prefix, &self.node.rules().get(), &self.of_others);
         all.extend(self.alarms().await?);
         let now = self.node.clock().now().mono;

@@ -42,7 +42,7 @@ pub use {
     due::all_due,
     profile::{KindOrigin, Profile},
     rows::{coarser_by, rows_by},
-    summarizer::{Summarizer, is_fall},
+    summarizer::{Summarizer, is_fall, is_jump},
     tally::Tally,
     versions::resolve,
 };

@@ -17,6 +17,8 @@ use crate::fusion::kind::Kind;
 use crate::fusion::units::Conversion;
 use crate::time::Wall;
 
+pub use outlier::is_jump;
+
 /// A counter that drops below this fraction of its value was reset. Smaller drops are noise, as in Home Assistant.
 const RESET_BELOW: f64 = 0.9;
 /// A drop by more than this fraction of a value counts as a fall.

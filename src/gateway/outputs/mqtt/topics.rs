@@ -23,6 +23,7 @@ use sensorctl_core::fusion::units;
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Meaning, Quality, Reading};
+use sensorctl_core::series::is_jump;
 use sensorctl_core::spelling::written;
 use sensorctl_core::state::entry::{Entry, KeyRef};
 use sensorctl_core::time::Wall;
@@ -41,6 +42,44 @@ pub(super) struct Latest {
 }
 
 type Sensors = BTreeMap<Sensor, Latest>;
+
+/// How long a meter's jump waits for the next reading: two of Tasmota's periods.
+const JUMP_WAIT_MS: i64 = 600_000;
+
+/// The last published values of the meters of devices. Home Assistant would take one wrong reading for a reset, and add
+/// the meter's whole total.
+#[derive(Default)]
+pub(super) struct Meters(BTreeMap<Sensor, Meter>);
+
+struct Meter {
+    value: f64,
+    calibrated: Option<f64>,
+    /// The time of the reading that is held back.
+    jump: Option<Wall>,
+}
+
+impl Meters {
+    /// Replaces a value that has jumped by the one before, until there is another reading.
+    pub(super) fn hold_back_jumps(&mut self, sensors: &mut Sensors, now: Wall) {
+        self.0.retain(|sensor, _| sensors.contains_key(sensor));
+        for (sensor, latest) in
+            sensors.iter_mut().filter(|(_, it)| it.kind == Kind::Counter && it.reading.device.is_some())
+        {
+            let Some(value) = latest.reading.usable_value() else { continue };
+            let time = latest.reading.time;
+            if let Some(before) = self.0.get_mut(sensor)
+                && is_jump(before.value, value)
+                && *before.jump.get_or_insert(time) == time
+                && now.millis_after(time) < JUMP_WAIT_MS
+            {
+                latest.reading.value = Some(before.value);
+                latest.calibrated = before.calibrated;
+            } else {
+                self.0.insert(sensor.clone(), Meter { value, calibrated: latest.calibrated, jump: None });
+            }
+        }
+    }
+}
 
 /// All sensors that a node knows.
 pub(super) fn sensors(node: &Node, selected: Option<&Pattern>, now: Wall) -> Sensors {
@@ -240,6 +279,20 @@ fn publication(fused: &EstimateView, topic: String) -> Publication {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_jump_of_a_meter_is_published_only_if_the_next_reading_confirms_it() {
+        let sensor = Sensor { node: "gw-1".parse().unwrap(), channel: "meter".parse().unwrap() };
+        let mut meters = Meters::default();
+        let values = [302.1, 14.21, 302.2, 0.1, 0.2, 0.0];
+        for ((at, value), expected) in (0..).zip(values).zip([302.1, 302.1, 302.2, 302.2, 0.2, 0.0]) {
+            let reading = Reading { device: Some("meter".into()), ..Reading::new(value, Wall::from_millis(at)) };
+            let latest = Latest { reading, calibrated: None, kind: Kind::Counter, is_stale: false, is_selected: true };
+            let mut sensors = Sensors::from([(sensor.clone(), latest)]);
+            meters.hold_back_jumps(&mut sensors, Wall::from_millis(at));
+            assert_eq!(sensors[&sensor].reading.value, Some(expected));
+        }
+    }
 
     #[test]
     fn a_silent_sensor_has_no_value_and_a_meter_stays_a_counter() {

@@ -7,15 +7,17 @@ use crate::series::{Row, numbers};
 
 /// A counter of fewer steps than this may well be back at its old value one reading after a reset, as daily rain is.
 const STEPS_MIN: f64 = 100.0;
+/// From this value on a counter is large enough, however coarse its steps.
+const LARGE: f64 = 20.0;
 /// A value continues an earlier one up to this multiple of it.
 const CONTINUES_UP_TO: f64 = 1.05;
-/// A value above this multiple of the one before may be wrong.
-const SPIKE_ABOVE: f64 = 2.0;
 
 /// Whether `value` is wrong if the next reading continues from `before`.
-pub(super) fn is_jump(before: f64, value: f64) -> bool {
+pub fn is_jump(before: f64, value: f64) -> bool {
     let steps = || numbers::places([before].iter()).map_or(f64::MAX, |places| before * 10f64.powi(places as i32));
-    before >= 1.0 && !(before * RESET_BELOW..=before * SPIKE_ABOVE).contains(&value) && steps() >= STEPS_MIN
+    before >= 1.0
+        && !(before * RESET_BELOW..=before / RESET_BELOW).contains(&value)
+        && (before >= LARGE || steps() >= STEPS_MIN)
 }
 
 pub(super) fn continues(before: f64, next: f64) -> bool {

@@ -134,7 +134,8 @@ fn increases(values: &[f64], start: u64, pause: usize) -> [f64; 3] {
 
 #[test]
 fn one_wrong_reading_of_a_meter_is_no_reset_wherever_rows_and_spans_end() {
-    for wrong in [14.21, 0.0, 6553.5] {
+    assert_eq!(increases(&[45.0, 46.0, 0.0, 46.0, 47.0], HOUR, 10), [2.0; 3]);
+    for wrong in [14.21, 0.0, 400.5, 6553.5] {
         let values = [302.0, 302.1, wrong, 302.2, 302.3];
         for (start, pause) in [(0, 10), (20, 10), (30, 10), (40, 10), (50, 10), (0, 30), (0, 60)] {
             assert_eq!(increases(&values, HOUR + start, pause), [0.3; 3], "{wrong} {start} {pause}");
