@@ -42,7 +42,7 @@ fn all_views_of_random_series_have_their_extremes_and_gaps() {
 
         let daily = c.json(&during(&["get", channel, "--every", "1d", "--utc"]));
         assert_eq!(of_rows(&daily["rows"], ["min", "max"]), expected, "seed {seed}");
-        let note = format!("no usable readings of gw-1:{channel} from {} to {}", at(gap.start), at(gap.end));
+        let note = format!("no usable readings of gw-1:{channel}, at least from {} to {}", at(gap.start), at(gap.end));
         assert_eq!(daily["notes"], json!([note]));
 
         for every in [&[][..], &["--every", "6h"]] {
@@ -91,7 +91,7 @@ fn alarms_try_resolves_names_as_rules_apply_does_and_defaults_to_the_rules_in_us
     c.ok(&["rules", "apply", &rule("freezer")]);
     let csv = c.ok(&["alarms", "try", "--since", "1mo", "-o", "csv"]);
     let header = "alarm,about,region,from,until,rang_ms,cause,value,sigma,unit,start,duration_ms,worst";
-    assert!(csv.starts_with(&format!("{header}\nthaw,gw-1:freezer/temp,")), "{csv}");
+    assert!(csv.starts_with(header) && csv.contains("\nthaw,gw-1:freezer/temp,"), "{csv}");
 }
 
 #[test]

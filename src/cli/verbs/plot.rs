@@ -174,10 +174,10 @@ async fn past(
             add_point(lines, &row.node, &row.channel, &sample);
         }
     }
+    let (gaps, notes) = view.omissions().await;
+    add_gaps(lines, &gaps, "");
     if args.past.begin.is_some() {
-        let (gaps, notes) = view.omissions().await;
         notes.iter().for_each(|note| print_note(note));
-        add_gaps(lines, &gaps, "");
     }
     Ok(view.pages.silent)
 }
@@ -369,7 +369,7 @@ fn millis(time: &str) -> Option<i64> {
     time.parse().ok().map(Timestamp::as_millisecond)
 }
 
-/// Splits a line at gaps: where its sensor had no usable value, or an interval is much longer than its neighbours.
+/// Splits a line at gaps: where its sensor had no usable value, or a pause between readings is unusually long.
 fn parts(line: &Series) -> Vec<Vec<(f64, f64)>> {
     let distance = |to: usize| Some(line.points.get(to)?.0 - line.points.get(to.checked_sub(1)?)?.0);
     let mut parts: Vec<Vec<(f64, f64)>> = Vec::new();
@@ -378,7 +378,8 @@ fn parts(line: &Series) -> Vec<Vec<(f64, f64)>> {
         let is_gap = distance(index).is_none_or(|distance| {
             let next_break = line.breaks.range(at - distance + 1..).next();
             next_break.is_some_and(|time| time < at)
-                || typical.is_some_and(|typical| distance > (GAP * typical).max(GAP_MS_MIN))
+                || (line.every_ms.is_none()
+                    && typical.is_some_and(|typical| distance > (GAP * typical).max(GAP_MS_MIN)))
         });
         parts.extend(is_gap.then(Vec::new));
         parts.last_mut().expect("the first point begins a part").push((*at as f64, *value));

@@ -63,6 +63,10 @@ pub struct Excursion {
     pub duration_ms: u64,
     /// The value that was furthest beyond the limit.
     pub worst: Option<f64>,
+    /// The part of the duration in which there was no value, which may have been worse.
+    pub unmeasured_ms: u64,
+    /// Whether `start` is only that of the period.
+    pub began_earlier: bool,
 }
 
 /// A time in which a sensor has no usable reading.

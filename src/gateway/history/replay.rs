@@ -72,19 +72,21 @@ impl Replay {
         (groups, at)
     }
 
-    /// The readings behind the estimates of the span that begins at `start`, and has these groups.
-    pub(crate) fn extremes<'a>(&'a self, groups: &'a Groups, start: Wall) -> Extremes<'a> {
+    /// The readings behind the estimates of the span from `start` to `last`, which has these groups.
+    pub(crate) fn extremes<'a>(&'a self, groups: &'a Groups, start: Wall, last: Wall) -> Extremes<'a> {
         let mut members = BTreeMap::<_, Vec<_>>::new();
         for record in self.current.values().filter(|record| record.reading.time >= start) {
             groups.of(&record.sensor).iter().for_each(|(key, _)| members.entry(key).or_default().push(record));
         }
-        Extremes { rules: &self.rules, members }
+        Extremes { rules: &self.rules, members, ends: [start, last] }
     }
 }
 
 /// The summaries of one span, by group.
 pub(crate) struct Extremes<'a> {
     rules: &'a Rules,
+    /// If the calibration changes within the span, either may apply to an extreme.
+    ends: [Wall; 2],
     members: BTreeMap<&'a GroupKey, Vec<&'a Record>>,
 }
 
@@ -97,8 +99,8 @@ impl Extremes<'_> {
             return None;
         }
         let subject = &estimate.subject;
-        let corrected = |Record { region, sensor, reading, .. }: &Record, value: Option<f64>| {
-            let raw = Reading { value, ..reading.clone() };
+        let corrected = |Record { region, sensor, reading, .. }: &Record, value: Option<f64>, time: Wall| {
+            let raw = Reading { value, time, ..reading.clone() };
             let value = self.rules.calibrated(region, &sensor.node, &sensor.channel, &raw).or(value)?;
             if raw.unit == subject.unit {
                 return Some(value);
@@ -108,7 +110,10 @@ impl Extremes<'_> {
         };
         let records = self.members.get(key)?.iter();
         let records = records.filter(|record| subject.region.as_ref().is_none_or(|region| *region == record.region));
-        let values = records.flat_map(|record| record.extremes.map(|value| corrected(record, value))).flatten();
+        let values = records
+            .flat_map(|record| record.extremes.map(|value| self.ends.map(|time| corrected(record, value, time))))
+            .flatten()
+            .flatten();
         values.map(|value| (value, value)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
     }
 }

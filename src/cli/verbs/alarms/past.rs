@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, number, or_dash, print_note, text, value_text, wide};
+use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text, wide};
 use crate::print::{output, time};
 use crate::verbs::get::view::{gap_notes, print_notes};
 use sensorctl_core::ledger::rules::{ALARM, Table};
@@ -19,7 +21,8 @@ use sensorctl_shell::config::{load, rules};
 /// Request timeout. Years of many sensors take minutes.
 const TIMEOUT: Duration = Duration::from_secs(1800);
 /// Columns of `-o csv`.
-const FIELDS: &str = "alarm,about,region,from,until,rang_ms,cause,value,sigma,unit,start,duration_ms,worst";
+const FIELDS: &str = "alarm,about,region,from,until,rang_ms,cause,value,sigma,unit,start,duration_ms,worst,\
+    unmeasured_ms,began_earlier,local_start,local_end";
 
 #[derive(Args)]
 pub(super) struct TryArgs {
@@ -32,6 +35,14 @@ pub(super) struct TryArgs {
     /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     until: Option<Timestamp>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct CsvRow<'a> {
+    #[serde(flatten)]
+    row: &'a Excursion,
+    local_start: String,
+    local_end: Option<String>,
 }
 
 pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
@@ -73,8 +84,17 @@ fn read(path: &Path) -> Result<BacktestRequest, CliError> {
 
 fn show(cx: &Context, report: &BacktestReport) -> Result<(), CliError> {
     let rows = &report.rang;
-    if !rows.is_empty() || !cx.format.is_for_people() {
-        output::print_all_fields(cx.format, report, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide))?;
+    if cx.format == Format::Csv {
+        let local = rows.iter().map(|row| CsvRow {
+            row,
+            local_start: time::second(&row.start),
+            local_end: row.until.as_deref().map(time::second),
+        });
+        output::print_all_fields(cx.format, report, (FIELDS, &Vec::from_iter(local)), |_| {
+            unreachable!("CSV has no table")
+        })?;
+    } else if !rows.is_empty() || !cx.format.is_for_people() {
+        output::print(cx.format, report, rows, COLUMNS)?;
     }
     if cx.format.is_for_people() && report.unmatched.is_empty() && report.silent.is_empty() {
         let times = match rows.len() {
@@ -97,8 +117,8 @@ fn show(cx: &Context, report: &BacktestReport) -> Result<(), CliError> {
 }
 
 const COLUMNS: &[Column<Excursion>] = &[
-    text("start", |row| time::second(&row.start)),
-    text("end", |row| row.until.as_deref().map_or_else(|| "not over".to_owned(), time::second)),
+    text("start", |row| format!("{}{}", if row.began_earlier { "before " } else { "" }, time::second(&row.start))),
+    text("end", |row| row.until.as_deref().map_or_else(|| "not in the period".to_owned(), time::second)),
     text("duration", |row| time::exact_duration(row.duration_ms)),
     text("alarm", |row| row.alarm.clone()),
     text("about", |row| row.about.clone()),
@@ -107,6 +127,7 @@ const COLUMNS: &[Column<Excursion>] = &[
         let unit: String = row.unit.iter().map(|unit| format!(" {unit}")).collect();
         or_dash(row.worst.map(|worst| value_text(worst, None) + &unit))
     }),
+    text("no value for", |row| or_dash((row.unmeasured_ms > 0).then(|| time::exact_duration(row.unmeasured_ms)))),
     wide(text("rang from", |row| time::second(&row.from))),
     wide(text("region", |row| row.region.clone())),
 ];

@@ -184,7 +184,7 @@ pub(crate) fn gap_notes(gaps: &[Gap]) -> Vec<String> {
         let times = own.iter().map(|gap| format!("from {} to {}", time::second(&gap.from), time::second(&gap.until)));
         by_times.entry(first_few(times, LISTED_MAX)).or_default().push(&own[0].sensor);
     }
-    let note = |(times, sensors)| format!("no usable readings of {} {times}", first_few(sensors, LISTED_MAX));
+    let note = |(times, sensors)| format!("no usable readings of {}, at least {times}", first_few(sensors, LISTED_MAX));
     let mut notes: Vec<String> = by_times.iter().take(LISTED_MAX).map(note).collect();
     if by_times.len() > LISTED_MAX {
         notes.push(format!("also with gaps: {}", first_few(by_times.values().skip(LISTED_MAX).flatten(), LISTED_MAX)));

@@ -18,6 +18,7 @@ use crate::history::gaps::Gaps;
 use crate::history::local::HistoryRequest;
 use crate::history::rows::stored_length;
 use crate::spans::Spans;
+use crate::text::first_few;
 use cursor::Cursor;
 pub(crate) use cursor::PageSource;
 use sensorctl_core::alarm::about::About;
@@ -39,9 +40,13 @@ const DENSE_COUNT: u64 = 120;
 const PART: Duration = Duration::from_secs(300);
 /// The replay begins this long before the period, and the rules' `for`, to know the alarms that ring at its start.
 const WARM_UP: Duration = Duration::from_secs(24 * 3600);
+/// A sensor that has had a reading within this time before is expected to have more.
+const LOOKBACK: Duration = Duration::from_secs(62 * 24 * 3600);
 /// Rows per page of summaries, and of readings.
 const PAGE_SUMMARIES: usize = 1000;
 const PAGE_READINGS: usize = 10_000;
+/// Maximum sensors in a note.
+const LISTED_MAX: usize = 10;
 pub(crate) const EXCURSIONS_MAX: usize = 100_000;
 
 /// A rule, and the regions in which it applies; all if there are none.
@@ -73,10 +78,11 @@ impl Backtest {
         let since = Span::Hour.start(self.period.start - WARM_UP - delay);
         let until = self.period.end;
         let spans = |length: Duration| Some(Spans::fixed(length.as_millis() as u64));
-        let cursor = |every, limit| {
+        let request = |every, limit| {
             let pattern = pattern.clone();
-            Cursor::new(HistoryRequest { pattern, since, until, every, limit, now: until, has_struck_values: false })
+            HistoryRequest { pattern, since, until, every, limit, now: until, has_struck_values: false }
         };
+        let cursor = |every, limit| Cursor::new(request(every, limit));
         let mut hours = cursor(spans(HOUR), PAGE_SUMMARIES);
         let mut parts = cursor(spans(PART), PAGE_SUMMARIES);
         let mut run = Run {
@@ -89,7 +95,13 @@ impl Backtest {
             indices: BTreeMap::new(),
             sensors: BTreeMap::new(),
             has_rollups: false,
+            struck: BTreeSet::new(),
+            expiring: BTreeSet::new(),
         };
+        // Spans are counted from 1970, so this gives one row for each sensor.
+        let earlier = request(Some(Spans::fixed(since.as_millis())), PAGE_READINGS);
+        let (earlier, _) = source.page(HistoryRequest { since: since - LOOKBACK, until: since, ..earlier }).await?;
+        run.begin_with(&earlier, since);
         while let rows @ [first, ..] = &hours.next(source, &(since..until)).await?[..] {
             let hour = first.time..until.min(first.time + HOUR);
             let all = run.register(rows);
@@ -119,6 +131,11 @@ impl Backtest {
         Some(record)
     }
 
+    /// How long a value holds in summaries.
+    fn ttl(&self, Record { region, sensor, reading, .. }: &Record) -> Duration {
+        Duration::from_millis(self.in_use.ttl_of(region, &sensor.node, &sensor.channel, reading.interval_s))
+    }
+
     /// `None` if the summary may hide a gap or a change of quality.
     fn steady(&self, span: &Range<Wall>, row: &PageRow) -> Option<Steady> {
         let summary = &row.template;
@@ -128,9 +145,7 @@ impl Backtest {
             && (summary.marked.is_none() || summary.marked == summary.count)
             && matches!(summary.summary.as_deref(), Some("mean" | "increase" | "sum"));
         let record = self.record(row)?;
-        let Record { region, sensor, reading, .. } = &record;
-        let pause_max =
-            Duration::from_millis(self.in_use.ttl_of(region, &sensor.node, &sensor.channel, reading.interval_s));
+        let pause_max = self.ttl(&record);
         let last = record.last_at(record.valid_until? - pause_max);
         let extremes = [summary.min?, summary.max?];
         (is_steady && span.contains(&last.time)).then(|| Steady { key: record.key(), extremes, last, pause_max })
@@ -154,6 +169,9 @@ struct Run<'a> {
     sensors: BTreeMap<String, BTreeMap<String, Vec<usize>>>,
     /// Whether stored minutes or hours had to stand in for readings.
     has_rollups: bool,
+    /// The sensors with struck readings, and those whose regular readings expire before the next.
+    struck: BTreeSet<String>,
+    expiring: BTreeSet<String>,
 }
 
 impl Run<'_> {
@@ -163,6 +181,18 @@ impl Run<'_> {
 
     fn trials_of(&self, row: &PageRow) -> Vec<usize> {
         self.known(row).cloned().unwrap_or_default()
+    }
+
+    /// Takes the last reading of each sensor from its summary of the time before `since`.
+    fn begin_with(&mut self, rows: &[PageRow], since: Wall) {
+        self.register(rows);
+        for row in rows {
+            let Some(record) = self.backtest.record(row) else { continue };
+            let time = record.valid_until.map_or(since - LOOKBACK, |end| end - self.backtest.ttl(&record));
+            for index in self.trials_of(row) {
+                self.trials[index].push(record.key(), record.last_at(time.min(since)));
+            }
+        }
     }
 
     /// Takes the summaries of the next hour, and returns their trials.
@@ -177,6 +207,12 @@ impl Run<'_> {
             let trials = self.trials_of(row);
             if !trials.is_empty() {
                 self.gaps.add(row);
+            }
+            if row.time + HOUR > self.backtest.period.start {
+                let name = || format!("{}:{}", row.template.node, row.template.channel);
+                let is_watched = !trials.is_empty();
+                self.struck.extend((is_watched && row.template.struck.is_some()).then(name));
+                self.expiring.extend((is_watched && row.template.inferred_interval_s.is_some()).then(name));
             }
             all.extend(trials);
         }
@@ -286,6 +322,15 @@ impl Run<'_> {
         report.rang.sort_by(|a, b| a.from.cmp(&b.from));
         let listed: BTreeSet<String> = report.gaps.iter().map(|gap| gap.sensor.clone()).collect();
         report.gaps.extend(self.gaps.list().into_iter().filter(|Gap { sensor, .. }| !listed.contains(sensor)));
+        if !self.struck.is_empty() {
+            report.notes.push(format!("struck readings of {} do not count", first_few(&self.struck, LISTED_MAX)));
+        }
+        if !self.expiring.is_empty() {
+            report.notes.push(format!(
+                "by the rules in use, readings of {} expire before the next one comes; set a longer `ttl` in a [[fusion.sensor]]",
+                first_few(&self.expiring, LISTED_MAX)
+            ));
+        }
         if self.has_rollups {
             report
                 .notes

@@ -39,6 +39,24 @@ fn excursions_have_their_start_end_and_worst_value_and_are_cut_to_the_period() {
 }
 
 #[test]
+fn time_without_a_value_is_never_listed_as_measured() {
+    let minutes = (0..60).chain(5000..5060).chain(5070..5200);
+    let value = |minute| if (30..60).contains(&minute) || (5070..5100).contains(&minute) { 12.0 } else { 3.0 };
+    let mut history = Stored::of([samples("a/temp", "°C", minutes.map(|minute| (minute * MINUTE, value(minute))))]);
+    for subject in ["sensor = '*/temp'", "group = 'room'"] {
+        let text = ROOM.to_owned() + &alarm(&format!("{subject}\nabove = 8.0\nfor = '20m'"));
+        let mut tried = |minutes| {
+            let [it]: [_; 1] = history.backtest(&text, minutes).rang.try_into().unwrap();
+            (it.cause, it.worst, it.duration_ms / MINUTE, it.unmeasured_ms.div_ceil(MINUTE), it.began_earlier)
+        };
+        assert_eq!(tried(0..5050), ("above".into(), Some(12.0), 4970, 4936, false));
+        assert_eq!(tried(100..200), ("cannot tell".into(), None, 100, 100, true));
+        assert_eq!(tried(4000..4100), ("cannot tell".into(), None, 100, 100, true));
+        assert_eq!(tried(5050..5200), ("above".into(), Some(12.0), 30, 0, false));
+    }
+}
+
+#[test]
 fn a_short_excursion_is_found_without_reading_quiet_hours() {
     let value = |second| if (300_005..300_045).contains(&second) { 9.0 } else { 3.0 };
     let seconds = (0..302_400).step_by(5);

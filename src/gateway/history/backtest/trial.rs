@@ -10,7 +10,7 @@ use crate::api::backtest::Excursion;
 use crate::api::rfc3339;
 use sensorctl_core::alarm::SEEN_WITHIN;
 use sensorctl_core::alarm::about::{About, Cause, Sight};
-use sensorctl_core::alarm::judge::{Alarms, State, due};
+use sensorctl_core::alarm::judge::{Alarm, Alarms, State, due};
 use sensorctl_core::alarm::look::{Finding, Findings, Scene, Verdict, look_with_units};
 use sensorctl_core::alarm::rule::{Checked, When};
 use sensorctl_core::fusion::params::Rules;
@@ -41,6 +41,45 @@ pub(super) struct Steady {
     pub pause_max: Duration,
 }
 
+/// What has been observed of an alarm within the period.
+#[derive(Default)]
+struct Course {
+    /// When a value first crossed the limit, and the worst since.
+    beyond: Option<(Wall, Sight)>,
+    unmeasured_ms: u64,
+    /// The time of the last observation, if that had no value.
+    unmeasured_at: Option<Wall>,
+}
+
+impl Course {
+    fn observe(&mut self, alarm: &Alarm, at: Wall) {
+        self.unmeasured_ms += self.unmeasured_at.take().map_or(0, |last| at.millis_after(last).unsigned_abs());
+        let sight = &alarm.sight;
+        if !alarm.is_on() {
+            return;
+        }
+        if alarm.unsure.is_some() || sight.cause == Some(Cause::CannotTell) {
+            self.unmeasured_at = Some(at);
+        } else if self.is_exceeded_by(sight) {
+            match &mut self.beyond {
+                Some((_, worst)) if worst.cause == sight.cause => *worst = sight.clone(),
+                // A gap before the first such value only counts if the alarm has rung in it.
+                _ if alarm.rang.is_some_and(|rang| rang < at) => self.beyond = Some((alarm.since, sight.clone())),
+                _ => *self = Self { beyond: Some((at, sight.clone())), ..Self::default() },
+            }
+        }
+    }
+
+    fn is_exceeded_by(&self, sight: &Sight) -> bool {
+        let worst = self.beyond.as_ref().map(|(_, worst)| worst).filter(|worst| worst.cause == sight.cause);
+        match sight.cause {
+            Some(Cause::Above) => worst.is_none_or(|worst| sight.value > worst.value),
+            Some(Cause::Below) => worst.is_none_or(|worst| sight.value < worst.value),
+            _ => false,
+        }
+    }
+}
+
 pub(super) struct Trial {
     rule: Checked,
     fusion: Rules,
@@ -56,8 +95,8 @@ pub(super) struct Trial {
     outcomes: Vec<(Verdict, Option<Cause>)>,
     deadline: Option<Wall>,
     alarms: Alarms,
-    /// The worst observation of each pending or firing alarm.
-    worst: BTreeMap<About, Sight>,
+    /// One for each pending or firing alarm.
+    courses: BTreeMap<About, Course>,
     /// By the number of the alarm.
     pub excursions: BTreeMap<u64, Excursion>,
 }
@@ -77,7 +116,7 @@ impl Trial {
             outcomes: Vec::new(),
             deadline: None,
             alarms: Alarms::default(),
-            worst: BTreeMap::new(),
+            courses: BTreeMap::new(),
             excursions: BTreeMap::new(),
         }
     }
@@ -148,7 +187,7 @@ impl Trial {
         found.values().map(outcome).eq(self.outcomes.iter().copied())
             && found
                 .iter()
-                .all(|((_, about), it)| self.worst.get(about).is_none_or(|worst| !is_worse(&it.sight, worst)))
+                .all(|((_, about), it)| self.courses.get(about).is_none_or(|course| !course.is_exceeded_by(&it.sight)))
     }
 
     /// Evaluates the rest of the period, and returns its excursions.
@@ -204,33 +243,40 @@ impl Trial {
 
     /// Brings the excursions up to this time.
     fn record(&mut self, at: Wall) {
-        let mut before = std::mem::take(&mut self.worst);
+        let mut before = std::mem::take(&mut self.courses);
         for alarm in self.alarms.alarms.iter().filter(|alarm| alarm.is_on() || at > self.since) {
-            let sight = alarm.violation();
-            let worst = before.remove(&alarm.about).filter(|worst| !is_worse(sight, worst));
-            let worst = worst.unwrap_or_else(|| sight.clone());
+            let mut course = before.remove(&alarm.about).unwrap_or_default();
+            course.observe(alarm, at);
             if let Some(number) = alarm.number {
-                let start = alarm.since.max(self.since);
+                let mut sight = alarm.violation().clone();
+                if course.beyond.is_none() && matches!(sight.cause, Some(Cause::Above | Cause::Below)) {
+                    // Its value is from before the period.
+                    sight = Sight { cause: Some(Cause::CannotTell), unit: sight.unit, ..Sight::default() };
+                }
+                let start = course.beyond.as_ref().map_or(alarm.since, |(first, _)| *first).max(self.since);
                 let from = alarm.rang.unwrap_or(at).max(self.since);
                 let excursion = self.excursions.entry(number).or_insert_with(|| Excursion {
                     alarm: alarm.rule.clone(),
                     about: alarm.about.to_string(),
                     region: self.region.to_string(),
                     start: rfc3339(start),
+                    began_earlier: start == self.since && alarm.since < start,
                     from: rfc3339(from),
-                    cause: sight.cause.map(Cause::as_str).unwrap_or_default().to_owned(),
                     value: sight.value,
                     sigma: sight.sigma,
                     unit: sight.unit.clone(),
                     ..Excursion::default()
                 });
+                sight.cause.map(Cause::as_str).unwrap_or_default().clone_into(&mut excursion.cause);
                 excursion.until = alarm.over.map(rfc3339);
                 excursion.rang_ms = at.millis_after(from).unsigned_abs();
                 excursion.duration_ms = at.millis_after(start).unsigned_abs();
-                excursion.worst = worst.limit.and(worst.value);
+                let is_silent = sight.cause == Some(Cause::Silent);
+                excursion.unmeasured_ms = if is_silent { excursion.duration_ms } else { course.unmeasured_ms };
+                excursion.worst = course.beyond.as_ref().and_then(|(_, worst)| worst.value);
             }
             if alarm.is_on() {
-                self.worst.insert(alarm.about.clone(), worst);
+                self.courses.insert(alarm.about.clone(), course);
             }
         }
     }
@@ -250,15 +296,6 @@ pub(super) fn look(
 
 fn outcome(finding: &Finding) -> (Verdict, Option<Cause>) {
     (finding.verdict, finding.sight.cause)
-}
-
-fn is_worse(sight: &Sight, than: &Sight) -> bool {
-    match (sight.cause, sight.value.zip(than.value)) {
-        (Some(Cause::Above | Cause::Below), _) if sight.cause != than.cause => true,
-        (Some(Cause::Above), Some((value, worst))) => value > worst,
-        (Some(Cause::Below), Some((value, worst))) => value < worst,
-        _ => false,
-    }
 }
 
 fn set(readings: &mut Vec<(Key, Reading)>, key: Key, reading: Reading) {

@@ -8,7 +8,7 @@ import { link } from './place.js';
 import { length, list, moment, number, unit } from './words.js';
 
 /** @typedef {{ above: number, until: number, delay: number }} Limit in the room's unit, and in seconds */
-/** @typedef {{ start: string, from: string, until: string | null, duration_ms: number, cause: string, worst: number | null }} Excursion */
+/** @typedef {{ start: string, from: string, until: string | null, duration_ms: number, unmeasured_ms: number, cause: string, worst: number | null }} Excursion */
 /** @typedef {{ rang: Excursion[], unmatched: string[], silent: string[], notes: string[] }} Report */
 
 /** Excursions that are named one by one. */
@@ -73,8 +73,8 @@ function outcome(row) {
   const remarks = [...silent.map(name => `readings of ${name} may be missing`), ...notes].map(note => ` Note: ${note}.`).join('');
   if (unmatched.length) return `There are no readings to try it on.${remarks}`;
   if (!rang.length) return `Would not have rung in this period.${remarks}`;
-  const named = rang.slice(0, NAMED).map(({ start, duration_ms: ms, cause, worst }) =>
-    `${moment(start)} for ${length(ms)} (${worst == null ? cause : `up to ${number(worst, row.sigma)}${unit(row)}`})`);
+  const named = rang.slice(0, NAMED).map(({ start, duration_ms: ms, unmeasured_ms: gap, cause, worst }) =>
+    `${moment(start)} for ${length(ms)} (${worst == null ? cause : `up to ${number(worst, row.sigma)}${unit(row)}${gap ? `, no value for ${length(gap)}` : ''}`})`);
   const more = rang.length > NAMED ? [`${rang.length - NAMED} more`] : [];
   return `Would have rung ${['', 'once', 'twice'][rang.length] ?? `${rang.length} times`}: ${list([...named, ...more])}.${remarks}`;
 }

@@ -145,7 +145,7 @@ impl PageSource for ClusterHistory<'_> {
     async fn page(&mut self, request: HistoryRequest) -> Result<(Rows, Option<Wall>), Failure> {
         let first_hour = Span::Hour.start(self.since);
         let is_warm_up = request.since < first_hour;
-        let until = if is_warm_up { first_hour } else { request.until };
+        let until = if is_warm_up { first_hour.min(request.until) } else { request.until };
         let Page { head, rows } = page(self.api, HistoryRequest { until, ..request }, false).await?;
         if !is_warm_up {
             self.silent.extend(head.silent);

@@ -142,7 +142,7 @@ fn estimates(
     while let Some(time) = replay.next_time(from).filter(|time| *time < until) {
         let (start, end) = spans.around(time);
         let (groups, at) = replay.advance(start, end);
-        let extremes = replay.extremes(&groups, start);
+        let extremes = replay.extremes(&groups, start, at);
         for (key, region) in groups.subjects() {
             if !wanted.takes(&key.subject(region.as_ref(), None)) {
                 continue;

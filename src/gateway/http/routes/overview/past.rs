@@ -142,7 +142,7 @@ impl ChartCache {
             let names: BTreeSet<Subject> = rooms.iter().map(nameless).collect();
             for slot in from..=to {
                 let (groups, end) = replay.advance(window.start(slot), window.start(slot + 1));
-                let extremes = replay.extremes(&groups, window.start(slot));
+                let extremes = replay.extremes(&groups, window.start(slot), end);
                 for (key, region) in groups.subjects() {
                     if names.contains(&key.subject(region.as_ref(), None)) {
                         let estimate = groups.estimate(&key, region.as_ref(), end);
