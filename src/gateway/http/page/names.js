@@ -14,13 +14,13 @@ export const nameOf = row => (isAutomatic(row) ? quantity(row.quantity) : (row.l
 /** What tells the sensors of a room apart: `shelf-2` for `cold-store/shelf-2/temp`, or their gateway if all have the same channel. */
 export function spotOf(row) {
   const all = [...row.sensors, ...row.rejected].map(sensor => sensor.channel.split('/'));
+  if (all.length < 2) return ({ channel }) => channel;
   const least = Math.min(...all.map(parts => parts.length));
   const shared = at => {
     const differs = Array.from({ length: least }, (_, place) => place).find(place => all.some(parts => at(parts, place) !== at(all[0], place)));
     return differs ?? least;
   };
   const [begin, end] = [shared((parts, place) => parts[place]), shared((parts, place) => parts.at(-1 - place))];
-  if (all.length === 1) return ({ channel }) => channel;
   return ({ node, channel }) => {
     const parts = channel.split('/');
     return parts.slice(begin, Math.max(begin + 1, parts.length - end)).join('/') || (begin === parts.length ? node : channel);
