@@ -97,9 +97,11 @@ fn alarms_try_resolves_names_as_rules_apply_does_and_defaults_to_the_rules_in_us
 #[test]
 fn an_imported_export_has_the_same_summaries_and_notes_name_only_what_applies() {
     let c = gateway();
-    let readings: Vec<_> = (0..960).map(|index| (START + index * STEP, (index % 7) as f64)).collect();
+    let readings: Vec<_> =
+        (0..960).map(|index| (START + index * STEP, (index % 7 + 90 * i64::from(index % 50 == 49)) as f64)).collect();
     import(&c, "a/flow", &readings, &["--kind", "flow=sum"]);
     import(&c, "a/visits", &readings, &[]);
+    import(&c, "a/temp (°C)", &readings, &[]);
     let rules = "[[fusion.sensor]]\nsensors = 'a/visits'\nkind = 'sum'\n[[fusion.sensor]]\nsensors = 'b/a/flow'\noffset = -0.9\n";
     c.ok(&["rules", "apply", &write(&c, rules)]);
     c.ok(&["import", &write(&c, &c.ok(&during(&["get", "a/*", "-o", "csv"]))), "--prefix", "b/"]);

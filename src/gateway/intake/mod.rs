@@ -88,17 +88,22 @@ impl Intake {
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped, or is about to.
     pub async fn put(&self, readings: Readings, ack: Ack) -> Result<oneshot::Receiver<Reply>, AskError> {
-        self.write(readings, |readings| Command::Put { readings, ack }).await
+        self.write(readings, false, |readings| Command::Put { readings, ack }).await
     }
 
-    /// Like `put`, for historical readings: see [`Command::Import`].
-    pub(crate) async fn import(&self, readings: Readings) -> Result<oneshot::Receiver<Reply>, AskError> {
-        self.write(readings, |readings| Command::Import { readings }).await
+    /// Like `put`, for historical readings: see [`Command::Import`]. Those that are diagnosed get no further marks.
+    pub(crate) async fn import(
+        &self,
+        readings: Readings,
+        is_diagnosed: bool,
+    ) -> Result<oneshot::Receiver<Reply>, AskError> {
+        self.write(readings, is_diagnosed, |readings| Command::Import { readings }).await
     }
 
     async fn write(
         &self,
         mut readings: Readings,
+        is_diagnosed: bool,
         command: impl FnOnce(Readings) -> Command,
     ) -> Result<oneshot::Receiver<Reply>, AskError> {
         if readings.len() >= BULK_READINGS {
@@ -110,7 +115,9 @@ impl Intake {
             }
         }
         self.units.apply(&mut readings);
-        self.diagnoser.mark(&mut readings);
+        if !is_diagnosed {
+            self.diagnoser.mark(&mut readings);
+        }
         let answered = self.node.order(command(readings)).await?;
         // Check after queueing: if the node is not leaving yet, the put precedes the leave and will be written to disk.
         if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(answered) }

@@ -193,6 +193,7 @@ async fn write(
     file: &Path,
 ) -> Result<u64, CliError> {
     let declarations = plan.declarations();
+    let is_export = source.is_full_export();
     let (batches, waiting) = mpsc::channel::<Vec<u8>>(AHEAD);
     let reader = task::spawn_blocking(move || {
         if is_compact {
@@ -202,7 +203,7 @@ async fn write(
         }
     });
     let sent = if is_compact {
-        upload::send(client, waiting).await.and_then(|reply| lines::report(cx, &reply))
+        upload::send(client, waiting, is_export).await.and_then(|reply| lines::report(cx, &reply))
     } else {
         compat::send_lines(cx, waiting).await
     };

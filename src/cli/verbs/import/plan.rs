@@ -126,7 +126,7 @@ impl Plan {
         let with_name = |(channel, planned): (Channel, Planned)| {
             let column = source.origin(&channel);
             let mut declared = planned.declared;
-            if !source.states_intervals() {
+            if !source.is_full_export() {
                 declared.interval_s = planned.steps.interval_s();
             }
             Planned { column, channel: channel.to_string(), declared, ..planned }

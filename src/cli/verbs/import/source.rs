@@ -81,9 +81,9 @@ impl Source {
         self.logger.assumed_zone()
     }
 
-    /// Whether the rows have their sensors' intervals.
-    pub(super) fn states_intervals(&self) -> bool {
-        self.logger.states_intervals()
+    /// Whether the rows have their marks, and their sensors' intervals.
+    pub(super) fn is_full_export(&self) -> bool {
+        self.logger.is_full_export()
     }
 
     /// The input that maps to no channel.

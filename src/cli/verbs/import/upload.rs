@@ -24,7 +24,7 @@ const IN_FLIGHT_MAX: usize = 8;
 
 /// Whether the gateway accepts import batches. Released versions get lines, without intervals and kinds.
 pub(crate) async fn is_supported(client: &Client) -> bool {
-    attempt(client, &ImportBatch::default().take_json()).await.is_ok()
+    attempt(client, &ImportBatch::default().take_json(), false).await.is_ok()
 }
 
 /// The channels to which a gateway applies rules.
@@ -41,7 +41,7 @@ pub(super) async fn by_rule(client: &Client, channels: &[Channel]) -> Result<ByR
     for (left, channel) in (0..channels.len()).rev().zip(channels) {
         batch.add_template(channel, &Reading::new(0.0, Wall::default()));
         if left == 0 || batch.is_full() {
-            let reply = attempt(client, &batch.take_json()).await?;
+            let reply = attempt(client, &batch.take_json(), false).await?;
             found.kind.extend(reply.kind_by_rule);
             found.unit.extend(reply.unit_by_rule);
         }
@@ -50,10 +50,16 @@ pub(super) async fn by_rule(client: &Client, channels: &[Channel]) -> Result<ByR
 }
 
 /// Returns the last response, with the total number of readings.
-pub(super) async fn send(client: &Client, mut batches: mpsc::Receiver<Vec<u8>>) -> Result<StreamReply, CliError> {
+pub(super) async fn send(
+    client: &Client,
+    mut batches: mpsc::Receiver<Vec<u8>>,
+    is_export: bool,
+) -> Result<StreamReply, CliError> {
     let reconnect = Reconnect::default();
-    let deliver = async |body: Vec<u8>| match attempt(client, &body).await {
-        Err(error) if is_transient(&error) => reconnect.retry(&error, async || attempt(client, &body).await).await,
+    let deliver = async |body: Vec<u8>| match attempt(client, &body, is_export).await {
+        Err(error) if is_transient(&error) => {
+            reconnect.retry(&error, async || attempt(client, &body, is_export).await).await
+        }
         done => done,
     };
     let mut in_flight = FuturesUnordered::new();
@@ -82,8 +88,9 @@ pub(super) async fn send(client: &Client, mut batches: mpsc::Receiver<Vec<u8>>) 
     total.ok_or_else(|| CliError::failed("nothing was written"))
 }
 
-async fn attempt(client: &Client, body: &[u8]) -> Result<ImportReply, CliError> {
-    let answer = match client.send(&endpoints::IMPORT.bytes(body.to_vec()).request, TIMEOUT).await {
+async fn attempt(client: &Client, body: &[u8], is_export: bool) -> Result<ImportReply, CliError> {
+    let call = endpoints::IMPORT.with_some("diagnosed", is_export.then_some(true)).bytes(body.to_vec());
+    let answer = match client.send(&call.request, TIMEOUT).await {
         Err(error) if error.is("busy") => return Err(CliError::unreachable(CliError::from(error).message)),
         answer => answer?,
     };

@@ -162,9 +162,9 @@ impl Logger {
         is_assumed.then(|| self.zone.iana_name().unwrap_or("UTC").to_owned())
     }
 
-    /// Whether the table is an export that has the interval of each reading, so that none is to be inferred.
+    /// Whether the table is an export that has the mark and the interval of each reading, so that neither is to be inferred.
     #[doc(hidden)]
-    pub fn states_intervals(&self) -> bool {
+    pub fn is_full_export(&self) -> bool {
         matches!(self.header.kind, Kind::Export(export) if export.interval.is_some())
     }
 

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::api::import::{ImportBatch, ImportReply};
 use crate::api::model::StreamReply;
 use crate::http::error::Failure;
+use crate::http::extract::Query;
 use crate::http::routes::history::present;
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
@@ -16,8 +19,16 @@ use sensorctl_runtime::runner::answer;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ImportQuery {
+    /// The readings are from an export, and have their marks already.
+    #[serde(default)]
+    diagnosed: bool,
+}
+
 pub(super) async fn import(
     State(api): State<Api>,
+    Query(query): Query<ImportQuery>,
     JsonBytes { bytes, .. }: JsonBytes<ImportBatch>,
 ) -> Result<Json<ImportReply>, Failure> {
     let (templates, readings) = ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)?;
@@ -36,7 +47,7 @@ pub(super) async fn import(
             }
         }
     } else {
-        match answer(api.intake.import(readings).await?, TIMEOUT).await? {
+        match answer(api.intake.import(readings, query.diagnosed).await?, TIMEOUT).await? {
             Reply::Refused { why: why @ RefusedCommand::DiskBehind } => return Err(Failure::busy(why.to_string())),
             Reply::Refused { why } => return Err(why.into()),
             _ => {}
