@@ -215,6 +215,10 @@ async fn a_command_that_hangs_or_fails_is_a_bad_reading() {
     ] {
         let (readings, status) = collect(SourceConfig::Exec(exec(command)), |all| !all.is_empty()).await;
         assert_eq!(readings[0].1.quality, Quality::Bad);
+        assert!(
+            readings[0].1.retry_s.is_some() && readings[0].1.note == status[0].error,
+            "alarms wait for the next poll"
+        );
         assert!(status[0].error.as_ref().unwrap().contains(why), "{:?}", status[0].error);
     }
 }

@@ -35,6 +35,8 @@ const SIGN_VALID: Duration = Duration::from_secs(60);
 const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
 /// A receiver that is away for less than this, as for a restart, makes no gateway unhealthy.
 const FAILING_AFTER: Duration = Duration::from_secs(60);
+/// A gateway withdraws a problem within this time after a poll has succeeded.
+const WITHDRAWN_WITHIN: Duration = Duration::from_secs(15);
 /// A gateway counts as healthy again after this time without a problem.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 /// The same for a gateway that has restarted since its alarm began. It reports an outage again only after a request
@@ -76,6 +78,8 @@ pub(super) struct Presence {
 /// A condition that takes effect only after a delay.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
+    /// A kind of problem that is no failed poll.
+    Problem(NodeId, u32),
     Missing(NodeId),
     Unheard(NodeId),
     Healthy(NodeId, Wall),
@@ -456,7 +460,13 @@ impl Survey<'_> {
             // A source gives the same error as its problem and as the note of its readings.
             let retry_s =
                 |problem: &str| failed_polls.iter().filter(|(error, _)| problem.contains(error)).map(|it| it.1).max();
-            let problems: BTreeMap<_, _> = problems.iter().map(|it| (kind_of(it), gap::grace(retry_s(it)))).collect();
+            let with_grace = |problem: &String| {
+                let (kind, retry_s) = (kind_of(problem), retry_s(problem));
+                let is_confirmed =
+                    retry_s.is_some() || self.has_lasted(Timer::Problem(node.clone(), kind), WITHDRAWN_WITHIN);
+                (kind, gap::grace(if is_confirmed { retry_s } else { Some(u32::MAX) }))
+            };
+            let problems: BTreeMap<_, _> = problems.iter().map(with_grace).collect();
             let grace = problems.values().copied().min().unwrap_or_default();
             Finding { problems, grace, ..Finding::new(Verdict::Wrong, observation) }
         } else if !is_failing && self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), delay) {

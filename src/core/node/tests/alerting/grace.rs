@@ -37,6 +37,7 @@ fn a_fault_is_sent_with_its_reason_only_if_it_outlasts_the_next_poll() {
             fail(&mut fleet, retry_s);
             assert_eq!(fleet.states(seconds), [], "{rule:?} {retry_s:?}");
             fleet.put("gw-1", 1.0);
+            fleet.world.pass(SECONDS(3));
             report(&mut fleet, &[]);
             assert_eq!(fleet.states(60), []);
             fail(&mut fleet, retry_s);
