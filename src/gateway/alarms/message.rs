@@ -21,7 +21,7 @@ const SCHEMA: &str = "sensorctl/alarm/v1";
 pub(super) struct Message {
     /// The sentence: one line of plain text.
     pub text: String,
-    /// The beginning of the sentence: the rule, the place and the value.
+    /// The beginning of the sentence: the rule, the place and the value. All of it if there is no value.
     pub title: String,
     /// When it happened, for people.
     pub when: String,
@@ -196,7 +196,8 @@ impl Message {
             None => format!("since {}", context.clock(alarm.since)),
         };
         let link = acknowledge.or(context.public_page).map(str::to_owned);
-        let title = headline(&notification.id, region, alarm, names);
+        let title =
+            if observation.value.is_some() { headline(&notification.id, region, alarm, names) } else { text.clone() };
         Self { text, title, when, link, key, rule: alarm.rule.clone(), severity, kind, fields }
     }
 

@@ -160,8 +160,9 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                     Finding { is_partial, ..of_group(rule, &estimate, || &parts).measured_at(time, is_partial) };
                 finding.failed_member = has_failed.then(grace);
                 if estimate.status != Status::Ok {
-                    finding.sight.detail =
-                        finding.sight.detail.or_else(|| gap::describe_all(&sensors(|_| true), scene));
+                    let why = if is_contradiction(&estimate) { "the sensors differ: " } else { "" };
+                    let described = gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}"));
+                    finding.sight.detail = finding.sight.detail.or(described);
                 }
                 if finding.sight.value.is_none() {
                     finding.contradiction =

@@ -82,7 +82,10 @@ fn an_acknowledged_alarm_of_probes_that_differ_ends_when_both_are_back() {
 fn cannot_tell_has_the_values_of_the_probes() {
     let mut fleet = begin(warm(), -20.0);
     assert_eq!(report(&mut fleet, good(8.0), -20.0), [Some(Cause::CannotTell)]);
-    assert_eq!(fleet.world.told[0].1.alarm.sight.detail.as_deref(), Some("gw-1:temp: 8 °C; gw-2:temp: -20 °C"));
+    assert_eq!(
+        fleet.world.told[0].1.alarm.sight.detail.as_deref(),
+        Some("the sensors differ: gw-1:temp: 8 °C; gw-2:temp: -20 °C")
+    );
 }
 
 #[test]

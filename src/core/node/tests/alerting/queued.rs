@@ -44,3 +44,12 @@ fn a_queued_value_ends_no_alarm() {
         assert_eq!(fleet.states(5), [State::Over]);
     }
 }
+
+#[test]
+fn a_queued_excursion_that_goes_on_says_so() {
+    let mut fleet = Fleet::retaining(SINGLE, warm());
+    deliver(&mut fleet, &[1.0, 9.0], 70);
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(15));
+    assert!(fleet.world.told[1].1.alarm.sight.detail.as_ref().unwrap().starts_with("it is still beyond the limit"));
+}
