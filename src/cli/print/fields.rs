@@ -13,7 +13,8 @@ pub(crate) const GATEWAY: &str = "\
     checkpoint_index,checkpoint_age_ms,lag_ms,pid,neighbours,reasons,faults";
 pub(crate) const REGION: &str = "\
     id,leader,term,checkpoint_index,checkpoint_hash,checkpoint_age_ms,alive,voters,voters_alive,observers_alive,\
-    lag_ms,label,non_voting,closed";
+    lag_ms,label,non_voting,closed,\
+    copy_at_hub,uplink_bytes_per_day,uplink_counted_ms,uplink_gateway,uplink_hub";
 pub(crate) const CHECKPOINT: &str = "group,index,hash,parent,taken_at,proposer,readings,body_held";
 pub(crate) const EVENT: &str = "id,time,level,kind,region,room,gateway,channel,text,alarm";
 pub(crate) const WATCHED_READING: &str = "time,node,region,channel,value,unit,sigma,quality,note,stamp,age_ms";
@@ -119,8 +120,7 @@ mod tests {
 
     #[test]
     fn fields_that_are_skipped_when_empty_follow_the_released_columns() {
-        let added = ",copy_at_hub,uplink_bytes_per_day,uplink_counted_ms,uplink_gateway,uplink_hub";
-        assert_eq!(of::<RegionStatus>(REGION).join(","), REGION.to_owned() + added);
+        assert_eq!(of::<RegionStatus>(REGION).join(","), REGION.to_owned() + ",uplink_filtered");
         assert_eq!(
             of::<EstimateRow>(ESTIMATE).join(","),
             ESTIMATE.to_owned() + ",derived,marked,reference,shared_sigma,unreachable"
