@@ -25,7 +25,9 @@ fn a_lone_gateway_keeps_storing_notifies_and_is_restored() {
         status["cluster"]["id"].is_null() && status["reasons"].to_string().contains("sensorctl restore"),
         "{status}"
     );
-    machine.fails(&["backup", &backup]);
+    for verb in [&["backup", &backup][..], &["alarms"], &["rules"]] {
+        assert!(machine.fails(verb).contains("sensorctl restore"), "{verb:?}");
+    }
 
     machine.ok(&["cluster", "stop"]);
     machine.ok(&["restore", &backup]);
@@ -49,6 +51,7 @@ fn a_gateway_that_begins_anew_keeps_the_backup_of_its_former_ledger() {
 
     machine.ok(&["cluster", "recover", "--empty"]);
     start(&machine);
+    machine.ok(&["alarms"]);
     machine.ok(&["backup", &backup]);
     assert!(fs::read_to_string(format!("{backup}.old-1")).unwrap().contains("thawing"));
 }

@@ -16,6 +16,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, number, print_note, text};
 use crate::print::{output, time};
+use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::fusion::params::GroupRule;
 use sensorctl_core::ledger::rules::{ALARM, GROUP, SENSOR, Table};
@@ -144,7 +145,11 @@ async fn get_agreed(client: &Client, call: &Call<AgreedRules>) -> Result<AgreedR
 }
 
 async fn show(cx: &Context) -> Result<(), CliError> {
-    let mut agreed = agreed(&cx.client()?).await?;
+    let client = cx.client()?;
+    let mut agreed = agreed(&client).await?;
+    if agreed.history.is_empty() {
+        refuse_lost_store(&client).await?;
+    }
     if !agreed.has_modes {
         agreed.text = compat::text_with_header(&agreed);
     }

@@ -8,6 +8,7 @@ use crate::api::events::Event;
 use crate::events::Events;
 use crate::reload::Receivers;
 use crate::status::problems::Problems;
+use crate::status::reasons::LOST_STORE;
 use sensorctl_core::node::Node;
 use sensorctl_core::time::Mono;
 use sensorctl_runtime::runner::NodeHandle;
@@ -24,6 +25,8 @@ const NOTIFY_RETRY: Duration = Duration::from_secs(60);
 enum Progress {
     /// Other gateways may have the ledger.
     AwaitsPeers,
+    /// All other gateways are at sites, which have the rules but not the hub's ledger.
+    OnlyOfHub,
     /// Its closed cluster has no other gateway.
     Alone,
     /// Its open cluster was founded again.
@@ -60,7 +63,8 @@ pub(crate) async fn watch(node: NodeHandle, problems: Problems, receivers: Recei
         let reason = reason(&why, progress);
         problems.show_until(PROBLEM, reason.clone(), Mono::NEVER);
         let now = node.clock().now().mono;
-        let may_recover = progress == Progress::AwaitsPeers && now < started.mono + RECOVERS_WITHIN;
+        let may_recover =
+            matches!(progress, Progress::AwaitsPeers | Progress::OnlyOfHub) && now < started.mono + RECOVERS_WITHIN;
         if !may_recover && now >= next_notification {
             next_notification = now + NOTIFY_RETRY;
             receivers.current().notify_lost_store(&name, &reason, node.storage().dir()).await;
@@ -71,20 +75,31 @@ pub(crate) async fn watch(node: NodeHandle, problems: Problems, receivers: Recei
 
 /// `None` once the node has stopped.
 async fn progress(node: &NodeHandle) -> Option<Progress> {
-    let look =
-        |node: &Node, _| (node.cluster(), node.identity().clone(), is_taken_back(node), node.roster().members().len());
-    let (cluster, me, is_taken_back, members) = node.inspect(look).await.ok()?;
+    let look = |node: &Node, _| (node.cluster(), node.identity().clone(), is_taken_back(node), without_ledger(node));
+    let (cluster, me, is_taken_back, waiting) = node.inspect(look).await.ok()?;
     let genesis = cluster.and_then(|id| node.storage().document(&id).ok().flatten());
     let is_founder = genesis.is_some_and(|genesis| genesis.header().voters.iter().any(|voter| *voter == me));
     Some(if is_founder {
         Progress::FoundedAgain
     } else if is_taken_back {
         Progress::Recovered
-    } else if members == 1 {
+    } else {
+        waiting
+    })
+}
+
+/// The progress of a node that has no ledger yet, which depends on who could give it one.
+fn without_ledger(node: &Node) -> Progress {
+    let params = node.params();
+    let members = node.roster().members();
+    let in_region = members.values().filter(|region| region.is_none_or(|region| *region == params.region)).count();
+    if members.len() == 1 {
         Progress::Alone
+    } else if in_region == 1 && params.initial_voters.contains_key(&params.region) {
+        Progress::OnlyOfHub
     } else {
         Progress::AwaitsPeers
-    })
+    }
 }
 
 /// Whether the node has a checkpoint of its region, and the region does not count on the vote of its former store.
@@ -100,7 +115,13 @@ fn reason(why: &str, progress: Progress) -> String {
         "Without a backup, `sensorctl cluster recover --empty` begins anew, with history and tokens but no rules";
     let advice = match progress {
         Progress::AwaitsPeers | Progress::Recovered => format!(
-            "It stores its readings, and waits for the other gateways. If none of its region has the checkpoints, {restore}. {begin_anew}"
+            "It stores its readings, and waits for the other gateways. If it was the only voter of a region of two, stop \
+             both and run `sensorctl cluster recover` on the other. If none of its region has the checkpoints, {restore}. \
+             {begin_anew}"
+        ),
+        Progress::OnlyOfHub => format!(
+            "It stores its readings, but the hub has no other gateway: {restore}. {begin_anew}, also at the sites: first \
+             save them there with `sensorctl rules > rules.toml`"
         ),
         Progress::Alone => {
             format!("It stores its readings, but has lost the agreed rules and alarms: {restore}. {begin_anew}")
@@ -111,5 +132,5 @@ fn reason(why: &str, progress: Progress) -> String {
             )
         }
     };
-    format!("its store was corrupt and has been set aside ({why}). {advice}")
+    format!("{LOST_STORE} ({why}). {advice}")
 }

@@ -267,7 +267,7 @@ fn lost_majority(view: &View, region: &RegionView) -> Option<String> {
 
     let other_voting = view.regions.iter().filter(|other| other.id != *id && !other.top_voters.is_empty()).count();
     let remedy = if view.top.is_none() || (!region.top_voters.is_empty() && other_voting < 2) {
-        RECOVER.to_owned()
+        format!("{RECOVER} of {id} that has its store, or else `sensorctl restore FILE` there")
     } else if members().any(|member| member.liveness == Liveness::Alive) {
         format!("`sensorctl regions recover {id}`")
     } else {
@@ -285,13 +285,19 @@ fn last_resort(view: &View, advice: String) -> String {
     if view.condition.breaking.is_empty() { advice } else { String::new() }
 }
 
+/// Begins the reason of a gateway that has lost its store.
+#[doc(hidden)]
+pub const LOST_STORE: &str = "its store was corrupt and has been set aside";
+
 /// Prefix of the note that `doctor` shows as a warning.
 #[doc(hidden)]
 pub const FRAGILE_TOP: &str = "one failure would block rules, silences and changes of regions";
 
 /// Reports that changes can be agreed on, but not after the loss of one more gateway or region.
 fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<String> {
-    if let ([_], [only], [_, _]) = (&view.regions[..], &view.group.voters[..], &view.members[..]) {
+    if let ([_], [only], [one, other]) = (&view.regions[..], &view.group.voters[..], &view.members[..])
+        && one.region == other.region
+    {
         let only = &only.node;
         return Some(format!(
             "{FRAGILE_TOP}: of two gateways only {only} votes; add a third. If {only} loses its disk, run \

@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, NONE, duration_ms, or_dash, print_note, text, value_text, wide};
 use crate::print::{output, time};
+use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Ending, State};
 use sensorctl_shell::api::alarms::{AlarmRow, ToldRow, number_of};
@@ -27,7 +28,11 @@ pub(super) struct SeenArgs {
 }
 
 pub(super) async fn run(cx: &Context) -> Result<(), CliError> {
-    let list = cx.client()?.get(&endpoints::ALARMS, TIMEOUT).await?;
+    let client = cx.client()?;
+    let list = client.get(&endpoints::ALARMS, TIMEOUT).await?;
+    if list.rules == 0 && list.alarms.is_empty() {
+        refuse_lost_store(&client).await?;
+    }
     let people = cx.format.is_for_people();
     if !people || !list.alarms.is_empty() {
         output::print_list(cx.format, &list, &list.alarms, COLUMNS)?;

@@ -28,6 +28,7 @@ use crate::print::output::{Column, number, print_note, text};
 use crate::print::{output, time};
 use crate::values;
 use crate::verbs::checkpoint::fetch_rules;
+use crate::verbs::status::refuse_lost_store;
 use previous::{Identity, Previous, with_suffix};
 use region::RegionWriter;
 use sensorctl_core::id::{GroupId, RegionId};
@@ -77,9 +78,12 @@ const COLUMNS: &[Column<BackupSummary>] = &[
 
 pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     let client = cx.client()?;
-    let latest = client.get(&endpoints::LATEST_CHECKPOINT, TIMEOUT).await?;
-    let latest = latest.checkpoint.filter(|latest| latest.index > 0);
-    let Some(latest) = latest else {
+    let latest = client.get(&endpoints::LATEST_CHECKPOINT, TIMEOUT).await;
+    let latest = latest.map(|latest| latest.checkpoint.filter(|latest| latest.index > 0));
+    if !matches!(latest, Ok(Some(_))) {
+        refuse_lost_store(&client).await?;
+    }
+    let Some(latest) = latest? else {
         return Err(
             CliError::failed("the cluster has no checkpoint yet").hint("`sensorctl wait checkpoint` waits for it")
         );

@@ -276,10 +276,14 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     if let Some(newest) = newest.filter(|newest| newest.index > header.index) {
         eprintln!("  LOST: checkpoints {} to {} that this node knew of", header.index.get() + 1, newest.index.get());
     }
-    eprintln!("  POSSIBLY LOST: whatever the other nodes committed or wrote after it");
+    if !args.empty {
+        eprintln!("  POSSIBLY LOST: whatever the other nodes committed or wrote after it");
+    }
     eprintln!("  {} is its only voter; the leader adds others as they join", params.node);
     eprintln!("  the old store is kept as {}", done.set_aside.display());
-    if is_followed {
+    if args.empty {
+        eprintln!("  keys and tokens are those that this gateway knew last");
+    } else if is_followed {
         eprintln!("  keys and tokens that were removed after the checkpoint are valid until another gateway is back");
     } else if roster.is_closed() {
         eprintln!("  the cluster is closed; remove again what was removed after the checkpoint");

@@ -18,6 +18,7 @@ use crate::values::seconds;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 use sensorctl_shell::api::request::Call;
+use sensorctl_shell::status::reasons::LOST_STORE;
 
 pub use show::print;
 pub(crate) use show::{alarms_line, notes};
@@ -35,6 +36,17 @@ pub struct StatusArgs {
     /// Poll interval with --watch, in seconds
     #[arg(long, default_value = "1", value_parser = seconds, requires = "watch", value_name = "SECONDS")]
     interval: f64,
+}
+
+/// Fails if the gateway has lost its store: then an empty answer does not mean that the cluster has nothing.
+pub(crate) async fn refuse_lost_store(client: &Client) -> Result<(), CliError> {
+    // A token may lack the right to ask.
+    let Ok(status) = client.get(&endpoints::STATUS, TIMEOUT).await else { return Ok(()) };
+    let own = status.nodes.iter().filter(|node| node.id == status.answered_by);
+    match own.flat_map(|node| &node.own.reasons).find(|reason| reason.contains(LOST_STORE)) {
+        Some(reason) => Err(CliError::failed(format!("{}: {reason}", status.answered_by))),
+        None => Ok(()),
+    }
 }
 
 pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
