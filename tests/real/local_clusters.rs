@@ -157,6 +157,7 @@ fn a_removed_gateway_that_joins_again_keeps_its_history_sources_and_receivers() 
         second.ok(&words("cluster stop"));
         first.ok(&words("cluster start --detach"));
         first.ok(&words("remove gw-2 --force"));
+        second.ok(&words("cluster restart gw-2"));
 
         let joined = second.ok(&words(&format!("join {}{option}", token(&first))));
         assert!(joined.starts_with(&format!("{name} is in greenhouse")), "{joined}");
@@ -166,6 +167,7 @@ fn a_removed_gateway_that_joins_again_keeps_its_history_sources_and_receivers() 
         second.ok(&words("alarms test duty"));
     }
 
+    until("the former name is forgotten", || first.known_origins() == ["cellar", "gw-1"]);
     second.ok(&words(&format!("join {} --rejoin", token(&first))));
     assert_eq!(gateways_here(), 1);
     second.ok(&words(&format!("join {} --port {}", token(&first), free_row(101))));

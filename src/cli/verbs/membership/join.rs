@@ -29,6 +29,8 @@ use std::path::{Path, PathBuf};
 
 /// How long the new gateway may take to meet the others.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the new gateway may take to see that its former name is gone.
+const FORGET_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub struct JoinArgs {
@@ -77,7 +79,10 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let node = welcome.node.clone();
     let host = args.address.clone().unwrap_or(Host::Ip(ip));
     let region = welcome.region.clone();
-    let was_here = cx.home.cluster(&name).is_ok_and(|cluster| cluster.node(node.as_str()).is_ok());
+    let names_here = || -> Vec<String> {
+        cx.home.cluster(&name).into_iter().flat_map(|cluster| cluster.nodes).map(|node| node.id).collect()
+    };
+    let before = names_here();
     let own = install(cx, Gateway { welcome, host, port: args.port, data, uplink: token.uplink }, &args).await?;
     process::run_node(&own, &[]).await?;
     let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
@@ -89,8 +94,15 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let status =
         until(&client, JOIN_TIMEOUT, |status| others(status) > 0 && status.leader.is_some() && has_region(status))
             .await?;
-    if was_here && !status.nodes.iter().any(|it| it.id == own.id && it.voter) {
+    if before.contains(&own.id) && !status.nodes.iter().any(|it| it.id == own.id && it.voter) {
         allow_vote(&client, &own.id).await;
+    }
+    // What the gateway has measured under a former name since its removal would count as further sensors.
+    for former in before.iter().filter(|former| !names_here().contains(former)) {
+        let forget = async || client.command(&endpoints::FORGET.at(former), JOIN_TIMEOUT).await.ok();
+        if poll::until(FORGET_TIMEOUT, forget).await.is_none() {
+            print_note(&format!("if readings of {former} are still listed, run `sensorctl forget {former}`"));
+        }
     }
     let others = others(&status);
     println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
@@ -194,9 +206,20 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
         let node = rejoin::apply(cx, cluster.clone(), former, &gateway, args.address.as_ref()).await?;
         if !args.rejoin {
             print_note(&format!("{} takes over the settings and data of this machine's former gateway", node.id));
+            let addr = rejoin::load(&node)?.params.addr;
+            if node.ports().next().is_some_and(|port| gateway.host.with_port(port) != addr.to_string()) {
+                print_note(&format!("its file has advertise = \"{addr}\"; correct that if this machine has moved"));
+            }
             cx.home.make_current(&cluster.name)?;
         }
         return Ok(node);
+    }
+    if let Some(member) = known.iter().flat_map(|cluster| replaceable(cluster, args)).next() {
+        let (member, new) = (&member.id, &welcome.node);
+        print_note(&format!(
+            "warning: {member} of this machine is still a member, so {new} is a second gateway here; \
+             `sensorctl remove {new}` undoes that"
+        ));
     }
     lost::on_joined(&gateway.data, welcome)?;
     gateway.install(cx)
