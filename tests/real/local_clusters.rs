@@ -121,6 +121,8 @@ fn a_hint_names_its_cluster_unless_that_is_the_current_one() {
     c.ok(&words("context use other"));
     let printed = c.fails(1, &words("cluster kill gw-1 --name test"));
     c.ok(&words(printed.split('`').nth(1).unwrap())[1..]);
+    c.ok(&words("cluster start --detach --context test"));
+    assert_eq!(c.json(&["cluster", "list"])["clusters"][0]["current"], false);
 }
 
 #[test]

@@ -272,7 +272,10 @@ impl Client {
             return Err(CliError::unreachable("no API address is known for the selected gateways"));
         }
         let hint = match &self.target.cluster {
-            Some(name) => format!("if {name} is stopped, `sensorctl cluster start --name {name} --detach` starts it"),
+            Some(name) => format!("if {name} is stopped, `sensorctl cluster start --detach --context {name}` starts it"),
+            None if self.credentials.is_some() => {
+                "is it running? If its key has changed, make a new token there: `sensorctl context add NAME TOKEN` saves it".to_owned()
+            }
             None if is_replaced => {
                 "if you mean that cluster, `sensorctl context add NAME HOST:PORT` saves it".to_owned()
             }

@@ -30,6 +30,9 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
     let id = &args.node_id;
     let client = cx.client_for(Some(id))?;
     client.command(&endpoints::REKEY, TIMEOUT).await?;
+    print_note(&format!(
+        "a client on another machine that reaches only {id} needs a new token once the key has changed"
+    ));
     let own = if cx.is_remote(None)? { None } else { cx.local_cluster(None).ok() };
     let own = own.filter(|cluster| !cluster.in_process);
     let Some(node) = own.and_then(|cluster| cluster.node(id).ok().cloned()) else {

@@ -67,7 +67,9 @@ async fn check_names(api: &Api, silence: &Silence, change: &Change<'_>) -> Resul
     let agreed = change.base.tables.iter().filter(|table| table.kind == ALARM).map(|table| table.name());
     // Just after a start, the alarms of this gateway's file are in no checkpoint yet.
     let own = api.node.params().alarms.rules.iter().map(|rule| rule.name.as_str());
-    let names: Vec<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(agreed).chain(own).collect();
+    let mut names: Vec<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(agreed).chain(own).collect();
+    names.sort_unstable();
+    names.dedup();
     if !names.iter().any(|name| silence.names(name)) {
         let why = format!("no alarm is called {:?}{}", silence.alarm, did_you_mean(&silence.alarm, &names));
         return Err(Failure::not_found(why).hint("write the name of an [[alarm]], or '*' for all"));

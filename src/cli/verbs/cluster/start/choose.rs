@@ -34,14 +34,16 @@ pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterCon
     }
 }
 
-/// Makes a starting cluster the current one, and says so if that was another. A demo leaves a real cluster current.
+/// Makes a starting cluster the current one, and says so if that was another. A demo leaves a real cluster current,
+/// and `--context` holds for one command only.
 pub(super) fn make_current(cx: &Context, cluster: &LocalCluster, is_demo: bool) -> Result<(), CliError> {
     let name = &cluster.name;
+    let is_demo = is_demo || (name == "demo" && !cluster.is_part_of_fleet());
     let contexts = cx.home.contexts()?;
     if let Some(before) = cx.home.selected_cluster(None).ok().filter(|before| before != name) {
         let is_real = contexts.remote.contains_key(&before)
             || cx.home.cluster(&before).is_ok_and(|cluster| cluster.is_part_of_fleet());
-        if (is_demo || name == "demo") && is_real && !cluster.is_part_of_fleet() {
+        if (is_demo && is_real) || cx.context_option() == Some(name.as_str()) {
             print_note(&format!("{before} stays the current cluster; add `--context {name}` to ask {name}"));
             return cx.home.make_current(&before);
         }
