@@ -283,7 +283,7 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
     let severity = alarm.severity.map_or("", Severity::as_str);
     let why = match (alarm.state, alarm.ended) {
         (State::Over, Some(Ending::RuleRemoved)) => Some("its rule was removed"),
-        (State::Over, Some(Ending::Replaced)) => Some("an alarm with another cause follows"),
+        (State::Over, Some(Ending::Replaced)) => Some("another alarm follows"),
         (State::Over, Some(Ending::Gone | Ending::Unknown)) => Some("its subject is gone"),
         _ => alarm.sight.detail.as_deref(),
     };

@@ -5,14 +5,14 @@
 //!
 //! Invariant: an alarm is held back only from receivers for which an earlier one about its subject has not ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::{About, Sight};
 use crate::alarm::judge::{ALARMS_MAX, Alarm, Alarms, Ending, State};
-use crate::alarm::look::{Findings, Verdict};
+use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::rule::Checked;
 use crate::fusion::units::Conversion;
 use crate::time::Wall;
@@ -33,31 +33,36 @@ pub struct Hover {
     past: Option<Wall>,
 }
 
-/// Whether a value is within 1 K of a limit, or within 5 % if it is no temperature. Both states of a door never are.
+/// Whether a value is at most 1 K beyond a limit, or 5 % if it is no temperature, or less than twice that within it.
+/// Both states of a door never are.
 pub(super) fn is_near(observation: &Sight, limit: Option<f64>) -> bool {
     let Some((value, limit)) = observation.value.zip(limit) else { return false };
     let distance = (value - limit).abs();
-    match Conversion::between(observation.unit.as_deref(), "°C") {
-        Ok(conversion) => conversion.sigma(distance) <= 1.0,
-        Err(_) if limit == 0.0 => distance <= 0.5,
-        Err(_) => distance <= 0.05 * limit.abs(),
-    }
-}
-
-/// The subjects that are not clearly good, and whether each is near its limit.
-pub(crate) fn unsettled(rules: &[Checked], found: &Findings) -> BTreeMap<Subject, bool> {
-    let mut subjects = BTreeMap::new();
-    for ((at, about), finding) in found.iter().filter(|(_, it)| it.is_marginal || it.verdict != Verdict::Right) {
-        for name in finding.aliases.iter().chain([about]) {
-            subjects.insert((rules[*at].rule().name.clone(), name.clone()), finding.is_marginal);
-        }
-    }
-    subjects
+    let margins = match Conversion::between(observation.unit.as_deref(), "°C") {
+        Ok(conversion) => conversion.sigma(distance),
+        Err(_) if limit == 0.0 => distance / 0.5,
+        Err(_) => distance / (0.05 * limit.abs()),
+    };
+    if observation.is_beyond_limit() { margins <= 1.0 } else { margins < 2.0 }
 }
 
 impl Alarms {
+    /// The findings about the subjects that hover, or may begin to.
+    pub(crate) fn near_limits(&self, rules: &[Checked], found: &Findings) -> BTreeMap<Subject, Finding> {
+        let hovering: BTreeSet<&About> = self.hovering.iter().map(|((_, about), _)| about).collect();
+        let mut near = BTreeMap::new();
+        for ((at, about), finding) in found {
+            for name in finding.aliases.iter().chain([about]) {
+                if (finding.is_marginal && finding.verdict == Verdict::Wrong) || hovering.contains(name) {
+                    near.insert((rules[*at].rule().name.clone(), name.clone()), finding.clone());
+                }
+            }
+        }
+        near
+    }
+
     /// Decides which messages wait. The alarms with a number above `after` have just fired.
-    pub(crate) fn hold_hovering(&mut self, unsettled: &BTreeMap<Subject, bool>, after: u64, now: Wall) {
+    pub(crate) fn hold_hovering(&mut self, near: &BTreeMap<Subject, Finding>, after: u64, now: Wall) {
         let mut hovers: BTreeMap<_, _> = self.hovering.drain(..).filter(|(_, it)| now < it.until + HOLD_MAX).collect();
         let mut by_subject = BTreeMap::<Subject, Vec<&mut Alarm>>::new();
         for alarm in &mut self.alarms {
@@ -65,7 +70,7 @@ impl Alarms {
             let sight = alarm.violation();
             let is_marginal = match sight.value {
                 Some(_) => is_near(sight, sight.limit),
-                None => unsettled.get(&subject) == Some(&true),
+                None => near.get(&subject).is_some_and(|finding| finding.is_marginal),
             };
             if is_marginal && alarm.number > Some(after) {
                 alarm.hovers = hovers.contains_key(&subject);
@@ -84,14 +89,14 @@ impl Alarms {
             }
         }
         for (subject, mut alarms) in by_subject {
-            hold(&mut alarms, if unsettled.contains_key(&subject) { hovers.get(&subject) } else { None }, now);
+            hold(&mut alarms, hovers.get(&subject), near.get(&subject), now);
         }
         self.hovering = hovers.into_iter().take(ALARMS_MAX).collect();
     }
 }
 
 /// Holds or releases the messages of one subject's alarms, which are in the order of their starts.
-fn hold(alarms: &mut [&mut Alarm], hover: Option<&Hover>, now: Wall) {
+fn hold(alarms: &mut [&mut Alarm], hover: Option<&Hover>, finding: Option<&Finding>, now: Wall) {
     let first = alarms.iter().position(|alarm| alarm.hovers && alarm.state == State::Over);
     let Some([first, later @ ..]) = first.map(|at| &mut alarms[at..]) else {
         return alarms.iter_mut().for_each(|alarm| alarm.held.clear());
@@ -111,7 +116,15 @@ fn hold(alarms: &mut [&mut Alarm], hover: Option<&Hover>, now: Wall) {
         let hovered = Duration::from_millis(hover.until.millis_after(hover.since).unsigned_abs());
         later.iter().any(|alarm| alarm.is_on()) || Some(now - hovered.clamp(HOLD_MIN, HOLD_MAX)) < first.over
     });
-    first.hovers = goes_on && !later.iter().any(|alarm| is_urgent(alarm));
+    let is_replaced = later.iter().any(|alarm| is_urgent(alarm));
+    first.hovers = goes_on && !is_replaced && finding.is_some_and(|it| it.is_marginal || it.verdict != Verdict::Right);
+    if is_replaced {
+        first.ended = Some(Ending::Replaced);
+    } else if !first.hovers
+        && let Some(good) = finding.filter(|finding| finding.verdict == Verdict::Right)
+    {
+        first.sight = Sight { limit: first.sight.limit, ..good.sight.clone() };
+    }
     let owed = first.told.iter().filter(|(_, delivery)| delivery.news < first.news).map(|(to, _)| to.clone());
     first.held = if first.hovers { owed.collect() } else { [].into() };
     for alarm in later {

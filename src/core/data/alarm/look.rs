@@ -512,7 +512,6 @@ fn measured(rule: &Checked, observation: Sight, is_difference: bool) -> Finding 
     };
     let observation = limit_units::convert(rule, observation, is_difference);
     let Some(value) = observation.value else { return blamed(observation, Cause::CannotTell, None) };
-    let is_marginal = [above, below].into_iter().any(|limit| hovering::is_near(&observation, limit));
     let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
     let finding = if above.is_some_and(|limit| value > limit) {
         blamed(Sight { limit: above, ..observation }, Cause::Above, None)
@@ -521,6 +520,7 @@ fn measured(rule: &Checked, observation: Sight, is_difference: bool) -> Finding 
     } else {
         Finding::new(if is_back { Verdict::Right } else { Verdict::Between }, observation)
     };
+    let is_marginal = [above, below].into_iter().any(|limit| hovering::is_near(&finding.sight, limit));
     Finding { is_marginal, ..finding }
 }
 

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::alarm::carried;
 use crate::alarm::episode::Episode;
 use crate::alarm::judge::{Alarm, Alarms, Ending};
 use crate::alarm::post::{Mark, Marks};
 use crate::alarm::rule::{Checked, When};
-use crate::alarm::{carried, hovering};
 use crate::alerting::branch::{Branch, has_evidence};
 use crate::alerting::incidents::Incidents;
 use crate::alerting::intake::Intake;
@@ -304,11 +304,11 @@ fn apply(
 ) {
     let rules = evaluation.rules.clone();
     intake.prepare(alarms, &mut evaluation);
-    let unsettled = hovering::unsettled(&rules, &evaluation.found);
+    let near = alarms.near_limits(&rules, &evaluation.found);
     let last = alarms.last;
     step(alarms, inputs, presence, evaluation);
     intake.adopt(alarms, &rules, replayed, now);
-    alarms.hold_hovering(&unsettled, last, now);
+    alarms.hold_hovering(&near, last, now);
     route(alarms, inputs, presence, 0, now);
 }
 

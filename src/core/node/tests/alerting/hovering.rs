@@ -92,3 +92,15 @@ fn uploads_of_a_hovering_value_are_sent_once_and_a_clear_excursion_again() {
     });
     assert_eq!(messages, [1, 0, 0, 1]);
 }
+
+#[test]
+fn a_held_all_clear_has_the_present_value_or_is_replaced_by_the_thaw() {
+    for (value, expected) in [(1.0, (None, Some(1.0))), (9.0, (Some(Ending::Replaced), Some(4.9)))] {
+        let mut fleet = hovering(SINGLE, "gw-1", warm());
+        assert_eq!(play(&mut fleet, "gw-1", &[5.2, 4.6].repeat(3), 5), []);
+        fleet.put("gw-1", value);
+        fleet.world.pass(SECONDS(5));
+        let end = &fleet.world.told[0].1.alarm;
+        assert_eq!((end.ended, end.sight.value), expected);
+    }
+}
