@@ -183,6 +183,9 @@ impl Alerting {
         replica: &Replica,
         readings: &[(Channel, Reading)],
     ) {
+        if self.finder.limits.is_none() {
+            self.evaluator.recent.on_early(now.mono, me, readings);
+        }
         self.finder.check(now, me, replica, readings);
         self.listing.on_checked(now.mono, &mut self.finder, &mut self.facts);
     }

@@ -8,7 +8,9 @@ use crate::alarm::episode::{Episode, Limits, Series};
 use crate::alarm::judge::Alarms;
 use crate::alerting::Inputs;
 use crate::fusion::groups::Groups;
-use crate::state::entry::{Entry, Key};
+use crate::id::{Channel, NodeId};
+use crate::reading::Reading;
+use crate::state::entry::{Entry, Key, Value};
 use crate::time::{Mono, Now};
 
 /// Readings are kept this long, and up to this many.
@@ -25,7 +27,7 @@ const PENDING_VALID: Duration = Duration::from_secs(20);
 pub(super) struct Recent {
     /// `None` while no rule has a limit on a group.
     limits: Option<Arc<Limits>>,
-    readings: VecDeque<(Mono, Key, Entry)>,
+    readings: VecDeque<(Mono, Key, Value)>,
 }
 
 impl Recent {
@@ -35,7 +37,14 @@ impl Recent {
             if self.readings.len() == KEPT_MAX {
                 self.readings.pop_front();
             }
-            self.readings.push_back((now, key.clone(), entry.clone()));
+            self.readings.push_back((now, key.clone(), entry.value.clone()));
+        }
+    }
+
+    /// Takes own readings from before the first tick, such as those that a broker has queued during a restart.
+    pub(super) fn on_early(&mut self, now: Mono, me: &NodeId, readings: &[(Channel, Reading)]) {
+        for (channel, reading) in readings.iter().take(KEPT_MAX - self.readings.len()) {
+            self.readings.push_back((now, Key::new(me.clone(), channel.clone()), Value::of(reading)));
         }
     }
 
@@ -56,14 +65,14 @@ impl Recent {
     /// The episodes of groups since the document with these alarms: the ended ones, and those that go on.
     pub(super) fn replay(&self, now: Now, inputs: &Inputs<'_>, alarms: &Alarms) -> (Vec<Episode>, Vec<Episode>) {
         let (Some(limits), Some(taken_at)) = (&self.limits, inputs.taken_at) else { return Default::default() };
-        let decoded = |key: Key, entry: &Entry| {
+        let decoded = |key: Key, value: &Value| {
             let is_watched = !inputs.cluster.is_remote(&key.origin) && limits.watch(&key, true);
-            Some((key, is_watched.then(|| entry.value.reading())??))
+            Some((key, is_watched.then(|| value.reading())??))
         };
-        let recent: Vec<_> = self.readings.iter().filter_map(|(_, key, entry)| decoded(key.clone(), entry)).collect();
+        let recent: Vec<_> = self.readings.iter().filter_map(|(_, key, value)| decoded(key.clone(), value)).collect();
         // Each sensor begins with the oldest reading that is known of it.
         let mut before: BTreeMap<_, _> =
-            inputs.replica.iter().filter_map(|(key, it)| decoded(key.to_key(), it)).collect();
+            inputs.replica.iter().filter_map(|(key, it)| decoded(key.to_key(), &it.value)).collect();
         before.extend(recent.iter().rev().cloned());
         // A reading that is only published again may be much older than its arrival.
         let first = self.readings.front().map_or(now.wall, |(arrived, ..)| now.wall - now.mono.since(*arrived));

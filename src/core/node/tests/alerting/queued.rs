@@ -53,3 +53,18 @@ fn a_queued_excursion_that_goes_on_says_so() {
     fleet.world.pass(SECONDS(15));
     assert!(fleet.world.told[1].1.alarm.sight.detail.as_ref().unwrap().starts_with("it is still beyond the limit"));
 }
+
+#[test]
+fn an_excursion_of_a_group_that_arrives_at_a_start_is_sent() {
+    for (peak, is_sent) in [(9.0, true), (4.0, false)] {
+        let mut fleet = Fleet::retaining(SINGLE, warm_room());
+        fleet.put("gw-1", 1.0);
+        fleet.states(10);
+        fleet.restart("gw-1");
+        for value in [peak, 1.0] {
+            let readings = vec![(Channel::new("temp").unwrap(), Reading::new(value, fleet.world.now.wall))];
+            fleet.world.queue.push_back(("gw-1".into(), Event::Sensed { readings }));
+        }
+        assert_eq!(fleet.states(20).contains(&State::Ringing), is_sent);
+    }
+}
