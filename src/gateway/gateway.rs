@@ -369,7 +369,11 @@ impl Gateway {
 
 /// Merges the seed roster and the stored one, so that either of them is enough to keep the cluster closed.
 fn merge_seed(dir: &Path, opened: &mut Opened) -> Result<(), StartError> {
-    let seed = seed::read(dir).map_err(|source| StartError::Seed { dir: dir.to_owned(), source })?;
+    // A damaged seed is written again from the store, unless that would open the cluster.
+    let seed = seed::read(dir).or_else(|source| {
+        let stored = &opened.recovered.roster;
+        stored.is_closed().then(|| stored.clone()).ok_or_else(|| StartError::Seed { dir: dir.to_owned(), source })
+    })?;
     let changes = opened.recovered.roster.merge(seed.into_lines());
     if changes.is_empty() {
         opened.storage.update_seed();

@@ -57,6 +57,21 @@ fn a_gateway_that_begins_anew_keeps_the_backup_of_its_former_ledger() {
 }
 
 #[test]
+fn a_damaged_roster_is_repaired_from_the_store_but_never_opens_the_cluster() {
+    let machine = first_gateway();
+    let data = folder(&machine).join("data");
+    machine.ok(&["cluster", "stop"]);
+    fs::write(data.join("roster.json"), "").unwrap();
+    start(&machine);
+    assert!(fs::read_to_string(data.join("roster.json")).unwrap().contains("gw-1"));
+
+    machine.ok(&["cluster", "stop"]);
+    fs::write(data.join("roster.json"), "").unwrap();
+    fs::write(data.join("store.redb"), "").unwrap();
+    assert!(machine.fails(&["cluster", "start", "--detach"]).contains("roster.json"));
+}
+
+#[test]
 fn the_first_of_three_gateways_recovers_from_the_others_and_wakes_nobody() {
     let first = first_gateway();
     let _others = [join(&first, &[]), join(&first, &[])];

@@ -124,7 +124,10 @@ fn reason(why: &str, progress: Progress) -> String {
              save them there with `sensorctl rules > rules.toml`"
         ),
         Progress::Alone => {
-            format!("It stores its readings, but has lost the agreed rules and alarms: {restore}. {begin_anew}")
+            format!(
+                "It stores its readings, but has lost the agreed rules and alarms. If the cluster has other gateways, \
+                 `sensorctl remove` it there and let it join again. Otherwise {restore}. {begin_anew}"
+            )
         }
         Progress::FoundedAgain => {
             format!(

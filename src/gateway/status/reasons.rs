@@ -52,6 +52,16 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
     // Links that keep breaking are the likely cause of the rest, so they come first.
     let at = if view.condition.breaking.is_empty() { reasons.len() } else { 0 };
     reasons.splice(at..at, health.reasons(&view.condition, now));
+    if view.cluster.is_none()
+        && node.storage().loss().is_none()
+        && let Some(restore) = roster.last_restore().filter(|restore| restore.by == node.params().node)
+    {
+        reasons.push(format!(
+            "{} was restored from a backup on another machine, and the fleet has followed. Nobody sees what this one \
+             measures: switch it off, or set it up anew under another name",
+            restore.by
+        ));
+    }
     reasons.extend(of_others(node, view));
     reasons.extend(Reports::of(view).findings().reasons);
     reasons.extend(roster.duplicate_names().into_iter().map(|name| {
