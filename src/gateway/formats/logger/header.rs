@@ -198,7 +198,11 @@ impl Head<'_> {
                 name => IDENTIFIERS.contains(&name),
             },
         };
-        let identifiers = (0..names.len()).filter(|i| is_identifier(i) && !sensors.contains(i)).collect();
+        let identifiers: Vec<usize> = (0..names.len()).filter(|i| is_identifier(i) && !sensors.contains(i)).collect();
+        if columns.values.iter().any(|value| !identifiers.contains(&value.column)) {
+            let is_serial = |value: &mut Value| columns::words(&value.header) == "serial number";
+            columns.others.extend(columns.values.extract_if(.., is_serial).map(|value| value.header));
+        }
         let above = &self.rows[..if at.is_some() { first.min(self.rows.len()) } else { 0 }];
         let above = above.iter().map(|row| filled(row).to_vec()).collect();
         Some(Header { kind, names, columns, sensors, identifiers, order, above })
