@@ -61,7 +61,7 @@ pub struct Excursion {
     pub start: String,
     /// From `start` to the end.
     pub duration_ms: u64,
-    /// The value that was furthest beyond the limit.
+    /// The value that was furthest beyond the limit; for a room, of any of its sensors.
     pub worst: Option<f64>,
     /// The part of the duration in which there was no value, which may have been worse.
     pub unmeasured_ms: u64,

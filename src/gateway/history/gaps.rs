@@ -46,6 +46,17 @@ impl Gaps {
         if !row.is_usable() {
             return self.expect(&row.node, &row.channel);
         }
+        // A whole day without readings is named even if an earlier value holds, unless that is a switch's.
+        if let Some(spans) = &self.spans
+            && u128::from(spans.millis()) >= PAUSE_MAX.as_millis()
+            && row.count == Some(0)
+            && row.range().is_some()
+            && let (start, end) = spans.around(*time)
+            && self.period.start <= start
+            && end <= self.period.end
+        {
+            self.progress(&row.node, &row.channel).gaps.push(start..end);
+        }
         let interval = Duration::from_secs(row.interval_s.or(row.inferred_interval_s).unwrap_or(0).into());
         self.add_value(&row.node, &row.channel, *time, interval, row.valid_until.as_deref().and_then(parse_time));
     }

@@ -121,6 +121,7 @@ const COLUMNS: &[Column<Excursion>] = &[
     text("end", |row| row.until.as_deref().map_or_else(|| "not in the period".to_owned(), time::second)),
     text("duration", |row| time::exact_duration(row.duration_ms)),
     text("alarm", |row| row.alarm.clone()),
+    text("region", |row| row.region.clone()),
     text("about", |row| row.about.clone()),
     text("because", |row| row.cause.clone()),
     number("worst", |row| {
@@ -129,5 +130,4 @@ const COLUMNS: &[Column<Excursion>] = &[
     }),
     text("no value for", |row| or_dash((row.unmeasured_ms > 0).then(|| time::exact_duration(row.unmeasured_ms)))),
     wide(text("rang from", |row| time::second(&row.from))),
-    wide(text("region", |row| row.region.clone())),
 ];

@@ -103,6 +103,7 @@ const COLUMNS: &[Column<PastEstimate>] = &[
     text("from", |row| time::date_time(&row.time)),
     text("quantity", |row| row.estimate.quantity.clone()),
     text("group", |row| row.estimate.group.clone()),
+    text("region", |row| row.estimate.region.clone().unwrap_or_default()),
     number("estimate", |row| or_dash(estimate_text(&row.estimate))),
     text("unit", |row| row.estimate.unit.clone().unwrap_or_default()),
     number("safe interval", |row| or_dash(interval(&row.estimate))),

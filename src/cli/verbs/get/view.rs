@@ -110,10 +110,10 @@ impl<'a> View<'a> {
         if !self.has_rows {
             return Default::default();
         }
-        if self.gaps.can_have_any() {
-            // A region that has just not answered is not waited for again.
+        // A sensor without rows may have its readings where nobody could be asked.
+        if self.gaps.can_have_any() && self.pages.silent.is_empty() {
             let latest = endpoints::READINGS.with("pattern", &self.selection.pattern);
-            let latest = self.client.get(&latest.with("here", !self.pages.silent.is_empty()), TIMEOUT).await;
+            let latest = self.client.get(&latest, TIMEOUT).await;
             for row in latest.iter().flat_map(|it| &it.readings).filter(|row| self.selection.includes_reading(row)) {
                 self.gaps.expect(&row.node, &row.channel);
             }

@@ -57,6 +57,20 @@ fn time_without_a_value_is_never_listed_as_measured() {
 }
 
 #[test]
+fn the_worst_value_of_a_room_is_that_of_its_worst_sensor_which_alone_rings_no_alarm() {
+    let worst = |peaks: [f64; 3]| {
+        let series = ["a/temp", "b/temp", "c/temp"].into_iter().zip(peaks).map(|(channel, peak)| {
+            samples(channel, "°C", (0..90).map(|minute| (minute * MINUTE, if minute / 30 == 1 { peak } else { 5.0 })))
+        });
+        let report = Stored::of(series).backtest(&(ROOM.to_owned() + &alarm("group = 'room'\nabove = 8.0")), 0..90);
+        Vec::from_iter(report.rang.iter().map(|it| it.worst))
+    };
+    assert_eq!(worst([19.0, 14.0, 10.0]), [Some(19.0)]);
+    assert_eq!(worst([19.0, 12.0, 5.0]), [Some(19.0)]);
+    assert!(worst([19.0, 5.0, 5.0]).is_empty());
+}
+
+#[test]
 fn a_short_excursion_is_found_without_reading_quiet_hours() {
     let value = |second| if (300_005..300_045).contains(&second) { 9.0 } else { 3.0 };
     let seconds = (0..302_400).step_by(5);

@@ -12,7 +12,7 @@ use sensorctl_core::alarm::SEEN_WITHIN;
 use sensorctl_core::alarm::about::{About, Cause, Sight};
 use sensorctl_core::alarm::judge::{Alarm, Alarms, State, due};
 use sensorctl_core::alarm::look::{Finding, Findings, Scene, Verdict, look_with_units};
-use sensorctl_core::alarm::rule::{Checked, When};
+use sensorctl_core::alarm::rule::{Checked, Rule, When};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::reading::Reading;
@@ -46,6 +46,8 @@ pub(super) struct Steady {
 struct Course {
     /// When a value first crossed the limit, and the worst since.
     beyond: Option<(Wall, Sight)>,
+    /// For a group: the worst reading of a single sensor on each side of the limits.
+    of_sensors: BTreeMap<Cause, f64>,
     unmeasured_ms: u64,
     /// The time of the last observation, if that had no value.
     unmeasured_at: Option<Wall>,
@@ -67,6 +69,20 @@ impl Course {
                 _ if alarm.rang.is_some_and(|rang| rang < at) => self.beyond = Some((alarm.since, sight.clone())),
                 _ => *self = Self { beyond: Some((at, sight.clone())), ..Self::default() },
             }
+        }
+    }
+
+    fn is_exceeded_by_sensor(&self, cause: Cause, value: f64) -> bool {
+        self.of_sensors
+            .get(&cause)
+            .is_none_or(|worst| if cause == Cause::Above { value > *worst } else { value < *worst })
+    }
+
+    /// The estimate of sensors that differ understates the worst of them, or is missing.
+    fn worst(&self) -> Option<f64> {
+        match &self.beyond {
+            Some((_, worst)) => self.of_sensors.get(&worst.cause?).copied().or(worst.value),
+            None => self.of_sensors.values().next().copied(),
         }
     }
 
@@ -184,10 +200,26 @@ impl Trial {
             set(&mut readings, span.key.clone(), Reading { value: Some(*value), time: end, ..span.last.clone() });
         }
         let found = self.findings(end, &readings);
+        let is_worse = |about: &About, sight: &Sight| {
+            let Some(course) = self.courses.get(about) else { return false };
+            let mut sensors = self.sensors_beyond(sight, end, &readings).into_iter();
+            course.is_exceeded_by(sight) || sensors.any(|(cause, value)| course.is_exceeded_by_sensor(cause, value))
+        };
         found.values().map(outcome).eq(self.outcomes.iter().copied())
-            && found
-                .iter()
-                .all(|((_, about), it)| self.courses.get(about).is_none_or(|course| !course.is_exceeded_by(&it.sight)))
+            && !found.iter().any(|((_, about), finding)| is_worse(about, &finding.sight))
+    }
+
+    /// The usable values of a group's sensors that are beyond a limit, in the unit of the group's observation. Switches
+    /// have no unit, and their limit is about their number.
+    fn sensors_beyond(&self, group: &Sight, at: Wall, readings: &[(Key, Reading)]) -> Vec<(Cause, f64)> {
+        if !matches!(self.subject, Subject::Group(_)) || group.unit.is_none() {
+            return Vec::new();
+        }
+        let sensor = Some("**".to_owned());
+        let rule = Rule { group: None, quantity: None, sensor, unit: group.unit.clone(), ..self.rule.rule().clone() };
+        let Ok(mut rule) = rule.check() else { return Vec::new() };
+        let found = look(&mut rule, &self.fusion, &self.region, at, readings).into_values();
+        found.filter_map(|Finding { sight, .. }| sight.cause.zip(sight.limit.and(sight.value))).collect()
     }
 
     /// Evaluates the rest of the period, and returns its excursions.
@@ -247,6 +279,13 @@ impl Trial {
         for alarm in self.alarms.alarms.iter().filter(|alarm| alarm.is_on() || at > self.since) {
             let mut course = before.remove(&alarm.about).unwrap_or_default();
             course.observe(alarm, at);
+            if alarm.is_on() {
+                for (cause, value) in self.sensors_beyond(&alarm.sight, at, &self.readings) {
+                    if course.is_exceeded_by_sensor(cause, value) {
+                        course.of_sensors.insert(cause, value);
+                    }
+                }
+            }
             if let Some(number) = alarm.number {
                 let mut sight = alarm.violation().clone();
                 if course.beyond.is_none() && matches!(sight.cause, Some(Cause::Above | Cause::Below)) {
@@ -273,7 +312,7 @@ impl Trial {
                 excursion.duration_ms = at.millis_after(start).unsigned_abs();
                 let is_silent = sight.cause == Some(Cause::Silent);
                 excursion.unmeasured_ms = if is_silent { excursion.duration_ms } else { course.unmeasured_ms };
-                excursion.worst = course.beyond.as_ref().and_then(|(_, worst)| worst.value);
+                excursion.worst = course.worst();
             }
             if alarm.is_on() {
                 self.courses.insert(alarm.about.clone(), course);

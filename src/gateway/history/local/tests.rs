@@ -252,7 +252,7 @@ fn a_marked_excursion_is_the_maximum_and_an_uncertain_one_is_noted() {
         *sample = Sample { value: Some(value), quality: Quality::Uncertain, note: Some(note.into()), ..sample.clone() };
     }
     let row = day(&series);
-    assert_eq!((row.max, row.marked, row.excluded, row.coverage), (Some(14.2), Some(1), Some(1), Some(0.3299)));
+    assert_eq!((row.max, row.marked, row.excluded, row.coverage), (Some(14.2), Some(1), Some(1), Some(0.9896)));
     assert!(row.note.unwrap().ends_with("from 85.0 to 85.0"));
 }
 

@@ -135,7 +135,7 @@ async fn query_source(
         // An empty or future period lacks nothing.
         Some(_) if request.since >= request.until => {}
         Some(since) => answers.notes.push(format!(
-            "{origin} has been offline since {}; if it has imported readings since then, they are not included",
+            "{origin} is offline; if it has imported readings since {}, they may not be included",
             rfc3339(since)
         )),
         None => {}

@@ -78,6 +78,11 @@ pub(super) async fn run(
         let why = format!("the alarms would have rung more than {EXCURSIONS_MAX} times");
         return Err(Failure::refused(why).hint("choose a shorter period, or give the rules a `for`"));
     }
+    if !history.silent.is_empty() {
+        // The readings may exist where nobody could be asked.
+        report.unmatched.clear();
+        report.gaps.clear();
+    }
     history.notes.extend(report.notes);
     Ok(Json(BacktestReport { silent: Vec::from_iter(history.silent), notes: Vec::from_iter(history.notes), ..report }))
 }
