@@ -209,7 +209,8 @@ fn of_estimate(view: &EstimateView, topic: String, name: String, sensors: &Senso
         is_unavailable: estimate.status == Status::Insufficient && estimate.used == 0,
         is_copy: is_automatic(view) && (is_known || size == 1 && members().any(|it| it.is_selected)),
     };
-    let doubted = (size > 1).then(|| Entity {
+    // A room keeps this entity while it has only one sensor.
+    let doubted = (size > 1 || !is_automatic(view)).then(|| Entity {
         name: format!("{} doubted", entity.name),
         shows: Shows::Rejection,
         is_unavailable: false,
