@@ -121,7 +121,9 @@ impl Room {
                 .hint("one joins once it is reported; --channels CHANNEL, without a wildcard, takes any other"));
         } else {
             let error = CliError::new(Kind::Unhealthy, format!("{name} takes {stored}, which matches no channel yet"));
-            return Err(error.hint("a sensor joins once it reports; `sensorctl rules` shows the pattern"));
+            return Err(
+                error.hint("a sensor joins once it reports; a whole device is 'NAME/**', as its channels spell it")
+            );
         }
         Ok(())
     }
