@@ -197,12 +197,12 @@ impl Messages {
         if let Err(why) = self.check_cache(&origin, &message.payload, &mut decoded, feed) {
             return feed.skip(topic, why);
         }
-        if !decoded.has_time {
-            let late = decoded.values.iter_mut().filter(|value| delivery.waited > tolerated_wait(value));
-            for value in late.filter(|value| value.reading.quality.is_good()) {
+        if !decoded.has_time && !delivery.waited.is_zero() {
+            for value in decoded.values.iter_mut().filter(|value| value.reading.quality.is_good()) {
                 value.reading.queued_s = Some(delivery.waited.as_secs().try_into().unwrap_or(u32::MAX));
-                mark_uncertain([value], "it has waited at the broker, and has the time of its arrival");
             }
+            let late = decoded.values.iter_mut().filter(|value| delivery.waited > tolerated_wait(value));
+            mark_uncertain(late, "it has waited at the broker, and has the time of its arrival");
         }
         if self.has_returning_ids(&origin) {
             mark_uncertain(

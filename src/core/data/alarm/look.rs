@@ -181,7 +181,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                 // A queued reading takes its sensor out of the estimate, which is no all-clear.
                 if finding.verdict == Verdict::Right
                     && !estimate.rejected.is_empty()
-                    && current.iter().filter(|(_, reading)| reading.queued_s.is_some()).any(is_beyond)
+                    && current.iter().filter(|(_, reading)| is_too_late(reading)).any(is_beyond)
                 {
                     finding.verdict = Verdict::Unknown;
                 }
@@ -466,7 +466,7 @@ fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], bla
 
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let speaks = reading.value.is_some() && reading.quality != Quality::Bad;
-    let is_queued = reading.queued_s.is_some();
+    let is_queued = is_too_late(reading);
     let observation = Sight { unit: reading.unit.clone(), ..Sight::default() };
     let known = || Sight { value: scene.value(key, reading), sigma: reading.sigma, ..observation.clone() };
     let unknown = || Sight { detail: Some(gap::describe(key, reading, scene)), ..observation.clone() };
@@ -487,6 +487,11 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
         _ => Finding { grace, ..measured(rule, unknown()) },
     };
     finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
+}
+
+/// Whether a value was queued for too long to count as current.
+fn is_too_late(reading: &Reading) -> bool {
+    reading.queued_s.is_some() && reading.usable_value().is_none()
 }
 
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.

@@ -105,7 +105,7 @@ fn undelivered(alarm: &Alarm, now: Wall) -> impl Iterator<Item = (&String, &Deli
 
 /// Starts or stops the alarm's escalation timer. Returns true if the further receivers are due.
 fn update_escalation(alarm: &mut Alarm, rule: &Rule, now: Wall) -> bool {
-    if alarm.seen.is_some() || alarm.silenced {
+    if alarm.seen.is_some() || alarm.silenced || (alarm.is_on() && !alarm.held.is_empty()) {
         alarm.escalates = None;
         return false;
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause};
+use crate::alarm::about::{About, Cause, TIME_UNCERTAIN};
 use crate::alarm::episode::{Episode, Limits, Series};
 use crate::alarm::judge::Alarms;
 use crate::alarm::look::ARCHIVE_AGE;
@@ -131,8 +131,8 @@ impl Finder {
                     }
                 }
             }
-            // A queued value counts for the past alone.
-            let is_queued = reading.queued_s.is_some() && reading.quality == Quality::Uncertain;
+            // A queued value counts for the past, even if it is too old for the present.
+            let is_queued = reading.queued_s.is_some() && reading.quality != Quality::Bad;
             let reading = if is_queued { Reading { quality: Quality::Good, note: None, ..reading } } else { reading };
             let for_sensor = has_limit && (is_older || is_queued);
             let for_groups = has_group && (is_late(time) || is_queued);
@@ -283,7 +283,10 @@ impl Finder {
             self.live.report(|it| it.valid <= Some(now.wall));
         }
         for episode in self.late.ended.drain(..).chain(self.live.ended.extract_if(.., |it| it.start.is_none())) {
-            if !is_alarmed(&self.alarmed, &episode) {
+            // Queued values that are good may have raised an alarm at their arrival.
+            let is_queued = episode.peak.detail.as_deref() == Some(TIME_UNCERTAIN);
+            let until = if is_queued { now.wall - now.mono.since(last) } else { episode.until };
+            if !is_alarmed(&self.alarmed, &Episode { until, ..episode.clone() }) {
                 Episode { resolved: None, ..episode }.merge_into(&mut self.past);
             }
         }

@@ -104,3 +104,12 @@ fn a_held_all_clear_has_the_present_value_or_is_replaced_by_the_thaw() {
         assert_eq!((end.ended, end.sight.value), expected);
     }
 }
+
+#[test]
+fn an_alarm_escalates_only_after_it_was_sent() {
+    let rule = Rule { escalate: vec!["boss".into()], escalate_after_ms: Some(60_000), ..warm() };
+    let mut fleet = Fleet::with(SINGLE, rule, |params| params.alarms.sends.extend(["boss".to_owned()]));
+    play(&mut fleet, "gw-1", &[5.1, 4.9].repeat(3), 10);
+    assert_eq!(play(&mut fleet, "gw-1", &[5.1; 8], 10), []);
+    assert_eq!(play(&mut fleet, "gw-1", &[9.0; 8], 10), [Over, Ringing, Ringing]);
+}

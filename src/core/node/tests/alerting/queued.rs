@@ -49,6 +49,7 @@ fn a_queued_value_ends_no_alarm() {
 fn a_queued_excursion_that_goes_on_says_so() {
     let mut fleet = Fleet::retaining(SINGLE, warm());
     deliver(&mut fleet, &[1.0, 9.0], 70);
+    fleet.world.pass(SECONDS(1));
     fleet.put("gw-1", 9.0);
     fleet.world.pass(SECONDS(15));
     assert!(fleet.world.told[1].1.alarm.sight.detail.as_ref().unwrap().starts_with("it is still beyond the limit"));
@@ -66,5 +67,18 @@ fn an_excursion_of_a_group_that_arrives_at_a_start_is_sent() {
             fleet.world.queue.push_back(("gw-1".into(), Event::Sensed { readings }));
         }
         assert_eq!(fleet.states(20).contains(&State::Ringing), is_sent);
+    }
+}
+
+#[test]
+fn the_queued_excursion_of_a_slow_sensor_is_sent_once_although_its_values_stay_good() {
+    for (for_ms, expected) in [(0, &[State::Ringing, State::Over][..]), (60_000, &[State::Over]), (600_000, &[])] {
+        let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms, ..warm() });
+        for value in [9.0, 9.0, 1.0] {
+            let reading = Reading { queued_s: Some(180), ..Reading::new(value, fleet.world.now.wall) };
+            fleet.put_reading("gw-1", "temp", reading);
+            fleet.world.pass(Duration::from_millis(1));
+        }
+        assert_eq!(fleet.states(30), expected);
     }
 }
