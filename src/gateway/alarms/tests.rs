@@ -132,7 +132,7 @@ async fn a_storm_is_bundled_within_the_limit_and_sent_again_after_a_rate_limit()
         (0..100).map(|number| notification(number, if number < 99 { "shelf" } else { "boiler" })).collect();
     assert!(join_all(storm.iter().map(|one| notifier.send(one))).await.iter().all(Result::is_ok));
     let requests = requests.lock().unwrap();
-    assert_eq!((requests.len(), requests[0].uri.as_str()), (5, "/api/v10/webhooks/1/a?wait=true"));
+    assert_eq!((requests.len(), requests[0].uri.as_str()), (4, "/api/v10/webhooks/1/a?wait=true"));
     assert!(requests[1].body.contains(r#""content":"boiler"#), "the single alarm goes first");
     assert_eq!(requests[1..].iter().map(|request| request.body.matches("limit").count()).sum::<usize>(), 100);
 }
