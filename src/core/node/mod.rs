@@ -83,7 +83,7 @@ use crate::restart_leases::RestartLeases;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::session::Sessions;
-use crate::shared_tree::{self, SharedTree};
+use crate::shared_tree::SharedTree;
 use crate::time::{Mono, Now, Wall};
 use crate::topology::{Topology, topology};
 use crate::writes::Writes;
@@ -421,7 +421,6 @@ impl Node {
         self.restart_leases.tick(cx, &self.region, &mut self.replication);
         self.replication.restore_shared_tree(cx);
         self.shared_tree.share_foreign(cx, &self.region, &mut self.replication);
-        self.replication.set_backbone(shared_tree::backbone(self.topology(), cx.now.mono));
         self.shared_tree.tick(cx, &self.region, &mut self.replication);
     }
 

@@ -3,7 +3,6 @@
 //!
 //! The root is not the leader: gateways that are short of processor time often change their leader, or have none.
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -17,7 +16,6 @@ use crate::replication::Replication;
 use crate::state::entry::Scope;
 use crate::system::{Feature, NodeInfo};
 use crate::time::Mono;
-use crate::topology::Topology;
 use crate::view::Liveness;
 
 /// In a smaller region an origin has links to many of the others, and a shared tree would only add hops.
@@ -240,21 +238,6 @@ impl SharedTree {
         if is_used || tree.is_used {
             replication.publish_shared_tree(cx, is_used);
         }
-    }
-}
-
-/// The next gateways on the way from this one to the roots of other regions (P18).
-pub(crate) fn backbone(topology: Topology<'_>, now: Mono) -> BTreeSet<NodeId> {
-    let tree = topology.replication.shared_tree(now);
-    let (Some(hierarchy), true) = (topology.hierarchy, tree.is_used) else { return BTreeSet::new() };
-    if hierarchy.group().is_leader() {
-        hierarchy.regions().leaders().cloned().collect()
-    } else if topology.is_leader() {
-        topology.top_leader().into_iter().collect()
-    } else if tree.root == Some(&topology.me.node) {
-        topology.region.leader().into_iter().cloned().collect()
-    } else {
-        BTreeSet::new()
     }
 }
 

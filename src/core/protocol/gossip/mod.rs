@@ -316,11 +316,6 @@ impl Gossip {
         self.push.on_shared_tree(now, root, stamp, used);
     }
 
-    /// Sets the next hops towards the roots of other regions (P18).
-    pub(crate) fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
-        self.push.set_backbone(next_hops);
-    }
-
     /// What this node knows of the shared tree.
     pub(crate) fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
         self.push.shared_tree(now)

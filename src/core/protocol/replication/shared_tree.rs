@@ -27,11 +27,6 @@ impl Replication {
         self.gossip.share_foreign(voters);
     }
 
-    /// Sets the next hops towards the roots of other regions (P18).
-    pub(crate) fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
-        self.gossip.set_backbone(next_hops);
-    }
-
     /// Tells the region that this node is the root, and whether to use its tree.
     pub(crate) fn publish_shared_tree(&mut self, cx: &mut Cx<'_>, used: bool) {
         self.publish_scoped(cx, system::channel(system::SHARED_TREE), Value::of(&SharedTree { used }), Scope::Region);

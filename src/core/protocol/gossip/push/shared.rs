@@ -7,7 +7,7 @@
 //! a link that joins the tree soon after. So the entry reaches everybody while nodes differ in whether they use the tree, and
 //! while the tree changes.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -20,15 +20,13 @@ use crate::id::{LinkId, NodeId};
 use crate::state::entry::{Key, Scope};
 use crate::time::Mono;
 
-/// The root collects entries for this long after each message.
+/// The root collects entries for this long after each message. So do links to other regions: each entry that they bring
+/// goes to a root at once, and single ones would cost a fifth more messages while processor time is short.
 const ROOT_PAUSE: Duration = Duration::from_millis(40);
 /// Pauses are twice as long while a node is behind and for this long after, which leaves room for the messages of a crash.
 const CAUTIOUS_FOR: Duration = Duration::from_secs(10);
 /// Other nodes send when their parent does. If it sends nothing, they wait for this long.
 const PAUSE: Duration = Duration::from_millis(60);
-/// Links to other regions collect entries for this long. They only stand in for the backbone, which does not wait.
-static XP: std::sync::LazyLock<u64> =
-    std::sync::LazyLock::new(|| std::env::var("XP").map_or(0, |v| v.parse().unwrap()));
 /// How long the tree is used after the root's announcement.
 const USED_FOR: Duration = Duration::from_secs(10);
 /// Entries are remembered for this long, which is more than it takes to give up a silent neighbour by default.
@@ -59,8 +57,6 @@ pub(super) struct SharedTree {
     copies: u64,
     /// Number of entries of other regions so far that this node has put on the tree.
     pub foreign: u64,
-    /// The next hops towards the roots of other regions. Entries are sent to them without delay (P18).
-    backbone: BTreeSet<NodeId>,
 }
 
 /// An entry on its way to the shared tree.
@@ -160,13 +156,6 @@ impl Push {
         self.follow_shared_tree(now);
     }
 
-    /// Sets the next hops towards the roots of other regions.
-    pub(crate) fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
-        if std::env::var("XB").is_ok() {
-            self.shared.backbone = next_hops;
-        }
-    }
-
     /// True if new entries are put on the shared tree.
     pub(crate) fn uses_shared_tree(&self, now: Mono) -> bool {
         now < self.shared.used_until
@@ -217,7 +206,7 @@ impl Push {
                 own => own,
             };
             self.offer(passing.key, scope, offer, |link| skip(link) || foreign.iter().all(|(other, _)| *other != link));
-            // `forward_shared` shortens this pause to `FOREIGN_PAUSE`.
+            // `forward_shared` shortens this pause to `ROOT_PAUSE`.
             for (link, _) in foreign.iter().filter(|(_, was_empty)| *was_empty) {
                 if let Some(push_link) = self.push_links.get_mut(link) {
                     push_link.paused_until = Mono::NEVER;
@@ -228,25 +217,6 @@ impl Push {
             self.lag.on_pushed(passing.lag);
         }
         self.forward_shared(now, passing, |link| passing.is_old() && skip(link));
-        if scope.is_global() && !self.shared.backbone.is_empty() && !passing.is_old() {
-            self.send_on_backbone(passing.key, offer);
-        }
-    }
-
-    /// Without this, a reading would wait at the root of each region that it passes.
-    fn send_on_backbone(&mut self, key: &Key, offer: Offer) {
-        for (link, push_link) in &mut self.push_links {
-            let is_sender = matches!(offer, Offer::From { link: from, .. } if from == *link);
-            if is_sender || !self.shared.backbone.contains(&push_link.node) {
-                continue;
-            }
-            if push_link.foreign {
-                push_link.outbox.add(key, Flags { repaired: true, ..Flags::default() });
-            }
-            push_link.paused_until = Mono::ZERO;
-            self.busy.insert(*link);
-            self.due = self.due.min(push_link.due());
-        }
     }
 
     /// Forwards a marked duplicate of a stored entry, unless it was already forwarded with the mark.
@@ -274,7 +244,7 @@ impl Push {
                 continue;
             }
             let may_wait = parent != Some(*link) && push_link.outbox.len() < ENTRIES_ENOUGH;
-            let send_at = if push_link.foreign { now + Duration::from_millis(*XP) } else { send_at };
+            let send_at = if push_link.foreign { now + ROOT_PAUSE } else { send_at };
             let until = if may_wait { send_at } else { Mono::ZERO };
             push_link.paused_until = if was_empty { until } else { until.min(push_link.paused_until) };
             self.busy.insert(*link);
