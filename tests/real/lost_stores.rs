@@ -118,7 +118,11 @@ fn the_key_of_a_hub_is_given_out_only_there_and_is_audited() {
     assert!(!notes(&hub, &["backup", &backup]).contains("warning") && has_key(&backup));
     assert!(!notes(&site, &["backup", &file(&site, "own")]).contains("warning"));
 
-    assert!(notes(&site, &["backup", &backup, "--node", "gw-1"]).contains("lacks the hub's private key"));
+    // On one machine, `--node gw-1` would reach the hub directly.
+    let status = site.json(&["status"]);
+    let own = status["nodes"].as_array().unwrap().iter().find(|node| node["id"] == "gw-2").unwrap();
+    let via_site = format!("{}/via/gw-1", own["api"].as_str().unwrap());
+    assert!(notes(&site, &["backup", &backup, "--node", &via_site]).contains("lacks the hub's private key"));
     assert!(!has_key(&backup) && has_key(&format!("{backup}.old-1")));
     assert_eq!(hub.ok(&["events"]).matches("a backup with the private key of gw-1 was made, by the owner").count(), 1);
 }
