@@ -71,7 +71,7 @@ pub(super) struct ConvergenceArgs {
     /// With --live: how long a probe waits for answers, up to 3m. Gateways that take longer are named, with exit code 4
     #[arg(long, default_value = "5s", value_parser = seconds, requires = "live", value_name = "TIME")]
     timeout: f64,
-    /// Draw flat against regions on the same simulated places, for up to 300 gateways; `--nodes 100,1000` goes further
+    /// Draw flat against regions on the same simulated places, for up to 100 gateways; `--nodes 100,1000` goes further
     #[arg(long, conflicts_with_all = ["regions", "transport"])]
     compare: bool,
     /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
@@ -79,7 +79,7 @@ pub(super) struct ConvergenceArgs {
     sweep: bool,
     /// Number of gateways
     #[arg(long, default_value = "3", default_value_if("sweep", "true", "3,10,30,100,300,1000"), value_name = "N,...")]
-    #[arg(default_value_if("compare", "true", "10,30,100,300"))]
+    #[arg(default_value_if("compare", "true", "10,30,100"))]
     nodes: List<usize>,
     /// How the gateways are connected
     #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp", default_value_if("compare", "true", "sim"))]
