@@ -189,3 +189,16 @@ fn a_removed_voter_that_joins_again_votes_again() {
     first.ok(&["join", &token(&second)]);
     until("all three vote again", all_vote);
 }
+
+#[test]
+fn a_gateway_whose_cluster_file_is_lost_is_not_overwritten() {
+    let machine = Machine::new();
+    let port = free_row(101);
+    init(&machine, port);
+    machine.ok(&words("cluster stop"));
+    fs::remove_file(machine.0.path().join("clusters/greenhouse/cluster.json")).unwrap();
+    let start = format!("cluster start --name greenhouse --detach --base-port {}", free_row(104));
+    for command in [start, format!("init greenhouse --address 127.0.0.1 --port {port}")] {
+        assert!(machine.fails(&words(&command)).contains("holds a gateway"), "{command}");
+    }
+}

@@ -31,6 +31,17 @@ pub(crate) fn local_nodes(config: &ClusterConfig, root: &Path) -> Vec<LocalNode>
     (0..config.nodes.len()).map(|i| local_node(config, i, root)).collect()
 }
 
+/// Fails if the folder of a new cluster holds a gateway from `init` or `join`, whose `cluster.json` was lost.
+pub(crate) fn require_no_gateway(root: &Path) -> Result<(), CliError> {
+    let mut folders = std::fs::read_dir(root.join("nodes")).into_iter().flatten().flatten().map(|entry| entry.path());
+    let Some(dir) = folders.find(|dir| dir.join("node.member").exists() && dir.join("data/store.redb").exists()) else {
+        return Ok(());
+    };
+    let dir = dir.display();
+    Err(CliError::failed(format!("{dir} holds a gateway that no cluster.json lists"))
+        .hint(format!("`sensorctl node --config {dir}/node.toml` runs it; or move that folder away")))
+}
+
 /// Writes the configuration of a gateway into its folder.
 pub(crate) fn write_node(config: &ClusterConfig, i: usize, node: &LocalNode) -> Result<(), CliError> {
     let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);

@@ -62,7 +62,10 @@ impl Gateway {
         let (listen, api) = free_ports(host.listens_on(), port, is_reserved)?;
         let mut config = match &known {
             Some(cluster) => files::config_of(cluster)?,
-            None => cluster_of(&welcome, listen),
+            None => {
+                files::require_no_gateway(&cx.home.cluster_dir(name))?;
+                cluster_of(&welcome, listen)
+            }
         };
         let index = config.nodes.len();
         config.nodes.push(gateway_of(&welcome, &host, (listen, api), uplink));
@@ -153,7 +156,7 @@ pub(crate) fn free_ports(
     let found = (first..=last).find(is_free).map(|port| (port, port.saturating_add(API_PORT_OFFSET)));
     found.ok_or_else(|| {
         CliError::failed(format!("port {first}, or {} for its API, is in use", first.saturating_add(API_PORT_OFFSET)))
-            .hint("choose another with --port")
+            .hint("run the same command with another --port; a stopped gateway keeps its ports")
     })
 }
 

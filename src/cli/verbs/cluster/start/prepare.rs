@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::CliError;
-use crate::local::files::{config_of, local_nodes, write_node};
+use crate::local::files::{config_of, local_nodes, require_no_gateway, write_node};
 use crate::local::process::Processes;
 use crate::local::{keys, member};
 use crate::print::output::print_note;
@@ -83,6 +83,7 @@ fn create(
         require_ports(cx, &config)?;
     }
     let root = std::path::absolute(args.data_dir.clone().unwrap_or_else(|| cx.home.cluster_dir(&config.name)))?;
+    require_no_gateway(&root)?;
     let cluster = LocalCluster {
         name: config.name.clone(),
         nodes: local_nodes(&config, &root),
