@@ -79,10 +79,8 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let node = welcome.node.clone();
     let host = args.address.clone().unwrap_or(Host::Ip(ip));
     let region = welcome.region.clone();
-    let names_here = || -> Vec<String> {
-        cx.home.cluster(&name).into_iter().flat_map(|cluster| cluster.nodes).map(|node| node.id).collect()
-    };
-    let before = names_here();
+    let before: Vec<String> = cx.home.cluster(&name).into_iter().flat_map(|it| it.nodes).map(|it| it.id).collect();
+    let roster: Roster = welcome.roster.iter().cloned().collect();
     let own = install(cx, Gateway { welcome, host, port: args.port, data, uplink: token.uplink }, &args).await?;
     process::run_node(&own, &[]).await?;
     let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
@@ -97,8 +95,9 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     if before.contains(&own.id) && !status.nodes.iter().any(|it| it.id == own.id && it.voter) {
         allow_vote(&client, &own.id).await;
     }
+    let is_here = |id: &NodeId| cx.home.cluster(&name).is_ok_and(|cluster| cluster.node(id.as_str()).is_ok());
     // What the gateway has measured under a former name since its removal would count as further sensors.
-    for former in before.iter().filter(|former| !names_here().contains(former)) {
+    for former in roster.removed_names().into_iter().filter(|it| before.contains(&it.to_string()) && !is_here(it)) {
         let forget = async || client.command(&endpoints::FORGET.at(former), JOIN_TIMEOUT).await.ok();
         if poll::until(FORGET_TIMEOUT, forget).await.is_none() {
             print_note(&format!("if readings of {former} are still listed, run `sensorctl forget {former}`"));
@@ -195,10 +194,15 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
         // An issuer of an older version has not named its cluster before.
         local_part(cx, &ClusterIdentity::new(&welcome.cluster, &roster))?
     };
-    let is_removed = |node: &&LocalNode| roster.removed_names().iter().any(|name| name.as_str() == node.id);
+    // A new name on the port of a stopped gateway renames it, such as an old hub whose name a restore has taken.
+    let is_renamed = args.name.is_some() && args.port.is_some();
+    let gives_way = |node: &&LocalNode| {
+        roster.removed_names().iter().any(|name| name.as_str() == node.id)
+            || (is_renamed && process::Processes::running(node).is_none())
+    };
     if let Some(cluster) = &known
         && let Some(former) =
-            cluster.node(welcome.node.as_str()).ok().or_else(|| replaceable(cluster, args).find(is_removed))
+            cluster.node(welcome.node.as_str()).ok().or_else(|| replaceable(cluster, args).find(gives_way))
     {
         if args.port.is_some() && former.ports().next() != args.port {
             print_note(&format!("warning: --port has no effect: {} keeps its port", former.id));
