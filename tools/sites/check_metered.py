@@ -66,7 +66,7 @@ def main(bed: Fleet) -> None:
         ("checkpoint ls --group top", "hub-"),
         ("checkpoint verify --group top", "whole"),
     ]:
-        says(shop[2], command, text, seconds=10)
+        shop[2].says(command, text, seconds=10)
     hub[2].says("get kiosk-1:door/temp", "12.5", seconds=55)
     passed("a site reads the hub, another site and the global ledger, and the hub has its readings within a minute")
 
