@@ -78,8 +78,7 @@ fn follow_the_readme(c: &Cluster, second: &Machine) {
     c.ok(&quoted(README, "cluster stop"));
     if cfg!(feature = "lab") {
         // Fewer gateways keep the test short.
-        let smaller: Vec<&str> = bench.iter().map(|word| if word.contains(',') { "5,10,20" } else { word }).collect();
-        prints_the_lines_of("bench convergence", c, &smaller);
+        prints_the_lines_of("bench convergence", c, &[bench, &["--nodes", "6,10,20", "--writes", "50"][..]].concat());
     }
 
     // Outside a namespace, nothing is to listen on the machine's real network.
