@@ -121,12 +121,12 @@ fn reason(why: &str, progress: Progress) -> String {
         ),
         Progress::OnlyOfHub => format!(
             "It stores its readings, but the hub has no other gateway: {restore}. {begin_anew}, also at the sites: first \
-             save them there with `sensorctl rules > rules.toml`"
+             save what `sensorctl rules` prints there"
         ),
         Progress::Alone => {
             format!(
                 "It stores its readings, but has lost the agreed rules and alarms. If the cluster has other gateways, \
-                 `sensorctl remove` it there and let it join again. Otherwise {restore}. {begin_anew}"
+                 run `sensorctl remove NAME` there and let it join again. Otherwise {restore}. {begin_anew}"
             )
         }
         Progress::FoundedAgain => {
