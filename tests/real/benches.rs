@@ -278,5 +278,5 @@ fn flat_and_regions_are_compared_on_one_network_and_a_plain_simulation_keeps_its
     }
     let plain = [&few[..], &["--transport", "sim"]].concat();
     assert!(figure(&c.json(&plain)["runs"][0], "/to_all/p99_us") < 10_000.0);
-    assert!(c.ok(&plain).trim_end().ends_with("--compare"));
+    assert!(String::from_utf8_lossy(&c.run(&plain).stderr).trim_end().ends_with("--compare"));
 }
