@@ -63,6 +63,8 @@ pub(super) struct Finder {
     newest: BTreeMap<Channel, Wall>,
     pub live: Series,
     pub late: Series,
+    /// The sensors whose last readings have counted for groups in the second series.
+    late_members: BTreeSet<Channel>,
     /// When the first and the last reading of an upload arrived, and its readings for the second series.
     upload: Option<(Mono, Mono)>,
     uploaded: Vec<Late>,
@@ -110,6 +112,14 @@ impl Finder {
         let has_limit = limits.watch(key, false);
         let has_group =
             readings.iter().any(|(_, it)| is_late(it.time) || it.queued_s.is_some()) && limits.watch(key, true);
+        if has_group {
+            self.late_members.insert(key.channel.clone());
+        } else if self.upload.is_none() && self.late_members.remove(&key.channel) {
+            // The sensor is on time again. The second series lacks its readings from now on, so no episode there goes on.
+            for (group, _) in limits.fusion.groups_of(&key.origin, &key.channel) {
+                self.late.give_up(|it| it.about.group.as_deref() == Some(&*group));
+            }
+        }
         if !has_limit && !has_group {
             return;
         }
@@ -176,6 +186,9 @@ impl Finder {
         self.live.give_up(|it| it.valid < Some(now.wall) && it.about.sensor_key().is_none_or(is_gone));
         if self.newest.len() > inputs.replica.count_of(inputs.me()) {
             self.newest.clear();
+        }
+        if self.upload.is_none() && self.late.open.is_empty() {
+            self.late_members.clear();
         }
         self.follow_upload(now, is_final);
         while is_final && self.upload.is_some() {

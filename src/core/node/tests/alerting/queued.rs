@@ -82,3 +82,25 @@ fn the_queued_excursion_of_a_slow_sensor_is_sent_once_although_its_values_stay_g
         assert_eq!(fleet.states(30), expected);
     }
 }
+
+#[test]
+fn a_late_value_of_a_group_lasts_until_the_next_upload_unless_a_timely_one_follows() {
+    for is_followed in [true, false] {
+        let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 60_000, ..warm_room() });
+        let put = |fleet: &mut Fleet, value, age_s| {
+            let reading = Reading::new(value, fleet.world.now.wall - SECONDS(age_s));
+            fleet.put_reading("gw-1", "temp", Reading { interval_s: Some(3600), ..reading });
+        };
+        // With a newer reading in place, the late ones count only for the past.
+        put(&mut fleet, 1.0, 0);
+        fleet.states(10);
+        put(&mut fleet, 9.0, 300);
+        fleet.states(10);
+        if is_followed {
+            put(&mut fleet, 1.0, 0);
+        }
+        fleet.states(10);
+        put(&mut fleet, 1.0, 100);
+        assert_eq!(fleet.states(20).is_empty(), is_followed);
+    }
+}
