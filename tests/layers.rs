@@ -43,7 +43,8 @@ const CORE_EXCEPTIONS: &[(&str, &str)] = &[
 
 const RUNTIME: Layers = &[
     &["clock", "entropy", "file", "task", "waiting"],
-    &["access", "backoff", "storage", "telemetry"],
+    &["access", "backoff", "telemetry"],
+    &["storage"],
     &["live_rules"],
     &["history", "transport"],
     &["runner"],

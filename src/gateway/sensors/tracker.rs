@@ -23,7 +23,6 @@ use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::held::Held;
 use crate::sensors::owners::Claims;
 use crate::sensors::timestamps::Timestamps;
-use crate::sensors::valves;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Meaning, Reading};
 use sensorctl_core::time::Wall;
@@ -34,6 +33,9 @@ use naming::has_moved;
 pub(super) const CHANNELS_MAX: usize = 1000;
 /// A channel that has been silent for this long, and for two of its intervals, may be evicted for a new one.
 const SILENCE_MS: i64 = 3_600_000;
+/// Zigbee's name for what a thermostat measures, which is also its quantity beside a thermometer.
+pub(super) const LOCAL: &str = "local_temperature";
+pub(super) const TEMPERATURE: &str = "temperature";
 
 /// What is known of a channel. Sources whose devices name their channels store it.
 #[derive(Default, Serialize, Deserialize)]
@@ -101,6 +103,13 @@ pub(super) struct TrackedSensor {
 }
 
 impl TrackedSensor {
+    /// Gives a valve's new reading the quantity that the last review has chosen.
+    fn keep_valve_quantity(&self, reading: &mut Reading) {
+        if self.quantity.as_deref() == Some(LOCAL) && reading.quantity.as_deref() == Some(TEMPERATURE) {
+            reading.quantity.clone_from(&self.quantity);
+        }
+    }
+
     /// Adds all metadata that groups match the sensor by.
     pub(super) fn label(&self, reading: Reading) -> Reading {
         Reading {
@@ -308,7 +317,7 @@ impl Tracker {
         if reading.value.is_none() && reading.unit.is_none() {
             reading.unit.clone_from(&known.unit);
         }
-        valves::keep_quantity(known, &mut reading);
+        known.keep_valve_quantity(&mut reading);
         reading.time = if message.has_time || has_time {
             known.times.stated_time(&reading, now)
         } else {

@@ -8,25 +8,14 @@ use std::time::Duration;
 use crate::formats::Readings;
 use crate::membership::regions::Regions;
 use crate::sensors::feed::Feed;
-use crate::sensors::tracker::TrackedSensor;
+use crate::sensors::tracker::{LOCAL, TEMPERATURE, TrackedSensor};
 use sensorctl_core::fusion::groups::{is_meant, quantity};
 use sensorctl_core::id::Channel;
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 
-/// Zigbee's name for what a thermostat measures, which is also its quantity beside a thermometer.
-const LOCAL: &str = "local_temperature";
-const TEMPERATURE: &str = "temperature";
 /// Time between two calls of [`review`], which reads the latest readings of all gateways.
 pub(super) const REVIEW_INTERVAL: Duration = Duration::from_secs(3);
-
-/// Gives a new reading the quantity that the last review has chosen.
-pub(super) fn keep_quantity(known: &TrackedSensor, reading: &mut Reading) {
-    if known.quantity.as_deref() == Some(LOCAL) && reading.quantity.as_deref() == Some(TEMPERATURE) {
-        reading.quantity.clone_from(&known.quantity);
-    }
-}
 
 /// Chooses the quantity of each valve. Returns the last readings of those whose quantity has changed.
 pub(super) async fn review(feed: &Feed) -> Option<Readings> {
