@@ -59,7 +59,7 @@ const GATEWAY: Layers = &[
     &["status"],
     &["events", "systemd", "outputs", "sensors"],
     &["reload"],
-    &["http"],
+    &["http", "store_loss"],
     &["gateway"],
     &["released", "testing"],
 ];

@@ -32,7 +32,8 @@ use crate::reload::{Receivers, Tasks, Wiring};
 use crate::sensors::Positions;
 use crate::status::health::{Health, SourcesStatus};
 use crate::status::problems::Problems;
-use crate::status::{lost_store, reasons};
+use crate::status::reasons;
+use crate::store_loss;
 use crate::text::chain;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::hard_state::Record;
@@ -251,7 +252,7 @@ impl Gateway {
         let health =
             Health::new(node.clone(), sources_status.clone(), intake.clone(), problems.clone(), node.storage().loss());
         let events = Events::open(config.data_dir.as_deref());
-        task::spawn(lost_store::watch(node.clone(), problems, receivers, events.clone()));
+        task::spawn(store_loss::watch(node.clone(), problems, receivers, events.clone()));
         let shutdown =
             if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
         let mut output_progress = None;

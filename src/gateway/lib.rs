@@ -40,6 +40,7 @@ pub mod outputs;
 pub mod sensors;
 // Runs those tasks according to the current configuration.
 mod reload;
+mod store_loss;
 
 // The API.
 pub mod http;

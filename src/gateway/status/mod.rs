@@ -1,7 +1,8 @@
 //! The state of a gateway and its cluster, as HTTP, MQTT, events and systemd all report it.
 
 pub mod health;
-pub(crate) mod lost_store;
+#[doc(hidden)]
+pub mod lost_store;
 pub(crate) mod members;
 pub mod readings;
 pub mod reasons;

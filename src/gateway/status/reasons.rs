@@ -295,10 +295,6 @@ fn last_resort(view: &View, advice: String) -> String {
     if view.condition.breaking.is_empty() { advice } else { String::new() }
 }
 
-/// Begins the reason of a gateway that has lost its store.
-#[doc(hidden)]
-pub const LOST_STORE: &str = "its store was corrupt and has been set aside";
-
 /// Prefix of the note that `doctor` shows as a warning.
 #[doc(hidden)]
 pub const FRAGILE_TOP: &str = "one failure would block rules, silences and changes of regions";

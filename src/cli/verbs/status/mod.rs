@@ -18,7 +18,7 @@ use crate::values::seconds;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 use sensorctl_shell::api::request::Call;
-use sensorctl_shell::status::reasons::LOST_STORE;
+use sensorctl_shell::status::lost_store::LOST_STORE;
 
 pub use show::print;
 pub(crate) use show::{alarms_line, notes};
