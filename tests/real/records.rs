@@ -134,6 +134,36 @@ fn fuse_names_a_gateway_only_while_it_is_offline() {
 }
 
 #[test]
+fn fuse_names_a_gateway_that_stays_off_when_the_others_restart() {
+    let c = Cluster::start();
+    let offline = || c.json(&["fuse", "--node", "gw-1"])["unreachable"].take();
+    for node in ["gw-3", "gw-2", "gw-1"] {
+        c.ok(&["cluster", "kill", node]);
+    }
+
+    c.ok(&["cluster", "restart", "gw-1"]);
+    c.ok(&["cluster", "restart", "gw-2"]);
+
+    c.until("only that one is named", || (offline() == json!(["gw-3"])).then_some(()));
+    c.ok(&["cluster", "restart", "gw-3"]);
+    c.until("none is named", || offline().is_null().then_some(()));
+}
+
+#[test]
+fn a_past_estimate_rejects_the_outlier_that_its_extremes_show() {
+    let c = gateway();
+    for (probe, value) in [("a", 4.0), ("b", 4.0), ("c", 30.0)] {
+        import(&c, &format!("store/{probe}/temp (°C)"), &[(START, value), (START + STEP, value + 0.125)], &[]);
+    }
+    c.ok(&["rules", "apply", &write(&c, "[[fusion.group]]\nname = 'store'\nchannels = ['store/*/temp']\n")]);
+
+    let day = c.json(&during(&["fuse", "--room", "store", "--every", "1d"]))["estimates"][0].take();
+
+    assert_eq!((&day["sensors_min"], &day["sensors_max"]), (&json!(4.0), &json!(30.125)));
+    assert!(day["value"].as_f64().unwrap() < 4.2 && day["rejected"][0]["channel"] == "store/c/temp", "{day}");
+}
+
+#[test]
 fn events_name_who_has_acknowledged_on_a_gateway_that_does_not_lead() {
     let c = Cluster::start();
     c.ok(&["put", "door", "1"]);

@@ -23,6 +23,7 @@ use crate::http::remote::{self, regions};
 use crate::http::routes::checkpoints;
 use crate::http::routes::watch::Live;
 use crate::http::state::Api;
+use crate::status::members;
 use sensorctl_core::consensus::Group;
 use sensorctl_core::fusion::document::groups_of;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate};
@@ -67,7 +68,7 @@ pub(super) async fn fuse(State(api): State<Api>, Query(query): Query<FuseQuery>)
 
 /// The estimates from the latest readings of all regions.
 pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<Estimates, Failure> {
-    let (now, mut gone) = api.node.inspect(|node, now| (now.wall, node.view(now).members)).await?;
+    let (now, mut gone) = api.node.inspect(|node, now| (now.wall, members::view(node, now).members)).await?;
     gone.retain(|it| matches!(it.liveness, Liveness::Dead | Liveness::Left) && is_wanted(wanted, &it.region));
     let with_unreachable = |mut fused: EstimateView| {
         let used = gone.iter().filter(|it| fused.contributions.iter().any(|part| part.sensor.node == it.node));
