@@ -1,5 +1,6 @@
 //! `fuse --since`: estimates over time.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
@@ -53,18 +54,29 @@ pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) ->
     client.get(&call.with_encoded(&every).with_encoded(query), TIMEOUT).await
 }
 
-/// The spans in which the sensors of an estimate have no usable reading. Each is named `GROUP:QUANTITY`.
+/// The spans in which the sensors of an estimate have no usable reading. Each is named `GROUP:QUANTITY`, or
+/// `REGION/GROUP:QUANTITY` for one region of a group that several have.
 pub(crate) fn gaps(found: &PastEstimates, since: Since, every: Option<&str>) -> Vec<Gap> {
     let wall = |time: &str| parse_time(time).unwrap_or_default();
     let spans = every.and_then(|every| since.parse_spans(every)).unwrap_or(Spans::fixed(found.every_ms));
     let mut gaps =
         Gaps::new(wall(&found.since)..wall(&found.until).min(wall(&Timestamp::now().to_string())), Some(spans));
+    let mut regions = BTreeMap::<_, BTreeSet<&String>>::new();
+    for PastEstimate { estimate, .. } in &found.estimates {
+        regions.entry((&estimate.group, &estimate.quantity)).or_default().extend(&estimate.region);
+    }
     for row in found
         .estimates
         .iter()
         .filter(|row| row.estimate.n > row.estimate.rejected.len() as u64 || row.sensors_min.is_some())
     {
-        gaps.add_value(&row.estimate.group, &row.estimate.quantity, wall(&row.time), Duration::ZERO, None);
+        let EstimateRow { group, quantity, region, .. } = &row.estimate;
+        gaps.add_value(group, quantity, wall(&row.time), Duration::ZERO, None);
+        if let Some(region) = region
+            && regions[&(group, quantity)].len() > 1
+        {
+            gaps.add_value(&format!("{region}/{group}"), quantity, wall(&row.time), Duration::ZERO, None);
+        }
     }
     gaps.list()
 }
@@ -112,3 +124,42 @@ const COLUMNS: &[Column<PastEstimate>] = &[
     text("used", |row| format!("{} of {}", row.estimate.used, row.estimate.n)),
     text("notes", |row| notes(&row.estimate)),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_readings_of_one_region_hide_no_gap_of_another() {
+        let day = |day: u8| format!("2024-01-0{day}T00:00:00.000Z");
+        let row = |&(number, region): &(u8, &str)| PastEstimate {
+            time: day(number),
+            estimate: EstimateRow {
+                group: "store".into(),
+                quantity: "temp".into(),
+                region: Some(region.into()),
+                n: 1,
+                ..EstimateRow::default()
+            },
+            sensors_min: None,
+            sensors_max: None,
+        };
+        let named = |rows: &[(u8, &str)]| {
+            let found = PastEstimates {
+                schema: String::new(),
+                since: day(1),
+                until: day(4),
+                every_ms: 86_400_000,
+                estimates: rows.iter().map(row).collect(),
+                silent: Vec::new(),
+            };
+            let gaps = gaps(&found, Since::parse(&day(1)).unwrap(), None);
+            Vec::from_iter(gaps.into_iter().map(|gap| (gap.sensor, gap.from, gap.until)))
+        };
+        let second_day = |name: &str| vec![(name.to_owned(), day(2), day(3))];
+
+        assert_eq!(named(&[(1, "eu"), (1, "us"), (2, "eu"), (3, "eu"), (3, "us")]), second_day("us/store:temp"));
+        assert!(named(&[(1, "eu"), (1, "us"), (2, "eu"), (2, "us"), (3, "eu"), (3, "us")]).is_empty());
+        assert_eq!(named(&[(1, "eu"), (3, "eu")]), second_day("store:temp"));
+    }
+}
