@@ -59,12 +59,12 @@ pub(super) fn locate(rows: &[Vec<String>], options: &Options, detects_own_format
 
 impl Header {
     /// The UTC offsets in a table above the header, as Open-Meteo writes one for each location. Its times keep that
-    /// offset all year, whatever zone it names beside it.
-    pub(super) fn stated_offsets(&self) -> BTreeSet<Offset> {
-        let mut rows = self.above.iter();
-        let Some(column) = rows.find_map(|row| columns::position(row, UTC_OFFSET)) else { return BTreeSet::new() };
-        let rows = rows.filter(|row| !row.is_empty());
-        rows.map_while(|row| Offset::from_seconds(row.get(column)?.parse().ok()?).ok()).collect()
+    /// offset all year, whatever zone it names beside it. `None` without such a table, and empty if it is unreadable.
+    pub(super) fn stated_offsets(&self) -> Option<BTreeSet<Offset>> {
+        let mut rows = self.above.iter().filter(|row| !row.is_empty()).peekable();
+        let column = rows.find_map(|row| columns::position(row, UTC_OFFSET))?;
+        rows.peek()?;
+        Some(rows.map_while(|row| Offset::from_seconds(row.get(column)?.parse().ok()?).ok()).collect())
     }
 }
 

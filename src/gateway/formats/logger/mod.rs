@@ -42,7 +42,7 @@ pub enum LoggerError {
     Table(#[from] TableError),
     #[error("it has no column {name:?}; there are {known}")]
     UnknownColumn { name: String, known: String },
-    #[error("{name:?} may mean several zones: say which, as in --timezone America/Chicago")]
+    #[error("{name:?} does not name one time zone: say which, as in --timezone America/Chicago")]
     AmbiguousZone { name: String },
     #[error("{0}")]
     DateOrder(String),
@@ -270,7 +270,7 @@ impl Logger {
             return Err(LoggerError::UnknownColumn { name: name.to_owned(), known: header.names.join(", ") });
         }
         let offsets = header.stated_offsets();
-        header.columns.offset = header.columns.offset.or(offsets.first().copied());
+        header.columns.offset = header.columns.offset.or(offsets.iter().flatten().next().copied());
         let zone = options.settings.zone.clone().or(header.columns.offset.map(TimeZone::fixed));
         let mut logger = Self {
             table,
@@ -293,10 +293,10 @@ impl Logger {
         logger.survey()?;
         let mut names =
             logger.header.columns.times.iter().filter_map(|column| Some(&**logger.header.names.get(*column)?));
-        let several = (offsets.len() > 1).then_some(header::UTC_OFFSET);
+        let unclear = offsets.is_some_and(|offsets| offsets.len() != 1).then_some(header::UTC_OFFSET);
         if logger.is_local
             && logger.settings.zone.is_none()
-            && let Some(name) = names.find(|name| times::has_unclear_zone(name)).or(several)
+            && let Some(name) = names.find(|name| times::has_unclear_zone(name)).or(unclear)
         {
             return Err(LoggerError::AmbiguousZone { name: name.to_owned() });
         }

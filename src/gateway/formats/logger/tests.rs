@@ -305,4 +305,7 @@ fn an_offset_above_the_header_holds_all_year_unless_the_user_names_a_zone() {
     assert_eq!(read(summer, Settings::default()).unwrap(), ["t 04 10:00 1°C"]);
     assert_eq!(read(summer, berlin()).unwrap(), ["t 04 11:00 1°C"]);
     assert!(read(&format!("{summer}\n5.6,0.2,0,GMT"), Settings::default()).unwrap_err().contains("--timezone"));
+    let unreadable = "52.5,13.4,7.2E+03,Europe/Berlin";
+    assert!(read(unreadable, Settings::default()).unwrap_err().contains("--timezone"));
+    assert_eq!(read(unreadable, berlin()).unwrap(), ["t 04 11:00 1°C"]);
 }
