@@ -263,7 +263,7 @@ await check('a limit is tried and saved as an alarm, and a room is added, edited
   await tab.sees('Try a limit on this history');
   await tab.get('document.getElementById("limit-above").focus()');
   for (const letter of '1.5') await tab.press(letter);
-  assert.match(await tab.sees('Would have rung once'), /lowest to highest reading[^]*Each point stands for[^]*\(up to \d/);
+  assert.match(await tab.sees('Would have rung once'), /lowest to highest reading[^]*Each point stands for[^]* for (\d+ (d|h|min|s) )+\(up to \d/);
   for (const letter of 'e2') await tab.press(letter);
   await tab.click('Make an alarm of it');
   await tab.sees('Ring when');

@@ -5,7 +5,7 @@ import { ask } from './ask.js';
 import { make } from './dom.js';
 import { NUMERIC, parseNumber } from './form.js';
 import { link } from './place.js';
-import { length, list, moment, number, unit } from './words.js';
+import { list, moment, number, unit } from './words.js';
 
 /** @typedef {{ above: number, until: number, delay: number }} Limit in the room's unit, and in seconds */
 /** @typedef {{ start: string, from: string, until: string | null, duration_ms: number, unmeasured_ms: number, cause: string, worst: number | null }} Excursion */
@@ -65,6 +65,16 @@ function request(text, { from, to }, redraw) {
   }, TYPING_MS);
 }
 
+/**
+ * To the second, as `alarms try` prints it: `3 h 50 min`.
+ * @type {(ms: number) => string}
+ */
+function duration(ms) {
+  const s = Math.max(1, Math.round(ms / 1e3));
+  const parts = { d: s / 86400, h: (s / 3600) % 24, min: (s / 60) % 60, s: s % 60 };
+  return Object.entries(parts).filter(([, n]) => n >= 1).map(([name, n]) => `${Math.floor(n)} ${name}`).join(' ');
+}
+
 /** @type {(row: Room) => string} */
 function outcome(row) {
   const { report, error } = latest;
@@ -74,7 +84,7 @@ function outcome(row) {
   if (unmatched.length) return `There are no readings to try it on.${remarks}`;
   if (!rang.length) return `Would not have rung in this period.${remarks}`;
   const named = rang.slice(0, NAMED).map(({ start, duration_ms: ms, unmeasured_ms: gap, cause, worst }) =>
-    `${moment(start)} for ${length(ms)} (${worst == null ? cause : `up to ${number(worst, row.sigma)}${unit(row)}${gap ? `, no value for ${length(gap)}` : ''}`})`);
+    `${moment(start)} for ${duration(ms)} (${worst == null ? cause : `up to ${number(worst, row.sigma)}${unit(row)}${gap ? `, no value for ${duration(gap)}` : ''}`})`);
   const more = rang.length > NAMED ? [`${rang.length - NAMED} more`] : [];
   return `Would have rung ${['', 'once', 'twice'][rang.length] ?? `${rang.length} times`}: ${list([...named, ...more])}.${remarks}`;
 }
