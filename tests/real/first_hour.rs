@@ -40,6 +40,7 @@ fn the_demo_has_a_day_of_history_and_prints_what_the_readme_shows() {
     assert!(c.ok(&["fuse", "-o", "wide"]).contains("office/desk/temp"));
 
     prints_as_in_the_readme(&c, "fuse greenhouse");
+    assert!(c.fails(0, &["fuse", "greenhouse", "--explain"]).contains("only describes how well the sensors agree"));
     prints_as_in_the_readme(&c, "status");
 }
 

@@ -109,7 +109,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
             hint.as_deref().unwrap_or("; `sensorctl get` lists all readings")
         ));
     } else if cx.format.is_for_people() {
-        hint(&estimates.estimates);
+        hint(&estimates.estimates, args.explain);
     }
     let contradicts = estimates.estimates.iter().any(|row| row.status == INCONSISTENT);
     if contradicts { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
@@ -170,14 +170,14 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
     output::print_rows(cx.format, estimates, (&columns, &flat(estimates)), |_| unreachable!("CSV has no table"))
 }
 
-/// Prints a hint if nothing was fused.
-fn hint(estimates: &[EstimateRow]) {
+/// Prints a hint if nothing was fused, or in an explanation what ± leaves out.
+fn hint(estimates: &[EstimateRow], is_explained: bool) {
     if estimates.len() > 1 && estimates.iter().all(|row| is_automatic(row) && row.n + row.stale < 2) {
         eprintln!(
             "each of these estimates has one sensor: only gateways that have the same channel are fused by default. To fuse others, write \
              a [[fusion.group]] with their channels"
         );
-    } else if estimates.iter().any(is_uncalibrated) {
+    } else if is_explained && estimates.iter().any(is_uncalibrated) {
         eprintln!(
             "without a reference or a calibration that states its uncertainty, ± only describes how well the sensors agree: \
              an error that they share is not in it. See `sensorctl calibrate --help`"
@@ -248,7 +248,7 @@ const COLUMNS: &[Column<EstimateRow>] = &[
     text("unit", |row| row.unit.clone().unwrap_or_default()),
     number("safe interval", |row| or_dash(interval(row))),
     text("used", |row| format!("{} of {}", row.used, row.n)),
-    number("faulty allowed", |row| row.tolerates.to_string()),
+    wide(number("faulty allowed", |row| row.tolerates.to_string())),
     wide(text("status", |row| row.status.clone())),
     wide(number("smoothed", |row| or_dash(row.smoothed.as_ref().map(|s| value_text(s.value, Some(s.sigma)))))),
     text("notes", notes),
