@@ -192,7 +192,7 @@ fn answered(silent: &[String]) -> Result<(), CliError> {
     if silent.is_empty() {
         Ok(())
     } else {
-        Err(CliError::unreachable(format!("no history replica returns the readings of {}", silent.join(", "))))
+        Err(CliError::unreachable(format!("missing from the chart: readings of {}", silent.join(", "))))
     }
 }
 

@@ -531,6 +531,7 @@ fn render(report: &Report, wide: bool) -> String {
     }
     if let Some(convergence) = &report.convergence {
         let reached = match report.unwatched.len() {
+            0 if convergence.watched == 1 => "reached the gateway".to_owned(),
             0 => format!("reached all {} gateways", convergence.watched),
             others => {
                 format!("reached the {} watched of {} gateways", convergence.watched, convergence.watched + others)

@@ -213,7 +213,7 @@ pub(super) async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), C
         remove::revoke_key(&client, gateway).await?;
     }
     let data = remove::drop_nodes(cx, &mut cluster, |node| node.region == *region)?;
-    eprintln!("region {region} is removed, and its {} gateways are stopped", data.len());
+    eprintln!("region {region} is removed, and its gateways are stopped");
     if !data.is_empty() {
         eprintln!("their data stays in {}", remove::format_folders(&data));
     }

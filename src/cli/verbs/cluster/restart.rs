@@ -121,7 +121,7 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
         restart(cluster, node, set).await?;
         healthy(cluster).await?;
     }
-    eprintln!("all {} gateways of cluster {} run again, and it is healthy", cluster.nodes.len(), cluster.name);
+    eprintln!("all gateways of cluster {} run again, and it is healthy", cluster.name);
     Ok(())
 }
 

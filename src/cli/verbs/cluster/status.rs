@@ -20,11 +20,8 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
     let name = cluster.name.clone();
     let running = process::running(&cluster);
     if running.is_empty() {
-        return Err(CliError::unreachable(format!(
-            "cluster {name}: none of its {} gateways runs",
-            cluster.nodes.len()
-        ))
-        .hint(format!("`sensorctl cluster start --name {name}` resumes it")));
+        return Err(CliError::unreachable(format!("cluster {name}: none of its gateways runs"))
+            .hint(format!("`sensorctl cluster start --name {name}` resumes it")));
     }
     let mut status = status::ask(&process::client(&cluster)).await?;
     for node in &cluster.nodes {
