@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
+use serde_json::Value;
+
 use crate::closed::{Machine, port, until};
 
 const RULES: &str = "[[alarm]]\nname = 'thawing'\nsensor = '*:freezer/temp'\nabove = -10.0\n";
@@ -125,6 +127,34 @@ fn the_key_of_a_hub_is_given_out_only_there_and_is_audited() {
     assert!(notes(&site, &["backup", &backup, "--node", &via_site]).contains("lacks the hub's private key"));
     assert!(!has_key(&backup) && has_key(&format!("{backup}.old-1")));
     assert_eq!(hub.ok(&["events"]).matches("a backup with the private key of gw-1 was made, by the owner").count(), 1);
+}
+
+#[test]
+fn an_old_hub_that_returns_while_the_restored_one_is_off_says_what_it_is() {
+    let old = first_gateway();
+    let site = join(&old, &["--region", "shop"]);
+    until("the site is healthy", || site.json(&["status"])["healthy"] == true);
+    let backup = file(&old, "backup");
+    old.ok(&["backup", &backup, "--all"]);
+    old.ok(&["cluster", "stop"]);
+
+    let restored = Machine::new();
+    restored.ok(&["restore", &backup]);
+    restored.ok(&["cluster", "start", "--detach"]);
+    let is_called_former = |status: &Value| status["reasons"].to_string().contains("on another machine");
+    until("the site follows", || {
+        let status = restored.json(&["status"]);
+        assert!(!is_called_former(&status), "{status}");
+        status["healthy"] == true && site.json(&["status"])["cluster"]["id"] == status["cluster"]["id"]
+    });
+    let id = restored.json(&["status"])["cluster"]["id"].clone();
+    restored.ok(&["cluster", "stop"]);
+
+    old.ok(&["cluster", "start", "--detach"]);
+    until("the site lets it in, and it knows of its successor", || {
+        let status = old.json(&["status"]);
+        status["cluster"]["id"] == id && is_called_former(&status) && !status["reasons"].to_string().contains("recover")
+    });
 }
 
 /// A gateway from `init`, with an alarm rule and a receiver.

@@ -48,20 +48,19 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
 /// All problems, both as this node sees them and as other gateways report their own.
 pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &View, now: Now) -> Vec<String> {
     let view = &without_closed(node, roster, view);
-    let mut reasons = of_cluster(node, view, now);
+    let mut reasons = if is_former_hub(node, roster, view) {
+        // Advice about voters and regions would make it found a third cluster.
+        vec![format!(
+            "{} was restored from a backup on another machine, and the fleet has followed. What this one measures may be \
+             lost: switch it off, or set it up anew under another name",
+            node.params().node
+        )]
+    } else {
+        of_cluster(node, view, now)
+    };
     // Links that keep breaking are the likely cause of the rest, so they come first.
     let at = if view.condition.breaking.is_empty() { reasons.len() } else { 0 };
     reasons.splice(at..at, health.reasons(&view.condition, now));
-    if view.cluster.is_none()
-        && node.storage().loss().is_none()
-        && let Some(restore) = roster.last_restore().filter(|restore| restore.by == node.params().node)
-    {
-        reasons.push(format!(
-            "{} was restored from a backup on another machine, and the fleet has followed. Nobody sees what this one \
-             measures: switch it off, or set it up anew under another name",
-            restore.by
-        ));
-    }
     reasons.extend(of_others(node, view));
     reasons.extend(Reports::of(view).findings().reasons);
     reasons.extend(roster.duplicate_names().into_iter().map(|name| {
@@ -71,6 +70,16 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
         )
     }));
     reasons
+}
+
+/// Whether this gateway has given way to its own backup. While the restored one is off, the sites let it in again.
+fn is_former_hub(node: &NodeHandle, roster: &Roster, view: &View) -> bool {
+    let me = &node.params().node;
+    let Some(restore) = roster.last_restore().filter(|restore| restore.by == *me) else { return false };
+    let has_joined_since = roster.keys_of(me).any(|key| roster.line(&key).is_some_and(|line| line.at > restore.at));
+    let is_displaced =
+        !has_joined_since && view.group.voters.iter().any(|voter| voter.node == *me && is_gone(view, voter));
+    node.storage().loss().is_none() && (view.cluster.is_none() || (view.group.checkpoint.is_none() && is_displaced))
 }
 
 /// The view without the other regions that are closed for a season. One that still votes stays: the top depends on it.
