@@ -202,3 +202,19 @@ fn a_gateway_whose_cluster_file_is_lost_is_not_overwritten() {
         assert!(machine.fails(&words(&command)).contains("holds a gateway"), "{command}");
     }
 }
+
+#[test]
+fn an_interrupted_init_is_run_again_and_replaces_no_history() {
+    let machine = Machine::new();
+    let port = free_row(101);
+    let node = machine.0.path().join("clusters/greenhouse/nodes/gw-1");
+    fs::create_dir_all(node.join("data/history")).unwrap();
+    for name in ["node.toml", "node.member", "data/identity.pem", "data/roster.json"] {
+        fs::write(node.join(name), "").unwrap();
+    }
+    machine.fails(&words(&format!("init greenhouse --address 127.0.0.1 --port {port}")));
+
+    fs::remove_dir(node.join("data/history")).expect("the history has stayed");
+    init(&machine, port);
+    until("it is healthy", || machine.json(&["status"])["healthy"] == true);
+}

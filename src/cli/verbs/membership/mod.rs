@@ -12,7 +12,7 @@ pub(crate) mod rejoin;
 
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::num::NonZeroU16;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
@@ -78,7 +78,7 @@ impl Gateway {
         let roster: Roster = welcome.roster.iter().cloned().collect();
         let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
         keys::write(&data, &roster)?;
-        std::fs::rename(&data, node.dir.join("data")).map_err(failed)?;
+        move_data(&data, &node.dir.join("data")).map_err(failed)?;
         member::mark(&node.config_file())?;
         let mut cluster = known.unwrap_or_else(|| LocalCluster {
             name: name.clone(),
@@ -94,6 +94,16 @@ impl Gateway {
         cx.home.make_current(name)?;
         Ok(node)
     }
+}
+
+/// Makes `staged` the data directory. It replaces what an interrupted installation has left, but no store or history.
+fn move_data(staged: &Path, target: &Path) -> std::io::Result<()> {
+    if std::fs::read_dir(target)
+        .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|it| staged.join(it.file_name()).is_file())))
+    {
+        std::fs::remove_dir_all(target)?;
+    }
+    std::fs::rename(staged, target)
 }
 
 /// Writes the files of the gateway that has made a backup, with its former name and address.
