@@ -36,6 +36,10 @@ impl From<RequestError> for CliError {
         let hint = match (kind.as_str(), api) {
             ("unauthorized", _) => Some(TOKEN_HINT.to_owned()),
             (_, Some(api)) => Some(format!("ask the leader at {api}")),
+            // This program has made the request, so it knows a field that the gateway does not.
+            ("bad_request", _) if message.contains("the JSON body") && message.contains("unknown field") => {
+                Some("this gateway runs an older version: upgrade it first".to_owned())
+            }
             (_, None) => hint,
         };
         let kind = match kind.as_str() {
@@ -62,4 +66,20 @@ pub(super) async fn checked(response: Response) -> Result<Response, RequestError
         Ok(ApiErrorBody { error }) => RequestError::Refused(error),
         Err(_) => CliError::failed(format!("the node answered {status}: {}", text.trim())).into(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_field_of_the_request_is_blamed_on_an_older_gateway() {
+        let hint = |message: &str| {
+            let error = ApiError { kind: "bad_request".to_owned(), message: message.to_owned(), hint: None, api: None };
+            CliError::from(RequestError::Refused(error)).hint
+        };
+        let older = "Failed to deserialize the JSON body into the target type: filtered: unknown field `filtered`";
+        assert!(hint(older).unwrap().contains("older version"));
+        assert_eq!(hint("line 2: unknown field `topik`"), None);
+    }
 }
