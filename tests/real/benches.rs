@@ -278,5 +278,9 @@ fn flat_and_regions_are_compared_on_one_network_and_a_plain_simulation_keeps_its
     }
     let plain = [&few[..], &["--transport", "sim"]].concat();
     assert!(figure(&c.json(&plain)["runs"][0], "/to_all/p99_us") < 10_000.0);
-    assert!(String::from_utf8_lossy(&c.run(&plain).stderr).trim_end().ends_with("--compare"));
+    let notes = |options: &[&str]| String::from_utf8(c.run(&[&plain[..], options].concat()).stderr).unwrap();
+    let bare = notes(&[]);
+    assert!(bare.trim_end().ends_with("--compare") && !bare.contains("no effect"), "{bare}");
+    let unused = notes(&["--closed", "--processes", "2"]);
+    assert!(unused.contains("--closed has no effect") && unused.contains("--processes has no effect"), "{unused}");
 }

@@ -212,8 +212,15 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
     settings.iter().try_for_each(|setting| setting.check()).map_err(|error| CliError::usage(error.to_string()))?;
     let shapes_links = (args.link_ms, args.far_ms, args.jitter) != (LINK_MS, FAR_MS, JITTER)
         || args.loss.0.iter().any(|loss| *loss > 0.0);
-    if shapes_links && !settings.iter().any(|setting| setting.transport.is_virtual()) {
+    let any = |is: fn(Transport) -> bool| settings.iter().any(|setting| is(setting.transport));
+    if shapes_links && !any(Transport::is_virtual) {
         print_note("warning: --loss, --link-ms, --far-ms and --jitter have no effect here; add --transport sim");
+    }
+    if args.closed && !any(|transport| !transport.is_virtual()) {
+        print_note("warning: --closed has no effect in virtual time");
+    }
+    if args.processes.is_some() && !any(|transport| transport == Transport::Tcp) {
+        print_note("warning: --processes has no effect without --transport tcp");
     }
     Ok(settings)
 }
