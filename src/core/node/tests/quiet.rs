@@ -203,3 +203,24 @@ fn observers_have_links_to_other_regions_only_while_no_voter_of_theirs_runs() {
     world.kill("r0-1");
     world.run_until(SECONDS(10), |w| has_remote_link(w, "r0-2") && has_remote_link(w, "r0-3"));
 }
+
+#[test]
+fn the_idle_factor_spaces_the_global_checkpoints_of_idle_regions() {
+    let mut world =
+        regions_with(3, 1, 0, |params| (params.uplink.follows_readings, params.uplink.idle_factor) = (true, 3));
+    let before = global(&world).header().index.get();
+    world.pass(SECONDS(300));
+    let made = global(&world).header().index.get() - before;
+    assert!((9..=11).contains(&made), "{made}");
+}
+
+#[test]
+fn a_region_delivers_its_readings_at_once_when_all_others_have_failed() {
+    let mut world = regions(3, 1, 2);
+    for other in ["r1-", "r2-"].into_iter().flat_map(|home| names(home, 3)) {
+        world.kill(other.as_str());
+    }
+    put(&mut world, "r0-2");
+    let key = Key::new(name("r0-2"), Channel::new("temp").unwrap());
+    world.run_until(SECONDS(1), |w| ["r0-1", "r0-3"].iter().all(|node| w.nodes[*node].replica().get(&key).is_some()));
+}
