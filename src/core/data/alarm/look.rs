@@ -171,8 +171,10 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                         current.iter().filter(|(_, it)| it.usable_value().is_none() && it.queued_s.is_none());
                     finding.grace = if estimate.status == Status::Inconsistent || doubted.any(is_beyond) {
                         Duration::ZERO
-                    } else {
+                    } else if current.iter().any(is_beyond) {
                         grace()
+                    } else {
+                        current.iter().map(|(key, it)| gap::after_queue(key, it, scene)).fold(grace(), Duration::max)
                     };
                 }
                 if is_partial && finding.verdict == Verdict::Right {
@@ -481,10 +483,10 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
         Wrong::Silent if scene.is_within(reading, rule.rule().for_ms.max(1)) => heard(),
         Wrong::Silent => blamed(known(), Cause::Silent, Some(reading.time)),
         _ if reading.usable_value().is_some() && is_current() => measured(rule, known()),
-        _ if !is_queued && is_current() && shows_excursion(rule, key, reading, scene) => {
-            Finding { grace: Duration::ZERO, ..measured(rule, unknown()) }
+        _ if is_current() && shows_excursion(rule, key, reading, scene) => {
+            Finding { grace: if is_queued { grace } else { Duration::ZERO }, ..measured(rule, unknown()) }
         }
-        _ => Finding { grace, ..measured(rule, unknown()) },
+        _ => Finding { grace: grace.max(gap::after_queue(key, reading, scene)), ..measured(rule, unknown()) },
     };
     finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
 }

@@ -33,6 +33,22 @@ fn a_queued_excursion_is_reported_as_past_if_it_can_have_lasted() {
 }
 
 #[test]
+fn a_sensor_has_its_usual_time_after_a_queued_value_unless_that_is_beyond_the_limit() {
+    for rule in [warm(), warm_room()] {
+        let after_queued = |value| {
+            let mut fleet = Fleet::retaining(SINGLE, rule.clone());
+            let reading = Reading { interval_s: Some(120), ..Reading::new(value, fleet.world.now.wall) };
+            fleet.put_reading("gw-1", "temp", Reading { quality: Quality::Uncertain, queued_s: Some(130), ..reading });
+            fleet
+        };
+        let mut cold = after_queued(1.0);
+        assert_eq!(cold.states(200), []);
+        assert_eq!(cold.causes(120), [(Some(Cause::CannotTell), None)], "the sensor has not reported again");
+        assert!(after_queued(9.0).states(60).contains(&State::Ringing));
+    }
+}
+
+#[test]
 fn a_queued_value_ends_no_alarm() {
     for rule in [warm(), warm_room(), silent(60)] {
         let mut fleet = Fleet::retaining(SINGLE, rule);
