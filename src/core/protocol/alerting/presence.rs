@@ -452,7 +452,7 @@ impl Survey<'_> {
         let has_restarted = alarm_since.is_some_and(|since| since < info.start.wall());
         let delay = if has_restarted { HEALTHY_AFTER_RESTART } else { HEALTHY_AFTER };
         let finding = if !problems.is_empty() {
-            let detail = Some(problems.join("; ").chars().take(DETAIL_CHARS_MAX).collect());
+            let detail = Some(listed(&problems));
             let observation = Sight { cause: Some(Cause::Unhealthy), detail, ..Sight::default() };
             let entries = inputs.replica.of_origin(node).filter(|(_, entry)| entry.value.as_str().contains("retry_s"));
             let failed_polls: BTreeSet<_> =
@@ -476,4 +476,16 @@ impl Survey<'_> {
         };
         self.result.health.insert(node.clone(), finding);
     }
+}
+
+/// Joins problems into a detail. The longest are shortened, so that a further problem is not cut off.
+fn listed(problems: &[String]) -> String {
+    const CHARS_MIN: usize = 30;
+    let length = |most: usize| problems.iter().map(|it| it.chars().take(most).count() + "; ".len()).sum::<usize>();
+    let most = (CHARS_MIN..DETAIL_CHARS_MAX).rfind(|most| length(*most) <= DETAIL_CHARS_MAX).unwrap_or(CHARS_MIN);
+    let shortened = |problem: &String| match problem.chars().nth(most) {
+        Some(_) => problem.chars().take(most - 1).chain(['…']).collect(),
+        None => problem.clone(),
+    };
+    problems.iter().map(shortened).collect::<Vec<String>>().join("; ").chars().take(DETAIL_CHARS_MAX).collect()
 }

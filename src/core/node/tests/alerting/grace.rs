@@ -95,6 +95,20 @@ fn a_failed_poll_neither_delays_nor_repeats_the_alarm_about_another_problem() {
 }
 
 #[test]
+fn a_further_problem_is_named_although_the_first_is_long() {
+    let long = format!("source probe fails: {}", "x".repeat(170));
+    let mut fleet = cold(gateways(When::Unhealthy));
+    let mut detail = |problems: &[&str]| {
+        report(&mut fleet, problems);
+        fleet.world.pass(SECONDS(60));
+        fleet.world.told.last().unwrap().1.alarm.sight.detail.clone().unwrap()
+    };
+    assert_eq!(detail(&[&long]), long);
+    let both = detail(&[&long, "its disk is full"]);
+    assert!(both.contains("source probe fails: xxx") && both.contains("its disk is full"), "{both}");
+}
+
+#[test]
 fn more_failed_sensors_than_can_be_listed_have_the_grace_too() {
     let mut fleet = cold(warm_anywhere());
     let readings = (0..600).map(|i| (Channel::new(&format!("temp{i}")).unwrap(), failed(&fleet, None))).collect();
