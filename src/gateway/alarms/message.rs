@@ -299,9 +299,10 @@ fn headline(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
         ((Kind::Resolved, _), Some(_)) => ("No longer watched: ", true),
         ((_, prefix), _) => (prefix, alarm.sight.is_outdated() || *cause == Some(Cause::Silent)),
     };
-    // An id is a plain number if there is only one region.
-    let place =
-        if id.parse::<u64>().is_ok() { names.subject(region, &alarm.about) } else { names.place(region, &alarm.about) };
+    // An id is a plain number if there is only one region. Only an unhealthy gateway is surely in the alarm's region: a
+    // lost one may be reported by another.
+    let omits_region = id.parse::<u64>().is_ok() || alarm.about.gateway.is_some() && *cause != Some(Cause::Unhealthy);
+    let place = if omits_region { names.subject(region, &alarm.about) } else { names.place(region, &alarm.about) };
     let unit = unit.as_deref().map(|unit| format!(" {}", plain(unit))).unwrap_or_default();
     let value = value.map(|value| format!("{}{}{unit}", if is_old { "last " } else { "" }, number(value, *limit)));
     let cause = cause.filter(|cause| !matches!(cause, Cause::Above | Cause::Below)).map(Cause::as_str);
@@ -348,6 +349,20 @@ mod tests {
         ];
         for (value, limit, expected) in cases {
             assert_eq!(number(value, Some(limit)), expected);
+        }
+    }
+
+    #[test]
+    fn a_lost_gateway_is_not_placed_in_the_region_that_reports_it() {
+        for (state, cause, expected) in [
+            (State::Ringing, Some(Cause::Lost), "down: gw-2, lost"),
+            (State::Over, None, "Over: down: gw-2"),
+            (State::Ringing, Some(Cause::Unhealthy), "down: hub gw-2, unhealthy"),
+        ] {
+            let about = About { gateway: Some("gw-2".into()), ..About::default() };
+            let sight = Sight { cause, ..Sight::default() };
+            let alarm = Alarm { rule: "down".into(), state, about, sight, ..Alarm::default() };
+            assert_eq!(headline("hub:1", "hub", &alarm, &Names::default()), expected);
         }
     }
 
