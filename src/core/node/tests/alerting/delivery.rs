@@ -134,6 +134,21 @@ fn an_alarm_escalates_at_once_if_its_receivers_are_outside_their_hours() {
 }
 
 #[test]
+fn a_receiver_that_refuses_delays_neither_another_nor_the_escalation() {
+    for (failing, expected) in [("pager", &["duty", "boss"][..]), ("nobody", &["duty"])] {
+        let (send, escalate) = (vec!["duty".into(), "pager".into()], vec!["boss".into()]);
+        let rule = Rule { send, escalate, escalate_after_ms: Some(3_600_000), ..warm() };
+        let mut fleet =
+            Fleet::with(SINGLE, rule, |params| params.alarms.sends.extend(["boss", "pager"].map(str::to_owned)));
+        fleet.world.failing.insert(failing.to_owned());
+        fleet.put("gw-1", 9.0);
+        fleet.world.pass(SECONDS(30));
+        let receivers = fleet.world.told.iter().map(|(_, it)| it.to.as_str());
+        assert_eq!(receivers.filter(|name| *name != "pager").collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn an_alarm_without_any_receiver_is_undelivered_until_it_is_acknowledged() {
     let mut fleet = Fleet::with(SINGLE, warm(), |params| params.alarms.sends.clear());
     let is_undelivered = |w: &World| has_undelivered_alarm(&w.nodes["gw-1"], w.now.wall);

@@ -63,6 +63,12 @@ fn a_contradiction_without_a_suspect_does_not_wait_for_the_next_reading() {
 }
 
 #[test]
+fn sensors_that_disagree_have_no_grace() {
+    let disagree = Rule { above: None, when: Some(When::Disagree), ..warm() };
+    assert_eq!(report(&mut begin(disagree, 1.0), good(40.0), 1.0), [Some(Cause::Disagree)]);
+}
+
+#[test]
 fn an_acknowledged_alarm_of_probes_that_differ_ends_when_both_are_back() {
     let mut fleet = begin(Rule { until: Some(4.5), for_ms: 10_000, ..warm() }, 1.0);
     let mut show = |low: f64, high: f64| {
