@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::params::{DEFAULT_TTL_MS, Edition, FusionParams, Rules};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+
 /// How long a reading takes part in estimates: 10 ms to 365 days.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -63,6 +66,48 @@ fn millis(text: &str) -> Option<f64> {
         rest = after;
     }
     sum
+}
+
+impl Rules {
+    /// A sensor's TTL in milliseconds: from its own rule, else the longest `ttl` of its groups, else the default.
+    #[doc(hidden)]
+    pub fn ttl_ms(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> u64 {
+        self.ttl_of(region, node, channel, None)
+    }
+
+    /// Like `ttl_ms`, for a sensor that may state its [interval](Reading::interval_s). Unless a rule sets the TTL, it
+    /// allows for one missed report.
+    #[doc(hidden)]
+    pub fn ttl_of(&self, region: &RegionId, node: &NodeId, channel: &Channel, interval_s: Option<u32>) -> u64 {
+        let own = self.first_with((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
+        let of_groups =
+            || self.has_group_ttl.then(|| self.groups_of(node, channel).filter_map(|(_, rule)| rule.ttl).max())?;
+        own.or_else(of_groups).map_or_else(|| self.general_ttl_ms(interval_s), Ttl::as_millis)
+    }
+
+    /// The `ttl` of a sensor that no rule gives one. A general `ttl` below the default is a limit for all sensors.
+    #[doc(hidden)]
+    pub fn general_ttl_ms(&self, interval_s: Option<u32>) -> u64 {
+        let FusionParams { edition, ttl_ms, .. } = *self.params;
+        match interval_s {
+            Some(seconds) if edition >= Edition::DESCRIBED_SENSORS && ttl_ms >= DEFAULT_TTL_MS => {
+                ttl_ms.max(Self::ttl_for_interval_ms(seconds))
+            }
+            _ => ttl_ms,
+        }
+    }
+
+    /// The `ttl` that allows for one missed report of a sensor with this interval.
+    #[doc(hidden)]
+    pub fn ttl_for_interval_ms(interval_s: u32) -> u64 {
+        (2 * u64::from(interval_s) + 60) * 1000
+    }
+
+    /// The longest time for which any reading counts, in milliseconds.
+    #[doc(hidden)]
+    pub fn longest_ttl_ms(&self) -> u64 {
+        self.longest_ttl_ms
+    }
 }
 
 #[cfg(test)]
