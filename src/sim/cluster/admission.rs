@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::members::key_of;
-use crate::cluster::state::{Cluster, Entry, Phase};
+use crate::cluster::state::{Cluster, Entry, Phase, key_of};
 use crate::queue::SimEvent;
 use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
 use sensorctl_core::id::{Hash, LinkId, NodeId, RequestId};

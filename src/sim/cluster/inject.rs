@@ -1,7 +1,6 @@
 //! Faults: schedules them randomly, injects them, and ends the lasting ones.
 
-use crate::cluster::members::key_of;
-use crate::cluster::state::{Cluster, Phase, Undo, exponential};
+use crate::cluster::state::{Cluster, Phase, Undo, exponential, key_of};
 use crate::fault::Fault;
 use crate::history_store::HistoryStore;
 use crate::network::Mangling;

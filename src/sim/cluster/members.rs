@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::NodeClock;
-use crate::cluster::state::{Cluster, Gateway};
+use crate::cluster::state::{Cluster, Gateway, key_of};
 use crate::cluster::{alarms, past, week, year};
 use crate::disk::Disk;
 use crate::fault::Fault;
@@ -14,7 +14,7 @@ use crate::scenario::Scenario;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::event::Event;
 use sensorctl_core::hard_state::{HardState, Record};
-use sensorctl_core::id::{Channel, Hash, NodeId, RegionId, StoreId, Voter};
+use sensorctl_core::id::{Channel, NodeId, RegionId, StoreId, Voter};
 use sensorctl_core::id::{GroupId, PersistSeq};
 use sensorctl_core::lateness::Lateness;
 use sensorctl_core::ledger::document::Document;
@@ -354,11 +354,6 @@ fn initial_names(scenario: &Scenario) -> Vec<(String, String, bool)> {
         }
     }
     names
-}
-
-/// The key that is made together with a store.
-pub(super) fn key_of(store: StoreId) -> Hash {
-    Hash::of(&store.0.to_le_bytes())
 }
 
 fn node_id(name: &str) -> NodeId {

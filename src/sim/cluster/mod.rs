@@ -7,6 +7,7 @@
 //! run). [`week`] runs a fleet for days, and [`year`] a site with a full history.
 
 mod forging;
+mod records;
 mod state;
 mod links;
 mod counts;

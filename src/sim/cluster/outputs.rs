@@ -1,6 +1,5 @@
 //! A database that all gateways with a history send their readings to, as [`Delivery`] tells them.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::cluster::state::Cluster;
@@ -9,7 +8,7 @@ use crate::oracles::history::Times;
 use crate::queue::SimEvent;
 use sensorctl_core::delivery::{ChainQueue, ChainTask, Delivery, Lane, PLAN_INTERVAL, Selection, channel};
 use sensorctl_core::event::Event;
-use sensorctl_core::id::{Index, NodeId, RegionId};
+use sensorctl_core::id::{Index, NodeId};
 use sensorctl_core::series::{Dated, Series, Source};
 use sensorctl_core::system::{ChainProgress, OutputSettings};
 use sensorctl_core::time::Wall;
@@ -26,29 +25,6 @@ const WEEK_FINAL_REQUESTS: usize = 50;
 const LIVE_AGE_MS: u64 = 2_000;
 /// Retry interval while the database is down.
 const RETRY: Duration = Duration::from_secs(3);
-
-/// The output database, and the gateways' deliveries to it.
-#[derive(Debug, Default)]
-pub(super) struct Target {
-    /// The readings that the database has accepted.
-    pub has: Times,
-    /// When the database last received each reading, and the estimates of each checkpoint.
-    arrivals: BTreeMap<(Source, Wall), u64>,
-    pub estimates: BTreeMap<(RegionId, Index), u64>,
-    /// Until when the database is down for one gateway, or for all.
-    down: BTreeMap<Option<usize>, u64>,
-    deliveries: BTreeMap<usize, Delivery>,
-}
-
-impl Target {
-    pub(super) fn is_down(&self, member: usize, now: u64) -> bool {
-        [None, Some(member)].iter().any(|whom| self.down.get(whom).is_some_and(|until| now < *until))
-    }
-
-    pub(super) fn fail(&mut self, member: Option<usize>, until: u64) {
-        self.down.insert(member, until);
-    }
-}
 
 impl Cluster {
     /// The process of a gateway has started.

@@ -1,6 +1,6 @@
 //! Queries between gateways over the links, and their oracle (Q1 to Q4).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
@@ -14,17 +14,6 @@ use sensorctl_core::view::Liveness;
 
 /// Fraction of readings that trigger a query.
 const SHARE: f64 = 0.3;
-
-/// All queries of a run.
-#[derive(Default)]
-pub(super) struct QueryLog {
-    /// By id: the requester, the target and the role.
-    sent: Vec<(usize, usize, Role)>,
-    /// The first id after all faults were healed.
-    healed_from: Option<u64>,
-    /// The first outcome of each query that has one.
-    outcomes: BTreeMap<u64, OracleResult>,
-}
 
 impl Cluster {
     /// Occasionally makes a gateway query a random other one.

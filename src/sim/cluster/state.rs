@@ -1,15 +1,12 @@
 //! Everything that a running simulation consists of: the gateways, the models of network and disks, and the oracles.
 //!
-//! The other files of this folder add their methods to [`Cluster`]. They import this file, and this file imports none
-//! of them.
+//! The other files of this folder add their methods to [`Cluster`]. They import this file, and this file imports only
+//! [`records`](super::records).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::NodeClock;
-use crate::cluster::outputs::Target;
-use crate::cluster::queries::QueryLog;
-use crate::cluster::week::Week;
-use crate::cluster::year::Year;
+use crate::cluster::records::{QueryLog, Target, Week, Year};
 use crate::disk::Disk;
 use crate::fault::{Fault, PerFault};
 use crate::history_store::HistoryStore;
@@ -22,7 +19,7 @@ use crate::trace::Trace;
 use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Command;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, Voter};
+use sensorctl_core::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, StoreId, Voter};
 use sensorctl_core::lateness::Lateness;
 use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
@@ -291,4 +288,9 @@ impl Cluster {
 /// Draws a waiting time from an exponential distribution with this mean, in microseconds.
 pub(super) fn exponential(rng: &mut Rng, mean: f64) -> u64 {
     (-(1.0 - rng.unit()).ln() * mean) as u64
+}
+
+/// The key that is made together with a store.
+pub(super) fn key_of(store: StoreId) -> Hash {
+    Hash::of(&store.0.to_le_bytes())
 }

@@ -4,7 +4,6 @@
 //! Time passes in rounds of six hours, as it does in shorter ones in [`week`](super::week). Sensors report at the start of
 //! a round. In its middle something may happen, or a gateway is asked about the whole past.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use crate::clock::truth;
 use crate::cluster::state::{Cluster, Phase};
 use crate::fault::Fault;
 use crate::oracles::OracleResult;
-use crate::oracles::answers::{Measurements, check_claim};
+use crate::oracles::answers::check_claim;
 use crate::queue::SimEvent;
 use crate::scenario::YEAR_ROUND_US as ROUND;
 use sensorctl_core::coverage::sources;
@@ -26,7 +25,7 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::series::{self, Due, Kind, Sample, Series, Span, Table};
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::history::{SimulatedFolder, SummaryQuery, Unsealed};
+use sensorctl_runtime::history::{SummaryQuery, Unsealed};
 
 const SECOND: u64 = 1_000_000;
 const DAY: u64 = 4 * ROUND;
@@ -43,19 +42,6 @@ const SUMMARIES_DAYS: u64 = 60;
 /// Gateways have reacted to a change after this time.
 const SETTLED_AFTER: u64 = 4 * ROUND;
 const QUERY_INTERVAL: u64 = 10 * DAY;
-
-/// The ground truth of a year.
-#[derive(Default)]
-pub(super) struct Year {
-    measured: Measurements,
-    /// When each gateway last reported.
-    reported: BTreeMap<usize, u64>,
-    /// The gateway that is off because it has lost its power.
-    without_power: Option<usize>,
-    /// The histories at the last query, by gateway.
-    backups: BTreeMap<usize, SimulatedFolder>,
-    queried: u64,
-}
 
 /// With half of the seeds, readings have long notes, so that their summaries outlast them. Without notes, minute rollups
 /// are larger than their samples and are deleted first.

@@ -1,11 +1,12 @@
 //! Checks the alarm guarantees: compares the notifications received with the actual dead gateways and overheated
 //! sensors.
 
-use super::load::{DEVICE, DEVICE_INDEX, PROBE, ProbeRun, READERS, SENSOR};
+use super::load::{DEVICE, DEVICE_INDEX, PROBE, READERS, SENSOR};
 use super::operator::{ACKNOWLEDGED_FOR, ESCALATE_AFTER, REPEAT, SILENT_FOR};
 use super::receivers::{DUTY, MANAGER, OFFICE, RECEIVERS, office_open_for};
 use super::{CHECK_INTERVAL, CLOCK_ERROR_MAX, MINUTE, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
+use crate::cluster::records::ProbeRun;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use sensorctl_core::alarm::about::{About, Cause};

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{CALM_MARGIN, HOUR, MINUTE, ROUND, SECOND};
 use crate::clock::truth;
+use crate::cluster::records::{Alternating, ProbeRun};
 use crate::cluster::state::{Cluster, exponential};
 use crate::oracles::alarm_truth::Measurement;
 use sensorctl_core::event::{Ack, Command};
@@ -34,13 +35,6 @@ const LAST_READING: u64 = 45 * MINUTE;
 const IMPORT_READINGS: u64 = 1000;
 /// The length of the excursion in a late upload.
 const LATE_EXCURSION: u64 = 40 * MINUTE;
-
-/// Which of two states something is in, and until when.
-#[derive(Debug, Default)]
-pub(super) struct Alternating {
-    is_on: bool,
-    until: u64,
-}
 
 impl Alternating {
     fn is_on_at(&mut self, now: u64, rng: &mut Rng, on_mean: u64, off_mean: u64) -> bool {
@@ -158,13 +152,6 @@ impl Cluster {
 /// Whether a gateway has joined and has its first stamp. Before, it asks a client to try again.
 fn takes_readings(node: &Node) -> bool {
     node.group().is_some() && node.start().is_some()
-}
-
-/// The start and end times of a probe's latest uninterrupted run of readings.
-#[derive(Debug, Default)]
-pub(super) struct ProbeRun {
-    pub first: u64,
-    pub last: u64,
 }
 
 impl ProbeRun {

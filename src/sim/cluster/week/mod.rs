@@ -13,22 +13,19 @@ mod load;
 mod operator;
 mod receivers;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::clock::truth;
+use crate::cluster::records::Week;
 use crate::cluster::state::{Cluster, Phase};
-use crate::oracles::inbox::{Inbox, Measured};
+use crate::oracles::inbox::Inbox;
 use crate::queue::SimEvent;
 use crate::scenario::WEEK_ROUND_US;
-use sensorctl_core::alarm::about::About;
 use sensorctl_core::fusion::params::{FusionParams, Rules};
 use sensorctl_core::params::{HistoryParams, Params};
 use sensorctl_core::roster::{Line, Setting};
 use sensorctl_core::time::Wall;
 
-use load::{Alternating, ProbeRun};
-use operator::RequestedSilence;
 use receivers::RECEIVERS;
 
 /// Virtual time is in microseconds.
@@ -49,48 +46,6 @@ const CALM_MARGIN: u64 = 3 * HOUR;
 const CLOCK_ERROR_MAX: u64 = 6 * HOUR;
 
 const HUB: &str = "r1";
-
-/// The ground truth of a week.
-#[derive(Debug, Default)]
-pub(super) struct Week {
-    /// When a fault last began or ended.
-    pub changed: u64,
-    /// The last time of a fault that excuses duplicates: any but an orderly restart.
-    pub disturbed: u64,
-    duty_down_until: u64,
-    /// Whether that outage includes the manager, so that nothing reaches anybody outside office hours.
-    is_manager_down_too: bool,
-    /// The downtime of each gracefully stopped gateway, until it restarts.
-    stopped: BTreeMap<usize, u64>,
-    /// The gateways whose scheduled shutdown has begun, until they restart.
-    pub leaving: BTreeSet<usize>,
-    /// The gateways that have announced their stop, and have not reached their whole region since.
-    announced: BTreeSet<usize>,
-    /// The removal time of each removed gateway that still runs with its old key.
-    removed: BTreeMap<usize, u64>,
-    /// The office hours state last reported to each gateway's process.
-    off_hours: BTreeMap<usize, (u32, bool)>,
-    /// Since when each gateway of the hub has sent no heartbeat although all was well.
-    without_heartbeat: BTreeMap<usize, u64>,
-    /// When each gateway was killed, or lost its power or its disk.
-    killed: BTreeMap<usize, Vec<u64>>,
-    /// When a gateway last queried one of another region, and the id of that query.
-    queried: Option<(u64, u64)>,
-    /// The gateways that have had a wrong clock.
-    wrong_clocks: BTreeSet<usize>,
-    is_cold: BTreeMap<usize, Alternating>,
-    /// When each sensor that reports only changes last did so, to which process, and whether it was too warm.
-    reported: BTreeMap<usize, (u64, (u32, bool))>,
-    probe_works: BTreeMap<usize, Alternating>,
-    measured: Measured,
-    probes: BTreeMap<usize, ProbeRun>,
-    silences: Vec<RequestedSilence>,
-    /// When an alarm about each gateway's temperature may last have been acknowledged.
-    acknowledged: BTreeMap<usize, u64>,
-    inboxes: BTreeMap<&'static str, Inbox>,
-    /// For each subject, when the first and the last of a run of long-delayed notifications about it arrived.
-    backlog: BTreeMap<About, std::ops::Range<u64>>,
-}
 
 impl Week {
     /// Records that a gateway has lost its disk, including data that was stored nowhere else.

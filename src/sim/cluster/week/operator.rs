@@ -8,6 +8,7 @@ use super::load::{DEVICE, PROBE, SENSOR};
 use super::receivers::{DUTY, MANAGER, OFFICE};
 use super::{CLOCK_ERROR_MAX, HOUR, MINUTE, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
+use crate::cluster::records::RequestedSilence;
 use crate::cluster::state::{Cluster, Undo};
 use crate::queue::SimEvent;
 use sensorctl_core::alarm::silence::Silence;
@@ -24,16 +25,6 @@ pub(super) const SILENT_FOR: u64 = 30 * HOUR;
 const WARM_RULE: &str = "warm";
 /// The chance of each action at each check.
 const CHANCE: f64 = 0.01;
-
-/// A silence that an operator has asked for. It may not have been agreed on.
-#[derive(Debug)]
-pub(super) struct RequestedSilence {
-    pub member: usize,
-    pub times: Range<u64>,
-    pub silence: Silence,
-    /// Since when every gateway must know it: it is agreed, and the whole fleet has been connected for a while.
-    pub known_since: Option<u64>,
-}
 
 impl Cluster {
     pub(super) fn operate(&mut self) {
