@@ -21,7 +21,17 @@ pub mod released;
 use sensorctl_values::vec_map;
 pub use sensorctl_values::{id, pattern, reading, rng, spelling, time};
 
-pub use data::*;
-pub use interface::*;
-pub use protocol::*;
-pub use services::*;
+pub(crate) use data::shared;
+pub use data::{alarm, base64_bytes, fusion, hlc, ledger, lookup, replica, roster, series, state, system, voters};
+#[doc(hidden)]
+pub use data::{lateness, signature};
+
+pub use interface::{cx, effect, event, hard_state, keeping, message, notice, params, view, work, writes};
+
+#[doc(hidden)]
+pub use protocol::probes;
+pub use protocol::{access, archive, consensus, gossip, hierarchy, history, liveness, queries, session};
+pub(crate) use protocol::{alerting, metering, region, replication, restart_leases, shared_tree, topology};
+
+#[doc(hidden)]
+pub use services::{coverage, delivery};
