@@ -1,54 +1,10 @@
-//! Faults and their confidence scores, which evidence raises and clean readings lower.
+//! The confidence scores of faults, which evidence raises and clean readings lower.
 
 use serde::{Deserialize, Serialize};
 
 use crate::diagnosis::MEMORY;
-use sensorctl_values::reading::is_statistical_mark;
+use sensorctl_values::reading::fault::Fault;
 use sensorctl_values::time::Wall;
-
-/// A kind of fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Fault {
-    /// An impossible value, or a sentinel for "nothing measured".
-    Range,
-    /// The same value again and again, while its peers move.
-    Stuck,
-    /// Jumps away and returns immediately.
-    Spike,
-    /// Scatters far more than it used to and than it claims to.
-    Noise,
-    /// Has moved away from its peers.
-    Drift,
-    /// No longer reports.
-    Silent,
-    /// Its battery is low, so its readings will soon be wrong.
-    Battery,
-}
-
-impl Fault {
-    /// All kinds.
-    pub const ALL: [Self; 7] =
-        [Self::Range, Self::Stuck, Self::Spike, Self::Noise, Self::Drift, Self::Silent, Self::Battery];
-
-    /// Whether this fault is only a statistical suspicion. Readings marked with such a fault keep their value.
-    pub(super) fn is_statistical(self) -> bool {
-        is_statistical_mark(self.as_str())
-    }
-
-    /// The word used in JSON, in notes and on the screen.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Range => "range",
-            Self::Stuck => "stuck",
-            Self::Spike => "spike",
-            Self::Noise => "noise",
-            Self::Drift => "drift",
-            Self::Silent => "silent",
-            Self::Battery => "battery",
-        }
-    }
-}
 
 /// A fault becomes active at this score.
 pub const CONDEMNED: f64 = 0.5;

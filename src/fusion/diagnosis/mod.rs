@@ -39,9 +39,10 @@ use sensorctl_values::time::Wall;
 
 #[doc(hidden)]
 pub use crate::diagnosis::baseline::Baseline;
-pub use crate::diagnosis::faults::{ABSOLVED, CONDEMNED, Fault};
+pub use crate::diagnosis::faults::{ABSOLVED, CONDEMNED};
 #[doc(hidden)]
 pub use crate::diagnosis::peers::{Comparison, Levels};
+pub use sensorctl_values::reading::fault::Fault;
 
 /// What is known of a sensor beforehand, in its own unit.
 #[derive(Clone, Copy, Debug, PartialEq)]

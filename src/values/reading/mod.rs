@@ -1,5 +1,7 @@
 //! A reading: a sensor's value, uncertainty and time.
 
+#[doc(hidden)]
+pub mod fault;
 pub mod json;
 #[doc(hidden)]
 pub mod plain;
