@@ -9,7 +9,7 @@ use crate::interval::Method;
 use crate::kind::{Kind, Measure};
 use crate::units::Conversion;
 use sensorctl_values::id::{Channel, NodeId};
-use sensorctl_values::reading::is_statistical_mark;
+use sensorctl_values::reading::note::Note;
 use sensorctl_values::time::Wall;
 
 /// Larger values are not real measurements, and their squares would overflow: such a sensor is faulty.
@@ -112,7 +112,9 @@ impl Member {
 
     /// Whether the member has a value, and its only fault is a statistical one.
     pub(super) fn is_only_marked(&self) -> bool {
-        self.value.is_some() && self.is_computable() && self.fault.as_deref().is_some_and(is_statistical_mark)
+        self.value.is_some()
+            && self.is_computable()
+            && self.fault.as_deref().map(Note::parse).is_some_and(Note::is_statistical)
     }
 
     /// Whether the member has a value that its gateway doubts, but that may be true.

@@ -15,6 +15,7 @@ use crate::units::Conversion;
 use crate::{synonyms, units};
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::pattern::{Glob, LOAD_PREFIX};
+use sensorctl_values::reading::note::leading_words;
 use sensorctl_values::reading::{Quality, Reading};
 use sensorctl_values::spelling::written;
 
@@ -132,7 +133,7 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
     let fault = match reading.quality {
         Quality::Good if reading.value.is_some_and(outside) => Some("range".to_owned()),
         Quality::Good => None,
-        Quality::Uncertain => Some(reason(reading.note.as_deref(), "uncertain")),
+        Quality::Uncertain => Some(reading.note.as_deref().and_then(leading_words).unwrap_or("uncertain").to_owned()),
         Quality::Bad => Some("failed".to_owned()),
     };
     // Edition 1 has neither `step` nor `device`, and its summaries must stay byte-identical.
@@ -212,12 +213,6 @@ impl MemberWithUnit {
         let conversion = other.and_then(|unit| Conversion::between(self.unit.as_deref(), unit).ok());
         self.member.clone().converted(conversion.unwrap_or(Conversion::IDENTITY).for_differences(self.is_difference))
     }
-}
-
-/// The first word of a note, if it has one.
-fn reason(note: Option<&str>, other: &str) -> String {
-    let word = note.and_then(|note| note.split(|c: char| !c.is_alphanumeric() && c != '-' && c != ' ').next());
-    word.map(str::trim).filter(|word| !word.is_empty()).unwrap_or(other).to_owned()
 }
 
 #[cfg(test)]

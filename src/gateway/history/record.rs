@@ -9,6 +9,8 @@ use crate::api::model::HistoryRow;
 use crate::formats::parse_quality;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
+use sensorctl_core::reading::fault::Fault;
+use sensorctl_core::reading::note::Note;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
@@ -96,7 +98,7 @@ fn spikes_in_mean(row: &HistoryRow) -> Option<String> {
     if row.marked? <= row.count? / READINGS_PER_SPIKE {
         return None;
     }
-    row.note.as_deref()?.split("; ").find(|part| part.starts_with("spike:")).map(str::to_owned)
+    Note::parts(row.note.as_deref()?).find(|part| part.fault() == Some(Fault::Spike)).map(|part| part.to_string())
 }
 
 /// Reads a time of the API.

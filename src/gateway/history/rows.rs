@@ -9,6 +9,7 @@ use crate::api::model::HistoryRow;
 use crate::api::rfc3339;
 use crate::history::spacing::Spacing;
 use sensorctl_core::fusion::kind::Kind as Quantity;
+use sensorctl_core::reading::note::Note;
 use sensorctl_core::reading::{Quality, SeriesKind};
 use sensorctl_core::series::{Kind, KindOrigin, Profile, Row, Sample, Source, Summarizer, Summary};
 use sensorctl_core::time::Wall;
@@ -77,16 +78,14 @@ fn reading_template(source: &Source, region: &str, sample: &Sample) -> HistoryRo
 /// A stored minute or hour, in place of readings that are no longer kept.
 pub(super) fn stored_row(source: &Source, region: &str, row: &Row, length: Kind) -> PageRow {
     let mut history_row = summary_row(source, region, row, Profile::default(), Notes::default());
-    let length = if length == Kind::Hour { "hour" } else { "minute" };
-    let count = history_row.count.unwrap_or(0);
-    let note = format!("no reading: the mean of {count} in this {length}, which are no longer kept");
-    history_row.note = Some(history_row.note.map_or_else(|| note.clone(), |more| format!("{note}; {more}")));
+    let note = Note::Mean { count: history_row.count.unwrap_or(0), is_hour: length == Kind::Hour };
+    history_row.note = Some(history_row.note.map_or_else(|| note.to_string(), |more| format!("{note}; {more}")));
     PageRow::new(row.from, history_row)
 }
 
 /// The length of a [`stored_row`], also of a released version. `None` for a reading.
 pub(crate) fn stored_length(row: &HistoryRow) -> Option<Duration> {
-    let is_hour = || row.note.as_deref().is_some_and(|note| note.contains("in this hour"));
+    let is_hour = || matches!(row.note.as_deref().map(Note::parse), Some(Note::Mean { is_hour: true, .. }));
     row.count.map(|_| Duration::from_secs(if is_hour() { 3600 } else { 60 }))
 }
 
@@ -156,7 +155,8 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
         // The mark comes first, as in the note of a reading.
         if let Some((count, mark)) = tally.marked() {
             history_row.marked = Some(count);
-            notes.texts.insert(0, format!("{mark}: {count} of {} marked, and included", values.count));
+            let share = format!("{count} of {} marked, and included", values.count);
+            notes.texts.insert(0, Note::Diagnosed(mark, &share).to_string());
             notes.is_uncertain |= count > values.count / 2;
         }
         let (summary, value) = summarize(row, values, profile, &mut notes);

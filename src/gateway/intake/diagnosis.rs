@@ -27,6 +27,7 @@ use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial;
 use sensorctl_core::id::Channel;
 use sensorctl_core::node::Node;
+use sensorctl_core::reading::note::Note;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::{Mono, Now, Wall};
@@ -466,7 +467,7 @@ fn note_battery(sensors: &mut BTreeMap<Channel, Box<Sensor>>, voltage: &Channel,
 
 /// The note starts with the fault's name, which estimates use as the reason for rejecting the reading.
 fn mark_faulty(reading: &mut Reading, verdict: &Verdict) {
-    let mut note = format!("{}: {}", verdict.fault.as_str(), verdict.why);
+    let mut note = Note::Diagnosed(verdict.fault, &verdict.why).to_string();
     while note.len() > NOTE_BYTES_MAX {
         note.pop();
     }

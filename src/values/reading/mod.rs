@@ -4,6 +4,8 @@
 pub mod fault;
 pub mod json;
 #[doc(hidden)]
+pub mod note;
+#[doc(hidden)]
 pub mod plain;
 pub mod usual;
 
@@ -11,6 +13,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::reading::note::Note;
 use crate::time::Wall;
 
 /// The latest reading of one channel.
@@ -135,7 +138,7 @@ impl Quality {
     pub fn is_usable(self, note: Option<&str>) -> bool {
         match self {
             Self::Good => true,
-            Self::Uncertain => note.is_some_and(is_statistical_mark),
+            Self::Uncertain => note.map(Note::parse).is_some_and(Note::is_statistical),
             Self::Bad => false,
         }
     }
@@ -149,12 +152,6 @@ impl Quality {
             Self::Bad => "bad",
         }
     }
-}
-
-/// Whether a note, or the reason for which an estimate left a sensor out, is `drift`, `spike` or `noise`.
-#[doc(hidden)]
-pub fn is_statistical_mark(note: &str) -> bool {
-    matches!(note.split(':').next(), Some("drift" | "spike" | "noise"))
 }
 
 /// Why a reading was refused. Nothing was stored; the source or client must correct it.

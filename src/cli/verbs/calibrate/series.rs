@@ -8,6 +8,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::fusion::units::Conversion;
+use sensorctl_core::reading::note::Note;
 use sensorctl_shell::api::model::HistoryRow;
 
 /// A period of the history, cut into spans.
@@ -89,7 +90,7 @@ struct Sum {
 
 impl Spans {
     fn take(&mut self, period: &Period, row: HistoryRow, first_only: bool) {
-        let drifts = row.count.is_none() && row.note.as_deref().is_some_and(|note| note.starts_with("drift:"));
+        let drifts = row.count.is_none() && row.note.as_deref().map(Note::parse).is_some_and(Note::is_drift);
         let usable = if row.is_good() || drifts { row.value } else { None };
         let (Some(value), Ok(time)) = (usable, row.time.parse::<Timestamp>()) else {
             return;

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 
 use crate::verbs::import::conflicts::hash;
 use crate::verbs::import::source::Source;
-use sensorctl_core::fusion::diagnosis::Fault;
 use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
 use sensorctl_core::reading::Quality;
+use sensorctl_core::reading::note::Note;
 use sensorctl_core::series::Declared;
 use sensorctl_shell::api::model::HistoryRow;
 use sensorctl_shell::formats::logger::LoggerError;
@@ -158,6 +158,5 @@ fn arrived_usable(row: &HistoryRow) -> bool {
         return row.is_good();
     }
     let note = row.note.as_deref();
-    let mark = note.and_then(|note| note.split_once(':')).map(|(mark, _)| mark);
-    Quality::Uncertain.is_usable(note) || [Fault::Stuck, Fault::Battery].iter().any(|it| mark == Some(it.as_str()))
+    Quality::Uncertain.is_usable(note) || note.map(Note::parse).is_some_and(Note::depends_on_other_readings)
 }

@@ -6,6 +6,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::reading::fault::Fault;
+use crate::reading::note::Note;
 use crate::reading::{Quality, Reading};
 use crate::time::Wall;
 
@@ -23,7 +25,7 @@ impl Contradiction {
     /// Takes the current readings of the group.
     pub(super) fn among<'a>(readings: impl Iterator<Item = &'a Reading>) -> Self {
         let explained = |reading: &Reading| {
-            let is_spike = reading.note.as_deref().is_some_and(|note| note.starts_with("spike"));
+            let is_spike = reading.note.as_deref().map(Note::parse).and_then(Note::fault) == Some(Fault::Spike);
             if is_spike && reading.quality == Quality::Uncertain {
                 Some(reading.time - SEEN_WITHIN..=Wall::from_millis(u64::MAX))
             } else {

@@ -3,9 +3,11 @@
 use super::bits::{Reader, Writer};
 use super::{Sample, SeriesError, column, numbers};
 use crate::reading::Quality;
+use crate::reading::fault::Fault;
+use crate::reading::note::Note;
 
-/// The statistical marks, as the first word of a note.
-const MARKS: [&str; 3] = ["drift", "spike", "noise"];
+/// The statistical marks, in the order in which they are stored.
+const MARKS: [Fault; 3] = [Fault::Drift, Fault::Spike, Fault::Noise];
 
 /// Part of the [`Detail`](super::Detail) of a row.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -26,8 +28,9 @@ pub struct Tally {
 
 impl Tally {
     /// The number of values with a statistical mark, and the most frequent mark.
-    pub fn marked(&self) -> Option<(u64, &'static str)> {
-        let (_, mark) = self.marks.iter().zip(MARKS).filter(|(count, _)| **count > 0).max()?;
+    pub fn marked(&self) -> Option<(u64, Fault)> {
+        let counted = self.marks.into_iter().zip(MARKS).filter(|(count, _)| *count > 0);
+        let (_, mark) = counted.max_by_key(|(count, mark)| (*count, mark.as_str()))?;
         Some((self.marks.into_iter().fold(0, u64::saturating_add), mark))
     }
 
@@ -36,7 +39,8 @@ impl Tally {
         let mut tally = Self { replaced, struck: sample.is_struck().into(), ..Self::default() };
         if sample.quality == Quality::Uncertain {
             if sample.usable_value().is_some() {
-                tally.marks = MARKS.map(|mark| sample.note.as_ref().is_some_and(|note| note.starts_with(mark)).into());
+                let fault = sample.note.as_deref().map(Note::parse).and_then(Note::fault);
+                tally.marks = MARKS.map(|mark| (fault == Some(mark)).into());
             } else {
                 tally.doubted = sample.value.map(|value| (value, value));
             }

@@ -3,12 +3,9 @@
 use std::fmt::Write as _;
 
 use super::{Declared, Sample};
-use crate::reading::{NOTE_BYTES_MAX, Reading};
+use crate::reading::Reading;
+use crate::reading::note::{self, Note};
 
-/// Prefix of the last part of a replacement's note.
-const REPLACES: &str = "replaces the stored ";
-/// Substituted for `REPLACES` in notes from writers, as in an imported export. Must not make the note longer.
-const CLAIMED: &str = "is said to replace ";
 /// Maximum number of earlier values listed in a note, starting with the original.
 const LISTED_MAX: usize = 3;
 
@@ -21,8 +18,8 @@ impl Sample {
         if let Some(note) = &reading.note {
             if note == Self::STRUCK_NOTE {
                 sample.note = Some(format!("is said to be {note}").into());
-            } else if note.contains(REPLACES) {
-                sample.note = Some(note.replace(REPLACES, CLAIMED).into());
+            } else if let Some(reworded) = note::without_replaced(note) {
+                sample.note = Some(reworded.into());
             }
         }
         sample
@@ -31,7 +28,7 @@ impl Sample {
     /// The values that it has replaced, as its note names them.
     #[doc(hidden)]
     pub fn replaced(&self) -> Option<&str> {
-        self.note.as_deref()?.split_once(REPLACES).map(|(_, values)| values)
+        note::replaced(self.note.as_deref()?)
     }
 
     /// The value, unless it is known to be invalid.
@@ -42,8 +39,7 @@ impl Sample {
     /// True if writing `other` over it is a correction.
     pub(super) fn differs_from(&self, other: &Self) -> bool {
         // When a table is imported twice, diagnosis may not mark the same reading again. That is not a correction.
-        let is_diagnosed =
-            matches!(self.note.as_deref().and_then(|note| note.split_once(':')), Some(("stuck" | "battery", _)));
+        let is_diagnosed = self.note.as_deref().map(Note::parse).is_some_and(Note::depends_on_other_readings);
         self.value != other.value
             || self.unit != other.unit
             || self.sigma != other.sigma
@@ -98,13 +94,7 @@ fn current(versions: &[Sample]) -> Sample {
     if values.is_empty() {
         return Sample { declared, ..last.clone() };
     }
-    let mut mark = format!("{REPLACES}{}", values.join(", "));
-    mark.truncate(mark.floor_char_boundary(NOTE_BYTES_MAX * 3 / 4));
-    let own =
-        last.note.as_deref().and_then(|note| note.split(REPLACES).next()).unwrap_or_default().trim_end_matches("; ");
-    // An export has to be importable, so the note stays within its limit.
-    let own = &own[..own.floor_char_boundary(NOTE_BYTES_MAX - mark.len() - 2)];
-    let note = if own.is_empty() { mark } else { format!("{own}; {mark}") };
+    let note = note::with_replaced(last.note.as_deref().unwrap_or_default(), &values.join(", "));
     Sample { note: Some(note.into()), declared, ..last.clone() }
 }
 

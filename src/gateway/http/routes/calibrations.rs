@@ -26,6 +26,7 @@ use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::ledger::rules::{GROUP, SENSOR};
 use sensorctl_core::reading::Reading;
+use sensorctl_core::reading::note::Note;
 use sensorctl_core::time::Wall;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -144,7 +145,8 @@ fn row(
     }
     let latest = reading.value.map(|value| Reading { unit: reading.unit.clone(), ..Reading::new(value, now) });
     let record = Record::of(rule);
-    let broken = reading.note.filter(|note| note.starts_with("drift:")).or_else(|| contradicting.get(&sensor).cloned());
+    let broken =
+        reading.note.filter(|note| Note::parse(note).is_drift()).or_else(|| contradicting.get(&sensor).cloned());
     let outside = reading.value.filter(|value| record.is_extrapolated(*value)).and(record.range);
     let outside =
         outside.map(|[low, high]| format!("the value is far outside the calibrated range of {low} to {high}"));
