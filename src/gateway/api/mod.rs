@@ -17,6 +17,8 @@ pub mod events;
 #[doc(hidden)]
 pub mod fleet;
 #[doc(hidden)]
+pub mod gap;
+#[doc(hidden)]
 pub mod history_csv;
 #[doc(hidden)]
 pub mod history_page;

@@ -12,10 +12,6 @@ use sensorctl_core::roster::{Roster, Welcome};
 use sensorctl_core::time::Wall;
 
 const FILE: &str = "lost-history.json";
-/// Prefix of the gateway name under which an incomplete response lists these readings.
-pub const LOST_DISK_OF: &str = "the lost disk of ";
-/// Follows the gateway name under which an incomplete response lists readings that a full history has deleted.
-pub const DELETED_UP_TO: &str = " (deleted by a full history up to ";
 
 /// The lost periods, the oldest first. If their record cannot be read, any reading may be missing.
 pub fn periods(dir: &Path) -> Vec<Range<Wall>> {

@@ -19,8 +19,8 @@ use sensorctl_core::keeping::Block;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::history::lost::LOST_DISK_OF;
 use sensorctl_shell::api::endpoints;
+use sensorctl_shell::api::gap::Gap;
 use sensorctl_shell::api::model::{BlockChains, Status};
 use sensorctl_shell::api::rfc3339;
 
@@ -196,7 +196,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             } else {
                 now
             };
-            let lost_disk = format!("{LOST_DISK_OF}{node}");
+            let lost_disk = Gap::LostDisk(node.as_str()).to_string();
             if let Some(since) = missing.get(&lost_disk) {
                 if *since == Wall::default() {
                     self.out.missing.push(format!("the history on {lost_disk}, which was not restored"));

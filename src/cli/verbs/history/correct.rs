@@ -20,7 +20,8 @@ use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::Declared;
 use sensorctl_shell::api::corrections::Correction;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{HistoryRow, is_permanent_loss};
+use sensorctl_shell::api::gap::Gap;
+use sensorctl_shell::api::model::HistoryRow;
 use sensorctl_shell::formats::json::PushReading;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -109,7 +110,7 @@ impl Selection<'_> {
         let past = PastArgs { begin: None, until: self.until, every: None };
         let mut pages = Pages::new(client, self.pattern, &past, self.since);
         while let Some(mut page) = pages.next().await? {
-            if page.silent.iter().any(|name| !is_permanent_loss(name)) {
+            if page.silent.iter().any(|name| !Gap::parse(name).is_permanent()) {
                 return Err(CliError::unreachable(format!(
                     "no history replica returns the readings of {}",
                     pages.missing()

@@ -30,7 +30,8 @@ use sensorctl_core::system::CORRECTION;
 use sensorctl_core::time::Wall;
 use sensorctl_shell::api::corrections::CorrectionRecord;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{DamagedBlock, REMOVED_REGION, Status};
+use sensorctl_shell::api::gap::Gap;
+use sensorctl_shell::api::model::{DamagedBlock, Status};
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::text::counted;
 
@@ -220,7 +221,7 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
             Err(error) if error.kind == Kind::Unreachable => {
                 let closed = region.parse().ok().and_then(|region| roster.closed_since(&region));
                 if closed.is_none_or(|closed| wanted.since < closed) {
-                    verified.silent.push(format!("region {region}"));
+                    verified.silent.push(Gap::Region(region).to_string());
                 }
             }
             done => drop(done?),
@@ -256,7 +257,7 @@ async fn removed_regions(client: &Client, pattern: &str, since: Wall) -> Result<
     for note in &page.notes {
         print_note(note);
     }
-    Ok(page.silent.into_iter().filter(|name| name.starts_with(REMOVED_REGION)).collect())
+    Ok(page.silent.into_iter().filter(|name| matches!(Gap::parse(name), Gap::RemovedRegion(_))).collect())
 }
 
 /// Checks the chains of one region, `None` for the local one, against its ledger. Returns the newest checkpoint of that

@@ -12,7 +12,6 @@ use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::reading::{Quality, SeriesKind};
 use sensorctl_core::series::Header;
-use sensorctl_runtime::history::lost::{DELETED_UP_TO, LOST_DISK_OF};
 
 /// Response to `GET /v1/history`: the readings of a time range, in time order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -64,16 +63,6 @@ pub struct CopyWatermark {
     /// If the gateway then shut down cleanly: when it had last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_start: Option<String>,
-}
-
-/// Prefix of the name under which `silent` lists a region that was removed.
-#[doc(hidden)]
-pub const REMOVED_REGION: &str = "the removed region ";
-
-/// Whether this entry of `silent` stands for readings that no later query will return.
-#[doc(hidden)]
-pub fn is_permanent_loss(name: &str) -> bool {
-    name.starts_with(LOST_DISK_OF) || name.starts_with(REMOVED_REGION) || name.contains(DELETED_UP_TO)
 }
 
 /// A past reading, or the aggregate of an interval.

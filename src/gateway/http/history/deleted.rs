@@ -5,21 +5,22 @@
 
 use std::ops::Range;
 
+use crate::api::gap::Gap;
 use crate::api::model::HistoryPage;
 use crate::api::rfc3339;
 use crate::history::parse_time;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::history::lost::DELETED_UP_TO;
 
 /// The name under which an answer lists a gateway's deleted readings, and their earliest time.
 pub(super) fn describe(node: &NodeId, period: &Range<Wall>) -> (String, Wall) {
-    (format!("{node}{DELETED_UP_TO}{})", rfc3339(period.end)), period.start)
+    (Gap::Deleted { node: node.as_str(), until: &rfc3339(period.end) }.to_string(), period.start)
 }
 
 /// Removes the entry that [`describe`] has made from the answer about one gateway, and returns it.
 pub(super) fn take(page: &mut HistoryPage) -> Option<(String, Wall)> {
-    let name = page.silent.remove(page.silent.iter().position(|name| name.contains(DELETED_UP_TO))?);
+    let at = page.silent.iter().position(|name| matches!(Gap::parse(name), Gap::Deleted { .. }))?;
+    let name = page.silent.remove(at);
     let since = page.missing_since.get(&name).and_then(|time| parse_time(time)).unwrap_or_default();
     Some((name, since))
 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::api::gap::Gap;
 use crate::history::local::HistoryRequest;
 use crate::http::error::Failure;
 use crate::http::state::Api;
@@ -12,7 +13,7 @@ use sensorctl_core::keeping::TailPosition;
 use sensorctl_core::node::Node;
 use sensorctl_core::roster::Loss;
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::history::lost::{self, LOST_DISK_OF};
+use sensorctl_runtime::history::lost;
 use sensorctl_runtime::task;
 
 /// Interval for polling the roster for losses of this gateway.
@@ -42,8 +43,9 @@ pub(super) async fn matching(api: &Api, request: &HistoryRequest, here: bool) ->
             && request.since < period.end
             && request.pattern.matches_node(params.region.as_str(), node.as_str())
     });
-    let name =
-        |(node, period): (NodeId, Range<Wall>)| (format!("{LOST_DISK_OF}{node}"), period.start.max(request.since));
+    let name = |(node, period): (NodeId, Range<Wall>)| {
+        (Gap::LostDisk(node.as_str()).to_string(), period.start.max(request.since))
+    };
     Ok(losses.into_iter().map(name).collect())
 }
 

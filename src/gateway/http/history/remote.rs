@@ -9,6 +9,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::net::TcpStream;
 
 use crate::api::endpoints;
+use crate::api::gap::Gap;
 use crate::api::history_page::PageRow;
 use crate::api::model::HistoryPage;
 use crate::api::request::Call;
@@ -91,7 +92,7 @@ pub(super) async fn query_peers(
         notes.append(&mut page.notes);
         pages.push(rows(page));
     }
-    missing.extend(far.silent.iter().map(|(region, _)| (format!("region {region}"), request.since)));
+    missing.extend(far.silent.iter().map(|(region, _)| (Gap::Region(region.as_str()).to_string(), request.since)));
     Ok(Answers { pages, missing, notes, superseded })
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::model::REMOVED_REGION;
+use crate::api::gap::Gap;
 use crate::api::rfc3339;
 use crate::history::local::HistoryRequest;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -80,7 +80,7 @@ impl Removed {
     ) {
         for (id, region) in self.matching(request) {
             if region.is_named_by(id, &request.pattern) {
-                missing.insert(format!("{REMOVED_REGION}{id}"), request.since);
+                missing.insert(Gap::RemovedRegion(id.as_str()).to_string(), request.since);
             } else {
                 notes.push(format!("region {id} was removed at {}; its readings may be missing", rfc3339(region.at)));
             }
