@@ -1,5 +1,6 @@
 //! The HTTP client of all commands: selects a gateway, sends requests and describes failures.
 
+pub(crate) mod compat;
 pub mod credentials;
 pub(crate) mod gateways;
 pub mod home;

@@ -14,10 +14,9 @@ use crate::print::hints::in_context;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
-use sensorctl_shell::api::alarms::SINGLE_SENDER;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{DiskUse, Estimates, HistoryUse, RegionStatus, Status};
-use sensorctl_shell::status::reasons::FRAGILE_TOP;
+use sensorctl_shell::api::warning::Warning;
 use sensorctl_shell::text::first_few;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,9 +112,10 @@ fn versions(status: &Status) -> Finding {
 
 /// Warns if a single failure would cost the top group its quorum or a receiver its sender, or if a file is not loaded.
 fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
-    let votes = status.notes.iter().filter(|note| note.starts_with(FRAGILE_TOP)).map(|note| ("votes", note));
+    let notes = |warning| status.notes.iter().filter(move |note| Warning::parse(note) == Some(warning));
+    let votes = notes(Warning::FragileTop).map(|note| ("votes", note));
     let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
-    let senders = status.notes.iter().filter(|note| note.starts_with(SINGLE_SENDER)).map(|note| ("alarms", note));
+    let senders = notes(Warning::SingleSender).map(|note| ("alarms", note));
     votes.chain(senders).chain(files).map(|(check, what)| Finding {
         check,
         ok: true,

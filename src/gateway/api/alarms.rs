@@ -8,10 +8,6 @@ use sensorctl_core::alarm::about::{About, Sight};
 use sensorctl_core::alarm::judge::{Ending, HANDLE_BIT, State as Ring};
 use sensorctl_core::alarm::rule::Severity;
 
-/// The beginning of the note in `status` on receivers that only one gateway has.
-#[doc(hidden)]
-pub const SINGLE_SENDER: &str = "one failure would keep alarms from being sent";
-
 /// `GET /v1/alarms`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AlarmList {

@@ -38,6 +38,8 @@ pub mod request;
 pub mod rules;
 #[doc(hidden)]
 pub mod uplink;
+#[doc(hidden)]
+pub mod warning;
 
 use axum::http::HeaderName;
 use jiff::Timestamp;

@@ -1,11 +1,10 @@
 //! What `status` says of a gateway that has lost its store (C11).
 
+use crate::api::warning::Warning;
 use crate::status::problems::Problems;
 use sensorctl_core::time::Mono;
 
 pub(crate) const PROBLEM: &str = "lost store";
-/// Begins the reason of a gateway that has lost its store.
-pub const LOST_STORE: &str = "its store was corrupt and has been set aside";
 
 /// How far a gateway has come with its new store.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,5 +51,5 @@ pub(crate) fn reason(why: &str, progress: Progress) -> String {
             )
         }
     };
-    format!("{LOST_STORE} ({why}). {advice}")
+    format!("{} ({why}). {advice}", Warning::LostStore)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::api::warning::Warning;
 use crate::status::health::Health;
 use crate::status::members::is_cut_off;
 use crate::status::regions::voters_alive;
@@ -304,18 +305,15 @@ fn last_resort(view: &View, advice: String) -> String {
     if view.condition.breaking.is_empty() { advice } else { String::new() }
 }
 
-/// Prefix of the note that `doctor` shows as a warning.
-#[doc(hidden)]
-pub const FRAGILE_TOP: &str = "one failure would block rules, silences and changes of regions";
-
 /// Reports that changes can be agreed on, but not after the loss of one more gateway or region.
 fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<String> {
+    let warning = Warning::FragileTop;
     if let ([_], [only], [one, other]) = (&view.regions[..], &view.group.voters[..], &view.members[..])
         && one.region == other.region
     {
         let only = &only.node;
         return Some(format!(
-            "{FRAGILE_TOP}: of two gateways only {only} votes; add a third. If {only} loses its disk, run \
+            "{warning}: of two gateways only {only} votes; add a third. If {only} loses its disk, run \
              `sensorctl cluster recover` on the other"
         ));
     }
@@ -327,8 +325,7 @@ fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<S
     if let [hub] = voting[..] {
         let id = &hub.id;
         let has_spare = voters_alive(view, hub) > hub.voters.len() as u64 / 2 + 1;
-        return (!has_spare)
-            .then(|| format!("{FRAGILE_TOP}: only region {id} votes; keep three gateways running there"));
+        return (!has_spare).then(|| format!("{warning}: only region {id} votes; keep three gateways running there"));
     }
     let names: Vec<&str> = working.iter().map(|region| region.id.as_str()).collect();
     let site = voting
@@ -336,7 +333,7 @@ fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<S
         .filter(|region| !first.contains_key(&region.id))
         .max_by_key(|region| has_lost_majority(view, region));
     let advice = site.map(|site| format!("; a site needs no vote: `sensorctl regions vote {} off`", site.id));
-    Some(format!("{FRAGILE_TOP}: each of the regions {} must stay up{}", names.join(", "), advice.unwrap_or_default()))
+    Some(format!("{warning}: each of the regions {} must stay up{}", names.join(", "), advice.unwrap_or_default()))
 }
 
 fn age_of(checkpoint: &CheckpointView, now: Now) -> Duration {

@@ -19,9 +19,9 @@ use crate::values;
 use crate::verbs::alarms::receivers::send_test;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, file_error, find_gateway, render, replace};
 use crate::verbs::reload;
-use sensorctl_shell::api::alarms::SINGLE_SENDER;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::Reloaded;
+use sensorctl_shell::api::warning::Warning;
 use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const SECRET_BYTES_MAX: u64 = 4096;
@@ -126,7 +126,10 @@ pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliE
             print_note(&format!("{gateway} sends alarms to {name:?}, which is in {}", path.display()));
             let notes =
                 client.get(&endpoints::STATUS, API_TIMEOUT).await.map(|status| status.notes).unwrap_or_default();
-            notes.iter().filter(|note| note.starts_with(SINGLE_SENDER)).for_each(|note| print_note(note));
+            notes
+                .iter()
+                .filter(|note| Warning::parse(note) == Some(Warning::SingleSender))
+                .for_each(|note| print_note(note));
             Ok(())
         }
         Err(error) => {

@@ -8,6 +8,7 @@ use clap::Args;
 use jiff::Timestamp;
 
 use crate::client::Client;
+use crate::client::compat::lacks_packed_history;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text, wide};
@@ -116,8 +117,7 @@ impl<'a> Pages<'a> {
         let question = self.question.clone().with("since", since);
         if self.asks_packed {
             match self.client.get(&question.clone().with("format", "packed"), TIMEOUT).await {
-                // Released gateways know no such format, or no such parameter.
-                Err(error) if error.message.contains("format") => self.asks_packed = false,
+                Err(error) if lacks_packed_history(&error) => self.asks_packed = false,
                 answer => return answer,
             }
         }

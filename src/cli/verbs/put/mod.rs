@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
-use crate::client::refusal::RequestError;
+use crate::client::compat::is_unexplained_timeout;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
@@ -93,16 +93,12 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let reply = client.try_command(&write.json(&reading), answer_timeout).await;
     let again = "it is safe to write it again; `sensorctl status` shows what is wrong";
     let reply = reply.map_err(|error| match error {
-        // Gateways built from commit e12b3b7 do not report what the write still waits for. Only the text of their error
-        // identifies them.
-        RequestError::Refused(error) if error.kind == "timeout" && error.message.starts_with("no answer") => {
-            CliError::unreachable(format!(
-                "not confirmed after {} s: the gateway has the reading, but it is not yet as \
+        error if is_unexplained_timeout(&error) => CliError::unreachable(format!(
+            "not confirmed after {} s: the gateway has the reading, but it is not yet as \
             safe as --ack {ack} asks",
-                seconds
-            ))
-            .hint(again)
-        }
+            seconds
+        ))
+        .hint(again),
         error if error.is("timeout") => CliError::from(error).hint(again),
         error => error.into(),
     })?;

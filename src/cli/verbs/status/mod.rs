@@ -18,7 +18,7 @@ use crate::values::seconds;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 use sensorctl_shell::api::request::Call;
-use sensorctl_shell::status::lost_store::LOST_STORE;
+use sensorctl_shell::api::warning::Warning;
 
 pub use show::print;
 pub(crate) use show::{alarms_line, notes};
@@ -43,7 +43,7 @@ pub(crate) async fn refuse_lost_store(client: &Client) -> Result<(), CliError> {
     // A token may lack the right to ask.
     let Ok(status) = client.get(&endpoints::STATUS, TIMEOUT).await else { return Ok(()) };
     let own = status.nodes.iter().filter(|node| node.id == status.answered_by);
-    match own.flat_map(|node| &node.own.reasons).find(|reason| reason.contains(LOST_STORE)) {
+    match own.flat_map(|node| &node.own.reasons).find(|reason| Warning::parse(reason) == Some(Warning::LostStore)) {
         Some(reason) => Err(CliError::failed(format!("{}: {reason}", status.answered_by))),
         None => Ok(()),
     }

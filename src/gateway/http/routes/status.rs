@@ -9,13 +9,13 @@ use axum::http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::alarms::SINGLE_SENDER;
 use crate::api::endpoints;
 use crate::api::model::{
     CheckpointAge, ClusterRef, ComparisonRow, FaultRow, NodeStatus, OwnStatus, RegionStatus, Sources, Status,
 };
 use crate::api::rfc3339;
 use crate::api::uplink::UplinkStatus;
+use crate::api::warning::Warning;
 use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -142,8 +142,9 @@ fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<Stri
     senders.retain(|_, nodes| nodes.len() == 1);
     let single =
         first_few(senders.iter().map(|(receiver, nodes)| format!("only {} sends to {receiver:?}", nodes[0])), 5);
-    (view.members.len() > 1 && !senders.is_empty())
-        .then(|| format!("{SINGLE_SENDER}: {single}; add the receiver under the same name on a second gateway"))
+    (view.members.len() > 1 && !senders.is_empty()).then(|| {
+        format!("{}: {single}; add the receiver under the same name on a second gateway", Warning::SingleSender)
+    })
 }
 
 pub(super) async fn node(State(api): State<Api>) -> Result<Json<NodeStatus>, Failure> {

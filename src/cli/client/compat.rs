@@ -1,0 +1,15 @@
+//! Recognizes released gateways by the text of their errors, which is all that tells them apart.
+
+use crate::client::refusal::RequestError;
+use crate::error::CliError;
+
+/// Whether the gateway has refused `format=packed` of the history. Up to 0.1.1 it knows no such format, or no such
+/// parameter.
+pub(crate) fn lacks_packed_history(error: &CliError) -> bool {
+    error.message.contains("format")
+}
+
+/// Whether a write has timed out at a gateway of the first 0.1.0, which does not say what the write still waits for.
+pub(crate) fn is_unexplained_timeout(error: &RequestError) -> bool {
+    matches!(error, RequestError::Refused(error) if error.kind == "timeout" && error.message.starts_with("no answer"))
+}
