@@ -14,7 +14,7 @@ use crate::events::Events;
 use crate::events::log::EVENTS_MAX;
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster};
+use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster, RosterNote};
 use sensorctl_core::time::Wall;
 
 /// How long to wait for the actor who closed or opened the cluster, which is recorded after the change itself.
@@ -164,7 +164,7 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
     for (id, line) in roster.lines() {
         let gateway = line.place().map(|assignment| &assignment.node);
         let token = joined_with.get(id).and_then(|(id, line)| token_name(id, line)).map(|name| format!("token {name}"));
-        let (created, removed) = match (token_name(id, line), gateway, line.admin_setting()) {
+        let (created, removed) = match (token_name(id, line), gateway, line.note()) {
             (Some(name), ..) => (
                 ("token_made", format!("token {name} ({}) was made", token_role(line))),
                 Some(("token_removed", format!("token {name} was removed"))),
@@ -177,10 +177,12 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
                     Some(("gateway_removed", format!("{node} with key {key} was removed"))),
                 )
             }
-            (.., Some((_, true))) => {
+            (.., Some(RosterNote::Admin { is_for_owner: true, .. })) => {
                 (("admin", "administration without a token was limited to the owner".to_owned()), None)
             }
-            (.., Some((_, false))) => (("admin", "administration was opened to all local programs".to_owned()), None),
+            (.., Some(RosterNote::Admin { is_for_owner: false, .. })) => {
+                (("admin", "administration was opened to all local programs".to_owned()), None)
+            }
             _ => continue,
         };
         let by = token.or_else(|| actor(Action::Added(*id)));

@@ -5,12 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::{Hash, NodeId, RegionId};
-use crate::roster::notes::grant;
-use crate::roster::{Grant, Line, Roster};
+use crate::roster::{Grant, Line, Roster, RosterNote};
 use crate::time::Wall;
-
-const ON: &str = "on";
-const OFF: &str = "off";
 
 /// A fleet-wide on/off setting.
 #[derive(Clone, Copy, Debug)]
@@ -47,12 +43,12 @@ impl Roster {
         if self.lines.is_empty() {
             return None;
         }
-        Some(self.versions(setting).last()?.note()? == ON)
+        Some(self.versions(setting).last()?.note()? == RosterNote::Setting(true))
     }
 
     /// The note that changes a setting. In concurrent changes, "off" wins.
     pub fn setting_note(&self, setting: Setting<'_>, is_on: bool) -> (Hash, Grant) {
-        (setting.id(self.versions(setting).count()), grant(if is_on { ON } else { OFF }.to_owned()))
+        (setting.id(self.versions(setting).count()), RosterNote::Setting(is_on).to_grant())
     }
 
     /// True if the hub keeps the history of a site while that has one gateway. For a metered site that is the default.
@@ -68,7 +64,7 @@ impl Roster {
     /// When the region was closed for a season, if it still is.
     pub fn closed_since(&self, region: &RegionId) -> Option<Wall> {
         let last = self.versions(Setting::Closed(region)).last()?;
-        (last.note()? == ON).then_some(last.at)
+        (last.note()? == RosterNote::Setting(true)).then_some(last.at)
     }
 
     /// True if the settings give the region a vote at the top. `is_first` if it has founded the cluster.

@@ -7,12 +7,9 @@
 use std::ops::Range;
 
 use crate::id::{Hash, NodeId};
-use crate::roster::notes::grant;
-use crate::roster::{Change, Line, Roster};
+use crate::roster::{Change, Line, Roster, RosterNote};
 use crate::series::Header;
 use crate::time::Wall;
-
-const PREFIX: &str = "lost ";
 
 /// A period in which readings of a gateway may be missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,8 +36,7 @@ impl Loss {
 
     /// Its note.
     pub fn to_change(&self) -> Change {
-        let text = format!("{PREFIX}{} {}", self.period.start.as_millis(), self.period.end.as_millis());
-        (self.id, Line::new(grant(text), &self.node, self.backed_up))
+        (self.id, Line::new(RosterNote::Loss(self.period.clone()).to_grant(), &self.node, self.backed_up))
     }
 
     fn after_backup(node: &NodeId, period: Range<Wall>, backed_up: Wall) -> Self {
@@ -52,9 +48,8 @@ impl Loss {
         *self == Self::after_backup(&self.node, self.period.clone(), self.backed_up)
     }
 
-    fn parse(id: &Hash, line: &Line) -> Option<Self> {
-        let (start, end) = line.note()?.strip_prefix(PREFIX)?.split_once(' ')?;
-        let period = Wall::from_millis(start.parse().ok()?)..Wall::from_millis(end.parse().ok()?);
+    fn of_line(id: &Hash, line: &Line) -> Option<Self> {
+        let RosterNote::Loss(period) = line.note()? else { return None };
         Some(Self { id: *id, node: line.by.clone(), period, backed_up: line.at })
     }
 }
@@ -62,7 +57,7 @@ impl Loss {
 impl Line {
     /// True if it is the note of a loss, also if that was removed.
     pub(crate) fn is_loss(&self) -> bool {
-        self.note().is_some_and(|text| text.starts_with(PREFIX))
+        matches!(self.note(), Some(RosterNote::Loss(_)))
     }
 }
 
@@ -70,7 +65,7 @@ impl Line {
 impl Roster {
     /// The losses that still hold.
     pub fn losses(&self) -> impl Iterator<Item = Loss> {
-        self.lines.iter().filter(|(_, line)| line.holds()).filter_map(|(id, line)| Loss::parse(id, line))
+        self.lines.iter().filter(|(_, line)| line.holds()).filter_map(|(id, line)| Loss::of_line(id, line))
     }
 
     /// The changes that record a restore at the time `now`, from a backup that has a gateway's readings `until` a time.

@@ -27,7 +27,7 @@ pub use losses::Loss;
 #[doc(hidden)]
 pub use moves::{FormerRegion, RemovedGateway};
 #[doc(hidden)]
-pub use notes::Action;
+pub use notes::{Action, RosterNote};
 #[doc(hidden)]
 pub use restores::Restore;
 

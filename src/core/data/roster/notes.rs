@@ -1,7 +1,9 @@
-//! Notes on the roster: who made a change, which sessions may acknowledge alarms, and who may administer without a token.
+//! Notes on the roster, and their encoding. No other module reads or writes the text of one.
 //!
 //! A note has the form of a client's token that expired in 1970, with its text as the name. So older versions store it, pass it
 //! on and show nothing of it, while they would drop a new field or refuse a new kind of line.
+
+use std::ops::Range;
 
 use crate::id::Hash;
 use crate::roster::{Grant, Line, Role, Roster, TOKEN_NAME_MAX};
@@ -10,6 +12,80 @@ use crate::time::Wall;
 const OWNER: &str = "admin owner ";
 const LOCAL: &str = "admin local ";
 const ACTOR: &str = "by ";
+const LOSS: &str = "lost ";
+const MAY_ACKNOWLEDGE: &str = "may acknowledge";
+// Of two versions of a note, the one whose text sorts first counts.
+const OFF: &str = "off";
+const ON: &str = "on";
+const ON_NEW_DISK: &str = "cluster from backup";
+const RECOVERED: &str = "cluster recovered";
+const SUPERSEDED: &str = "cluster superseded";
+
+/// What a note says about the subject of its line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RosterNote<'a> {
+    /// Who has done an [`Action`].
+    Actor(&'a str),
+    /// A session may acknowledge alarms, whatever its role.
+    MayAcknowledge,
+    /// Whether administration without a token is restricted to the gateway's owner. The highest number counts.
+    Admin { number: u64, is_for_owner: bool },
+    /// The value of a [`Setting`](super::Setting).
+    Setting(bool),
+    /// A [`Restore`](super::Restore) has founded the cluster. `has_new_disk` if its first voter has its former key on
+    /// another disk.
+    Restored { has_new_disk: bool },
+    /// A restored cluster continues this one.
+    Superseded,
+    /// The period of a [`Loss`](super::Loss).
+    Loss(Range<Wall>),
+    /// The text of a note of a later version.
+    Unknown(&'a str),
+}
+
+impl<'a> RosterNote<'a> {
+    fn parse(text: &'a str) -> Option<Self> {
+        Some(match text {
+            MAY_ACKNOWLEDGE => Self::MayAcknowledge,
+            ON | OFF => Self::Setting(text == ON),
+            ON_NEW_DISK | RECOVERED => Self::Restored { has_new_disk: text == ON_NEW_DISK },
+            SUPERSEDED => Self::Superseded,
+            _ if let Some(actor) = text.strip_prefix(ACTOR) => Self::Actor(actor),
+            _ if let Some(period) = text.strip_prefix(LOSS) => {
+                let (start, end) = period.split_once(' ')?;
+                Self::Loss(Wall::from_millis(start.parse().ok()?)..Wall::from_millis(end.parse().ok()?))
+            }
+            _ => {
+                let number = text.strip_prefix(OWNER).or_else(|| text.strip_prefix(LOCAL))?;
+                Self::Admin { number: number.parse().ok()?, is_for_owner: text.starts_with(OWNER) }
+            }
+        })
+    }
+
+    pub(super) fn to_grant(&self) -> Grant {
+        let text = match *self {
+            Self::Actor(actor) => &format!("{ACTOR}{actor}"),
+            Self::MayAcknowledge => MAY_ACKNOWLEDGE,
+            Self::Admin { number, is_for_owner } => &admin_text(number, is_for_owner),
+            Self::Setting(true) => ON,
+            Self::Setting(false) => OFF,
+            Self::Restored { has_new_disk: true } => ON_NEW_DISK,
+            Self::Restored { has_new_disk: false } => RECOVERED,
+            Self::Superseded => SUPERSEDED,
+            Self::Loss(Range { start, end }) => &format!("{LOSS}{} {}", start.as_millis(), end.as_millis()),
+            Self::Unknown(text) => text,
+        };
+        Grant::Client {
+            name: text.chars().take(TOKEN_NAME_MAX).collect(),
+            role: Role::Read,
+            until: Some(Wall::default()),
+        }
+    }
+}
+
+fn admin_text(number: u64, is_for_owner: bool) -> String {
+    format!("{}{number}", if is_for_owner { OWNER } else { LOCAL })
+}
 
 /// A change of the roster.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +101,7 @@ pub enum Action {
 impl Action {
     /// The note that says who did this.
     pub fn note(self, actor: &str) -> (Hash, Grant) {
-        (self.id(), grant(format!("{ACTOR}{actor}")))
+        (self.id(), RosterNote::Actor(actor).to_grant())
     }
 
     fn id(self) -> Hash {
@@ -38,27 +114,16 @@ impl Action {
     }
 }
 
-pub(super) fn grant(text: String) -> Grant {
-    Grant::Client { name: text.chars().take(TOKEN_NAME_MAX).collect(), role: Role::Read, until: Some(Wall::default()) }
-}
-
 impl Line {
-    /// Its text, if it is a note.
+    /// What it says, if it is a note.
     #[doc(hidden)]
-    pub fn note(&self) -> Option<&str> {
+    pub fn note(&self) -> Option<RosterNote<'_>> {
         match &self.grant {
-            Grant::Client { name, until: Some(until), .. } if *until == Wall::default() => Some(name),
+            Grant::Client { name, until: Some(until), .. } if *until == Wall::default() => {
+                Some(RosterNote::parse(name).unwrap_or(RosterNote::Unknown(name)))
+            }
             _ => None,
         }
-    }
-
-    /// For a note on tokenless administration: its sequence number, and whether it is restricted to the gateway's
-    /// owner.
-    #[doc(hidden)]
-    pub fn admin_setting(&self) -> Option<(u64, bool)> {
-        let text = self.note()?;
-        let number = text.strip_prefix(OWNER).or_else(|| text.strip_prefix(LOCAL))?;
-        Some((number.parse().ok()?, text.starts_with(OWNER)))
     }
 }
 
@@ -67,7 +132,7 @@ impl Roster {
     /// The note that lets the session with this token acknowledge alarms, whatever its role.
     #[doc(hidden)]
     pub fn acknowledge_note(token: &Hash) -> (Hash, Grant) {
-        (Hash::of(format!("acknowledge {token}").as_bytes()), grant("may acknowledge".to_owned()))
+        (Hash::of(format!("acknowledge {token}").as_bytes()), RosterNote::MayAcknowledge.to_grant())
     }
 
     /// Whether the token is valid and has that note.
@@ -78,7 +143,8 @@ impl Roster {
 
     /// Who has done this, if that was noted.
     pub fn actor(&self, action: Action) -> Option<&str> {
-        self.lines.get(&action.id())?.note()?.strip_prefix(ACTOR)
+        let RosterNote::Actor(actor) = self.lines.get(&action.id())?.note()? else { return None };
+        Some(actor)
     }
 
     /// True if local administration is restricted to processes of root and of the gateway's own user.
@@ -89,8 +155,7 @@ impl Roster {
     /// The note that changes [`Roster::is_admin_for_owner`]. In concurrent changes, the stricter wins.
     pub fn admin_note(&self, is_for_owner: bool) -> (Hash, Grant) {
         let number = self.admin_setting().map_or(0, |(number, _)| number.saturating_add(1));
-        let text = format!("{}{number}", if is_for_owner { OWNER } else { LOCAL });
-        (Hash::of(text.as_bytes()), grant(text))
+        (Hash::of(admin_text(number, is_for_owner).as_bytes()), RosterNote::Admin { number, is_for_owner }.to_grant())
     }
 
     /// The lines that closed or opened the cluster, the oldest first.
@@ -102,7 +167,11 @@ impl Roster {
     }
 
     fn admin_setting(&self) -> Option<(u64, bool)> {
-        self.lines.values().filter_map(Line::admin_setting).max()
+        let settings = self.lines.values().filter_map(|line| match line.note()? {
+            RosterNote::Admin { number, is_for_owner } => Some((number, is_for_owner)),
+            _ => None,
+        });
+        settings.max()
     }
 }
 
@@ -114,6 +183,27 @@ mod tests {
     fn add(roster: &mut Roster, (id, grant): (Hash, Grant)) {
         roster.merge([(id, Line::new(grant, &NodeId::new("gw-1").unwrap(), Wall::from_millis(5)))]);
         assert_eq!(roster.role(&id, Wall::default()), None, "a note is no token, even by a clock that was never set");
+    }
+
+    #[test]
+    fn released_notes_are_read_and_written_alike() {
+        for (text, note) in [
+            ("by token anna", RosterNote::Actor("token anna")),
+            ("may acknowledge", RosterNote::MayAcknowledge),
+            ("admin owner 0", RosterNote::Admin { number: 0, is_for_owner: true }),
+            ("admin local 12", RosterNote::Admin { number: 12, is_for_owner: false }),
+            ("on", RosterNote::Setting(true)),
+            ("off", RosterNote::Setting(false)),
+            ("cluster from backup", RosterNote::Restored { has_new_disk: true }),
+            ("cluster recovered", RosterNote::Restored { has_new_disk: false }),
+            ("cluster superseded", RosterNote::Superseded),
+            ("lost 20 50", RosterNote::Loss(Wall::from_millis(20)..Wall::from_millis(50))),
+            ("lost keys", RosterNote::Unknown("lost keys")),
+        ] {
+            let grant = Grant::Client { name: text.to_owned(), role: Role::Read, until: Some(Wall::default()) };
+            assert_eq!(note.to_grant(), grant);
+            assert_eq!(Line::new(grant, &NodeId::new("gw-1").unwrap(), Wall::default()).note(), Some(note));
+        }
     }
 
     #[test]

@@ -4,14 +4,8 @@
 //! was. The cluster with the latest note supersedes the others.
 
 use crate::id::{ClusterId, NodeId, RegionId};
-use crate::roster::notes::grant;
-use crate::roster::{Change, Line, Roster};
+use crate::roster::{Change, Line, Roster, RosterNote};
 use crate::time::Wall;
-
-/// The texts of the notes. Of two versions of a note, the first in this order counts.
-const ON_NEW_DISK: &str = "cluster from backup";
-const RECOVERED: &str = "cluster recovered";
-const FORMER: &str = "cluster superseded";
 
 /// The founding of a cluster that continues another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,8 +19,7 @@ pub struct Restore {
 impl Restore {
     /// Its note. `has_new_disk` if its first voter has its former key on another disk.
     pub fn note(&self, has_new_disk: bool) -> Change {
-        let text = if has_new_disk { ON_NEW_DISK } else { RECOVERED };
-        (self.cluster, Line::new(grant(text.to_owned()), &self.by, self.at))
+        (self.cluster, Line::new(RosterNote::Restored { has_new_disk }.to_grant(), &self.by, self.at))
     }
 }
 
@@ -34,7 +27,7 @@ impl Restore {
 impl Roster {
     /// The restore that has founded this cluster.
     pub fn restore_of(&self, cluster: ClusterId) -> Option<Restore> {
-        let line = self.lines.get(&cluster).filter(|line| matches!(line.note(), Some(ON_NEW_DISK | RECOVERED)))?;
+        let line = self.lines.get(&cluster).filter(|line| matches!(line.note(), Some(RosterNote::Restored { .. })))?;
         Some(Restore { at: line.at, cluster, by: line.by.clone() })
     }
 
@@ -58,13 +51,14 @@ impl Roster {
 
     /// The notes by which a restore supersedes the cluster `ours`.
     pub(crate) fn superseding(&self, ours: ClusterId, restore: &Restore) -> Vec<Change> {
-        let former = (ours, Line::new(grant(FORMER.to_owned()), &restore.by, Wall::default()));
+        let former = (ours, Line::new(RosterNote::Superseded.to_grant(), &restore.by, Wall::default()));
         [restore.note(false)].into_iter().chain((!self.mentions(&ours)).then_some(former)).collect()
     }
 
     /// When a gateway was restored with its key on a new disk, in order.
     pub(super) fn new_disks_of(&self, node: &NodeId) -> Vec<Wall> {
-        let notes = self.lines.values().filter(|line| line.by == *node && line.note() == Some(ON_NEW_DISK));
+        let on_new_disk = Some(RosterNote::Restored { has_new_disk: true });
+        let notes = self.lines.values().filter(|line| line.by == *node && line.note() == on_new_disk);
         let mut times: Vec<Wall> = notes.map(|line| line.at).collect();
         times.sort_unstable();
         times
