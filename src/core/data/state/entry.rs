@@ -251,6 +251,20 @@ pub struct KeyedEntry {
     pub repaired: bool,
 }
 
+/// How a pushed entry travels. The flags `confirm` and `repaired` of [`KeyedEntry`] encode it: a third field would break
+/// programs that name all fields of that struct.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Travel {
+    /// Along its origin's tree.
+    OnTree,
+    /// From its origin to every neighbour, which is to confirm that it holds the entry (P13).
+    ToConfirm,
+    /// It has left its origin's tree on the way (P14).
+    Overtaking,
+    /// Along the region's shared tree (P17).
+    Shared,
+}
+
 impl KeyedEntry {
     /// Joins a key and its entry.
     pub fn new(key: &Key, entry: &Entry) -> Self {
@@ -270,10 +284,21 @@ impl KeyedEntry {
         }
     }
 
-    /// True if the entry travels on the shared tree (P17). This is encoded by setting both `confirm` and `repaired`,
-    /// which then lose their usual meanings. A third field would break programs that name all fields of this struct.
-    pub(crate) fn is_shared(&self) -> bool {
-        self.confirm && self.repaired
+    /// How it travels.
+    pub(crate) fn travel(&self) -> Travel {
+        match (self.confirm, self.repaired) {
+            (false, false) => Travel::OnTree,
+            (true, false) => Travel::ToConfirm,
+            (false, true) => Travel::Overtaking,
+            (true, true) => Travel::Shared,
+        }
+    }
+
+    /// Sets how it travels.
+    pub(crate) fn with_travel(self, travel: Travel) -> Self {
+        let confirm = matches!(travel, Travel::ToConfirm | Travel::Shared);
+        let repaired = matches!(travel, Travel::Overtaking | Travel::Shared);
+        Self { confirm, repaired, ..self }
     }
 
     /// Appends the bytes that `serde_json` would write, without looking through them: names need no escapes, and the value

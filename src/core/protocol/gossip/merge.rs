@@ -13,7 +13,7 @@ use crate::message::GossipMessage;
 use crate::message::gossip::Confirm;
 use crate::replica::{Outcome, Replica};
 use crate::signature::is_batch;
-use crate::state::entry::{EntryRefusal, Key, KeyedEntry, Scope};
+use crate::state::entry::{EntryRefusal, Key, KeyedEntry, Scope, Travel};
 use crate::system::{SystemValue, has_priority, policy};
 use crate::time::{Mono, Now};
 
@@ -56,7 +56,7 @@ impl Gossip {
         self.facts.reserve_exact(entries.len());
         for keyed in entries {
             let arrival = self.arrival_of(&keyed, link, mechanism, is_from_other_region);
-            let asks_to_confirm = keyed.confirm && !keyed.is_shared() && keyed.origin == from;
+            let asks_to_confirm = keyed.travel() == Travel::ToConfirm && keyed.origin == from;
             let confirmation = asks_to_confirm.then(|| (keyed.channel.clone(), keyed.stamp));
             match admit(replica, keyed, &arrival, cx.now) {
                 Outcome::New { key, entry, meaning } => {
@@ -93,9 +93,9 @@ impl Gossip {
         mechanism: Mechanism,
         is_from_other_region: bool,
     ) -> Arrival {
-        let tree = if mechanism == Mechanism::Repair || (keyed.repaired && !keyed.is_shared()) {
+        let tree = if mechanism == Mechanism::Repair || keyed.travel() == Travel::Overtaking {
             Tree::Overtaken
-        } else if keyed.is_shared() && mechanism == Mechanism::Push && !is_from_other_region {
+        } else if keyed.travel() == Travel::Shared && mechanism == Mechanism::Push && !is_from_other_region {
             Tree::Shared(Key::new(keyed.origin.clone(), keyed.channel.clone()))
         } else {
             Tree::OfOrigin

@@ -27,7 +27,6 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::gossip::push::busy::Busy;
 use crate::gossip::push::lag::Lag;
-use crate::gossip::push::outbox::Flags;
 use crate::gossip::push::push_link::PushLink;
 use crate::gossip::push::shared::SharedTree;
 use crate::hlc::Hlc;
@@ -37,7 +36,7 @@ use crate::message::GossipMessage;
 use crate::message::gossip::{Graft, Prune, SensorUpdate};
 use crate::params::Params;
 use crate::replica::Replica;
-use crate::state::entry::{Key, Scope};
+use crate::state::entry::{Key, Scope, Travel};
 use crate::system::has_priority;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
@@ -462,11 +461,11 @@ impl Push {
     pub(super) fn offer(&mut self, key: &Key, scope: Scope, offer: Offer, skip: impl Fn(LinkId) -> bool) {
         let number = self.number(&key.origin);
         let (from, mark) = match offer {
-            Offer::Own { confirm } => (None, Flags { confirm, ..Flags::default() }),
-            Offer::From { link, repaired } => (Some(link), Flags { repaired, ..Flags::default() }),
+            Offer::Own { confirm } => (None, if confirm { Travel::ToConfirm } else { Travel::OnTree }),
+            Offer::From { link, repaired } => (Some(link), if repaired { Travel::Overtaking } else { Travel::OnTree }),
         };
         // An entry that bypassed the tree will reach the parent anyway (P14).
-        let parent = if mark.repaired { self.origins[number as usize].parent } else { None };
+        let parent = if mark == Travel::Overtaking { self.origins[number as usize].parent } else { None };
         // A refutation must arrive in time (L3), so system channels skip the pause (P15).
         let is_urgent = from.is_none() || has_priority(&key.channel);
         for (link, push_link) in &mut self.push_links {
@@ -475,7 +474,7 @@ impl Push {
                 continue;
             }
             // Every neighbour is asked to confirm, whether it has pruned the origin or not (P13).
-            let wanted = mark.confirm || !(push_link.pruned.has(number) || parent == Some(*link));
+            let wanted = mark == Travel::ToConfirm || !(push_link.pruned.has(number) || parent == Some(*link));
             let reaches = scope.is_global() || !push_link.foreign;
             if wanted && reaches && push_link.node != key.origin && !skip(*link) {
                 let was_empty = push_link.outbox.is_empty();

@@ -5,29 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::{Channel, NodeId};
 use crate::replica::Replica;
-use crate::state::entry::{Key, KeyedEntry};
+use crate::state::entry::{Key, KeyedEntry, Travel};
 use crate::system::has_priority;
 
 /// Bytes of an entry on the wire besides its names and value, roughly.
 const ENTRY_OVERHEAD: usize = 72;
 /// An empty queue keeps room for this many keys.
 const IDLE_CAPACITY: usize = 8;
-
-/// Flags that are sent with an entry.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Flags {
-    /// The peer is to confirm that it holds the entry.
-    pub confirm: bool,
-    /// The entry has left its tree on the way to us (P14).
-    pub repaired: bool,
-    /// The entry travels on the shared tree (P17).
-    pub shared: bool,
-}
-
-impl Flags {
-    /// The flags of an entry on the shared tree.
-    pub(super) const SHARED: Self = Self { confirm: false, repaired: false, shared: true };
-}
 
 /// Keys whose newest entry a peer is to get. System channels go first.
 #[derive(Debug, Default)]
@@ -41,9 +25,9 @@ pub(super) struct Outbox {
 #[derive(Debug, Default)]
 struct Queue {
     /// The rest of this round. A key without a mark was removed.
-    round: VecDeque<(Key, Option<Flags>)>,
+    round: VecDeque<(Key, Option<Travel>)>,
     /// Keys that are not in `round`, and smaller than its last one.
-    next: BTreeMap<Key, Flags>,
+    next: BTreeMap<Key, Travel>,
     len: usize,
 }
 
@@ -53,7 +37,7 @@ impl Outbox {
     }
 
     /// Adds a key.
-    pub(super) fn add(&mut self, key: &Key, mark: Flags) {
+    pub(super) fn add(&mut self, key: &Key, mark: Travel) {
         self.half(&key.channel).add(key, mark);
     }
 
@@ -73,7 +57,7 @@ impl Outbox {
         for half in [&mut self.system, &mut self.readings].into_iter().filter(|half| half.len > 0) {
             // Entries to be confirmed go to every neighbour, also to those that pruned the origin (P13).
             // Nor does a PRUNE concern the shared tree.
-            let gone = half.of_origin(origin).filter(|(_, mark)| !mark.confirm && !mark.shared);
+            let gone = half.of_origin(origin).filter(|(_, mark)| matches!(mark, Travel::OnTree | Travel::Overtaking));
             let gone: Vec<Key> = gone.map(|(key, _)| key.clone()).collect();
             gone.iter().for_each(|key| half.remove(key));
         }
@@ -92,15 +76,13 @@ impl Outbox {
             let first = entries.len();
             let is_one_round = half.next.is_empty();
             while bytes < bytes_max
-                && let Some((key, Flags { confirm, repaired, shared })) = half.pop()
+                && let Some((key, travel)) = half.pop()
             {
                 // The entry may be forgotten by now.
                 let Some(entry) = replica.held(&key) else { continue };
                 bytes += key.origin.as_str().len() + key.channel.as_str().len() + entry.value.as_str().len();
                 bytes += ENTRY_OVERHEAD;
-                // See `KeyedEntry::is_shared`.
-                let (confirm, repaired) = if confirm { (true, false) } else { (shared, shared || repaired) };
-                entries.push(KeyedEntry { confirm, repaired, ..KeyedEntry::new(&key, entry) });
+                entries.push(KeyedEntry::new(&key, entry).with_travel(travel));
             }
             if !is_one_round {
                 // Sorted entries are faster for the peer to look up.
@@ -117,7 +99,7 @@ impl Outbox {
 }
 
 impl Queue {
-    fn add(&mut self, key: &Key, mark: Flags) {
+    fn add(&mut self, key: &Key, mark: Travel) {
         if self.round.back().is_none_or(|(last, _)| last < key) {
             self.len += 1;
             return self.round.push_back((key.clone(), Some(mark)));
@@ -131,7 +113,9 @@ impl Queue {
             Some(at) => self.round[at].1.get_or_insert_with(new),
             None => self.next.entry(key.clone()).or_insert_with(new),
         };
-        *waiting = Flags { confirm: waiting.confirm || mark.confirm, ..mark };
+        if *waiting != Travel::ToConfirm {
+            *waiting = mark;
+        }
     }
 
     fn remove(&mut self, key: &Key) {
@@ -146,7 +130,7 @@ impl Queue {
         self.finish_round();
     }
 
-    fn pop(&mut self) -> Option<(Key, Flags)> {
+    fn pop(&mut self) -> Option<(Key, Travel)> {
         loop {
             let (key, mark) = self.round.pop_front()?;
             self.len -= usize::from(mark.is_some());
@@ -171,7 +155,7 @@ impl Queue {
         self.round.binary_search_by(|(existing, _)| existing.cmp(key)).ok()
     }
 
-    fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (&Key, &Flags)> {
+    fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (&Key, &Travel)> {
         let first = Key::new(origin.clone(), Channel::new("%").expect("the smallest name of a channel"));
         let round = self.round.range(self.round.partition_point(|(key, _)| *key < first)..);
         let round = round.take_while(move |(key, _)| key.origin == *origin);
@@ -206,7 +190,7 @@ mod tests {
                         None => prop_assert!(expected.is_empty()),
                     },
                     _ => {
-                        outbox.add(&key, Flags { confirm: step == 4, ..Flags::default() });
+                        outbox.add(&key, Travel { confirm: step == 4, ..Travel::OnTree });
                         *expected.entry(key).or_default() |= step == 4;
                     }
                 }

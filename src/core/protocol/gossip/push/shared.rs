@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::gossip::push::outbox::Flags;
 use crate::gossip::push::push_link::PushLink;
 use crate::gossip::push::{ENTRIES_ENOUGH, Offer, Origin, Push};
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId};
-use crate::state::entry::{Key, Scope};
+use crate::state::entry::{Key, Scope, Travel};
 use crate::time::Mono;
 
 /// The root collects entries for this long after each message. So do links to other regions: each entry that they bring
@@ -238,7 +237,7 @@ impl Push {
         for (link, push_link) in &mut self.push_links {
             let was_empty = push_link.outbox.is_empty();
             if marked_on != Some(*link) && shared.has(push_link, &self.origins) && !skip(*link) {
-                push_link.outbox.add(key, Flags::SHARED);
+                push_link.outbox.add(key, Travel::Shared);
             }
             if push_link.outbox.is_empty() {
                 continue;
@@ -261,7 +260,7 @@ impl Push {
         for (link, push_link) in &mut self.push_links {
             let is_shared = self.shared.has(push_link, &self.origins);
             if !std::mem::replace(&mut push_link.is_shared, is_shared) && is_shared {
-                self.shared.recent.iter().for_each(|(key, ..)| push_link.outbox.add(key, Flags::SHARED));
+                self.shared.recent.iter().for_each(|(key, ..)| push_link.outbox.add(key, Travel::Shared));
                 push_link.paused_until = Mono::ZERO;
                 self.busy.insert(*link);
                 self.due = self.due.min(push_link.due());
