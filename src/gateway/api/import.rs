@@ -45,6 +45,15 @@ pub struct ImportBatch {
     declarations: Lookup<Channel, Declared>,
 }
 
+/// What an [`ImportBatch`] asks for.
+#[derive(Debug, PartialEq)]
+pub enum ImportRequest {
+    /// To store these readings.
+    Store(Readings),
+    /// To which of these channels the gateway applies rules. Such a batch has templates and no readings.
+    FindRules(Vec<Channel>),
+}
+
 /// The response to an [`ImportBatch`].
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ImportReply {
@@ -126,11 +135,11 @@ impl ImportBatch {
         body
     }
 
-    /// The templates and the readings of a request.
+    /// Decodes a request.
     ///
     /// # Errors
-    /// What is wrong with the first invalid one.
-    pub fn read(body: &[u8], now: Wall) -> Result<(Readings, Readings), BatchError> {
+    /// What is wrong with the first invalid template or reading.
+    pub fn read(body: &[u8], now: Wall) -> Result<ImportRequest, BatchError> {
         let Self { templates, declared, readings, packed, .. } = serde_json::from_slice(body)?;
         let count = readings.len() + packed.count();
         if count.max(templates.len()) > BATCH_MAX {
@@ -140,6 +149,9 @@ impl ImportBatch {
             .into_iter()
             .map(|it| it.check(now).map_err(BatchError::InvalidTemplate))
             .collect::<Result<_, _>>()?;
+        if count == 0 {
+            return Ok(ImportRequest::FindRules(templates.into_iter().map(|(channel, _)| channel).collect()));
+        }
         templates.iter_mut().zip(declared).for_each(|((_, template), declared)| declared.apply(template));
         let latest = now + FAST_MAX;
         let listed =
@@ -152,7 +164,7 @@ impl ImportBatch {
             }
             all.push((channel.clone(), Reading { value, time, ..template.clone() }));
         }
-        Ok((templates, all))
+        Ok(ImportRequest::Store(all))
     }
 }
 
@@ -169,9 +181,15 @@ mod tests {
         for (ms, value) in [(7, 1.5), (8, -2.0)] {
             batch.add(&"a".parse().unwrap(), Wall::from_millis(ms), &Reading::new(value, Wall::default()));
         }
-        let (_, packed) = ImportBatch::read(&batch.take_json(), NOW).unwrap();
-        assert_eq!(packed.len(), 2);
-        assert_eq!(ImportBatch::read(listed, NOW).unwrap().1, packed);
+        let packed = ImportBatch::read(&batch.take_json(), NOW).unwrap();
+        assert!(matches!(&packed, ImportRequest::Store(readings) if readings.len() == 2));
+        assert_eq!(ImportBatch::read(listed, NOW).unwrap(), packed);
+    }
+
+    #[test]
+    fn a_batch_without_readings_asks_for_rules() {
+        let request = ImportBatch::read(br#"{"templates": [{"channel": "a", "value": 0}]}"#, NOW).unwrap();
+        assert_eq!(request, ImportRequest::FindRules(vec!["a".parse().unwrap()]));
     }
 
     #[test]
@@ -186,6 +204,6 @@ mod tests {
         };
         assert!(matches!(read(BATCH_MAX + 1, NOW), Err(BatchError::TooLarge)));
         assert!(matches!(read(1, Wall::from_millis(u64::MAX)), Err(BatchError::Future { .. })));
-        assert_eq!(read(1, NOW).unwrap().1[0].1.interval_s, Some(900));
+        assert!(matches!(read(1, NOW), Ok(ImportRequest::Store(readings)) if readings[0].1.interval_s == Some(900)));
     }
 }

@@ -8,6 +8,7 @@ use super::source::Row;
 use super::*;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_shell::api::history_csv;
+use sensorctl_shell::api::import::ImportRequest;
 use sensorctl_shell::api::model::HistoryRow;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::read_line;
@@ -75,7 +76,7 @@ fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
     let parsed: Vec<_> = all(&mut source).iter().map(|row| read_line(&line(row), now).unwrap()).collect();
     let mut batch = ImportBatch::default();
     all(&mut source).iter().for_each(|row| batch.add(&row.channel, wall(row.time_ms), &row.reading));
-    assert_eq!(ImportBatch::read(&batch.take_json(), now).unwrap().1, parsed);
+    assert_eq!(ImportBatch::read(&batch.take_json(), now).unwrap(), ImportRequest::Store(parsed.clone()));
     assert_eq!(parsed, readings.map(|(channel, reading)| (channel.parse().unwrap(), reading)));
     assert_eq!(source.remarks(), [""; 0]);
 }

@@ -75,6 +75,21 @@ pub enum Part {
     Block(u64, u64),
 }
 
+/// The offset that stands for a block without its payload.
+const HEADER_ONLY: u64 = u64::MAX;
+
+impl Part {
+    /// The segments of the incarnations after that of `position`: no segment of its own has a higher number.
+    pub(crate) fn after_restart(position: TailPosition) -> Self {
+        Self::After(TailPosition { number: u64::MAX, ..position })
+    }
+
+    /// A block without its payload.
+    pub(crate) fn header(number: u64) -> Self {
+        Self::Block(number, HEADER_ONLY)
+    }
+}
+
 /// A chunk of a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryBlock {
@@ -96,4 +111,11 @@ pub struct HistoryBlock {
     /// The chunk.
     #[serde(with = "base64_bytes")]
     pub data: Vec<u8>,
+}
+
+impl HistoryBlock {
+    /// Whether it answers [`Part::header`].
+    pub(crate) fn is_header(&self) -> bool {
+        self.offset == HEADER_ONLY
+    }
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::history::backlog::DROP_BYTES;
-use crate::history::fetch::HEADER_ONLY;
 use crate::history::keepers::COPIES;
 use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
 use crate::hlc::Hlc;
@@ -301,12 +300,11 @@ impl History {
             };
             if last.life >= copy.settled && copy.ask_due <= now {
                 copy.ask_due = now + self.params.keep_interval;
-                // No segment of that run has a higher number, so the origin responds only if it has restarted.
-                ask(Part::After(TailPosition { number: u64::MAX, ..*last }));
+                ask(Part::after_restart(*last));
             }
             if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|it| *it > copy.compared) {
                 copy.compared = number;
-                ask(Part::Block(number, HEADER_ONLY));
+                ask(Part::header(number));
             }
         }
     }

@@ -22,8 +22,6 @@ const CHUNK_BYTES: usize = 64 << 10;
 const PAYLOAD_BYTES_MAX: u64 = 16 << 20;
 /// After this time without an answer another holder is asked.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// The offset by which a block is asked for without its payload.
-pub(super) const HEADER_ONLY: u64 = u64::MAX;
 /// Maximum number of requests waiting for our disk.
 const REQUESTS_MAX: usize = 64;
 
@@ -220,7 +218,7 @@ impl History {
 
     /// A chunk has come.
     pub(super) fn on_block(&mut self, cx: &mut Cx<'_>, from: &NodeId, chunk: HistoryBlock) {
-        if chunk.offset == HEADER_ONLY {
+        if chunk.is_header() {
             let block = if chunk.chain.node == *from { chunk.block } else { None };
             return block.map_or((), |block| self.on_covered(cx, &chunk.chain, block.covers));
         }

@@ -7,7 +7,7 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::import::{ImportBatch, ImportReply};
+use crate::api::import::{ImportBatch, ImportReply, ImportRequest};
 use crate::api::model::StreamReply;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -31,26 +31,29 @@ pub(super) async fn import(
     Query(query): Query<ImportQuery>,
     JsonBytes { bytes, .. }: JsonBytes<ImportBatch>,
 ) -> Result<Json<ImportReply>, Failure> {
-    let (templates, readings) = ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)?;
-    let taken = readings.len() as u64;
+    let mut taken = 0;
     let mut kind_by_rule = Vec::new();
     let mut unit_by_rule = Vec::new();
-    if taken == 0 {
-        let rules = api.node.rules().get();
-        let params = api.node.params();
-        for (channel, _) in &templates {
-            if rules.kind_by_rule(&params.region, &params.node, channel).is_some() {
-                kind_by_rule.push(channel.to_string());
-            }
-            if api.intake.has_unit_rule(channel) {
-                unit_by_rule.push(channel.to_string());
+    match ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)? {
+        ImportRequest::Store(readings) => {
+            taken = readings.len() as u64;
+            match answer(api.intake.import(readings, query.diagnosed).await?, TIMEOUT).await? {
+                Reply::Refused { why: why @ RefusedCommand::DiskBehind } => return Err(Failure::busy(why.to_string())),
+                Reply::Refused { why } => return Err(why.into()),
+                _ => {}
             }
         }
-    } else {
-        match answer(api.intake.import(readings, query.diagnosed).await?, TIMEOUT).await? {
-            Reply::Refused { why: why @ RefusedCommand::DiskBehind } => return Err(Failure::busy(why.to_string())),
-            Reply::Refused { why } => return Err(why.into()),
-            _ => {}
+        ImportRequest::FindRules(channels) => {
+            let rules = api.node.rules().get();
+            let params = api.node.params();
+            for channel in &channels {
+                if rules.kind_by_rule(&params.region, &params.node, channel).is_some() {
+                    kind_by_rule.push(channel.to_string());
+                }
+                if api.intake.has_unit_rule(channel) {
+                    unit_by_rule.push(channel.to_string());
+                }
+            }
         }
     }
     let written = StreamReply {
