@@ -1,8 +1,7 @@
 //! The state of a gateway and its cluster, as HTTP, MQTT, events and systemd all report it.
 
 pub mod health;
-#[doc(hidden)]
-pub mod lost_store;
+pub(crate) mod lost_store;
 pub(crate) mod members;
 pub mod readings;
 pub mod reasons;
