@@ -5,7 +5,7 @@
 //! With `EDITION=4`, the estimates are those of that edition.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::PathBuf;
 
 use sensorctl_core::fusion::calibration::fit::{Table, fit};
 use sensorctl_core::fusion::diagnosis::{Diagnosis, Levels, Limits, Observation};
@@ -52,7 +52,7 @@ struct Recording {
 }
 
 #[test]
-#[ignore = "reads ../shared/data/side-by-side"]
+#[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
 fn two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
     let mut ratios = Vec::new();
     let mut shares = Vec::new();
@@ -80,7 +80,7 @@ fn two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
 }
 
 #[test]
-#[ignore = "reads ../shared/data/side-by-side"]
+#[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
 fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
     for table in recordings().iter().filter(|table| table.broken.is_none()) {
         let mut fused = Vec::new();
@@ -107,7 +107,7 @@ fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
 }
 
 #[test]
-#[ignore = "reads ../shared/data/side-by-side"]
+#[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
 fn faults_are_named_and_healthy_sensors_are_not() {
     let mut hours = BTreeMap::<&str, Vec<Option<f64>>>::new();
     let mut healthy = Vec::new();
@@ -160,7 +160,7 @@ fn faults_are_named_and_healthy_sensors_are_not() {
 }
 
 #[test]
-#[ignore = "reads ../shared/data/side-by-side"]
+#[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
 fn without_records_the_estimate_is_about_as_good_as_the_mean() {
     let mut ratios = Vec::new();
     for table in recordings().iter().filter(|table| table.broken.is_none()) {
@@ -179,7 +179,7 @@ fn without_records_the_estimate_is_about_as_good_as_the_mean() {
 
 /// The truth is the mean of the boxes outside the group.
 #[test]
-#[ignore = "reads ../shared/data/side-by-side"]
+#[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
 fn two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
     // The absolute and the relative limit of each quantity.
     let limits = [
@@ -222,7 +222,7 @@ fn two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
 }
 
 #[test]
-#[ignore = "reads ../shared/data/side-by-side"]
+#[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
 fn healthy_vanes_confirm_each_other_and_a_stuck_one_does_not_decide_for_a_pair() {
     let Some(table) = recordings().into_iter().find(|table| table.name == "mast-direction") else { return };
     let (begin, broken) = table.broken.unwrap();
@@ -241,9 +241,9 @@ fn healthy_vanes_confirm_each_other_and_a_stuck_one_does_not_decide_for_a_pair()
 }
 
 #[test]
-#[ignore = "reads ../shared/data/house-temp.csv"]
+#[ignore = "reads house-temp.csv in the folder that SENSORCTL_DATA names"]
 fn the_rooms_of_a_house_do_not_drift_from_winter_to_spring() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data/house-temp.csv");
+    let path = data_folder().join("house-temp.csv");
     let text = std::fs::read_to_string(path).unwrap();
     let room = |at: usize| text.lines().skip(1).map(|line| line.split(',').nth(at)?.parse().ok()).collect();
     let marked = |spread: f64, size: usize| {
@@ -360,8 +360,12 @@ impl Recording {
     }
 }
 
+fn data_folder() -> PathBuf {
+    std::env::var_os("SENSORCTL_DATA").expect("SENSORCTL_DATA names a folder").into()
+}
+
 fn recordings() -> Vec<Recording> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/data/side-by-side");
+    let folder = data_folder().join("side-by-side");
     let read = |(name, hour, sheet, fault_size): (&'static str, usize, f64, f64)| {
         let path = folder.join(format!("{name}.csv"));
         let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
