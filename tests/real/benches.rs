@@ -226,6 +226,27 @@ fn load_finds_the_maximum_rate_and_fails_an_impossible_threshold() {
 }
 
 #[test]
+fn a_global_checkpoint_takes_a_round_trip_between_regions_in_virtual_time() {
+    let measured = Cluster::prepare().json(&["bench", "checkpoint", "--transport", "sim", "--checkpoints", "3"]);
+    let figures = &measured["figures"][0];
+    let [across, total] = ["across", "total"].map(|stage| figures[stage]["p50_ms"].as_f64().unwrap());
+    assert!(figures["checkpoints"] == 3 && 30.0 <= across && across < total, "{figures}");
+}
+
+#[test]
+fn a_repair_sends_only_the_entries_that_differ() {
+    let measured = Cluster::prepare().json(&["bench", "reconcile", "--entries", "1000", "--differ", "0,10"]);
+    assert_eq!([0, 1].map(|run| measured["runs"][run]["entries_sent"].as_u64()), [Some(0), Some(10)]);
+}
+
+#[test]
+fn a_listed_scenario_is_simulated() {
+    let c = Cluster::prepare();
+    assert!(c.ok(&["sim", "list"]).lines().any(|line| line.starts_with("calm ")));
+    c.ok(&["sim", "run", "calm", "--seed", "1"]);
+}
+
+#[test]
 fn fusing_is_measured_on_simulated_sensors_whose_truth_is_known() {
     let c = Cluster::prepare();
     let report = c.home.path().join("fusion.html");

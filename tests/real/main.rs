@@ -10,6 +10,7 @@ mod benches;
 mod browsers;
 mod closed;
 mod closed_pipes;
+mod commands;
 mod corrections;
 mod crashes;
 mod devices;
