@@ -1,17 +1,16 @@
 //! A client that authenticates gateways by their keys rather than their certificates.
 
-use std::fmt;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::client::danger::ServerCertVerified;
+use rustls::pki_types::CertificateDer;
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, OtherError, SignatureScheme};
+use rustls::{CertificateError, ClientConfig, Error, OtherError};
 use tokio_rustls::TlsConnector;
 
 use crate::text::cause;
+use crate::tls::verifier::Verifier;
 use crate::tls::{certificate, provider};
 use sensorctl_core::id::Hash;
 use sensorctl_runtime::access::Keyring;
@@ -35,9 +34,14 @@ pub fn connector(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static) -> Tls
 }
 
 fn config(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static, keyring: Option<&Keyring>) -> ClientConfig {
-    let provider = provider();
-    let verifier = ByKey { schemes: provider.signature_verification_algorithms, accepts: Box::new(accepts) };
-    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let verifier = Verifier::new(Box::new(move |certificate, _, _, _, _| {
+        if accepts(&key_of(certificate)?) {
+            Ok(ServerCertVerified::assertion())
+        } else {
+            Err(CertificateError::Other(OtherError(Arc::new(UnknownKey))).into())
+        }
+    }));
+    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let config = config.expect("the provider has suites for each version");
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match keyring {
@@ -67,55 +71,4 @@ impl UnknownKey {
 /// The key that a certificate is about: the SHA-256 of its SubjectPublicKeyInfo.
 pub fn key_of(certificate: &CertificateDer<'_>) -> Result<Hash, Error> {
     Ok(Hash::of(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
-}
-
-/// Accepts servers by their keys.
-struct ByKey {
-    schemes: WebPkiSupportedAlgorithms,
-    accepts: Box<dyn Fn(&Hash) -> bool + Send + Sync>,
-}
-
-impl fmt::Debug for ByKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ByKey")
-    }
-}
-
-impl ServerCertVerifier for ByKey {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if (self.accepts)(&key_of(certificate)?) {
-            Ok(ServerCertVerified::assertion())
-        } else {
-            Err(CertificateError::Other(OtherError(Arc::new(UnknownKey))).into())
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.schemes)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.schemes)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes.supported_schemes()
-    }
 }

@@ -1,10 +1,12 @@
 //! TLS settings of clients. A `ca_file` is read at each handshake, so that it can be replaced while the gateway runs.
 
-use std::path::{Path, PathBuf};
+use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
@@ -17,7 +19,7 @@ use crate::tls::{ca_file, provider};
 /// If the file is wrong, or this machine trusts no authority.
 pub(crate) fn client_config(file: Option<&Path>) -> Result<ClientConfig, TrustError> {
     if let Some(file) = file {
-        return FileVerifier::config(file, false);
+        return file_config(file, false);
     }
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -27,24 +29,22 @@ pub(crate) fn client_config(file: Option<&Path>) -> Result<ClientConfig, TrustEr
 /// Also accepts the very certificates in the file, whatever names and dates they have. Devices self-sign their
 /// certificates without knowing their future address.
 pub(crate) fn device_config(file: &Path) -> Result<ClientConfig, TrustError> {
-    FileVerifier::config(file, true)
+    file_config(file, true)
 }
 
-#[derive(Debug)]
-struct FileVerifier {
-    file: PathBuf,
-    pins: bool,
-    /// Of the file as it was at first. It checks the signatures of handshakes, which need no authority.
-    signatures: Arc<WebPkiServerVerifier>,
-}
-
-impl FileVerifier {
-    fn config(file: &Path, pins: bool) -> Result<ClientConfig, TrustError> {
-        let (_, signatures) = load(file)?;
-        let mut config = ca_file::trusting(RootCertStore::empty());
-        config.dangerous().set_certificate_verifier(Arc::new(Self { file: file.to_owned(), pins, signatures }));
-        Ok(config)
-    }
+fn file_config(file: &Path, pins: bool) -> Result<ClientConfig, TrustError> {
+    load(file)?;
+    let file = file.to_owned();
+    let verifier = Verifier::new(Box::new(move |certificate, intermediates, name, ocsp, now| {
+        let (certificates, authorities) = load(&file).map_err(|error| Error::General(error.to_string()))?;
+        if pins && certificates.iter().any(|pinned| pinned[..] == certificate[..]) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        authorities.verify_server_cert(certificate, intermediates, name, ocsp, now)
+    }));
+    let mut config = ca_file::trusting(RootCertStore::empty());
+    config.dangerous().set_certificate_verifier(Arc::new(verifier));
+    Ok(config)
 }
 
 /// The certificates in a file, and a verifier that has them as its authorities.
@@ -56,7 +56,30 @@ fn load(file: &Path) -> Result<(Vec<CertificateDer<'static>>, Arc<WebPkiServerVe
     Ok((certificates, authorities.map_err(|error| TrustError::Verifier { error })?))
 }
 
-impl ServerCertVerifier for FileVerifier {
+/// Decides on a server's certificate, with the arguments of [`ServerCertVerifier::verify_server_cert`].
+type Check =
+    dyn Fn(&CertificateDer<'_>, &[CertificateDer<'_>], &ServerName<'_>, &[u8], UnixTime) -> Verdict + Send + Sync;
+type Verdict = Result<ServerCertVerified, Error>;
+
+/// Verifies the signatures of a handshake as usual, and the server's certificate with a function.
+pub(super) struct Verifier {
+    check: Box<Check>,
+    schemes: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    pub(super) fn new(check: Box<Check>) -> Self {
+        Self { check, schemes: provider().signature_verification_algorithms }
+    }
+}
+
+impl fmt::Debug for Verifier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Verifier")
+    }
+}
+
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -65,11 +88,7 @@ impl ServerCertVerifier for FileVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (certificates, authorities) = load(&self.file).map_err(|error| Error::General(error.to_string()))?;
-        if self.pins && certificates.iter().any(|pinned| pinned[..] == certificate[..]) {
-            return Ok(ServerCertVerified::assertion());
-        }
-        authorities.verify_server_cert(certificate, intermediates, name, ocsp, now)
+        (self.check)(certificate, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(
@@ -78,7 +97,7 @@ impl ServerCertVerifier for FileVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures.verify_tls12_signature(message, certificate, signed)
+        verify_tls12_signature(message, certificate, signed, &self.schemes)
     }
 
     fn verify_tls13_signature(
@@ -87,10 +106,10 @@ impl ServerCertVerifier for FileVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures.verify_tls13_signature(message, certificate, signed)
+        verify_tls13_signature(message, certificate, signed, &self.schemes)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signatures.supported_verify_schemes()
+        self.schemes.supported_schemes()
     }
 }
