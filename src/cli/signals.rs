@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use futures_util::future::LocalBoxFuture;
+use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::{CliError, Kind};
@@ -64,11 +65,13 @@ fn ignores_hangup() -> bool {
 /// Runs an async client command until it ends or Ctrl-C is pressed.
 pub fn wait_for(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
     // The runtime is compiled once, and not for each verb.
-    block_on(Box::pin(verb))
+    block_on(Builder::new_current_thread(), Box::pin(verb))
 }
 
-fn block_on(verb: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+/// Like [`wait_for`], on a runtime of this kind.
+#[doc(hidden)]
+pub fn block_on(mut builder: Builder, verb: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
+    let runtime = builder.enable_all().build()?;
     let done = runtime.block_on(async {
         tokio::select! {
             done = verb => done,

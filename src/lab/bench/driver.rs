@@ -10,9 +10,10 @@ use serde::Serialize;
 
 use crate::bench::progress;
 use sensorctl_cli::context::Context;
-use sensorctl_cli::error::{CliError, Kind};
+use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::print_note;
+use sensorctl_cli::signals;
 
 /// The run of one benchmark.
 pub(super) struct Driver<'a> {
@@ -68,13 +69,5 @@ impl<'a> Driver<'a> {
 
 /// Runs a benchmark on all cores, since its gateways may run in this process. Ctrl-C ends it.
 pub(super) fn block_on(bench: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let done = runtime.block_on(async {
-        tokio::select! {
-            done = bench => done,
-            _ = tokio::signal::ctrl_c() => Err(CliError::silent(Kind::Interrupted)),
-        }
-    });
-    runtime.shutdown_background();
-    done
+    signals::block_on(tokio::runtime::Builder::new_multi_thread(), bench)
 }
