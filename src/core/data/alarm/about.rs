@@ -9,7 +9,7 @@ use crate::spelling::written;
 use crate::state::entry::Key;
 
 /// The detail of an alarm that has lost its value.
-pub(crate) const NO_VALUE: &str = "when last known; there is no reliable value now";
+const NO_VALUE: &str = "when last known; there is no reliable value now";
 /// The detail of an observation that stands for several excursions.
 pub(crate) const SEVERAL_TIMES: &str = "several times";
 /// The detail of an excursion in queued readings.
@@ -143,6 +143,11 @@ impl Sight {
     /// How far the value is from the limit.
     pub(crate) fn excess(&self) -> Option<f64> {
         Some((self.value? - self.limit?).abs())
+    }
+
+    /// Notes that there is no value now, and why.
+    pub(crate) fn mark_outdated(&mut self, why: Option<&str>) {
+        self.detail = Some(why.map_or_else(|| NO_VALUE.to_owned(), |why| format!("{NO_VALUE}: {why}")));
     }
 
     /// Whether the value is the last one that was known, since there is none now.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, Cause, NO_VALUE, Sight};
+use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::hovering::{Hover, Subject};
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::AlarmConfig;
@@ -707,8 +707,7 @@ pub(super) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
 fn note_lost_value(alarm: &mut Alarm, rule: &Checked, finding: &Finding, now: Wall) {
     let Some(cause) = alarm.sight.cause else { return };
     let (_, since) = *alarm.unsure.get_or_insert((cause, now));
-    alarm.sight.detail =
-        Some(finding.sight.detail.iter().fold(NO_VALUE.to_owned(), |text, why| format!("{text}: {why}")));
+    alarm.sight.mark_outdated(finding.sight.detail.as_deref());
     if !alarm.has_reported_gap && due(since, rule, finding, now) <= now {
         alarm.has_reported_gap = true;
         alarm.notify(now);
