@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::cluster::records::Target;
 use crate::cluster::state::Cluster;
 use crate::history_store::HistoryStore;
 use crate::oracles::history::Times;

@@ -101,7 +101,7 @@ fn current(versions: &[Sample]) -> Sample {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reading::Quality;
+    use crate::reading::{NOTE_BYTES_MAX, Quality};
     use crate::time::Wall;
 
     #[test]

@@ -186,11 +186,11 @@ mod tests {
                         expected.retain(|held: &Key, confirm| *confirm || held.origin != key.origin);
                     }
                     2 | 3 => match outbox.readings.pop() {
-                        Some((key, mark)) => prop_assert_eq!(expected.remove(&key), Some(mark.confirm)),
+                        Some((key, mark)) => prop_assert_eq!(expected.remove(&key), Some(mark == Travel::ToConfirm)),
                         None => prop_assert!(expected.is_empty()),
                     },
                     _ => {
-                        outbox.add(&key, Travel { confirm: step == 4, ..Travel::OnTree });
+                        outbox.add(&key, if step == 4 { Travel::ToConfirm } else { Travel::OnTree });
                         *expected.entry(key).or_default() |= step == 4;
                     }
                 }
