@@ -12,8 +12,8 @@ type Layers = &'static [&'static [&'static str]];
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 const CORE: Layers = &[
-    &["base64_bytes", "hlc", "lookup", "shared", "lateness"],
-    &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series", "signature"],
+    &["base64_bytes", "hlc", "shared", "lateness"],
+    &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "signature"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "alerting", "queries", "probes"],
     &["hierarchy", "replication"],
@@ -52,7 +52,7 @@ const RUNTIME: Layers = &[
 
 const GATEWAY: Layers = &[
     &["text", "offload", "version"],
-    &["formats", "tls", "machine", "membership"],
+    &["tls", "machine", "membership"],
     &["api", "config", "fusion"],
     &["connect", "intake", "names", "own_address", "preflight", "spans"],
     &["alarms", "history"],
@@ -106,8 +106,8 @@ fn imports_of_runtime_gateway_and_command_line_point_down_only() {
 #[test]
 fn modules_never_import_each_other_in_a_cycle() {
     let others = ["values", "fusion", "fusion/params", "core", "core/node", "sim", "sim/cluster", "lab"];
-    let others = others.into_iter().chain(["cli/client", "cli/local", "cli/print", "cli/verbs"]);
-    let gateway = ["api", "config", "connect", "formats", "http/auth", "http/routes", "outputs", "sensors", "status"];
+    let others = others.into_iter().chain(["formats", "cli/client", "cli/local", "cli/print", "cli/verbs"]);
+    let gateway = ["api", "config", "connect", "http/auth", "http/routes", "outputs", "sensors", "status"];
     for folder in gateway.map(|folder| format!("gateway/{folder}")).iter().map(String::as_str).chain(others) {
         let cycles = in_cycles(imports(folder));
         assert!(cycles.is_empty(), "{folder}: {cycles:#?}");
@@ -127,12 +127,12 @@ fn a_cycle_is_found_through_grouped_imports() {
 #[test]
 fn the_core_and_the_simulator_use_no_io_and_no_hash_order() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    for folder in ["values", "fusion", "core", "sim"] {
+    for folder in ["values", "fusion", "series", "core", "sim"] {
         for path in sources(&src.join(folder)) {
             let text = code(&path);
             // Hash maps have no deterministic order. They are confined to one file, which must offer no way to iterate
             // them.
-            let hashed = path.ends_with("data/lookup.rs");
+            let hashed = path.ends_with("values/lookup.rs");
             let order = [
                 ".iter",
                 "into_iter",

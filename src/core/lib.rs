@@ -18,11 +18,12 @@ pub mod node;
 mod services;
 pub mod released;
 
+pub use sensorctl_series as series;
 use sensorctl_values::vec_map;
-pub use sensorctl_values::{id, pattern, reading, rng, spelling, time};
+pub use sensorctl_values::{id, lookup, pattern, reading, rng, spelling, time};
 
 pub(crate) use data::shared;
-pub use data::{alarm, base64_bytes, fusion, hlc, ledger, lookup, replica, roster, series, state, system, voters};
+pub use data::{alarm, base64_bytes, fusion, hlc, ledger, replica, roster, state, system, voters};
 #[doc(hidden)]
 pub use data::{lateness, signature};
 

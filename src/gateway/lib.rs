@@ -7,7 +7,7 @@ pub mod text;
 pub mod offload;
 pub mod version;
 // Formats, the machine and the cluster.
-pub mod formats;
+pub use sensorctl_formats as formats;
 pub mod tls;
 pub mod machine;
 pub mod membership;

@@ -7,4 +7,6 @@ pub mod id;
 pub mod reading;
 pub mod pattern;
 #[doc(hidden)]
+pub mod lookup;
+#[doc(hidden)]
 pub mod vec_map;

@@ -106,10 +106,6 @@ pub struct Clock {
     issued: Issued,
 }
 
-/// The start of 2020 in UTC. Earlier times indicate an unset clock: devices start at 1970, 2000 or their build date.
-#[doc(hidden)]
-pub const CLOCKS_SET: Wall = Wall::from_millis(1_577_836_800_000);
-
 /// How far ahead of the wall clock the watermark is written. After a crash, stamps are ahead of it by at most this
 /// much.
 pub const MARK_STEP: Duration = Duration::from_secs(3);

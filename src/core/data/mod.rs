@@ -2,7 +2,6 @@
 
 pub mod base64_bytes;
 pub mod hlc;
-pub mod lookup;
 pub(crate) mod shared;
 #[doc(hidden)]
 pub mod lateness;
@@ -16,4 +15,3 @@ pub mod alarm;
 pub mod ledger;
 pub mod system;
 pub mod replica;
-pub mod series;

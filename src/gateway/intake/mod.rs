@@ -138,7 +138,7 @@ impl Intake {
                     _ => (now, arrivals.assign(arrival::untimed(readings, arrived)), true),
                 }
             };
-            arrival::wait_until(until, now).await;
+            wait_until(until, now).await;
             if is_assigned {
                 return;
             }
@@ -216,6 +216,14 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
         SourceQuery::Kept(answer) => {
             let _ = answer.send(is_persisted(&node).await.unwrap_or(false));
         }
+    }
+}
+
+/// Sleeps if `time` is later than `now`.
+#[doc(hidden)]
+pub async fn wait_until(time: Wall, now: Wall) {
+    if now < time {
+        tokio::time::sleep(Duration::from_millis(time.millis_after(now).unsigned_abs())).await;
     }
 }
 

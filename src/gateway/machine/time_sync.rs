@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 
-use sensorctl_core::hlc::CLOCKS_SET;
+use sensorctl_core::time::CLOCKS_SET;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::runner::NodeHandle;

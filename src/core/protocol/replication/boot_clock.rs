@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use crate::hlc::{CLOCKS_SET, Hlc, MARK_STEP};
+use crate::hlc::{Hlc, MARK_STEP};
 use crate::replication::clock::wall_offset;
 use crate::replication::hub_clock::STEP_MS;
-use crate::time::Now;
+use crate::time::{CLOCKS_SET, Now};
 
 /// Takes the place of the wall clock until that is set, or turns out to be right.
 #[derive(Clone, Copy, Debug)]

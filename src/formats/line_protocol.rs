@@ -1,0 +1,328 @@
+//! Readings as InfluxDB's line protocol has them: `weather,room=attic temp=21.5,open=f 1700000000000000000`.
+//!
+//! Each field of an InfluxDB series becomes one channel. Its name includes the database, measurement, all tags and the
+//! field, so devices that are distinct in InfluxDB stay distinct.
+
+use std::fmt::Write as _;
+
+use crate::json::{PushError, PushReading};
+use crate::names::{NAME_BYTES_MAX, composed, short};
+use crate::{Readings, value};
+use sensorctl_values::reading::DEVICE_BYTES_MAX;
+use sensorctl_values::spelling::is_letter;
+use sensorctl_values::time::Wall;
+
+/// Characters of a line that an error quotes.
+const EXCERPT_MAX: usize = 80;
+/// Maximum number of lines whose errors are reported.
+const LISTED_MAX: usize = 10;
+/// Maximum numeric fields per line.
+const FIELDS_MAX: usize = 10_000;
+
+/// The unit of a body's timestamps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Precision {
+    /// Units per millisecond, or milliseconds per unit.
+    ratio: i64,
+    is_finer: bool,
+}
+
+impl Precision {
+    /// Reads the `precision` of a request; without one, times are nanoseconds.
+    ///
+    /// # Errors
+    /// If the text names no precision.
+    pub fn read(text: &str) -> Result<Self, String> {
+        let (ratio, is_finer) = match text {
+            "" | "n" | "ns" => (1_000_000, true),
+            "u" | "us" | "µ" | "µs" => (1_000, true),
+            "ms" => (1, true),
+            "s" => (1_000, false),
+            "m" => (60_000, false),
+            "h" => (3_600_000, false),
+            other => return Err(format!("invalid precision {other:?} (use ns, us, ms, s, m or h)")),
+        };
+        Ok(Self { ratio, is_finer })
+    }
+
+    fn millis(self, time: i64) -> Option<i64> {
+        if self.is_finer { Some(time.div_euclid(self.ratio)) } else { time.checked_mul(self.ratio) }
+    }
+}
+
+/// Why a line is invalid.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("missing measurement")]
+    MissingMeasurement,
+    #[error("missing tag key")]
+    MissingTagKey,
+    #[error("missing tag value")]
+    MissingTagValue,
+    #[error("duplicate tag {key:?}")]
+    DuplicateTag { key: String },
+    #[error("missing fields")]
+    MissingFields,
+    #[error("more than {FIELDS_MAX} fields")]
+    TooManyFields,
+    #[error("missing field key")]
+    MissingFieldKey,
+    #[error("missing field value of {key:?}")]
+    MissingFieldValue { key: String },
+    #[error("unbalanced quotes")]
+    UnbalancedQuotes,
+    #[error("unexpected characters after the string value of {key:?}")]
+    TrailingText { key: String },
+    #[error("invalid number {excerpt:?}")]
+    InvalidNumber { excerpt: String },
+    #[error("bad timestamp")]
+    InvalidTimestamp,
+    #[error("time outside range")]
+    TimeOutOfRange,
+    #[error(transparent)]
+    Reading(#[from] PushError),
+}
+
+/// Reads a body piece by piece, so that a long one takes little memory.
+pub struct Lines<'a> {
+    rest: &'a str,
+    database: &'a str,
+    precision: Precision,
+    /// What is wrong with the first lines that were left out.
+    pub refused: Vec<String>,
+    /// How many were left out.
+    pub refused_count: usize,
+}
+
+impl<'a> Lines<'a> {
+    /// A parser for a write to `database`.
+    pub fn new(body: &'a str, database: &'a str, precision: Precision) -> Self {
+        Self { rest: body.trim_start_matches('\u{FEFF}'), database, precision, refused: Vec::new(), refused_count: 0 }
+    }
+
+    /// The readings of the next lines, until there are `enough`; none at the end.
+    pub fn next(&mut self, enough: usize, now: Wall) -> Readings {
+        let mut readings = Readings::new();
+        while !self.rest.is_empty() && readings.len() < enough {
+            let (line, rest) = self.rest.split_at(line_end(self.rest));
+            self.rest = rest.strip_prefix('\n').unwrap_or(rest);
+            let line = line.trim_matches([' ', '\t', '\r', '\0']);
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            match self.line(line, now) {
+                Ok(found) => readings.extend(found),
+                Err(_) if self.refused.len() == LISTED_MAX => self.refused_count += 1,
+                Err(why) => {
+                    self.refused_count += 1;
+                    let excerpt: String = line.chars().take(EXCERPT_MAX).collect();
+                    self.refused.push(format!("unable to parse '{excerpt}': {why}"));
+                }
+            }
+        }
+        readings
+    }
+
+    /// All readings of a line, or none if something is wrong with it.
+    fn line(&self, line: &str, now: Wall) -> Result<Readings, LineError> {
+        let (series, rest) = cut(line, ' ');
+        let (fields, time) = cut_fields(rest.trim_start_matches(' '));
+        if fields.is_empty() {
+            return Err(LineError::MissingFields);
+        }
+        let time = self.time(time.trim_matches(' '))?;
+        let (measurement, mut rest) = cut(series, ',');
+        if measurement.is_empty() {
+            return Err(LineError::MissingMeasurement);
+        }
+        let mut tags = Vec::new();
+        while !rest.is_empty() {
+            let (tag, more) = cut(rest, ',');
+            rest = more;
+            match cut(tag, '=') {
+                ("", _) => return Err(LineError::MissingTagKey),
+                (_, "") => return Err(LineError::MissingTagValue),
+                (key, value) => tags.push((plain(key), plain(value))),
+            }
+        }
+        tags.sort();
+        if let Some(twice) = tags.windows(2).find(|two| two[0].0 == two[1].0) {
+            return Err(LineError::DuplicateTag { key: twice[0].0.clone() });
+        }
+        let mut name = format!("{}/{}", part(self.database), part(&plain(measurement)));
+        for (key, value) in &tags {
+            let _ = write!(name, "/{}/{}", part(key), part(value));
+        }
+        // A long name may be repeated for thousands of fields.
+        let name = short(&name, NAME_BYTES_MAX);
+        let unit = tags.iter().find(|(key, unit)| key == "unit" && value::may_be_unit(unit));
+        let unit = unit.map(|(_, unit)| unit.clone());
+        let mut readings = Readings::new();
+        let mut rest = fields;
+        while !rest.is_empty() {
+            let (field, value, more) = cut_field(rest)?;
+            rest = more;
+            let Some(value) = number(value)? else { continue };
+            if readings.len() == FIELDS_MAX {
+                return Err(LineError::TooManyFields);
+            }
+            let channel = short(&format!("{name}/{}", part(&plain(field))), NAME_BYTES_MAX);
+            // A device that is identified by tags counts once, even if it switches between gateways.
+            let device = (!tags.is_empty()).then(|| short(&channel, DEVICE_BYTES_MAX));
+            let pushed = PushReading {
+                channel,
+                value: Some(value.into()),
+                unit: unit.clone(),
+                sigma: None,
+                quality: None,
+                note: None,
+                time: time.clone(),
+                device,
+                // A time in 1970 is the uptime of a device, or was sent in another precision than the request names.
+                recorded: time.as_deref().is_some_and(|time| time >= "1971"),
+            };
+            readings.push(pushed.validate(now)?);
+        }
+        Ok(readings)
+    }
+
+    /// When a line was measured, as [`PushReading`] has it.
+    fn time(&self, text: &str) -> Result<Option<String>, LineError> {
+        if text.is_empty() {
+            return Ok(None);
+        }
+        let count: i64 = text.parse().map_err(|_| LineError::InvalidTimestamp)?;
+        let time = self.precision.millis(count).and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
+        time.map(|time| Some(time.to_string())).ok_or(LineError::TimeOutOfRange)
+    }
+}
+
+/// Where the first line ends. A text between quotes may have several lines.
+fn line_end(text: &str) -> usize {
+    let first = text.find('\n').unwrap_or(text.len());
+    if !text[..first].contains('"') {
+        return first;
+    }
+    let mut is_escaped = false;
+    let mut in_fields = false;
+    let mut in_text = false;
+    let mut before = ' ';
+    for (at, c) in text.char_indices() {
+        match c {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '"' if in_text => in_text = false,
+            '"' => in_text = in_fields && before == '=',
+            ' ' => in_fields = true,
+            '\n' if !in_text => return at,
+            _ => {}
+        }
+        before = c;
+    }
+    // An unterminated quote invalidates only its own line.
+    if in_text { first } else { text.len() }
+}
+
+/// Splits at the first unescaped `at`. The second part is empty if there is none.
+fn cut(text: &str, at: char) -> (&str, &str) {
+    let mut is_escaped = false;
+    for (offset, c) in text.char_indices() {
+        if c == at && !is_escaped {
+            return (&text[..offset], &text[offset + c.len_utf8()..]);
+        }
+        is_escaped = c == '\\';
+    }
+    (text, "")
+}
+
+/// Cuts the fields of a line from its time.
+fn cut_fields(text: &str) -> (&str, &str) {
+    let mut is_escaped = false;
+    let mut in_text = false;
+    let mut before = ' ';
+    for (at, c) in text.char_indices() {
+        match c {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '"' => in_text = !in_text && before == '=',
+            ' ' if !in_text => return (&text[..at], &text[at + 1..]),
+            _ => {}
+        }
+        before = c;
+    }
+    (text, "")
+}
+
+/// The first field, its value, and those after it.
+fn cut_field(text: &str) -> Result<(&str, &str, &str), LineError> {
+    let (key, rest) = cut(text, '=');
+    let end = match rest.strip_prefix('"') {
+        Some(_) => {
+            let mut is_escaped = false;
+            let closes = |(_, c): &(usize, char)| {
+                let is_end = *c == '"' && !is_escaped;
+                is_escaped = *c == '\\' && !is_escaped;
+                is_end
+            };
+            rest.char_indices().skip(1).find(closes).map(|(at, _)| at + 1).ok_or(LineError::UnbalancedQuotes)?
+        }
+        None => rest.find(',').unwrap_or(rest.len()),
+    };
+    let (value, more) = rest.split_at(end);
+    match (key, value, more.strip_prefix(',')) {
+        ("", ..) => Err(LineError::MissingFieldKey),
+        (_, "", _) => Err(LineError::MissingFieldValue { key: key.to_owned() }),
+        (_, _, None) if !more.is_empty() => Err(LineError::TrailingText { key: key.to_owned() }),
+        (_, _, Some("")) => Err(LineError::MissingFieldKey),
+        (key, value, more) => Ok((key, value, more.unwrap_or_default())),
+    }
+}
+
+/// The numeric value of a field; `None` for a string that is neither a number nor a switch state.
+fn number(value: &str) -> Result<Option<f64>, LineError> {
+    let wrong = || LineError::InvalidNumber { excerpt: value.chars().take(EXCERPT_MAX).collect() };
+    let number = match value {
+        "t" | "T" | "true" | "True" | "TRUE" => 1.0,
+        "f" | "F" | "false" | "False" | "FALSE" => 0.0,
+        text if text.starts_with('"') => {
+            let text = text.trim_matches('"');
+            return Ok(value::switch(text).or_else(|| text.parse().ok().filter(|number: &f64| number.is_finite())));
+        }
+        text => match (text.strip_suffix('i'), text.strip_suffix('u')) {
+            (Some(whole), _) => whole.parse::<i64>().map_err(|_| wrong())? as f64,
+            (_, Some(whole)) => whole.parse::<u64>().map_err(|_| wrong())? as f64,
+            _ => text.parse::<f64>().ok().filter(|number| number.is_finite()).ok_or_else(wrong)?,
+        },
+    };
+    Ok(Some(number))
+}
+
+/// Removes the escaping backslashes from a name.
+fn plain(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text.chars().peekable();
+    while let Some(c) = rest.next() {
+        let escaped = rest.next_if(|next| c == '\\' && [',', '=', ' '].contains(next));
+        plain.push(escaped.unwrap_or(c));
+    }
+    plain
+}
+
+/// Encodes a name as a channel component, without collisions: a space becomes `+`, and invalid characters are
+/// percent-encoded.
+fn part(name: &str) -> String {
+    let mut part = String::with_capacity(name.len());
+    for c in composed(name).chars() {
+        match c {
+            ' ' => part.push('+'),
+            c if c.is_ascii_alphanumeric() || "._-()".contains(c) || is_letter(c) => part.push(c),
+            c => c.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| {
+                let _ = write!(part, "%{byte:02X}");
+            }),
+        }
+    }
+    part
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,317 @@
+//! Finds the header in the first rows of a table: by its names, or else as the row above the first dates.
+//!
+//! A header may take several rows, or be missing. What each name means is left to [`columns`].
+
+use std::collections::BTreeSet;
+
+use jiff::tz::Offset;
+
+use crate::columns::{self, Columns, Key, Value};
+use crate::logger::Options;
+use crate::logger::cell::{self, Content, DecimalMarks};
+use crate::logger::export::Export;
+use crate::table::Located;
+use crate::times::{self, Order};
+
+/// The columns of a recording.
+const RECORDING: [&str; 4] = ["timestamp", "node", "sensor", "value"];
+/// Columns that are no part of a channel's name unless the user says so, and that tell sensors apart if they vary.
+const IDENTIFIERS: &[&str] = &["topic", "statistic id", "register", "obis", "serial", "serial number", "mac"];
+/// The column with the offset of all times, in a table above the header.
+pub(super) const UTC_OFFSET: &str = "utc_offset_seconds";
+/// Column types that SMA exports list in a header row between the column names and their units.
+const SMA_TYPES: &[&str] = &["", "Counter", "Analog", "Status"];
+/// Numbers below this, the year 2001 in Unix seconds, count as times only if their header says so.
+const SECONDS_MIN: f64 = 1e9;
+
+/// What a table is.
+#[derive(Clone, Copy)]
+pub(super) enum Kind {
+    /// A logger's or spreadsheet's table.
+    Logger,
+    /// One with the columns `timestamp`, `node`, `sensor` and `value`, whose times are in UTC.
+    Recording,
+    /// What `get -o csv` wrote.
+    Export(Export),
+}
+
+/// What the first rows of a table say.
+pub(super) struct Header {
+    pub kind: Kind,
+    /// The name of each column.
+    pub names: Vec<String>,
+    pub columns: Columns,
+    /// The columns that the user declared to name sensors.
+    pub sensors: Vec<usize>,
+    /// Columns that must not vary within a channel.
+    pub identifiers: Vec<usize>,
+    /// The date order, if a column name specifies it.
+    pub order: Option<Order>,
+    /// The rows above the readings, without empty cells at their ends. A logger may repeat them after a restart.
+    pub above: Vec<Vec<String>>,
+}
+
+/// Finds the header. Recordings and exports are known only if `detects_own_formats` is set.
+pub(super) fn locate(rows: &[Vec<String>], options: &Options, detects_own_formats: bool) -> Option<Located<Header>> {
+    let head = Head { rows, options, detects_own_formats };
+    head.by_names().or_else(|| head.by_dates())
+}
+
+impl Header {
+    /// The UTC offsets in a table above the header, as Open-Meteo writes one for each location. Its times keep that
+    /// offset all year, whatever zone it names beside it. `None` without such a table, and empty if it is unreadable.
+    pub(super) fn stated_offsets(&self) -> Option<BTreeSet<Offset>> {
+        let mut rows = self.above.iter().filter(|row| !row.is_empty()).peekable();
+        let column = rows.find_map(|row| columns::position(row, UTC_OFFSET))?;
+        rows.peek()?;
+        Some(rows.map_while(|row| Offset::from_seconds(row.get(column)?.parse().ok()?).ok()).collect())
+    }
+}
+
+/// A row without the empty cells at its end.
+pub(super) fn filled(row: &[String]) -> &[String] {
+    &row[..row.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)]
+}
+
+/// What a column without a header is called.
+pub(super) fn numbered(column: usize) -> String {
+    format!("column{}", column + 1)
+}
+
+/// The first rows of a table.
+struct Head<'a> {
+    rows: &'a [Vec<String>],
+    options: &'a Options,
+    detects_own_formats: bool,
+}
+
+impl Head<'_> {
+    /// Finds the header by its names: the first row that names a time column, preferring one as wide as the data rows.
+    fn by_names(&self) -> Option<Located<Header>> {
+        let requested = &self.options.settings.times;
+        let mut narrow = None;
+        for (at, row) in self.rows.iter().enumerate() {
+            if columns::find_times(row, requested, &[]).is_none() {
+                continue;
+            }
+            let first = (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| times::is_date(cell)));
+            // If no cell is a date, as with times split over columns or day numbers, take the first row with a value.
+            let first = first
+                .or_else(|| (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| cell::is_value(cell))));
+            let sample = first.map_or(&[][..], |first| &self.rows[first]);
+            let mut times = columns::find_times(row, requested, sample)?;
+            if let Some(pair) = date_columns(sample).filter(|pair| requested.is_empty() && pair.len() > times.len())
+                && pair.contains(&times[0])
+                && pair.iter().all(|column| *column < row.len())
+                && (pair[1] == times[0] || !sample[times[0]].contains(':'))
+            {
+                times = pair;
+            }
+            let is_reading = |row: &Vec<String>| {
+                filled(row).len() == filled(sample).len()
+                    && is_readings(row)
+                    && date_columns(row).as_ref() == Some(&times)
+            };
+            if self.rows[..at].iter().any(is_reading) {
+                break;
+            }
+            let Some(header) = self.header(Some(at), first.unwrap_or(at + 1), times) else { continue };
+            let located = Located { rows: at + 1, width: row.len(), is_named: true, header };
+            if filled(row).len() >= filled(sample).len() {
+                return Some(located);
+            }
+            narrow.get_or_insert(located);
+        }
+        narrow
+    }
+
+    /// Finds the header as the row above the first readings. If that row is not a header, the columns get numbers as
+    /// names.
+    fn by_dates(&self) -> Option<Located<Header>> {
+        let rows = self.rows;
+        let is_first = |i: &usize| {
+            let next = rows[i + 1..].iter().find(|row| !filled(row).is_empty());
+            is_readings(&rows[*i]) && next.is_none_or(|next| next.iter().any(|cell| times::is_date(cell)))
+        };
+        let first = (0..rows.len()).find(is_first)?;
+        let sample = &rows[first];
+        // Treat malformed data rows as data, so that they are reported instead of being skipped as a title.
+        let is_data = |row: &[String]| {
+            filled(row).is_empty()
+                || row.len() > 1
+                    && row.iter().any(|cell| times::is_date(cell))
+                    && !row[0].starts_with(char::is_alphabetic)
+                || row.len() >= filled(sample).len() && row.iter().any(|cell| cell::is_value(cell))
+        };
+        let begin = (0..first).rev().take_while(|i| is_data(&rows[*i])).last().unwrap_or(first);
+        let is_header = |at: &usize| {
+            let row = &rows[*at];
+            filled(row).len() >= filled(sample).len() && row.iter().skip(1).take(1).all(|name| !name.is_empty())
+        };
+        let at = begin.checked_sub(1).filter(is_header);
+        let is_units =
+            |at: &usize| rows[*at].iter().skip(1).all(|cell| cell.is_empty() || columns::unit(cell).is_some());
+        let at = at.filter(is_units).and_then(|units| units.checked_sub(1)).filter(is_header).or(at);
+        let names = self.names(at, first);
+        let times = match &self.options.settings.times[..] {
+            [] => date_columns(sample)?,
+            requested => requested.iter().map(|name| columns::position(&names, name)).collect::<Option<_>>()?,
+        };
+        let header = self.header(at, first, times)?;
+        Some(Located { rows: at.map_or(begin, |at| at + 1), width: names.len(), is_named: false, header })
+    }
+
+    fn names(&self, at: Option<usize>, first: usize) -> Vec<String> {
+        let width = || self.rows[first..].iter().map(Vec::len).max().unwrap_or_default();
+        at.map_or_else(|| (0..width()).map(numbered).collect(), |at| self.rows[at].clone())
+    }
+
+    /// The header in row `at`, if there is one, of readings that begin in row `first`.
+    fn header(&self, at: Option<usize>, first: usize, times: Vec<usize>) -> Option<Header> {
+        let sample = self.rows.get(first).map_or(&[][..], Vec::as_slice);
+        let names = at.and_then(|at| self.joined(at, &times)).unwrap_or_else(|| self.names(at, first));
+        let mut sensors: Vec<usize> =
+            self.options.sensor_columns.iter().filter_map(|name| columns::position(&names, name)).collect();
+        if at.is_none() && sensors.is_empty() {
+            // Without a header, the text columns before the first value column identify the sensor.
+            let others = (0..sample.len()).filter(|i| !times.contains(i) && !times::is_date(&sample[*i]));
+            let has_values =
+                |i: &usize| self.rows[first..].iter().filter_map(|row| row.get(*i)).any(|text| cell::is_value(text));
+            let is_word = |i: &usize| matches!(cell::read(&sample[*i], DecimalMarks::default()), Content::Text { .. });
+            sensors.extend(others.take_while(|i| !has_values(i)).filter(is_word));
+        }
+        let order = times.iter().find_map(|column| columns::order_of(&names[*column]));
+        let (kind, mut columns) = match self.own(&names, &sensors, sample) {
+            Some(own) => own,
+            None => (Kind::Logger, columns::classify(&names, times, &sensors, sample)?),
+        };
+        if let Some(at) = at {
+            for value in columns.values.iter_mut().filter(|value| value.unit.is_none()) {
+                value.unit = self.unit(at, first, value).or_else(|| spelled_unit(&value.header));
+            }
+        }
+        let is_identifier = |i: &usize| match kind {
+            Kind::Export(export) => *i == export.node,
+            Kind::Logger | Kind::Recording => match &*columns::words(&names[*i]) {
+                // A meter's `register` column may hold its reading rather than an identifier.
+                "register" => sample.get(*i).is_some_and(|cell| !cell::is_value(cell)),
+                name => IDENTIFIERS.contains(&name),
+            },
+        };
+        let identifiers: Vec<usize> = (0..names.len()).filter(|i| is_identifier(i) && !sensors.contains(i)).collect();
+        if columns.values.iter().any(|value| !identifiers.contains(&value.column)) {
+            let is_serial = |value: &mut Value| columns::words(&value.header) == "serial number";
+            columns.others.extend(columns.values.extract_if(.., is_serial).map(|value| value.header));
+        }
+        let above = &self.rows[..if at.is_some() { first.min(self.rows.len()) } else { 0 }];
+        let above = above.iter().map(|row| filled(row).to_vec()).collect();
+        Some(Header { kind, names, columns, sensors, identifiers, order, above })
+    }
+
+    /// The columns of an export or a recording.
+    fn own(&self, names: &[String], sensors: &[usize], sample: &[String]) -> Option<(Kind, Columns)> {
+        let settings = &self.options.settings;
+        if !self.detects_own_formats || !settings.times.is_empty() {
+            return None;
+        }
+        let column = |column: usize| Value {
+            column,
+            header: names[column].clone(),
+            name: String::new(),
+            unit: None,
+            unit_column: None,
+        };
+        let columns = |time, keys: &[usize], value| {
+            let keys = sensors.iter().filter(|i| !keys.contains(i)).chain(keys);
+            let keys = keys.map(|i| Key { column: *i, value: column(*i) }).collect();
+            Columns { times: vec![time], keys, values: vec![column(value)], ..Columns::default() }
+        };
+        if let Some(export) = Export::of(names) {
+            return Some((Kind::Export(export), columns(export.time, &[export.channel], export.value)));
+        }
+        let [time, node, sensor, value] = RECORDING.map(|name| columns::position(names, name));
+        let mut columns = columns(time?, &[node?, sensor?], value?);
+        let year = sample.get(time?).map_or(Some("1970"), |time| time.get(..4))?;
+        if settings.zone.is_some() || settings.order.is_some() || year.parse::<u16>().is_err() {
+            return None;
+        }
+        columns.offset = Some(Offset::UTC);
+        columns.unit = columns::position(names, "unit");
+        columns.quality = columns::position(names, "quality")
+            .filter(|i| sample.get(*i).is_some_and(|cell| columns::quality(cell).is_some()));
+        let is_used = |i: &usize| {
+            [time, node, sensor, value, columns.unit, columns.quality].contains(&Some(*i)) || sensors.contains(i)
+        };
+        let others = (0..names.len()).filter(|i| !is_used(i) && !names[*i].is_empty());
+        columns.others = others.map(|i| names[i].clone()).collect();
+        Some((Kind::Recording, columns))
+    }
+
+    /// Column names of a multi-row header. Its rows above `at` are empty in the time columns.
+    fn joined(&self, at: usize, times: &[usize]) -> Option<Vec<String>> {
+        let mut names = self.rows[at].clone();
+        let values: Vec<usize> = (0..names.len()).filter(|i| !times.contains(i) && !names[*i].is_empty()).collect();
+        let cell = |row: &'_ [String], i: usize| row.get(i).cloned().unwrap_or_default();
+        let is_part = |row: &&Vec<String>| {
+            let count = values.iter().filter(|i| !cell(row, **i).is_empty()).count();
+            cell(row, 0).is_empty()
+                && times.iter().all(|i| cell(row, *i).is_empty())
+                && count * 2 >= values.len().max(3)
+        };
+        let mut upper = self.rows[..at].iter().rev().take_while(is_part);
+        if !values.iter().all(|i| columns::unit(&names[*i]).is_some()) {
+            let row = upper.next()?;
+            values.iter().for_each(|i| names[*i] = format!("{} {}", cell(row, *i), names[*i]).trim().to_owned());
+            return Some(names);
+        }
+        // The last row has only units. Above it stand the quantities, and above those the devices.
+        let mut upper = upper.filter(|row| !row.iter().all(|cell| SMA_TYPES.contains(&cell.as_str())));
+        let quantities = upper.next()?;
+        let devices = upper.next().map_or(&[][..], Vec::as_slice);
+        for i in values {
+            names[i] = format!("{} {} ({})", cell(devices, i), cell(quantities, i), names[i]).trim().to_owned();
+        }
+        Some(names)
+    }
+
+    /// The unit of a column from the row below the header, or from a line above it such as `Humidity = %rh`.
+    fn unit(&self, at: usize, first: usize, value: &Value) -> Option<String> {
+        let below = self.rows.get(at + 1..first)?.iter().find(|row| !filled(row).is_empty());
+        let below = below.and_then(|row| columns::unit(row.get(value.column)?.trim_matches(['(', ')', '[', ']'])));
+        below.or_else(|| {
+            let mut settings = self.rows[..at].iter().filter_map(|row| row.first()?.split_once('='));
+            columns::unit(settings.find(|(name, _)| name.trim() == value.header)?.1)
+        })
+    }
+}
+
+/// The unit that a name ends with, as `Temperature_Fahrenheit` does. It stays a part of the channel's name.
+fn spelled_unit(name: &str) -> Option<String> {
+    let words = columns::words(name);
+    columns::unit(["celsius", "fahrenheit", "kelvin", "percent"].into_iter().find(|unit| words.ends_with(unit))?)
+}
+
+/// Whether a row has a date and a value.
+fn is_readings(row: &[String]) -> bool {
+    let dates = dates(row);
+    !dates.is_empty() && row.iter().enumerate().any(|(i, cell)| !dates.contains(&i) && cell::is_value(cell))
+}
+
+/// The cells of a row that are dates. Numbers count only if nothing else is a date, and then only the first.
+fn dates(row: &[String]) -> Vec<usize> {
+    let all = (0..row.len()).filter(|i| times::is_date(&row[*i]));
+    let (numbers, dates): (Vec<usize>, Vec<usize>) = all.partition(|i| row[*i].parse::<f64>().is_ok());
+    let is_likely = |i: &usize| match times::read(&row[*i], None) {
+        Some(moment @ times::Moment::Sure(ms)) => ms as f64 >= SECONDS_MIN * 1000.0 && !moment.is_future(),
+        moment => moment.is_some(),
+    };
+    if dates.is_empty() { numbers.into_iter().filter(is_likely).take(1).collect() } else { dates }
+}
+
+/// The one column of a row that has a date, and that of a time of day beside it.
+fn date_columns(row: &[String]) -> Option<Vec<usize>> {
+    let [date] = dates(row)[..] else { return None };
+    let is_midnight = !row[date].contains(':') || row[date].ends_with("00:00:00");
+    let is_clock = |i: &usize| is_midnight && row.get(*i).is_some_and(|cell| times::is_time_of_day(cell));
+    Some([date].into_iter().chain([date + 1, date.wrapping_sub(1)].into_iter().find(is_clock)).collect())
+}

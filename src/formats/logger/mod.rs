@@ -1,0 +1,422 @@
+//! Tables that loggers and spreadsheets have written, each row a time and one or more values.
+//!
+//! A table is read more than once, since only a whole column tells what it is: whether its dates begin with the day, or
+//! whether it holds numbers at all. What is remembered grows with the number of channels, and not with that of the rows.
+
+mod header;
+mod rows;
+mod cell;
+mod series;
+mod export;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use jiff::tz::TimeZone;
+
+use crate::names::Names;
+use crate::table::{Table, TableError};
+use crate::times::{Dates, Order};
+use crate::{columns, times};
+use sensorctl_values::id::Channel;
+use sensorctl_values::lookup::Lookup;
+use sensorctl_values::reading::{self, Quality};
+use sensorctl_values::time::Wall;
+
+use cell::{Content, DecimalMarks};
+use header::{Header, Kind};
+use rows::{Device, Field, RawCells, Spelling, UnreadableCause, has_digit, time_text};
+use series::Series;
+
+#[doc(hidden)]
+pub use rows::{RowError, UnreadableRow};
+
+/// Rows sampled to detect whether dates are ambiguous, and whether a column holds names or values.
+const LEARNED_ROWS: u64 = 1000;
+
+/// Why a logger's table cannot be imported.
+#[doc(hidden)]
+#[derive(Debug, thiserror::Error)]
+pub enum LoggerError {
+    #[error(transparent)]
+    Table(#[from] TableError),
+    #[error("it has no column {name:?}; there are {known}")]
+    UnknownColumn { name: String, known: String },
+    #[error("{name:?} does not name one time zone: say which, as in --timezone America/Chicago")]
+    AmbiguousZone { name: String },
+    #[error("{0}")]
+    DateOrder(String),
+    #[error("it has a header and no rows")]
+    NoRows,
+    #[error("line {line}: {why}")]
+    Row { line: u64, why: RowError },
+}
+
+/// The user's settings for a table.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// The time column, or the date and time-of-day columns; empty to detect them by name.
+    pub times: Vec<String>,
+    /// The zone for times without one.
+    pub zone: Option<TimeZone>,
+    /// The order of day, month and year in dates.
+    pub order: Option<Order>,
+    /// The channel prefix.
+    pub prefix: String,
+}
+
+/// All options of `import` for a table.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    pub settings: Settings,
+    /// Columns that tell sensors apart, besides those whose names say so.
+    pub sensor_columns: Vec<String>,
+    /// The sheet of a workbook.
+    pub sheet: Option<String>,
+}
+
+/// One reading of a table with its quality, sigma and note. It may have no value.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq)]
+pub struct Row {
+    /// Its line in the file.
+    pub line: u64,
+    /// When it was taken, in milliseconds since 1970.
+    pub time_ms: i64,
+    pub channel: Channel,
+    /// The reading, with the Unix epoch as a placeholder time.
+    pub reading: reading::Reading,
+}
+
+/// One reading of a table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Reading {
+    /// Its line in the file.
+    pub line: u64,
+    /// When it was taken, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// Its channel.
+    pub channel: Channel,
+    /// What was measured.
+    pub value: f64,
+    /// In which unit.
+    pub unit: Option<String>,
+}
+
+/// A column, or the values of one sensor, that is left out.
+#[derive(Clone, Debug, PartialEq)]
+pub struct LeftOut {
+    /// Its name.
+    pub name: String,
+    /// The reason.
+    pub why: String,
+}
+
+/// A table whose columns are known.
+pub struct Logger {
+    table: Table,
+    settings: Settings,
+    header: Header,
+    zone: TimeZone,
+    /// What comes first in dates that may begin with the day or the month.
+    order: Option<Order>,
+    /// Whether rows are sorted newest first.
+    newest_first: bool,
+    /// Whether times are the day numbers of a spreadsheet.
+    has_day_numbers: bool,
+    /// Whether a time named no zone.
+    is_local: bool,
+    /// The decimal separators of each column.
+    marks: Vec<DecimalMarks>,
+    /// Columns that have cells and no header.
+    unnamed: BTreeSet<usize>,
+    names: Names,
+    devices: Vec<Device>,
+    /// The index of each device, by the identifying names in a row.
+    device_names: BTreeMap<String, usize>,
+    /// The same, by each way in which the file writes these names.
+    spellings: Lookup<RawCells, Spelling>,
+    /// The column or sensor of each channel.
+    origins: BTreeMap<Channel, String>,
+}
+
+impl Logger {
+    /// Scans a table.
+    ///
+    /// # Errors
+    /// If the table is unreadable or ambiguous. The message suggests a remedy.
+    pub fn open(path: &Path, settings: Settings) -> Result<Self, String> {
+        Self::new(path, Options { settings, ..Options::default() }, false).map_err(|error| error.to_string())
+    }
+
+    /// Scans a table, which may also be a recording or the output of `get -o csv`.
+    #[doc(hidden)]
+    pub fn open_with(path: &Path, options: Options) -> Result<Self, LoggerError> {
+        Self::new(path, options, true)
+    }
+
+    /// The assumed time zone, if a time had none and the user specified none.
+    pub fn assumed_zone(&self) -> Option<String> {
+        let is_assumed = self.is_local && self.settings.zone.is_none() && self.header.columns.offset.is_none();
+        is_assumed.then(|| self.zone.iana_name().unwrap_or("UTC").to_owned())
+    }
+
+    /// Whether the table is an export that has the mark and the interval of each reading, so that neither is to be inferred.
+    #[doc(hidden)]
+    pub fn is_full_export(&self) -> bool {
+        matches!(self.header.kind, Kind::Export(export) if export.interval.is_some())
+    }
+
+    /// The columns and sensors that are not imported.
+    pub fn left_out(&self) -> Vec<LeftOut> {
+        let left = |name: String, why: &str| LeftOut { name, why: why.to_owned() };
+        let others = self.header.columns.others.iter().map(|name| left(name.clone(), "it holds no values of sensors"));
+        let unnamed = self.unnamed.iter().map(|column| left(header::numbered(*column), "it has no header"));
+        let series = matches!(self.header.kind, Kind::Logger).then(|| self.series()).into_iter().flatten();
+        let series = series.filter_map(|series| Some(left(series.header.clone(), &series.fault()?)));
+        others.chain(unnamed).chain(series).collect()
+    }
+
+    /// A sentence for each channel with integers that a reading cannot hold exactly.
+    #[doc(hidden)]
+    pub fn roundings(&self) -> Vec<String> {
+        self.series().filter_map(Series::rounding).collect()
+    }
+
+    /// The column or sensor whose values a channel has.
+    pub fn origin(&self, channel: &Channel) -> Option<&str> {
+        self.origins.get(channel).map(String::as_str)
+    }
+
+    /// Passes each reading or parse error to `take`, until it returns false.
+    pub fn read(&mut self, mut take: impl FnMut(Result<Reading, String>) -> bool) -> Result<(), String> {
+        let read = self.read_rows(|row| match row {
+            Ok(Row { line, time_ms, channel, reading }) => reading.value.is_none_or(|value| {
+                let unit = reading.unit.clone();
+                take(Ok(Reading { line: *line, time_ms: *time_ms, channel: channel.clone(), value, unit }))
+            }),
+            Err(error) => take(Err(error.to_string())),
+        });
+        read.map_err(|error| error.to_string())
+    }
+
+    /// As [`Logger::read`], with the quality, sigma and note of each reading.
+    #[doc(hidden)]
+    pub fn read_rows(&mut self, mut take: impl FnMut(Result<&Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
+        self.each_row(&mut take)
+    }
+
+    /// The non-generic body of [`Logger::read_rows`]: compiled once, with the optimizations of this crate.
+    fn each_row(&mut self, take: &mut dyn FnMut(Result<&Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
+        let is_recording = matches!(self.header.kind, Kind::Recording);
+        self.fields(|field| match field {
+            Field::Cell { series, .. } if !is_recording && !series.is_read() => true,
+            Field::Cell { content: Content::Nothing(_), .. } if !is_recording => true,
+            Field::Cell { line, time_ms, series, unit, content, quality } => {
+                let last = &mut series.row.reading;
+                match content {
+                    Content::Number { value, unit: None, .. }
+                        if quality.is_empty() && last.quality.is_good() && last.unit.as_deref() == unit =>
+                    {
+                        last.value = Some(value);
+                    }
+                    content => match reading_of(content, unit.map(str::to_owned), series) {
+                        Ok(reading) => series.row.reading = with_quality(reading, quality),
+                        Err(cause) => return take(Err(UnreadableRow { line, cause })),
+                    },
+                }
+                series.row.line = line;
+                series.row.time_ms = time_ms;
+                take(Ok(&series.row))
+            }
+            Field::ExportRow(row) => take(Ok(row)),
+            Field::Broken(why) => take(Err(why)),
+        })
+    }
+
+    /// The columns that may tell apart the sensors of two lines with the same time, the likeliest first.
+    #[doc(hidden)]
+    pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, LoggerError> {
+        let mut rows: Vec<Vec<String>> = Vec::new();
+        self.table.rows(|line, cells| {
+            if lines.contains(&line) {
+                rows.push((0..self.header.names.len()).map(|column| cells.text(column).into_owned()).collect());
+            }
+            rows.len() < 2
+        })?;
+        let [a, b] = &rows.try_into().unwrap_or([vec![], vec![]]);
+        let Header { names, columns, .. } = &self.header;
+        let is_only_value = |i: usize| matches!(&columns.values[..], [only] if only.column == i);
+        let differ = (0..a.len()).filter(|i| a[*i] != b[*i] && !names[*i].is_empty() && !is_only_value(*i));
+        let differ = differ.filter(|i| !columns.times.contains(i) && !times::is_date(&a[*i]));
+        let (numbers, words): (Vec<usize>, Vec<usize>) =
+            differ.partition(|i| cell::is_value(&a[*i]) || cell::is_value(&b[*i]));
+        let is_integer = |i: &usize| a[*i].parse::<u64>().is_ok() && b[*i].parse::<u64>().is_ok();
+        let mut likely = if words.is_empty() { numbers.into_iter().filter(is_integer).collect() } else { words };
+        likely.sort_by_key(|i| columns::is_count(&names[*i]));
+        Ok(likely.into_iter().map(|i| names[i].clone()).collect())
+    }
+
+    fn new(path: &Path, options: Options, detects_own_formats: bool) -> Result<Self, LoggerError> {
+        let missing = match &options.settings.times[..] {
+            [] => "no row names a column of times: name it with --time COLUMN".to_owned(),
+            requested => format!("no row names the column {}", requested.join(" and ")),
+        };
+        let locate = |rows: &[Vec<String>]| header::locate(rows, &options, detects_own_formats);
+        let (table, mut header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
+        if let Some(name) = options.sensor_columns.iter().find(|name| columns::position(&header.names, name).is_none())
+        {
+            return Err(LoggerError::UnknownColumn { name: name.to_owned(), known: header.names.join(", ") });
+        }
+        let offsets = header.stated_offsets();
+        header.columns.offset = header.columns.offset.or(offsets.iter().flatten().next().copied());
+        let zone = options.settings.zone.clone().or(header.columns.offset.map(TimeZone::fixed));
+        let mut logger = Self {
+            table,
+            settings: options.settings,
+            header,
+            zone: zone.unwrap_or_else(TimeZone::system),
+            order: None,
+            newest_first: false,
+            has_day_numbers: false,
+            is_local: false,
+            marks: Vec::new(),
+            unnamed: BTreeSet::new(),
+            names: Names::default(),
+            devices: Vec::new(),
+            device_names: BTreeMap::new(),
+            spellings: Lookup::default(),
+            origins: BTreeMap::new(),
+        };
+        logger.learn()?;
+        logger.survey()?;
+        let mut names =
+            logger.header.columns.times.iter().filter_map(|column| Some(&**logger.header.names.get(*column)?));
+        let unclear = offsets.is_some_and(|offsets| offsets.len() != 1).then_some(header::UTC_OFFSET);
+        if logger.is_local
+            && logger.settings.zone.is_none()
+            && let Some(name) = names.find(|name| times::has_unclear_zone(name)).or(unclear)
+        {
+            return Err(LoggerError::AmbiguousZone { name: name.to_owned() });
+        }
+        Ok(logger)
+    }
+
+    fn series(&self) -> impl Iterator<Item = &Series> {
+        self.device_names.values().flat_map(|index| &self.devices[*index].series)
+    }
+
+    /// Learns how dates and decimals are written.
+    fn learn(&mut self) -> Result<(), LoggerError> {
+        let Header { columns, names, sensors, .. } = &mut self.header;
+        let mut rows = 0;
+        let mut dates = Dates::default();
+        let mut marks = vec![DecimalMarks::default(); names.len()];
+        let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
+        // Assume spreadsheet day numbers only if the header mentions a date: under `Time`, they could be elapsed
+        // seconds.
+        let is_date = |column: &usize| {
+            names
+                .get(*column)
+                .is_some_and(|name| ["date", "datum"].iter().any(|word| name.to_lowercase().contains(word)))
+        };
+        self.has_day_numbers = !self.settings.times.is_empty() || columns.times.iter().any(is_date);
+        self.table.rows(|_, cells| {
+            let is_unnamed = |i: &usize| names.get(*i).is_none_or(String::is_empty);
+            let shows_marks = |value: &columns::Value| marks[value.column].may_learn_from(cells.bytes(value.column));
+            let is_known = rows > LEARNED_ROWS && !dates.is_needed() && !columns.values.iter().any(shows_marks);
+            if is_known && !(1..cells.width()).any(|i| is_unnamed(&i)) {
+                return true;
+            }
+            let text = time_text(columns, &cells);
+            if !has_digit(&text) {
+                return true;
+            }
+            rows += 1;
+            self.has_day_numbers = self.has_day_numbers && (rows > LEARNED_ROWS || times::day_number(&text).is_some());
+            if rows <= LEARNED_ROWS || dates.is_needed() {
+                dates.learn(&text);
+            }
+            if rows <= LEARNED_ROWS && is_wide {
+                // In a wide table, a column with decimals holds values whatever its name is.
+                let is_value = |column| {
+                    let content = cell::read(&cells.text(column), DecimalMarks::default());
+                    !sensors.contains(&column)
+                        && matches!(content, Content::Number { value, .. } if value.fract() != 0.0)
+                };
+                columns.values.extend(columns.keys.extract_if(.., |key| is_value(key.column)).map(|key| key.value));
+            }
+            for value in &columns.values {
+                let marks = &mut marks[value.column];
+                if marks.may_learn_from(cells.bytes(value.column)) {
+                    marks.learn(&cells.text(value.column));
+                }
+            }
+            // The first column often counts the rows.
+            let unnamed = (1..cells.width()).filter(is_unnamed);
+            self.unnamed.extend(unnamed.filter(|i| !columns.times.contains(i) && !cells.text(*i).is_empty()));
+            true
+        })?;
+        let all = DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
+        self.marks = marks.into_iter().map(|marks| marks.or(all)).collect();
+        self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {
+            None => dates.order().map_err(LoggerError::DateOrder)?,
+            order => order,
+        };
+        Ok(())
+    }
+
+    /// Counts what each column holds, and detects the order of the rows.
+    fn survey(&mut self) -> Result<(), LoggerError> {
+        let mut last = None;
+        let mut later = 0u64;
+        let mut earlier = 0u64;
+        let mut is_empty = true;
+        self.fields(|field| {
+            is_empty = false;
+            let Field::Cell { series, content, time_ms, .. } = field else { return true };
+            later += u64::from(last.is_some_and(|last| last < time_ms));
+            earlier += u64::from(last.is_some_and(|last| last > time_ms));
+            last = Some(time_ms);
+            series.count(content);
+            true
+        })?;
+        self.newest_first = earlier > later;
+        if is_empty { Err(LoggerError::NoRows) } else { Ok(()) }
+    }
+}
+
+/// A reading with the quality that its row has. A word that is not known makes it uncertain.
+fn with_quality(mut reading: reading::Reading, word: &str) -> reading::Reading {
+    if !word.is_empty() && reading.value.is_some() {
+        reading.quality = columns::quality(word).unwrap_or(Quality::Uncertain);
+        reading.note = (reading.quality != Quality::Good).then(|| format!("its quality in the table is {word:.40}"));
+    }
+    reading
+}
+
+/// The reading of a cell whose column has this unit.
+fn reading_of(content: Content, unit: Option<String>, series: &Series) -> Result<reading::Reading, UnreadableCause> {
+    let of = |value, unit| reading::Reading { unit, ..reading::Reading::new(value, Wall::from_millis(0)) };
+    match content {
+        Content::Number { value, unit: printed, .. } => {
+            // A unit after the number overrides the column's unit if they differ.
+            let differs = |known: String| unit.as_deref().and_then(columns::unit) != Some(known);
+            let is_own = printed.as_deref().and_then(columns::unit).is_some_and(differs);
+            Ok(of(value, if is_own { printed } else { unit.or(printed) }))
+        }
+        Content::Switch(is_on) if series.is_switch() => Ok(of(f64::from(is_on), unit)),
+        Content::Switch(_) => Err(UnreadableCause::MixedSwitch { column: series.header.clone() }),
+        Content::Nothing(word) => {
+            let note = Some(format!("the recording says {word:?} in place of a value"));
+            Ok(reading::Reading { value: None, quality: Quality::Bad, note, ..of(0.0, unit) })
+        }
+        Content::Ambiguous(why) | Content::Text { why, .. } => {
+            Err(UnreadableCause::NotANumber { column: series.header.clone(), why })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

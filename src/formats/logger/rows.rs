@@ -1,0 +1,424 @@
+//! One pass over the rows of a table: the time of each, its channels, and what its cells hold.
+
+use std::borrow::Cow;
+
+use super::cell::{self, Content, DecimalMarks};
+use super::header::{self, Header, Kind};
+use super::series::Series;
+use super::{Logger, LoggerError, Row, export};
+use crate::columns::{self, Columns, Value};
+use crate::logger::export::ExportError;
+use crate::names::part;
+use crate::table::Cells;
+use crate::times::{self, Moment, Passes};
+use sensorctl_values::id::{Channel, NameError};
+
+/// Maximum channels per table. More indicate that a column was wrongly taken for sensor names.
+pub(super) const CHANNELS_MAX: usize = 10_000;
+
+/// State shared by the rows with the same identifying names.
+pub(super) struct Device {
+    passes: Passes,
+    /// The first values in the columns that must not vary.
+    identifiers: Vec<String>,
+    /// One for each column of values.
+    pub series: Vec<Series>,
+}
+
+/// What a pass knows of the previous row.
+#[derive(Default)]
+struct Cursor {
+    /// The columns with the identifying names.
+    name_columns: Vec<usize>,
+    /// Room for the names of a row.
+    names: RawCells,
+    /// Whether any row so far had a time.
+    has_data: bool,
+    time: RawCells,
+    /// What `time` means.
+    moment: Option<Moment>,
+    /// The position of its names among the spellings.
+    spelling: Option<usize>,
+}
+
+/// One way in which the file writes the names of a device.
+pub(super) struct Spelling {
+    device: usize,
+    /// The position of the spelling that last followed it. Sensors mostly take turns, or come one after the other.
+    next: usize,
+}
+
+/// Some cells of a row as the file has them. Comparing these is much faster than decoding them.
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct RawCells(Vec<Vec<u8>>);
+
+impl RawCells {
+    fn set(&mut self, cells: &Cells<'_>, columns: &[usize]) {
+        self.0.resize_with(columns.len(), Vec::new);
+        self.0.iter_mut().zip(columns).for_each(|(raw, column)| cells.bytes(*column).clone_into(raw));
+    }
+
+    #[inline]
+    fn are(&self, cells: &Cells<'_>, columns: &[usize]) -> bool {
+        match (&self.0[..], columns) {
+            ([raw], [column]) => raw == cells.bytes(*column),
+            (all, _) => all.iter().map(Vec::as_slice).eq(columns.iter().map(|column| cells.bytes(*column))),
+        }
+    }
+}
+
+/// An item parsed from a row.
+pub(super) enum Field<'a> {
+    /// A cell of a column of values.
+    Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<&'a str>, content: Content, quality: &'a str },
+    /// A row of an export.
+    ExportRow(&'a Row),
+    /// A parse error.
+    Broken(UnreadableRow),
+}
+
+/// A row, or one cell of it, that yields no reading. The rest of the table can be read.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {cause}")]
+pub struct UnreadableRow {
+    pub(super) line: u64,
+    pub(super) cause: UnreadableCause,
+}
+
+/// Why a row or a cell yields no reading.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnreadableCause {
+    #[error("{}", no_time(text))]
+    NoTime { text: String },
+    #[error("{text} is before 1970, the earliest time that can be stored")]
+    BeforeEpoch { text: String },
+    #[error(transparent)]
+    SensorName(SensorNameError),
+    #[error(transparent)]
+    Export(ExportError),
+    #[error("{column}: on or off is mixed with other values: write a number")]
+    MixedSwitch { column: String },
+    /// `why` is the reason of a [`Content`] that is no number.
+    #[error("{column}: {why}")]
+    NotANumber { column: String, why: String },
+}
+
+/// Why a row names no valid sensor. Only that row is skipped.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SensorNameError {
+    #[error("its {column} is empty")]
+    EmptyColumn { column: String },
+    #[error("only a gateway itself writes {channel}")]
+    SystemChannel { channel: Channel },
+    #[error("it names no sensor")]
+    Missing,
+    #[error(transparent)]
+    Channel(#[from] NameError),
+}
+
+/// Why a row makes the whole table unreadable.
+#[derive(Debug, thiserror::Error)]
+pub enum RowError {
+    #[error("a quote is not closed, so the rows below it are part of one cell: close or remove it")]
+    UnclosedQuote,
+    #[error("a header with other columns begins here: import each table from a file of its own")]
+    SecondHeader,
+    #[error(
+        "{name} is {here:?} here and {first:?} above, and both would go to one channel: \
+         pass --sensor-column {name:?} to keep them apart"
+    )]
+    MixedSensors { name: String, here: String, first: String },
+    #[error("{columns} would make more than {CHANNELS_MAX} channels: leave out the column if it names no sensors")]
+    TooManyChannels { columns: String },
+    #[error(transparent)]
+    Channel(#[from] NameError),
+    #[error("{0}")]
+    LocalTime(String),
+}
+
+impl Logger {
+    /// Visits all cells of all rows, until `each` returns false.
+    pub(super) fn fields(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), LoggerError> {
+        for device in &mut self.devices {
+            device.passes = Passes::default();
+        }
+        let name_columns = self.header.columns.keys.iter().map(|key| key.column).collect();
+        let mut cursor = Cursor { name_columns, ..Cursor::default() };
+        let mut fatal = None;
+        self.table.clone().rows(|line, cells| {
+            let outcome = self.row(line, &cells, &mut cursor, &mut each);
+            outcome.unwrap_or_else(|why| {
+                fatal = Some(LoggerError::Row { line, why });
+                false
+            })
+        })?;
+        fatal.map_or(Ok(()), Err)
+    }
+
+    /// Visits all cells of a row. Returns whether to continue.
+    ///
+    /// # Errors
+    /// If the whole table must be read with different settings.
+    fn row(
+        &mut self,
+        line: u64,
+        cells: &Cells<'_>,
+        cursor: &mut Cursor,
+        each: &mut impl FnMut(Field<'_>) -> bool,
+    ) -> Result<bool, RowError> {
+        let broken = |cause| Field::Broken(UnreadableRow { line, cause });
+        if cells.has_open_quote() {
+            return Err(RowError::UnclosedQuote);
+        }
+        let Some(moment) = self.moment(cells, cursor) else {
+            let text = time_text(&self.header.columns, cells).into_owned();
+            return Ok(
+                self.is_heading(cells, &text, cursor.has_data)? || each(broken(UnreadableCause::NoTime { text }))
+            );
+        };
+        cursor.has_data = true;
+        let spelling = match self.known_spelling(cells, cursor) {
+            Some(spelling) => spelling,
+            None => {
+                let names: Vec<Cow<'_, str>> = cursor.name_columns.iter().map(|column| cells.text(*column)).collect();
+                if let Err(why) = self.check_names(&names) {
+                    return Ok(each(broken(UnreadableCause::SensorName(why))));
+                }
+                let device = self.device_named(&names, cells)?;
+                let position = self.spellings.count();
+                self.spellings.insert(cursor.names.clone(), Spelling { device, next: position });
+                position
+            }
+        };
+        if let Some(previous) = cursor.spelling.replace(spelling) {
+            self.spellings.value_at(previous).next = spelling;
+        }
+        let device = &mut self.devices[self.spellings.value_at(spelling).device];
+        for (column, first) in self.header.identifiers.iter().zip(&mut device.identifiers) {
+            let name = &self.header.names[*column];
+            let here = cells.text(*column);
+            // Some loggers write their serial number in one row only.
+            if first.is_empty() {
+                *first = here.into_owned();
+            } else if !here.is_empty() && here != *first {
+                return Err(RowError::MixedSensors {
+                    name: name.to_owned(),
+                    here: here.into_owned(),
+                    first: first.clone(),
+                });
+            }
+        }
+        let time_ms = match moment {
+            Moment::Sure(time_ms) => {
+                device.passes.note(time_ms);
+                time_ms
+            }
+            Moment::Local(local) => {
+                self.is_local = true;
+                device.passes.moment(local, &self.zone, self.newest_first).map_err(RowError::LocalTime)?
+            }
+        };
+        if time_ms < 0 {
+            let text = time_text(&self.header.columns, cells).into_owned();
+            return Ok(each(broken(UnreadableCause::BeforeEpoch { text })));
+        }
+        let content = |column: usize| match cells.check_decimals(column) {
+            Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why.to_string()),
+            _ => {
+                if !self.marks[column].comma
+                    && let Some(value) = cell::short_decimal(cells.bytes(column))
+                {
+                    return Content::Number { value, unit: None, rounded: None };
+                }
+                let text = cells.text(column);
+                // Semicolon delimiters imply decimal commas.
+                let default = DecimalMarks { point: false, comma: self.table.has_semicolons() && text.contains(',') };
+                cell::read(&text, self.marks[column].or(default))
+            }
+        };
+        if let Kind::Export(export) = self.header.kind {
+            if export.is_struck(cells) {
+                return Ok(true);
+            }
+            let row = |reading| Row { line, time_ms, channel: device.series[0].row.channel.clone(), reading };
+            let reading = export.reading(cells, content).map_err(UnreadableCause::Export);
+            return Ok(match reading {
+                Ok(reading) => each(Field::ExportRow(&row(reading))),
+                Err(cause) => each(broken(cause)),
+            });
+        }
+        let columns = &self.header.columns;
+        let unit = columns.unit.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
+        let quality = &columns.quality.map(|column| cells.text(column)).unwrap_or_default();
+        Ok(columns.values.iter().zip(&mut device.series).all(|(value, series)| {
+            let own = value.unit_column.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
+            let unit = own.as_deref().or(unit.as_deref()).or(value.unit.as_deref());
+            let point = if series.may_be_direction { cell::compass_point(&cells.text(value.column)) } else { None };
+            let content = point.unwrap_or_else(|| content(value.column));
+            each(Field::Cell { line, time_ms, series, unit, content, quality })
+        }))
+    }
+
+    /// The position of a row's names among the spellings. If they are new, they are left in the cursor.
+    #[inline]
+    fn known_spelling(&self, cells: &Cells<'_>, cursor: &mut Cursor) -> Option<usize> {
+        let all = self.spellings.items();
+        if let Some(expected) = cursor.spelling.map(|previous| all[previous].1.next)
+            && all[expected].0.are(cells, &cursor.name_columns)
+        {
+            return Some(expected);
+        }
+        cursor.names.set(cells, &cursor.name_columns);
+        self.spellings.position(&cursor.names)
+    }
+
+    /// The time of a row. It is parsed once for neighbouring rows that share it.
+    fn moment(&self, cells: &Cells<'_>, cursor: &mut Cursor) -> Option<Moment> {
+        if !cursor.time.are(cells, &self.header.columns.times) {
+            cursor.time.set(cells, &self.header.columns.times);
+            let text = time_text(&self.header.columns, cells);
+            cursor.moment =
+                if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };
+        }
+        cursor.moment
+    }
+
+    /// Whether a row without a time has no readings: it is empty, a remark, or a part of the header.
+    ///
+    /// # Errors
+    /// If it is the header of another table.
+    fn is_heading(&self, cells: &Cells<'_>, time: &str, has_data: bool) -> Result<bool, RowError> {
+        let row: Vec<String> = cells.texts().map(Cow::into_owned).collect();
+        let columns = &self.header.columns;
+        if has_data && self.header.above.iter().any(|above| above == header::filled(&row)) {
+            return Ok(true);
+        }
+        if has_data && columns::find_times(&row, &self.settings.times, &[]).is_some() && header::filled(&row).len() > 1
+        {
+            return Err(RowError::SecondHeader);
+        }
+        // Rows such as `S/N,,1234` describe the columns.
+        let is_label = cells.text(0).starts_with(|c: char| c.is_alphabetic() || c == '#')
+            && columns.keys.iter().all(|key| key.column != 0);
+        let has_value = columns.values.iter().any(|value| cell::is_value(&cells.text(value.column)));
+        Ok(!has_digit(time)
+            && if has_data { !has_value && !row.iter().any(|cell| has_digit(cell)) } else { !has_value || is_label })
+    }
+
+    /// Fails if a row with these names belongs to no channel.
+    fn check_names(&self, names: &[Cow<'_, str>]) -> Result<(), SensorNameError> {
+        let Columns { keys, values, .. } = &self.header.columns;
+        let empty = keys.iter().zip(names).find(|(_, name)| name.is_empty()).map(|(key, _)| &key.value.header);
+        match (self.header.kind, empty) {
+            (Kind::Recording | Kind::Export(_), Some(column)) => {
+                Err(SensorNameError::EmptyColumn { column: column.to_owned() })
+            }
+            (Kind::Export(_), None) => match Channel::new(&self.channel_name(names, &values[0])) {
+                Ok(channel) if channel.is_system() => Err(SensorNameError::SystemChannel { channel }),
+                channel => channel.map(drop).map_err(SensorNameError::Channel),
+            },
+            _ if values[0].name.is_empty() && names.iter().all(|name| name.is_empty()) => Err(SensorNameError::Missing),
+            _ => Ok(()),
+        }
+    }
+
+    /// The index of the device with these names, which is added if it is new.
+    fn device_named(&mut self, names: &[Cow<'_, str>], cells: &Cells<'_>) -> Result<usize, RowError> {
+        let key = names.join("\n");
+        if let Some(index) = self.device_names.get(&key) {
+            return Ok(*index);
+        }
+        let device = self.device(&key, names, cells)?;
+        self.device_names.insert(key, self.devices.len());
+        self.devices.push(device);
+        Ok(self.devices.len() - 1)
+    }
+
+    /// The channels of rows with these names.
+    fn device(&mut self, key: &str, names: &[Cow<'_, str>], cells: &Cells<'_>) -> Result<Device, RowError> {
+        let Header { kind, columns, identifiers, .. } = &self.header;
+        if matches!(kind, Kind::Logger) && self.origins.len() + columns.values.len() > CHANNELS_MAX {
+            let columns: Vec<&str> = columns.keys.iter().map(|key| key.value.header.as_str()).collect();
+            return Err(RowError::TooManyChannels { columns: columns.join(" and ") });
+        }
+        let mut series = Vec::new();
+        for value in &columns.values {
+            let name = self.channel_name(names, value);
+            let name = self.names.apart(&format!("{key}\n{}", value.column), name);
+            let channel = Channel::new(&name)?;
+            let header = match kind {
+                Kind::Logger if value.name.is_empty() => names.join(" ").trim().to_owned(),
+                Kind::Logger => value.header.clone(),
+                Kind::Recording | Kind::Export(_) => name,
+            };
+            self.origins.insert(channel.clone(), header.clone());
+            series.push(Series::new(channel, header));
+        }
+        let identifiers = identifiers.iter().map(|column| cells.text(*column).into_owned()).collect();
+        Ok(Device { passes: Passes::default(), identifiers, series })
+    }
+
+    fn channel_name(&self, names: &[Cow<'_, str>], value: &Value) -> String {
+        let all_names = names.iter().map(|name| &**name).chain([&*value.name]);
+        let all_names: Vec<&str> = all_names.filter(|name| !name.is_empty()).collect();
+        let parts: Vec<String> = match (self.header.kind, &all_names[..]) {
+            (Kind::Export(_), [before @ .., channel]) => {
+                before.iter().map(|name| part(name)).chain([export::unescaped(channel).to_owned()]).collect()
+            }
+            (_, [only]) => vec![columns::named(only)],
+            _ => all_names.iter().map(|name| part(name)).collect(),
+        };
+        format!("{}{}", self.settings.prefix, parts.join("/"))
+    }
+}
+
+pub(super) fn has_digit(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_digit())
+}
+
+/// The time of a row. If date and time of day are separate columns, the date may include a time of midnight.
+pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, str> {
+    let text = |column: &usize| cells.text(*column);
+    if columns.has_date_parts {
+        let part = |at: usize, default: &'a str| -> Cow<'a, str> {
+            let cell = columns.times.get(at).map_or(default.into(), text);
+            cell.trim_end_matches(".0").to_owned().into()
+        };
+        if !has_digit(&part(0, "")) {
+            return part(0, "");
+        }
+        let mut clock = part(3, "0");
+        if !clock.contains(':') {
+            clock = format!("{clock}:{}:{}", part(4, "0"), part(5, "0")).into();
+        }
+        return format!("{}/{}/{} {clock}", part(0, ""), part(1, ""), part(2, "1")).into();
+    }
+    match &columns.times[..] {
+        [date, clock] => {
+            let date = text(date);
+            let clock = text(clock);
+            match (times::is_time_of_day(&clock), date.find(':')) {
+                (true, None) => format!("{date} {clock}").into(),
+                (true, Some(_)) => format!("{} {clock}", date.split([' ', 'T']).next().unwrap_or_default()).into(),
+                (false, _) if clock.is_empty() => date,
+                (false, _) if times::read(&clock, None).is_some() => clock,
+                // Do not default to midnight: an unparseable time of day must be rejected.
+                (false, _) => format!("{date} {clock}").into(),
+            }
+        }
+        all => all.first().map_or(Cow::Borrowed(""), text),
+    }
+}
+
+fn no_time(text: &str) -> String {
+    match text.parse::<f64>() {
+        Ok(_) if times::day_number(text).is_some() => format!(
+            "{text} is neither a date nor seconds since 1970: for a spreadsheet's day numbers, pass --time COLUMN"
+        ),
+        Ok(_) => format!("{text} is neither a date nor seconds since 1970: write 2026-01-09 06:05:00"),
+        Err(_) if times::is_date(text) => {
+            format!("{text:?} is not a date in the order of the others: see --date-order")
+        }
+        Err(_) => format!("{text:?} is not a date and time: write 2026-01-09 06:05:00"),
+    }
+}

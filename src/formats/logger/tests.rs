@@ -1,0 +1,311 @@
+use std::fs;
+
+use jiff::{Timestamp, ToSpan};
+
+use super::rows::CHANNELS_MAX;
+use super::*;
+use sensorctl_values::rng::Rng;
+
+struct Parsed {
+    /// Channel, time, value and unit of each reading.
+    readings: Vec<(String, String, f64, Option<String>)>,
+    refused: Vec<String>,
+    left_out: Vec<String>,
+}
+
+fn berlin() -> Settings {
+    Settings { zone: Some(times::zone_named("Europe/Berlin").unwrap()), ..Settings::default() }
+}
+
+fn parse_table(table: &str, settings: Settings) -> Result<Parsed, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), table).unwrap();
+    let mut logger = Logger::open(file.path(), settings)?;
+    let (mut readings, mut refused) = (Vec::new(), Vec::new());
+    logger.read(|reading| {
+        match reading {
+            Ok(r) => {
+                let time = Timestamp::from_millisecond(r.time_ms).unwrap().strftime("%d %H:%M").to_string();
+                readings.push((r.channel.to_string(), time, r.value, r.unit));
+            }
+            Err(why) => refused.push(why),
+        }
+        true
+    })?;
+    let left_out = logger.left_out().into_iter().map(|left| left.name).collect();
+    Ok(Parsed { readings, refused, left_out })
+}
+
+fn render(parsed: &Parsed) -> Vec<String> {
+    let one = |(channel, time, value, unit): &(String, String, f64, Option<String>)| {
+        format!("{channel} {time} {value}{}", unit.as_deref().unwrap_or_default())
+    };
+    parsed.readings.iter().map(one).collect()
+}
+
+#[test]
+fn each_column_of_a_wide_table_is_a_channel() {
+    let table = "\u{FEFF}Lobby, exported\n\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
+        2024-03-04 12:00;21,5;--;40;ok\n2024-03-04 12:10;1.234;70;null;\n;;;;\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
+        04.03.2024 12:20;21,25;70,5;;\nsoon;1;2;3;\n";
+    let parsed = parse_table(table, Settings { prefix: "lobby/".into(), ..berlin() }).unwrap();
+    assert_eq!(
+        render(&parsed),
+        [
+            "lobby/Inside 04 11:00 21.5°C",
+            "lobby/RH 04 11:00 40%",
+            "lobby/Outside_temp 04 11:10 70°F",
+            "lobby/Inside 04 11:20 21.25°C",
+            "lobby/Outside_temp 04 11:20 70.5°F",
+        ]
+    );
+    assert_eq!(parsed.left_out, ["Remark"]);
+    assert!(parsed.refused[0].starts_with("line 5: Inside (°C): ") && parsed.refused[1].contains("line 9: \"soon\""));
+    assert_eq!(parsed.refused.len(), 2, "{:?}", parsed.refused);
+}
+
+#[test]
+fn a_long_table_names_the_sensor_of_each_row() {
+    let table = "datetime\tdevice\tmetric\treading\tunit\n1709550000\tlobby\ttemp\t21,5\tC\n\
+        1709550000\tlobby\tdoor\tajar\t\n1709550060000\tlobby\ttemp\t21,125\tC\n1709550060\t\t\t1\t\n";
+    let parsed = parse_table(table, Settings::default()).unwrap();
+    assert_eq!(render(&parsed), ["lobby/temp 04 11:00 21.5C", "lobby/temp 04 11:01 21.125C"]);
+    assert_eq!(
+        (parsed.left_out, parsed.refused),
+        (vec!["lobby door".to_owned()], vec!["line 5: it names no sensor".to_owned()])
+    );
+}
+
+#[test]
+fn names_and_units_are_found_in_many_layouts() {
+    let of = |table: &str| render(&parse_table(table, berlin()).unwrap());
+    let toa5 = "TIMESTAMP,RECORD,AirTC\nTS,RN,Deg C\n2024-03-04 12:00:00,1,21.5\n";
+    assert_eq!(of(toa5), ["AirTC 04 11:00 21.5°C"]);
+    assert_eq!(of("ts,device,temp\n2024-03-04,a,1.5\n2024-03-04,b,2\n"), ["a/temp 03 23:00 1.5", "b/temp 03 23:00 2"]);
+    assert_eq!(of("time,sensor,light\n2024-03-04,20.5,7\n"), ["light 03 23:00 7", "sensor 03 23:00 20.5"]);
+    assert_eq!(of("Datum;Uhrzeit;a;a\n4.3.2024;7:05;1;2\n"), ["a 04 06:05 1", "a.2 04 06:05 2"]);
+    assert_eq!(of("Time (UTC),a\n2024-03-04 12:00,21.5 °C\n"), ["a 04 11:00 21.5°C"], "what the user says counts");
+    let explicit = Settings { times: vec!["when".into()], ..Settings::default() };
+    assert_eq!(render(&parse_table("When,a\n2024-03-04T12:00Z,1\n", explicit).unwrap()), ["a 04 12:00 1"]);
+}
+
+#[test]
+fn an_ambiguous_table_is_refused_with_a_hint() {
+    let why = |table: &str| parse_table(table, berlin()).err().unwrap();
+    assert!(why("from,to,a\n2024-03-04,2024-03-05,1\n").contains("--time COLUMN"));
+    assert!(why("time,a\n03/04/2024,1\n04/04/2024,1\n").contains("--date-order"));
+    assert!(why("time,a\n2024-03-31 02:30,1\n").contains("line 2: 2024-03-31 02:30 was skipped"));
+    assert!(why("time,a\n").contains("no rows"));
+    let broken = parse_table("Date,Time,a\n2024-03-04,noon,1\n2024-03-04,12:00,2\n", berlin()).unwrap();
+    assert_eq!((render(&broken), broken.refused.len()), (vec!["a 04 11:00 2".to_owned()], 1));
+    let many: String = (0..=CHANNELS_MAX).map(|i| format!("2024-03-04,x{i},1\n")).collect();
+    assert!(why(&format!("time,name,value\n{many}")).contains("name would make more than"));
+    assert_eq!(parse_table("time,a\n03/04/2024,1\n13/04/2024,1\n", berlin()).unwrap().readings.len(), 2);
+}
+
+fn utc() -> Settings {
+    Settings { zone: Some(TimeZone::UTC), ..Settings::default() }
+}
+
+/// The readings of a table of which nothing is refused.
+fn all_of(table: &str) -> Vec<String> {
+    let parsed = parse_table(table, utc()).unwrap_or_else(|why| panic!("{why}: {table}"));
+    assert_eq!(parsed.refused, [""; 0], "{table}");
+    render(&parsed)
+}
+
+#[test]
+fn times_are_found_without_being_named() {
+    for table in [
+        "MESS_DATUM;a\n2024030110;4.5\n",
+        "UTCDateTime,a\n2024/03/01T10:00:00z,4.5\n",
+        "Valid\nData Starts:,10:00 01/Mar/2024\nNo. of Readings:,1\n\nTime, a,\n10:00:00 01/Mar/2024,4.5,\n",
+        "Datum;Uhrzeit (UTC);a\n01.03.2024;10:00;4,5\n",
+        "Date (MM/DD/YYYY),Time (HH:mm:ss),a\n03/01/2024,10:00:00,4.5\n",
+        "Station 7\nHour Start,a\n2024-03-01 10:00,4.5\n",
+        "Fecha;Hora;a\n01.03.2024;10:00;4,5\n",
+        "Date;Hour;a\n01.03.2024;10:00;4,5\n",
+        ",a\n2024-03-01 10:00,4.5\n",
+    ] {
+        assert_eq!(all_of(table), ["a 01 10:00 4.5"], "{table}");
+    }
+}
+
+#[test]
+fn a_header_may_take_several_rows() {
+    let davis = "\t\tTemp\tHi\t\tIn \nDate\tTime\tOut\tTemp\tBar\tTemp\n3/14/24\t1:30 p\t4.5\t5\t1000\t21\n";
+    assert_eq!(
+        all_of(davis),
+        ["Temp_Out 14 13:30 4.5", "Hi_Temp 14 13:30 5", "Bar 14 13:30 1000", "In_Temp 14 13:30 21"]
+    );
+    let sma = "sep=;\nVersion CSV1|Tool SE|Delimiter semicolon\n\n;SN: 2100000001;SN: 2100000001\n;SB 3000;SB 3000\n\
+        ;2100000001;2100000001\n;Total yield;Power\n;Counter;Analog\ndd/MM/yyyy HH:mm:ss;kWh;kW\n01/03/2024 10:00:00;812,125;1,250\n";
+    assert_eq!(all_of(sma), ["2100000001_Total_yield 01 10:00 812.125kWh", "2100000001_Power 01 10:00 1.25kW"]);
+    let settings = "Alarm = 1\t\t\t\n".repeat(20);
+    let rotronic = format!(
+        "[#1]\nHumidity = %rh\n{settings}[#2]\nTemperature = °C\n[#H]\nDate\tTime\tHumidity\tTemperature\n\t\t\t\n[#D]\n\
+        14/03/2024\t10:00:00\t40.5\t20\n"
+    );
+    assert_eq!(all_of(&rotronic), ["Humidity 14 10:00 40.5%", "Temperature 14 10:00 20°C"]);
+    let campbell = "TOA5,mast\nTIMESTAMP,RECORD,Ts,n\nTS,RN,C,\n,,Smp,Min\n2024-03-01 10:00:00,1,26.9,3\n";
+    assert_eq!(all_of(&campbell.repeat(2))[2..], ["Ts 01 10:00 26.9°C", "n 01 10:00 3"]);
+}
+
+#[test]
+fn columns_without_a_header_are_numbered() {
+    let tomst = "0;2024.03.01 10:00;4;21,5\n1;2024.03.01 10:15;4;21,625\n";
+    assert_eq!(
+        all_of(tomst)[2..],
+        ["column4 01 10:00 21.5", "column1 01 10:15 1", "column3 01 10:15 4", "column4 01 10:15 21.625"]
+    );
+    assert_eq!(all_of("1709287200,a,1\n1709287260,b,2\n"), ["a/column3 01 10:00 1", "b/column3 01 10:01 2"]);
+    let faulty = parse_table("1709287200,#DIV/0!,1\n1709287260,2,2\n", utc()).unwrap();
+    assert_eq!((faulty.readings.len(), faulty.refused.len()), (3, 1));
+    let torn = parse_table("3-01 09:45,1\n2024-03-01 10:00,2\n", utc()).unwrap();
+    assert!(torn.readings.len() == 1 && torn.refused[0].starts_with("line 1: "), "{:?}", torn.refused);
+}
+
+#[test]
+fn on_and_off_are_one_and_zero_in_a_column_without_other_values() {
+    let table = "entity_id,state,last_changed\ndoor,on,2024-03-01T10:00:00Z\ndoor,unavailable,2024-03-01T10:01:00Z\n\
+        door,off,2024-03-01T10:02:00Z\nmode,off,2024-03-01T10:00:00Z\nmode,heat,2024-03-01T10:01:00Z\n\
+        target,21,2024-03-01T10:00:00Z\ntarget,off,2024-03-01T10:01:00Z\n";
+    let parsed = parse_table(table, utc()).unwrap();
+    assert_eq!(render(&parsed), ["door 01 10:00 1", "door 01 10:02 0", "target 01 10:00 21"]);
+    assert_eq!((parsed.left_out, parsed.refused.len()), (vec!["mode".to_owned()], 1));
+}
+
+#[test]
+fn no_row_or_column_is_dropped_silently() {
+    let why = |table: &str| parse_table(table, utc()).err().unwrap();
+    assert!(
+        why("time,a,b\n2024-03-01,1,2\ntime,b,a\n2024-03-02,2,1\n").contains("line 3: a header with other columns")
+    );
+    assert!(why("2024-03-01,1\n2024-03-02,1\ntime,a\n2024-03-03,2\n").contains("line 3: a header"));
+    assert!(why("time,a,note\n2024-03-01,1,\"wet\n2024-03-02,2,dry\n").contains("a quote is not closed"));
+    let parsed = parse_table("time,a\n,1\n2024-03-01,2,2.5\n", utc()).unwrap();
+    assert_eq!((parsed.left_out, parsed.refused.len()), (vec!["column3".to_owned()], 1));
+    let names: Vec<String> = (0..2000).map(|i| format!("temperature_{i}")).collect();
+    assert_eq!(all_of(&format!("time,{}\n2024-03-01{}\n", names.join(","), ",1".repeat(2000))).len(), 2000);
+    assert_eq!(all_of("time,a (°C)\n2024-03-01,70 °F\n"), ["a 01 00:00 70°F"]);
+}
+
+/// Tables in any style round-trip across the end of daylight saving time.
+#[test]
+fn a_table_in_any_style_gives_the_readings_that_were_written() {
+    let zone = times::zone_named("Europe/Berlin").unwrap();
+    let begin: Timestamp = "2024-10-26T22:00:00Z".parse().unwrap();
+    for seed in 0..40 {
+        let mut rng = Rng::new(seed);
+        let mut draw = |of: &[&'static str]| of[rng.below(of.len())];
+        let format = draw(&["%Y-%m-%d %H:%M", "%d.%m.%Y %H:%M", "%m/%d/%Y %I:%M %p", "%d/%m/%y %H:%M", "%Y%m%d%H%M"]);
+        let (delimiter, mark, step) = (draw(&[";", "\t", "|"]), draw(&[",", "."]), draw(&["5", "10", "30", "60"]));
+        let (shape, order, end) = (draw(&["wide", "long"]), draw(&["oldest", "newest"]), draw(&["\n", "\r\n"]));
+        let step: i64 = step.parse().unwrap();
+        let mut rows: Vec<(Timestamp, f64)> =
+            (0..300 / step).map(|i| (begin + (i * step).minutes(), (i * 7 % 40) as f64 + 0.25)).collect();
+        if order == "newest" {
+            rows.reverse();
+        }
+        let mut table =
+            if shape == "wide" { vec!["time", "a", "b"] } else { vec!["time", "sensor", "value"] }.join(delimiter);
+        table += end;
+        let mut expected = Vec::new();
+        for sensor in if shape == "wide" { &["both"][..] } else { &["a", "b"] } {
+            for (time, value) in &rows {
+                let local = time.to_zoned(zone.clone()).strftime(format).to_string();
+                let text = value.to_string().replace('.', mark);
+                let cells = if shape == "wide" { [&*local, &text, &text] } else { [&*local, sensor, &text] };
+                table += &(cells.join(delimiter) + end);
+                let sensors = if shape == "wide" { &["a", "b"][..] } else { std::slice::from_ref(sensor) };
+                expected.extend(sensors.iter().map(|sensor| (sensor.to_string(), time.as_millisecond(), *value)));
+            }
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), &table).unwrap();
+        // `26/10/24` may also be a day in 2026.
+        let order = (format == "%d/%m/%y %H:%M").then_some(Order::Dmy);
+        let mut logger = Logger::open(file.path(), Settings { order, ..berlin() }).unwrap();
+        let mut read = Vec::new();
+        logger
+            .read(|reading| {
+                let reading = reading.unwrap();
+                read.push((reading.channel.to_string(), reading.time_ms, reading.value));
+                true
+            })
+            .unwrap();
+        assert_eq!(read, expected, "seed {seed}: {table}");
+    }
+}
+
+#[test]
+fn times_may_be_day_numbers_or_have_a_column_for_each_part() {
+    for table in [
+        "Date,a\n45352.41666667,4.5\n",
+        "Year,Month,Day,Hour,a\n2024,3,1,10,4.5\n",
+        "Day,Month,Year,Time,a\n1,Mar,2024,10:00,4.5\n",
+    ] {
+        assert_eq!(all_of(table), ["a 01 10:00 4.5"], "{table}");
+    }
+    assert_eq!(all_of("year,month,a\n,,°C\n2024.0,3.0,4.5\n"), ["a 01 00:00 4.5°C"]);
+    assert_eq!(all_of("year,month,a\n2024,3,4.5\n"), ["a 01 00:00 4.5"]);
+    assert!(parse_table("Time,a\n45352.5,1\n", utc()).unwrap().refused[0].contains("--time COLUMN"));
+}
+
+#[test]
+fn a_zone_in_the_header_counts_unless_it_is_unclear() {
+    let of =
+        |zone: &str| parse_table(&format!("#,Date-Time ({zone}),a\n1,07/14/2024 03:00:00,4.5\n"), Settings::default());
+    assert_eq!(render(&of("PDT").unwrap()), ["a 14 10:00 4.5"]);
+    assert!(["CST", "PST/PDT"].iter().all(|zone| of(zone).is_err_and(|why| why.contains("--timezone"))));
+}
+
+#[test]
+fn compass_points_further_flux_tables_and_fridge_tags_are_read() {
+    assert_eq!(all_of("time,Wind Dir,Hemisphere\n2024-03-01,NNE,N\n"), ["Wind_Dir 01 00:00 22.5°"]);
+    let flux = "#datatype,string,long,dateTime:RFC3339,double,string\n,result,table,_time,_value,_field\n\
+        ,,0,2024-03-01T10:00:00Z,4.5,temp\n\n#datatype,string,long,dateTime:RFC3339,string,long,string\n\
+        ,result,table,_time,probe,_value,_field\n,,1,2024-03-01T10:00:00Z,b,7,temp\n";
+    assert_eq!(all_of(flux), ["temp 01 10:00 4.5", "temp_b 01 10:00 7"]);
+    let report = "Device: Q-tag Fridge-tag 2\r\nConf:\r\n Temp unit: C\r\nHist:\r\n 1:\r\n  Date: 2024-03-01\r\n  \
+        Min T: -0.5, TS Min T: 05:10\r\n  Max T: +9.5, TS Max T: 16:20\r\n  Avrg T: +4.5\r\n";
+    assert_eq!(all_of(report), ["Min_T 01 05:10 -0.5°C", "Max_T 01 16:20 9.5°C", "Avrg_T 01 12:00 4.5°C"]);
+}
+
+#[test]
+fn a_serial_number_in_one_row_is_one_sensor_and_a_second_number_is_another() {
+    let table = "Time,T (°C),Serial Number\n2024-03-04 12:00,1,0100\n2024-03-04 12:05,2\n2024-03-04 12:10,3,";
+    let rows = render(&parse_table(table, berlin()).unwrap());
+    assert_eq!(rows, ["T 04 11:00 1°C", "T 04 11:05 2°C", "T 04 11:10 3°C"]);
+    assert!(parse_table(&format!("{table}0200"), berlin()).is_err_and(|why| why.contains("--sensor-column")));
+}
+
+#[test]
+fn control_bytes_are_ignored_around_a_cell_and_not_within_it() {
+    let table = "time,gas\n2024-03-04 12:00,1.5\x1a\x1a\n\x1a2024-03-04 12:05,2\n2024-03-04 12:10,3\x1a4\n\x1a";
+    let parsed = parse_table(table, berlin()).unwrap();
+    assert_eq!(render(&parsed), ["gas 04 11:00 1.5", "gas 04 11:05 2"]);
+    assert_eq!(parsed.refused.len(), 1);
+}
+
+#[test]
+fn a_unit_that_is_spelled_out_counts_and_a_single_letter_does_not() {
+    let parsed = parse_table("time,Temperature_Fahrenheit,Probe_F\n2024-03-04 12:00,40,1\n", berlin()).unwrap();
+    assert_eq!(render(&parsed), ["Temperature_Fahrenheit 04 11:00 40°F", "Probe_F 04 11:00 1"]);
+}
+
+#[test]
+fn an_offset_above_the_header_holds_all_year_unless_the_user_names_a_zone() {
+    let read = |locations: &str, settings| {
+        let table =
+            format!("latitude,longitude,utc_offset_seconds,timezone\n{locations}\n\ntime,t (°C)\n2024-01-04T12:00,1\n");
+        parse_table(&table, settings).map(|parsed| render(&parsed))
+    };
+    let summer = "52.5,13.4,7200,Europe/Berlin";
+    assert_eq!(read(summer, Settings::default()).unwrap(), ["t 04 10:00 1°C"]);
+    assert_eq!(read(summer, berlin()).unwrap(), ["t 04 11:00 1°C"]);
+    assert!(read(&format!("{summer}\n5.6,0.2,0,GMT"), Settings::default()).unwrap_err().contains("--timezone"));
+    let unreadable = "52.5,13.4,7.2E+03,Europe/Berlin";
+    assert!(read(unreadable, Settings::default()).unwrap_err().contains("--timezone"));
+    assert_eq!(read(unreadable, berlin()).unwrap(), ["t 04 11:00 1°C"]);
+}

@@ -1,0 +1,455 @@
+//! Tables in files, as spreadsheets and loggers write them: with commas, semicolons or tabs, title rows and further
+//! columns; in UTF-8, Latin-1 or UTF-16; plain, gzip or `.xlsx`.
+
+mod flux;
+mod fridge_tag;
+mod utf16;
+mod error;
+mod workbook;
+
+use std::borrow::Cow;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use csv::{ByteRecord, ReaderBuilder};
+
+use crate::gunzip::Gunzip;
+use crate::lines::{LINE_BYTES_MAX, LimitLines};
+use crate::names::composed;
+use error::SplitDecimals;
+pub use error::TableError;
+
+use utf16::Utf16;
+use workbook::Workbook;
+
+/// The header and the first row must lie within this many bytes.
+const HEAD_BYTES: usize = 4 * LINE_BYTES_MAX;
+/// Maximum bytes of a row whose cells have line breaks.
+const ROW_BYTES_MAX: u64 = 1 << 20;
+/// Maximum rows searched for the header, which may follow a title or a logger's settings.
+const HEAD_ROWS: usize = 100;
+/// Possible column delimiters.
+const DELIMITERS: [u8; 4] = *b",;\t|";
+/// Formats that are no text, by their first bytes.
+const FORMATS: [(&[u8], &str); 6] = [
+    (ZIP, "a zip file, as .xlsx files are: save the table as CSV"),
+    (b"\xD0\xCF\x11\xE0", "an .xls file, or a workbook with a password: save the table as CSV"),
+    (b"\xFD7zXZ", "an xz file: unpack it first"),
+    (b"\x28\xB5\x2F\xFD", "a zstd file: unpack it first"),
+    (b"BZh", "a bzip2 file: unpack it first"),
+    (b"PAR1", "a Parquet file: save the table as CSV"),
+];
+
+const ZIP: &[u8] = b"PK\x03\x04";
+
+/// The raw cells of a row.
+pub struct Cells<'a> {
+    record: &'a ByteRecord,
+    layout: &'a Layout,
+    /// Whether a cell has several lines.
+    has_line_breaks: bool,
+}
+
+impl Cells<'_> {
+    /// The text of a cell, empty if the row is shorter.
+    pub fn text(&self, column: usize) -> Cow<'_, str> {
+        text(self.record.get(column).unwrap_or_default())
+    }
+
+    /// A cell as the file has it.
+    #[inline]
+    pub fn bytes(&self, column: usize) -> &[u8] {
+        self.record.get(column).unwrap_or_default()
+    }
+
+    /// The text of a cell with the blanks around it.
+    pub(crate) fn verbatim(&self, column: usize) -> Cow<'_, str> {
+        decoded(self.record.get(column).unwrap_or_default())
+    }
+
+    /// The texts of all cells.
+    pub fn texts(&self) -> impl Iterator<Item = Cow<'_, str>> {
+        self.record.iter().map(text)
+    }
+
+    /// The number of cells, also of empty ones.
+    pub fn width(&self) -> usize {
+        self.record.len()
+    }
+
+    /// Whether a quote that is never closed has made one cell of the rows below it.
+    pub(crate) fn has_open_quote(&self) -> bool {
+        let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+        let is_row = |line: &[u8]| {
+            line.split(|byte| *byte == self.layout.delimiter).count() >= self.layout.width
+                && line.iter().any(u8::is_ascii_digit)
+        };
+        self.has_line_breaks && self.record.iter().any(|cell| cell.split(is_end).skip(1).any(is_row))
+    }
+
+    /// Whether no cell has a text.
+    pub fn is_empty(&self) -> bool {
+        self.record.iter().all(|cell| text(cell).is_empty())
+    }
+
+    /// A cell that holds a number, with a point before the decimals.
+    ///
+    /// # Errors
+    /// If the decimals may have been split into the next cell.
+    pub fn number(&self, column: usize) -> Result<String, String> {
+        self.check_decimals(column).map_err(|error| error.to_string())?;
+        let content = self.text(column);
+        // Semicolon delimiters imply decimal commas.
+        Ok(if self.layout.delimiter == b';' && !content.contains('.') {
+            content.replacen(',', ".", 1)
+        } else {
+            content.into_owned()
+        })
+    }
+
+    /// Fails if the row has an extra field and the cell after `column` is all digits. The extra field could then be
+    /// either a remark or this cell's decimals, split off at a decimal comma.
+    pub(crate) fn check_decimals(&self, column: usize) -> Result<(), SplitDecimals> {
+        if self.record.len() <= self.layout.width {
+            return Ok(());
+        }
+        let next = self.record.get(column + 1).unwrap_or_default().trim_ascii();
+        if !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
+            return Err(SplitDecimals { whole: self.text(column).into_owned(), decimals: text(next).into_owned() });
+        }
+        Ok(())
+    }
+}
+
+/// A row, reduced to `N` requested columns.
+pub struct Row<'a, const N: usize> {
+    cells: Cells<'a>,
+    /// The indices of the wanted columns.
+    columns: &'a [usize; N],
+}
+
+impl<const N: usize> Row<'_, N> {
+    /// The requested cells, in the requested order.
+    pub fn cells(&self) -> [Cow<'_, str>; N] {
+        self.columns.map(|column| self.cells.text(column))
+    }
+
+    /// Whether no cell has a text.
+    pub fn is_empty(&self) -> bool {
+        self.cells.is_empty()
+    }
+
+    /// See [`Cells::number`].
+    ///
+    /// # Errors
+    /// If the cell holds no number.
+    pub fn number(&self, column: usize) -> Result<String, String> {
+        self.cells.number(self.columns[column])
+    }
+}
+
+/// Where the table begins, and how it is written.
+#[derive(Clone, Copy)]
+struct Layout {
+    delimiter: u8,
+    /// Rows up to the header.
+    rows: usize,
+    /// Fields of the header.
+    width: usize,
+    /// How lines end.
+    end: LineEnd,
+}
+
+/// A table's line ending, needed to compute a row's line number.
+#[derive(Clone, Copy, PartialEq)]
+enum LineEnd {
+    Lf,
+    CrLf,
+    Cr,
+}
+
+impl LineEnd {
+    fn of(head: &[u8]) -> Self {
+        match head.iter().position(|byte| *byte == b'\n') {
+            None => Self::Cr,
+            Some(i) if i > 0 && head[i - 1] == b'\r' => Self::CrLf,
+            Some(_) => Self::Lf,
+        }
+    }
+
+    /// The line on which the last record began. The reader reports only where it stopped: after a `\n` or a `\r`.
+    /// `inside` counts the line feeds in its cells.
+    fn line<R: Read>(self, csv: &csv::Reader<R>, inside: u64, rows: usize) -> u64 {
+        match self {
+            Self::Lf => csv.position().line() - inside - 1,
+            Self::CrLf => csv.position().line() - inside,
+            Self::Cr => rows as u64,
+        }
+    }
+}
+
+/// Reads rows with their line numbers, until `take` returns false.
+///
+/// # Errors
+/// If the file cannot be read or has no header with these columns.
+pub fn read<const N: usize>(
+    path: &Path,
+    columns: [&str; N],
+    mut take: impl FnMut(u64, Row<'_, N>) -> bool,
+) -> Result<(), String> {
+    let find = |header: &[Cow<'_, str>]| {
+        let column = |name: &str| header.iter().position(|field| field.eq_ignore_ascii_case(name));
+        let found = columns.map(column);
+        if found.contains(&None) { None } else { Some(found.map(Option::unwrap_or_default)) }
+    };
+    let missing = format!("no row names the columns {}", columns.join(","));
+    read_known(path, find, &missing, |columns, line, cells| take(line, Row { cells, columns }))
+}
+
+/// Reads the rows below a header that `find` recognizes, along with its result. `missing` is the error if there is
+/// none.
+///
+/// # Errors
+/// If the file cannot be read or has no such header.
+pub fn read_known<T>(
+    path: &Path,
+    find: impl Fn(&[Cow<'_, str>]) -> Option<T>,
+    missing: &str,
+    mut take: impl FnMut(&T, u64, Cells<'_>) -> bool,
+) -> Result<(), String> {
+    let locate = |rows: &[Vec<String>]| {
+        rows.iter().enumerate().find_map(|(i, row)| {
+            let fields: Vec<Cow<'_, str>> = row.iter().map(|field| field.as_str().into()).collect();
+            Some(Located { rows: i + 1, width: row.len(), is_named: true, header: find(&fields)? })
+        })
+    };
+    let (table, found) = Table::of_text(path, locate, missing).map_err(|error| error.to_string())?;
+    table.rows(|line, cells| take(&found, line, cells)).map_err(|error| error.to_string())
+}
+
+/// Where in its first rows a table begins.
+pub struct Located<T> {
+    /// Rows above the first one with readings.
+    pub rows: usize,
+    /// Fields of a row.
+    pub width: usize,
+    /// Whether the header was recognized by its names, which is more reliable than by the rows below it.
+    pub is_named: bool,
+    pub header: T,
+}
+
+/// A table whose beginning is known, and which can be read any number of times.
+#[derive(Clone)]
+pub struct Table {
+    path: PathBuf,
+    /// Its sheet, if the file is a workbook.
+    sheet: Option<String>,
+    layout: Layout,
+}
+
+impl Table {
+    /// Finds the table in a text file or a workbook. `locate` gets the first rows; `missing` is the error if it finds
+    /// nothing.
+    pub fn open<T>(
+        path: &Path,
+        sheet: Option<&str>,
+        locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
+        missing: &str,
+    ) -> Result<(Self, T), TableError> {
+        if !path.metadata()?.is_file() {
+            return Err(TableError::NotRegularFile);
+        }
+        let mut magic = Vec::new();
+        File::open(path).and_then(|file| file.take(4).read_to_end(&mut magic))?;
+        match sheet {
+            _ if magic == ZIP => Self::of_workbook(path, sheet, locate, missing),
+            Some(_) => Err(TableError::NotWorkbook),
+            None => Self::of_text(path, locate, missing),
+        }
+    }
+
+    /// Whether the delimiter is a semicolon.
+    pub(crate) fn has_semicolons(&self) -> bool {
+        self.layout.delimiter == b';'
+    }
+
+    /// Reads the rows below the header with their line numbers, until `take` returns false.
+    pub fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), TableError> {
+        let layout = &self.layout;
+        let mut rows = 0;
+        if let Some(sheet) = &self.sheet {
+            return Workbook::open(&self.path)?.rows(sheet, |line, record| {
+                rows += 1;
+                rows <= layout.rows || take(line, Cells { record, layout, has_line_breaks: has_line_breaks(record) })
+            });
+        }
+        let input = open(&self.path)?;
+        // The last line may be unterminated.
+        let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
+        let mut csv = reader(layout.delimiter, QuoteWatch::new(input.chain(end)).take(ROW_BYTES_MAX));
+        let mut record = ByteRecord::new();
+        let mut flux = None;
+        loop {
+            csv.get_mut().set_limit(ROW_BYTES_MAX);
+            match csv.read_byte_record(&mut record) {
+                Ok(_) if csv.get_ref().limit() == 0 => {
+                    let inside = line_feeds(&record);
+                    let line = if layout.end == LineEnd::Cr { rows as u64 + 1 } else { csv.position().line() - inside };
+                    return Err(TableError::EndlessRow { line });
+                }
+                Ok(true) => rows += 1,
+                Ok(false) => return Ok(()),
+                Err(error) => return Err(TableError::Csv { line: csv.position().line(), error }),
+            }
+            if rows <= layout.rows {
+                flux = flux::Tables::of(&record);
+                continue;
+            }
+            let has_line_breaks = csv.get_ref().get_ref().has_quotes && has_line_breaks(&record);
+            let line = layout.end.line(&csv, if has_line_breaks { line_feeds(&record) } else { 0 }, rows);
+            if flux.as_mut().is_none_or(|flux| flux.align(&mut record))
+                && !take(line, Cells { record: &record, layout, has_line_breaks })
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    /// If several delimiters yield a header, picks the one that gives the next row the same number of fields.
+    fn of_text<T>(
+        path: &Path,
+        locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
+        missing: &str,
+    ) -> Result<(Self, T), TableError> {
+        let mut head = Vec::new();
+        // An error below the header is reported with its line, when the rows are read.
+        let read = open(path)?.take(HEAD_BYTES as u64).read_to_end(&mut head);
+        if let Some((_, what)) = FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
+            return Err(TableError::UnsupportedFormat { what });
+        }
+        let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
+        if read.is_err() || head.len() == HEAD_BYTES {
+            head.truncate(head.iter().rposition(is_end).map_or(0, |last| last + 1));
+        }
+        let end = LineEnd::of(&head);
+        let candidates = DELIMITERS.iter().rev().filter_map(|delimiter| {
+            let rows = reader(*delimiter, &*head).into_byte_records().take(HEAD_ROWS).map_while(Result::ok);
+            let rows: Vec<Vec<String>> = rows.map(|row| texts(&row)).collect();
+            let located = locate(&rows)?;
+            let fits = rows.get(located.rows).is_some_and(|next| next.len() == located.width);
+            Some((*delimiter, fits, located))
+        });
+        let best = candidates.max_by_key(|(_, fits, located)| (located.is_named, *fits, located.width));
+        let Some((delimiter, _, Located { rows, width, header, .. })) = best else {
+            read?;
+            let first = head.split(is_end).find(|line| !line.trim_ascii().is_empty());
+            let first: String = text(first.unwrap_or_default()).chars().take(80).collect();
+            return Err(TableError::NoHeader { missing: missing.to_owned(), first });
+        };
+        Ok((Self { path: path.to_owned(), sheet: None, layout: Layout { delimiter, rows, width, end } }, header))
+    }
+
+    fn of_workbook<T>(
+        path: &Path,
+        sheet: Option<&str>,
+        locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
+        missing: &str,
+    ) -> Result<(Self, T), TableError> {
+        workbook::check_size(path)?;
+        let mut workbook = Workbook::open(path)?;
+        let sheets = workbook.sheets();
+        if let Some(sheet) = sheet.filter(|sheet| !sheets.iter().any(|name| name == sheet)) {
+            return Err(TableError::UnknownSheet { sheet: sheet.to_owned(), sheets });
+        }
+        let mut tables = Vec::new();
+        for name in sheets.into_iter().filter(|name| sheet.is_none_or(|sheet| sheet == name)) {
+            let mut rows = Vec::new();
+            workbook.rows(&name, |_, record| {
+                rows.push(texts(record));
+                rows.len() < HEAD_ROWS
+            })?;
+            tables.extend(locate(&rows).map(|located| (name, located)));
+        }
+        if tables.len() > 1 {
+            let names = tables.into_iter().map(|(name, _)| name).collect();
+            return Err(TableError::SeveralSheets { names });
+        }
+        let (name, Located { rows, header, .. }) =
+            tables.pop().ok_or_else(|| TableError::NoSheetWithHeader { missing: missing.to_owned() })?;
+        // No delimiter can cut a cell of a workbook in two, so no row is too wide.
+        let layout = Layout { delimiter: b',', rows, width: usize::MAX, end: LineEnd::Lf };
+        Ok((Self { path: path.to_owned(), sheet: Some(name), layout }, header))
+    }
+}
+
+/// Notes whether a quote has been read. Until then no cell has a line break, which saves a search in each row.
+struct QuoteWatch<R> {
+    input: R,
+    has_quotes: bool,
+}
+
+impl<R> QuoteWatch<R> {
+    fn new(input: R) -> Self {
+        Self { input, has_quotes: false }
+    }
+}
+
+impl<R: Read> Read for QuoteWatch<R> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let count = self.input.read(bytes)?;
+        self.has_quotes = self.has_quotes || memchr::memchr(b'"', &bytes[..count]).is_some();
+        Ok(count)
+    }
+}
+
+/// Opens a file as text, decompressing it and transcoding UTF-16.
+fn open(path: &Path) -> io::Result<impl Read> {
+    let mut file = BufReader::with_capacity(64 * 1024, File::open(path)?);
+    let mut bytes: Box<dyn BufRead> = if file.fill_buf()?.starts_with(&[0x1F, 0x8B]) {
+        Box::new(BufReader::new(Gunzip::new(file)))
+    } else {
+        Box::new(file)
+    };
+    let text: Box<dyn Read> = match utf16::byte_order(bytes.fill_buf()?) {
+        Some(order) => Box::new(Utf16::new(bytes, order)),
+        None if fridge_tag::is_report(bytes.fill_buf()?) => Box::new(io::Cursor::new(fridge_tag::to_csv(bytes)?)),
+        None => Box::new(bytes),
+    };
+    Ok(LimitLines::new(text))
+}
+
+fn reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
+    ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(input)
+}
+
+fn has_line_breaks(record: &ByteRecord) -> bool {
+    memchr::memchr2(b'\r', b'\n', record.as_slice()).is_some()
+}
+
+fn line_feeds(record: &ByteRecord) -> u64 {
+    memchr::memchr_iter(b'\n', record.as_slice()).count() as u64
+}
+
+fn texts(record: &ByteRecord) -> Vec<String> {
+    record.iter().map(|field| text(field).into_owned()).collect()
+}
+
+/// A field's text without the blanks and control bytes around it: loggers pad with zero bytes, or with Ctrl-Z.
+fn text(field: &[u8]) -> Cow<'_, str> {
+    let is_text = |byte: &u8| *byte != b' ' && !byte.is_ascii_control();
+    let start = field.iter().position(is_text).unwrap_or(0);
+    let end = field.iter().rposition(is_text).map_or(0, |last| last + 1);
+    match decoded(&field[start..end]) {
+        Cow::Borrowed(text) => composed(text.trim()),
+        Cow::Owned(text) => text.trim().to_owned().into(),
+    }
+}
+
+/// Invalid UTF-8 is decoded as Latin-1, which many loggers write.
+fn decoded(field: &[u8]) -> Cow<'_, str> {
+    match std::str::from_utf8(field) {
+        Ok(text) => text.into(),
+        Err(_) => field.iter().map(|byte| char::from(*byte)).collect::<String>().into(),
+    }
+}

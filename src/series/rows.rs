@@ -1,0 +1,264 @@
+//! Rows: rollups of a minute or an hour of samples.
+//!
+//! Hours are always made from minutes, so that they are the same whether the samples are still there or not.
+
+use smol_str::SmolStr;
+
+use super::bits::{Reader, Writer};
+use sensorctl_fusion::kind::Kind;
+
+use super::detail::Detail;
+use super::directory::Label;
+use super::payload::Record;
+use super::summarizer::Summarizer;
+use super::{Dated, Profile, Sample, SeriesError, Table, arrange, column, numbers};
+use sensorctl_values::reading::Quality;
+use sensorctl_values::time::Wall;
+
+/// Length of a row, which begins at a full minute or hour in UTC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Span {
+    Minute,
+    Hour,
+}
+
+impl Span {
+    /// When the minute or hour begins that holds this time.
+    pub fn start(self, time: Wall) -> Wall {
+        let length = match self {
+            Self::Minute => 60_000,
+            Self::Hour => 3_600_000,
+        };
+        Wall::from_millis(time.as_millis() / length * length)
+    }
+}
+
+/// A channel's rollup for a minute or an hour.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Row {
+    /// Its beginning.
+    pub from: Wall,
+    /// Number of excluded samples: not good, or in a unit that does not convert to the last one.
+    pub missing: u64,
+    /// The summary of the other samples; `None` if there are none.
+    pub values: Option<Summary>,
+    /// `None` in rows of released versions.
+    #[doc(hidden)]
+    pub detail: Option<Detail>,
+}
+
+/// The aggregate of the good values, in the unit of the last one.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Summary {
+    /// How many there are; never 0 in a stored row.
+    pub count: u64,
+    pub min: f64,
+    pub max: f64,
+    /// The time-weighted mean. Stored rows round it to more decimals than `min`, `max` and `last` have: three more if
+    /// those are integers, as for switches, otherwise one for minutes and two for hours. Further digits are noise, and
+    /// would dominate a row's size.
+    pub mean: f64,
+    /// The latest one.
+    pub last: f64,
+    /// The largest uncertainty that was stated for any. That of the mean is never larger, however the errors depend on
+    /// each other.
+    pub sigma: Option<f64>,
+    /// The unit of all values.
+    pub unit: Option<SmolStr>,
+}
+
+/// Rolls up sorted samples. Values hold for the default `ttl`.
+pub fn rows(samples: &[Sample], span: Span) -> Vec<Row> {
+    rows_by(samples, span, Profile::default())
+}
+
+/// Rolls up sorted rows: hours from minutes. Rows of the same minute are merged, so late readings can be added to a row
+/// whose samples are gone.
+pub fn coarser(rows: &[Row], span: Span) -> Vec<Row> {
+    coarser_by(rows, span, Profile::default())
+}
+
+/// [`rows`] for a channel with this profile.
+#[doc(hidden)]
+pub fn rows_by(samples: &[Sample], span: Span, profile: Profile) -> Vec<Row> {
+    let minute = |sample: &Sample| Span::Minute.start(sample.time);
+    let chunks = || samples.chunk_by(|a, b| minute(a) == minute(b));
+    let mut minutes: Vec<Row> = Vec::with_capacity(chunks().count());
+    // The sample of the last row, if the next row may be a copy with another time and value.
+    let mut model: Option<&Sample> = None;
+    for samples in chunks() {
+        let first = &samples[0];
+        let is_plain = samples.len() == 1 && first.value.is_some() && first.quality.is_good() && first.note.is_none();
+        if is_plain && model.is_some_and(|model| model.unit == first.unit && model.declared == first.declared) {
+            repeat_last(&mut minutes, first);
+            continue;
+        }
+        let mut summarizer = Summarizer::new(profile, minute(first));
+        samples.iter().for_each(|sample| summarizer.add(&Row::from(sample)));
+        let profile = summarizer.profile();
+        minutes.push(rounded(summarizer.row(None), Span::Minute, profile));
+        let is_model = is_plain && profile.kind != Kind::Counter && profile.turn(first.unit.as_deref()).is_none();
+        model = is_model.then_some(first);
+    }
+    match span {
+        Span::Minute => minutes,
+        Span::Hour => coarser_by(&minutes, Span::Hour, profile),
+    }
+}
+
+/// Appends the row of a minute with a single sample, by copying the previous row of that kind. Most rows of data
+/// loggers are like this.
+fn repeat_last(minutes: &mut Vec<Row>, sample: &Sample) {
+    minutes.extend_from_within(minutes.len() - 1..);
+    if let Some(Row { from, values: Some(values), detail: Some(detail), .. }) = minutes.last_mut()
+        && let Some(value) = sample.value
+    {
+        *from = Span::Minute.start(sample.time);
+        detail.first_ms = sample.time.as_millis() - from.as_millis();
+        detail.last_ms = detail.first_ms;
+        values.min = value;
+        values.max = value;
+        values.mean = value;
+        values.last = value;
+        values.sigma = sample.sigma;
+    }
+}
+
+/// [`coarser`] for a channel with this profile.
+#[doc(hidden)]
+pub fn coarser_by(rows: &[Row], span: Span, profile: Profile) -> Vec<Row> {
+    let joined = |rows: &[Row]| {
+        let mut summarizer = Summarizer::new(profile, span.start(rows[0].from));
+        rows.iter().for_each(|row| summarizer.add(row));
+        rounded(summarizer.row(None), span, summarizer.profile())
+    };
+    rows.chunk_by(|a, b| span.start(a.from) == span.start(b.from)).map(joined).collect()
+}
+
+/// Adds the rows of another chain. Of two rows for the same time, the one with more samples wins: the chains have the
+/// same data, but one may have gaps.
+pub fn fuller(into: &mut Table, other: Table) {
+    for (source, rows) in other {
+        let all = into.entry(source).or_default();
+        all.extend(rows);
+        all.sort_by_key(|row| (row.from, row.samples()));
+        arrange(all);
+    }
+}
+
+impl Row {
+    /// The increase of a counter since the last value before this row, or else since the row's first value.
+    #[doc(hidden)]
+    pub fn increase(&self) -> Option<f64> {
+        let (values, detail) = self.values.as_ref().zip(self.detail)?;
+        let (first, resets) = detail.counter_state(values);
+        Some(values.last - first + resets)
+    }
+
+    /// The number of samples that it sums up or leaves out.
+    #[doc(hidden)]
+    pub fn samples(&self) -> u64 {
+        self.missing.saturating_add(self.values.as_ref().map_or(0, |values| values.count))
+    }
+}
+
+/// A row as it is stored: with its mean rounded as [`Summary::mean`] says, and without what only counters need.
+fn rounded(mut row: Row, span: Span, profile: Profile) -> Row {
+    if span == Span::Minute
+        && let Some(detail) = &mut row.detail
+    {
+        // Nothing finer is there to compute a minute again, so these would only take room.
+        detail.ttl_ms = 0;
+        detail.gap_minutes = 0;
+    }
+    let (Some(values), Some(detail)) = (&mut row.values, &mut row.detail) else { return row };
+    let places = numbers::places([values.min, values.max, values.last].iter());
+    let more = if places == Some(0) {
+        3
+    } else if span == Span::Minute {
+        1
+    } else {
+        2
+    };
+    let mean = places.and_then(|places| numbers::rounded(values.mean, places + more)).unwrap_or(values.mean);
+    values.mean = if detail.resultant == 1.0 && (values.min..=values.max).contains(&values.mean) {
+        mean.clamp(values.min, values.max)
+    } else {
+        profile.turn(values.unit.as_deref()).map_or(mean, |turn| mean % turn)
+    };
+    if profile.kind != Kind::Counter {
+        detail.counts = false;
+        detail.first = 0.0;
+        detail.resets = 0.0;
+    }
+    if let Some(tally) = &mut detail.tally {
+        // Sums and differences of decimals have floating-point error.
+        let clean =
+            |number: f64| if number.abs() < 1e-3 { number } else { numbers::rounded(number, 8).unwrap_or(number) };
+        let needs_sum = matches!(profile.kind, Kind::Counter | Kind::Sum) && values.min != values.max;
+        tally.sum = if needs_sum { tally.sum.map(clean) } else { None };
+    }
+    detail.resultant = numbers::rounded(detail.resultant, 4).unwrap_or(detail.resultant);
+    row
+}
+
+impl Dated for Row {
+    #[inline]
+    fn time(&self) -> Wall {
+        self.from
+    }
+}
+
+impl Record for Row {
+    const KIND: u8 = 1;
+
+    #[inline]
+    fn label(&self) -> Label<&str> {
+        let values = self.values.as_ref();
+        Label {
+            unit: values.and_then(|values| values.unit.as_deref()),
+            has_value: values.is_some(),
+            has_sigma: values.is_some_and(|values| values.sigma.is_some()),
+            note: None,
+            quality: Quality::Good,
+        }
+    }
+
+    #[inline]
+    fn blank(from: Wall, label: &Label<SmolStr>) -> Self {
+        let sigma = label.has_sigma.then_some(0.0);
+        let unit = label.unit.clone();
+        let values = Summary { count: 0, min: 0.0, max: 0.0, mean: 0.0, last: 0.0, sigma, unit };
+        Self { from, missing: 0, values: label.has_value.then_some(values), detail: None }
+    }
+
+    fn put_numbers(rows: &[Self], bits: &mut Writer) {
+        let all: Vec<&Summary> = rows.iter().filter_map(|row| row.values.as_ref()).collect();
+        column::put(&rows.iter().map(|row| row.missing as i64).collect::<Vec<_>>(), bits);
+        column::put(&all.iter().map(|values| values.count as i64).collect::<Vec<_>>(), bits);
+        let numbers = |number: fn(&Summary) -> f64| all.iter().map(|values| number(values)).collect();
+        // With few samples per minute the four are often equal, so their deltas from the minimum are zero.
+        let columns = [numbers(|v| v.min), numbers(|v| v.max), numbers(|v| v.mean), numbers(|v| v.last)];
+        numbers::put(&columns, bits);
+        numbers::put(&[all.iter().filter_map(|values| values.sigma).collect()], bits);
+    }
+
+    fn take_numbers(rows: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
+        let missing = column::take(bits, rows.len())?;
+        rows.iter_mut().zip(missing).for_each(|(row, missing)| row.missing = missing as u64);
+        let mut all: Vec<&mut Summary> = rows.iter_mut().filter_map(|row| row.values.as_mut()).collect();
+        let counts = column::take(bits, all.len())?;
+        let [min, max, mean, last] = numbers::take(bits, all.len())?;
+        for (i, values) in all.iter_mut().enumerate() {
+            values.count = counts[i] as u64;
+            values.min = min[i];
+            values.max = max[i];
+            values.mean = mean[i];
+            values.last = last[i];
+        }
+        let places: Vec<&mut f64> = all.into_iter().filter_map(|values| values.sigma.as_mut()).collect();
+        let [sigmas] = numbers::take(bits, places.len())?;
+        places.into_iter().zip(sigmas).for_each(|(slot, sigma)| *slot = sigma);
+        Ok(())
+    }
+}

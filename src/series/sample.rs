@@ -1,0 +1,138 @@
+//! A reading in a history.
+
+use smol_str::SmolStr;
+
+use super::bits::{Reader, Writer};
+use super::directory::Label;
+use super::payload::Record;
+use super::{Dated, Declared, SeriesError, numbers};
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::time::Wall;
+
+/// A sensor's reading at one time. The fields are those of [`Reading`], without the ones that only fusion needs.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Sample {
+    /// When the sensor was read.
+    pub time: Wall,
+    /// What it measured, in `unit`.
+    pub value: Option<f64>,
+    /// Standard uncertainty of the value, in `unit`.
+    pub sigma: Option<f64>,
+    /// Unit as people write it.
+    pub unit: Option<SmolStr>,
+    /// Whether the source considered the value valid.
+    pub quality: Quality,
+    /// Why the quality is not good.
+    pub note: Option<SmolStr>,
+    /// The interval and the kind of its sensor at that time.
+    pub declared: Declared,
+}
+
+impl Sample {
+    /// The note of a tombstone, which replaces a sample that a correction has struck out.
+    #[doc(hidden)]
+    pub const STRUCK_NOTE: &str = "struck out by a correction";
+
+    /// The tombstone for the sample at this time. The block with the original is unchanged.
+    #[doc(hidden)]
+    pub fn struck(time: Wall) -> Self {
+        let note = Some(Self::STRUCK_NOTE.into());
+        Self { time, value: None, sigma: None, unit: None, quality: Quality::Bad, note, declared: Declared::default() }
+    }
+
+    /// A tombstone for the history of a gateway that is gone. It is stored in a different chain than the reading, so it
+    /// overrides the reading regardless of merge order.
+    #[doc(hidden)]
+    pub fn struck_for_good(time: Wall) -> Self {
+        Self { sigma: Some(0.0), ..Self::struck(time) }
+    }
+
+    pub(super) fn is_permanent_tombstone(&self) -> bool {
+        self.sigma.is_some() && self.is_struck()
+    }
+
+    /// True if this sample is a tombstone. After [`resolve`](super::resolve), it has the value that it strikes out.
+    #[doc(hidden)]
+    pub fn is_struck(&self) -> bool {
+        self.quality == Quality::Bad && self.note.as_deref() == Some(Self::STRUCK_NOTE)
+    }
+}
+
+impl From<&Reading> for Sample {
+    #[inline]
+    fn from(reading: &Reading) -> Self {
+        let text = |text: &Option<String>| text.as_deref().map(SmolStr::new);
+        Self {
+            time: reading.time,
+            value: reading.value,
+            sigma: reading.sigma,
+            unit: text(&reading.unit),
+            quality: reading.quality,
+            note: text(&reading.note),
+            declared: Declared::of(reading),
+        }
+    }
+}
+
+impl Dated for Sample {
+    #[inline]
+    fn time(&self) -> Wall {
+        self.time
+    }
+}
+
+impl Record for Sample {
+    const KIND: u8 = 0;
+
+    #[inline]
+    fn label(&self) -> Label<&str> {
+        Label {
+            unit: self.unit.as_deref(),
+            note: self.note.as_deref(),
+            has_value: self.value.is_some(),
+            has_sigma: self.sigma.is_some(),
+            quality: self.quality,
+        }
+    }
+
+    #[inline]
+    fn blank(time: Wall, label: &Label<SmolStr>) -> Self {
+        Self {
+            time,
+            value: label.has_value.then_some(0.0),
+            sigma: label.has_sigma.then_some(0.0),
+            unit: label.unit.clone(),
+            quality: label.quality,
+            note: label.note.clone(),
+            declared: Declared::default(),
+        }
+    }
+
+    #[inline]
+    fn declared(&self) -> Declared {
+        self.declared
+    }
+
+    #[inline]
+    fn declare(&mut self, declared: Declared) {
+        self.declared = declared;
+    }
+
+    fn put_numbers(samples: &[Self], bits: &mut Writer) {
+        numbers::put(&[samples.iter().filter_map(|sample| sample.value).collect()], bits);
+        numbers::put(&[samples.iter().filter_map(|sample| sample.sigma).collect()], bits);
+    }
+
+    fn take_numbers(samples: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
+        let count = |has: fn(&Self) -> bool| samples.iter().filter(|sample| has(sample)).count();
+        let with_value = count(|sample| sample.value.is_some());
+        let with_sigma = count(|sample| sample.sigma.is_some());
+        let [values] = numbers::take(bits, with_value)?;
+        let [sigmas] = numbers::take(bits, with_sigma)?;
+        let slots = samples.iter_mut().filter_map(|sample| sample.value.as_mut());
+        slots.zip(values).for_each(|(slot, value)| *slot = value);
+        let slots = samples.iter_mut().filter_map(|sample| sample.sigma.as_mut());
+        slots.zip(sigmas).for_each(|(slot, sigma)| *slot = sigma);
+        Ok(())
+    }
+}
