@@ -19,7 +19,8 @@ mod services;
 pub mod released;
 
 pub use sensorctl_series as series;
-use sensorctl_values::vec_map;
+#[doc(hidden)]
+pub use sensorctl_values::vec_map;
 pub use sensorctl_values::{id, lookup, pattern, reading, rng, spelling, time};
 
 pub(crate) use data::shared;

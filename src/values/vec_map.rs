@@ -1,11 +1,19 @@
-//! An ordered map in a sorted vector, for maps that stay small.
+//! An ordered map and an ordered set in a sorted vector, for those that stay small or are collected once.
 //!
-//! Each `BTreeMap` of another key or value type compiles to about 40 kB; this one takes a tenth. It iterates in the same order.
-//! Inserting and removing move the entries behind, so it is for maps that are bounded by the number of links, regions, voters
-//! or open requests. Maps of readings, sensors or all gateways are `BTreeMap`s.
+//! Each `BTreeMap` or `BTreeSet` of another type compiles to about 40 kB, and each `collect()` into one adds up to 15 kB. These
+//! take a tenth, and iterate in the same order. Collecting takes O(n log n) at any size. Inserting and removing move the entries
+//! behind, so that is for maps that are bounded by the number of links, regions, voters or open requests. Maps of readings,
+//! sensors or all gateways that change are `BTreeMap`s.
+
+mod set;
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
+
+use serde::{Serialize, Serializer};
+
+pub use set::VecSet;
 
 /// Entries in the order of their keys. The methods behave like those of `BTreeMap`.
 #[derive(Clone, PartialEq, Eq)]
@@ -57,6 +65,14 @@ impl<K, V> VecMap<K, V> {
 
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.0.iter_mut().map(|(_, value)| value)
+    }
+
+    pub fn into_keys(self) -> impl DoubleEndedIterator<Item = K> {
+        self.0.into_iter().map(|(key, _)| key)
+    }
+
+    pub fn into_values(self) -> impl DoubleEndedIterator<Item = V> {
+        self.0.into_iter().map(|(_, value)| value)
     }
 
     pub fn retain(&mut self, mut keeps: impl FnMut(&K, &mut V) -> bool) {
@@ -167,9 +183,13 @@ impl<K: Ord + Borrow<Q>, Q: Ord + ?Sized, V> std::ops::Index<&Q> for VecMap<K, V
 
 impl<K: Ord, V> FromIterator<(K, V)> for VecMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
-        let mut map = Self::new();
-        map.extend(entries);
-        map
+        Self(sorted(entries.into_iter().collect(), |a, b| a.0.cmp(&b.0)))
+    }
+}
+
+impl<K: Serialize, V: Serialize> Serialize for VecMap<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self)
     }
 }
 
@@ -208,6 +228,24 @@ impl<'a, K, V> IntoIterator for &'a mut VecMap<K, V> {
     }
 }
 
+/// The items in order. Of equal ones, the last is kept.
+fn sorted<T>(items: Vec<T>, compare: fn(&T, &T) -> Ordering) -> Vec<T> {
+    if items.windows(2).all(|pair| compare(&pair[0], &pair[1]).is_lt()) {
+        return items;
+    }
+    let positions = sorted_positions(items.len(), &|a, b| compare(&items[a], &items[b]));
+    let mut items: Vec<Option<T>> = items.into_iter().map(Some).collect();
+    positions.into_iter().filter_map(|position| items[position].take()).collect()
+}
+
+/// Not generic, so that the sort is compiled once.
+fn sorted_positions(count: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
+    let mut positions: Vec<usize> = (0..count).rev().collect();
+    positions.sort_by(|a, b| compare(*a, *b));
+    positions.dedup_by(|a, b| compare(*a, *b).is_eq());
+    positions
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -217,6 +255,14 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn it_is_collected_like_a_b_tree(entries in prop::collection::vec((0..12u8, any::<u8>()), 0..30)) {
+            let map: VecMap<_, _> = entries.iter().copied().collect();
+            let tree: BTreeMap<_, _> = entries.into_iter().collect();
+            prop_assert!(map.iter().eq(&tree));
+            prop_assert_eq!(serde_json::to_string(&map).unwrap(), serde_json::to_string(&tree).unwrap());
+        }
+
         #[test]
         fn it_behaves_like_a_b_tree(steps in prop::collection::vec((0..7u8, 0..12u8, any::<u8>()), 0..80)) {
             let (mut map, mut tree) = (VecMap::new(), BTreeMap::new());
