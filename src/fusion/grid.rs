@@ -7,12 +7,11 @@
 //!
 //! Invariant: the value that a cell stands for is at most half a cell from every value in it.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use crate::interval::Interval;
 use crate::units::Conversion;
+use sensorctl_values::vec_map::VecMap;
 
 /// Maximum number of cells occupied.
 pub const CELLS_MAX: usize = 512;
@@ -89,7 +88,7 @@ impl Cell {
 impl Grid {
     /// Rounds and counts values, given with their standard uncertainties.
     pub fn of(values: impl IntoIterator<Item = (f64, f64)>) -> Self {
-        let mut classes: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        let mut classes: VecMap<u64, Vec<u64>> = VecMap::new();
         for (value, sigma) in values {
             // Negative zero is zero.
             classes.entry(sigma_class(sigma).to_bits()).or_default().push(ordered(value + 0.0));

@@ -12,7 +12,7 @@ use crate::units;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::reading::Reading;
 use sensorctl_values::time::Wall;
-use sensorctl_values::vec_map::VecMap;
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 pub use crate::places::{GLOBAL, GroupKey, is_meant, quantity};
 
@@ -225,7 +225,7 @@ impl Groups {
         let subject = &of.subject;
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, subject.unit.as_deref());
         let outliers = of.rejected.iter().filter(|it| it.reason == OUTLIER);
-        let outliers: BTreeSet<Sensor> =
+        let outliers: VecSet<Sensor> =
             outliers.map(|it| Sensor { node: it.node.clone(), channel: it.channel.clone() }).collect();
         let mut found = Vec::new();
         for (region, sensors) in self.regions(key, subject.region.as_ref()) {

@@ -8,8 +8,9 @@
 
 pub(crate) mod first;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
+
+use sensorctl_values::vec_map::{VecMap, VecSet};
 
 /// A conversion: `to = scale * from + offset`. Uncertainties convert by `scale` alone.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -304,14 +305,13 @@ pub fn common<'a>(texts: impl Iterator<Item = (&'a str, u64)> + Clone) -> Option
     if texts.clone().all(|(text, _)| text == first) {
         return Some(first.to_owned());
     }
-    let mut counts: BTreeMap<&str, (u64, BTreeSet<&str>)> = BTreeMap::new();
+    let mut counts: VecMap<&str, (u64, VecSet<&str>)> = VecMap::new();
     for (text, count) in texts {
         let (all, spellings) = counts.entry(find(text).map_or(text.trim(), |unit| unit.name)).or_default();
         *all += count;
         spellings.insert(text);
     }
-    let most =
-        |a: &(&str, (u64, BTreeSet<&str>)), b: &(&str, (u64, BTreeSet<&str>))| a.1.0.cmp(&b.1.0).then(b.0.cmp(a.0));
+    let most = |a: &(&str, (u64, VecSet<&str>)), b: &(&str, (u64, VecSet<&str>))| a.1.0.cmp(&b.1.0).then(b.0.cmp(a.0));
     let (name, (_, spellings)) = counts.into_iter().max_by(most)?;
     Some(if spellings.len() == 1 { spellings.first()?.to_string() } else { name.to_owned() })
 }

@@ -3,7 +3,6 @@
 //! A gateway's advertised API address may be closed, or lead to another gateway from here. So requests are proxied
 //! through a gateway that this client can reach.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,6 +13,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use sensorctl_core::system::is_loopback;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 use sensorctl_shell::api::request::Call;
@@ -118,7 +118,7 @@ impl Client {
                 self.ask_each(&status, is_member, call, timeout).await
             }
         };
-        let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
+        let regions: VecSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
         let mut all = Survey::new();
         for part in join_all(regions.into_iter().map(of_region)).await {
             all.answers.extend(part.answers);

@@ -2,7 +2,6 @@
 //!
 //! A saved token needs no such check, since TLS accepts only the keys of its cluster.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use reqwest::StatusCode;
 use tokio::time::Instant;
 
 use crate::client::{Client, NoAnswer};
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::access::ClusterIdentity;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::RosterBackup;
@@ -23,7 +23,7 @@ const VALID_FOR: Duration = Duration::from_secs(1);
 pub(super) struct Expected {
     identity: ClusterIdentity,
     /// When that cluster was last found at each address.
-    found_at: Mutex<BTreeMap<String, Instant>>,
+    found_at: Mutex<VecMap<String, Instant>>,
 }
 
 /// What a gateway tells of its cluster.

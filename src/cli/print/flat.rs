@@ -4,7 +4,7 @@
 //! other list stays JSON, as does a map that has one column. Null is empty.
 //! Strings are escaped against terminal controls and spreadsheet formulas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::Write;
 
@@ -13,6 +13,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::print::escape;
+use sensorctl_core::vec_map::VecMap;
 
 /// Writes only these `fields` of the items. The header is written even without items.
 ///
@@ -31,7 +32,7 @@ fn write_cells(
     let mut csv = csv::Writer::from_writer(out);
     csv.write_record(fields)?;
     for row in rows {
-        let row: BTreeMap<String, Option<String>> = row.map_err(std::io::Error::from)?.into_iter().collect();
+        let row: VecMap<String, Option<String>> = row.map_err(std::io::Error::from)?.into_iter().collect();
         csv.write_record(fields.iter().map(|field| row.get(*field).and_then(Option::as_deref).unwrap_or_default()))?;
     }
     Ok(csv.flush()?)
@@ -61,7 +62,7 @@ fn write_all_columns(
 pub(crate) fn csv_row<T: Serialize>(columns: &[impl AsRef<str>], item: &T) -> String {
     let row =
         cells(item, &|name| columns.iter().any(|column| column.as_ref() == name)).expect("a row serializes to JSON");
-    let row: BTreeMap<String, Option<String>> = row.into_iter().collect();
+    let row: VecMap<String, Option<String>> = row.into_iter().collect();
     let mut csv = csv::Writer::from_writer(Vec::new());
     let record = columns.iter().map(|column| row.get(column.as_ref()).and_then(Option::as_deref).unwrap_or_default());
     csv.write_record(record).expect("writing to a Vec does not fail");

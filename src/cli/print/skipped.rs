@@ -1,8 +1,7 @@
 //! Formats the input that sources skipped.
 
-use std::collections::BTreeMap;
-
 use crate::print::output::printable;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_shell::api::model::SkippedInput;
 use sensorctl_shell::text::first_few;
 
@@ -11,7 +10,7 @@ const LISTED_MAX: usize = 8;
 
 /// One line for each reason.
 pub fn lines(source: &str, skipped: &[SkippedInput]) -> Vec<String> {
-    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut by_reason: VecMap<&str, Vec<&str>> = VecMap::new();
     skipped.iter().for_each(|input| by_reason.entry(&input.why).or_default().push(&input.what));
     let line = |(why, names)| printable(&format!("{source} skips {}: {why}", first_few(names, LISTED_MAX)));
     by_reason.into_iter().map(line).collect()

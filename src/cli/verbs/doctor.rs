@@ -14,6 +14,7 @@ use crate::print::hints::in_context;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{DiskUse, Estimates, HistoryUse, RegionStatus, Status};
 use sensorctl_shell::api::warning::Warning;
@@ -213,7 +214,7 @@ fn sensors(status: &Status, fused: &Estimates) -> Finding {
     });
     let rejected = fused.estimates.iter().flat_map(|estimate| &estimate.rejected);
     let rejected = rejected.map(|row| (format!("{}:{}", row.node, row.channel), row.reason.clone()));
-    let suspects: BTreeMap<String, String> = rejected.chain(faulty).collect();
+    let suspects: VecMap<String, String> = rejected.chain(faulty).collect();
     let what = if suspects.is_empty() {
         "no sensor is faulty, and none contradicts its neighbours".to_owned()
     } else {

@@ -31,6 +31,7 @@ use crate::verbs::watch::{Events, WatchEvent};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::backtest::Gap;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{CheckpointRow, HistoryPage, PastEstimate, ReadingRow};
@@ -245,7 +246,7 @@ async fn history(
     // A region's checkpoints hold no readings of other regions. Their history covers the same time.
     let oldest = stored.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.parse::<Timestamp>().ok()?)));
     if let (Some((own, since)), Ok(pattern)) = (oldest, Pattern::parse(&selection.pattern)) {
-        let regions: BTreeSet<&String> = now.readings.iter().map(|row| &row.region).collect();
+        let regions: VecSet<&String> = now.readings.iter().map(|row| &row.region).collect();
         for region in regions.into_iter().filter(|region| *region != own.trim_start_matches("region:")) {
             match past(client, args, selection, &pattern.for_region(region), since, lines).await {
                 Err(error) if error.kind == Kind::Failed => {

@@ -2,7 +2,6 @@
 
 mod compat;
 
-use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,6 +19,7 @@ use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::fusion::params::GroupRule;
 use sensorctl_core::ledger::rules::{ALARM, GROUP, SENSOR, Table};
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::effective_rules::{EffectiveRule, Watched};
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::request::Call;
@@ -214,7 +214,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
 /// Prints what the changed alarms watch, and every alarm that watches nothing. The change is made even if that fails.
 async fn print_watched(client: &Client, applied: &RulesApplied) {
     let Ok(rules) = client.get(&endpoints::EFFECTIVE_RULES.with("watches", true), TIMEOUT).await else { return };
-    let changed: BTreeSet<&str> =
+    let changed: VecSet<&str> =
         applied.differences.iter().filter(|it| it.table == ALARM).map(|it| it.name.as_str()).collect();
     let mut warnings = Vec::new();
     let mut notes = Vec::new();

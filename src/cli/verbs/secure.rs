@@ -13,6 +13,7 @@ use crate::poll::until;
 use crate::print::output;
 use crate::print::output::{Column, print_note, text};
 use crate::verbs::status;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{AccessState, KeyRow, NodeStatus, Status, WantedAccess, WantedAdmin};
 
@@ -125,7 +126,7 @@ async fn gateways(
     own: &AccessState,
 ) -> Result<(BTreeMap<String, KeyRow>, BTreeSet<String>), CliError> {
     let mut rows: Vec<KeyRow> = own.gateways.clone();
-    let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
+    let regions: VecSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
     for region in regions.into_iter().filter(|region| status.home().is_none_or(|home| home != region)) {
         let response = client.of_region(status, region).get(&endpoints::ACCESS, TIMEOUT).await;
         let response = response.map_err(|error| {

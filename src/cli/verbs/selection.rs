@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::effective_rules::GroupMembers;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
@@ -68,7 +69,7 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
     if let Some(rule) = only.rule_by_quantity() {
         let GroupMembers { members, .. } =
             client.get(&endpoints::GROUP_MEMBERS.with("pattern", &only.pattern), TIMEOUT).await?;
-        let members: BTreeSet<_> =
+        let members: VecSet<_> =
             members.into_iter().filter(|it| it.rule == rule).map(|it| (it.node, it.channel)).collect();
         only.others =
             readings.into_iter().map(|row| (row.node, row.channel)).filter(|key| !members.contains(key)).collect();

@@ -14,11 +14,12 @@ use crate::print::output::{Column, or_dash, print_note, text};
 use crate::print::{output, time};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::file;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, TokenRow, WantedToken};
 use sensorctl_shell::config::Span;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for each other gateway to report when tokens were used.
@@ -111,7 +112,7 @@ pub async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
         TokenVerb::Admin(args) => for_client(&client, "admin", args).await,
         TokenVerb::Ls => list(cx, &client).await,
         TokenVerb::Rm { made_by: Some(gateway), .. } => {
-            let names: BTreeSet<String> =
+            let names: VecSet<String> =
                 made_by(&client, gateway.as_str()).await?.into_iter().map(|row| row.name).collect();
             if names.is_empty() {
                 print_note(&format!("{gateway} has made no token that is still valid"));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, RegionId, Voter};
+use crate::vec_map::VecSet;
 
 /// The voters of a document, by region. At least one region, none of them empty, no node twice. Cheap to clone: at the
 /// top there may be thousands.
@@ -140,7 +141,7 @@ impl Voters {
             (Some(a), Some(b)) => a.symmetric_difference(b).count(),
             _ => 0,
         };
-        let regions: BTreeSet<_> = ours.keys().chain(theirs.keys()).collect();
+        let regions: VecSet<_> = ours.keys().chain(theirs.keys()).collect();
         let moved = regions.iter().filter(|r| ours.contains_key(**r) != theirs.contains_key(**r)).count();
         moved <= 1 && regions.iter().all(|region| changed_voters(region) <= 1)
     }

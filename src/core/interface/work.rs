@@ -2,7 +2,7 @@
 //!
 //! Invariant: the result depends on the work alone, and not on when or where it is done.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use crate::series;
 use crate::series::Sealed;
 use crate::state::entry::{Entry, Key};
 use crate::time::Wall;
+use crate::vec_map::VecSet;
 
 /// One piece of work.
 #[derive(Clone, Debug, PartialEq)]
@@ -219,7 +220,7 @@ impl Sights {
         let mut rules = self.rules.to_vec();
         let mut found = look_with_units(&mut rules, &scene);
         if !self.expired.is_empty() {
-            let still_read: BTreeSet<_> = readings.iter().filter_map(|(_, it)| it.device.as_ref()).collect();
+            let still_read: VecSet<_> = readings.iter().filter_map(|(_, it)| it.device.as_ref()).collect();
             let mut expired = read(&self.expired);
             expired.retain(|(_, it)| it.device.as_ref().is_none_or(|device| !still_read.contains(device)));
             add_expired(&rules, &Scene { readings: &expired, ..scene.clone() }, &mut found);

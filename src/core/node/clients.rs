@@ -15,6 +15,7 @@ use crate::message::gossip::Confirm;
 use crate::replication::{Replication, Retracted, Stamped};
 use crate::session::Sessions;
 use crate::time::Mono;
+use crate::vec_map::{VecMap, VecSet};
 use crate::work::Work;
 
 /// All peers are asked again to confirm an entry after this time. A peer that got it by repair, or refused it at first
@@ -238,7 +239,7 @@ impl Clients {
                     ack.confirmed.entry(from.clone()).or_default().insert(channel.clone());
                 }
             }
-            let channels: BTreeSet<&Channel> = ack.stamps.iter().map(|(channel, _)| channel).collect();
+            let channels: VecSet<&Channel> = ack.stamps.iter().map(|(channel, _)| channel).collect();
             if ack.confirmed.values().filter(|held| held.len() == channels.len()).count() >= ack.wanted {
                 done.push(*request);
             }
@@ -254,7 +255,7 @@ impl Clients {
     /// the newest stamp of this node.
     pub(crate) fn on_checkpointed(&mut self, cx: &mut Cx<'_>, held: Stamped, last: Hlc) {
         // Entries with later stamps were written while our clock was ahead. They cover nothing that was written since.
-        let held: BTreeMap<Channel, Hlc> = held.into_iter().filter(|(_, stamp)| *stamp <= last).collect();
+        let held: VecMap<Channel, Hlc> = held.into_iter().filter(|(_, stamp)| *stamp <= last).collect();
         let covered = |stamps: &Stamped| stamps.iter().all(|(c, stamp)| held.get(c).is_some_and(|h| h >= stamp));
         let done = self.checkpoint.extract_if(.., |(_, stamps)| covered(stamps)).collect::<Vec<_>>();
         done.into_iter().for_each(|(request, stamps)| self.acknowledge(cx, request, put(&stamps)));

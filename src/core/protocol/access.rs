@@ -21,7 +21,7 @@ use crate::message::access::Roster as RosterMessage;
 use crate::message::session::Hello;
 use crate::roster::{Change, Grant, Roster};
 use crate::time::Mono;
-use crate::vec_map::VecMap;
+use crate::vec_map::{VecMap, VecSet};
 
 /// Maximum lines per message, well below the frame limit. Each use of a token counts as an extra line.
 const LINES_SENT: usize = 2000;
@@ -357,7 +357,7 @@ impl Access {
     }
 
     fn full_roster(&self) -> Vec<AccessMessage> {
-        let pending: BTreeSet<&Hash> = self.pending.iter().flat_map(|u| &u.changes).map(|(about, _)| about).collect();
+        let pending: VecSet<&Hash> = self.pending.iter().flat_map(|u| &u.changes).map(|(about, _)| about).collect();
         let lines = self.roster.lines().filter(|(about, _)| !pending.contains(about));
         let lines = lines.map(|(about, line)| (*about, line.clone())).collect();
         let message = |lines| AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint: None, lines });

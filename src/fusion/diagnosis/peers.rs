@@ -23,6 +23,7 @@ use crate::robust::{MAD_TO_SIGMA, median_of};
 use crate::units::Conversion;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecSet;
 
 /// Minimum group size for identifying a drifting sensor.
 const SENSORS_MIN: usize = 3;
@@ -211,7 +212,7 @@ impl Level {
             }
         }
         if self.remote(scope.node) >= REMOTE_MAX {
-            let present: BTreeSet<&str> = voters.iter().map(|voter| &*voter.name).collect();
+            let present: VecSet<&str> = voters.iter().map(|voter| &*voter.name).collect();
             self.sensors.retain(|name, _| is_of(name, scope.node) || present.contains(&**name));
         }
     }

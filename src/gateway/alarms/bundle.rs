@@ -1,19 +1,19 @@
 //! Selects the queued messages for a receiver's next request.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use crate::alarms::message::Message;
 use crate::alarms::services::line;
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
+use sensorctl_core::vec_map::VecMap;
 
 /// Sorts the waiting messages, the next one first. `failures` says how often one was refused before.
 ///
 /// Urgent alarms go first, then those of rules with few messages, so that a storm does not delay a single alarm.
 /// Refused messages go last. Reordering is safe: the node queues only one message per subject at a time.
 pub(super) fn sort<T>(waiting: &mut [(Message, T)], failures: impl Fn(&Message) -> u32) {
-    let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
+    let mut of_rule: VecMap<String, usize> = VecMap::new();
     waiting.iter().for_each(|(message, _)| *of_rule.entry(message.rule.clone()).or_default() += 1);
     waiting.sort_by_cached_key(|(message, _)| {
         (failures(message), message.kind, Reverse(message.severity), of_rule[&message.rule])

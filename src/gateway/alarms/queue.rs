@@ -2,7 +2,7 @@
 //!
 //! Invariant: one request is under way at a time, and none is made before a `Retry-After` has passed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use crate::alarms::web::WebClient;
 use crate::alarms::{Refusal, bundle, command, services};
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
+use sensorctl_core::vec_map::VecMap;
 
 /// How long to collect messages before a request, so that those that become due together are sent together.
 const BATCH_WINDOW: Duration = Duration::from_millis(100);
@@ -62,7 +63,7 @@ struct Pace {
     /// Whether there was a rate limit since the queue was last empty.
     is_slowed: bool,
     /// How often each message was refused, by its identity.
-    failures: BTreeMap<String, u32>,
+    failures: VecMap<String, u32>,
 }
 
 impl Receiver {

@@ -16,6 +16,7 @@ use crate::config::raw::RawNode;
 use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
 use crate::config::{address, check};
 use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams};
+use sensorctl_core::vec_map::VecSet;
 
 /// Generated clusters with more nodes than this count as large for one machine.
 const MANY: usize = 30;
@@ -312,7 +313,7 @@ impl ClusterConfig {
             .expect("the range has a free value");
         let region = region.map_or_else(|| self.nodes[0].region.clone(), str::to_owned);
         // Give it explicit ports, since those of the other nodes must not change.
-        let taken: BTreeSet<String> = (0..self.nodes.len()).flat_map(|i| [self.listen(i), self.api(i)]).collect();
+        let taken: VecSet<String> = (0..self.nodes.len()).flat_map(|i| [self.listen(i), self.api(i)]).collect();
         let apis = (API_OFFSET as usize).max(self.nodes.len().next_multiple_of(100));
         for i in 0..self.nodes.len() {
             let listen = self.listen(i);

@@ -6,7 +6,6 @@
 
 mod rtu_line;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io::Read as _;
@@ -25,6 +24,7 @@ use tokio_serial::{SerialStream, StopBits};
 
 use crate::config::sources::modbus::{Framing, Parity};
 use crate::formats::registers::Table;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::entropy;
 
 use rtu_line::{Header, RECEIVED_BYTES_MAX, RtuLine};
@@ -140,13 +140,13 @@ struct Line {
     /// When the last exchange ended.
     used: Option<Instant>,
     /// Until when each device may still send a late RTU response, which is indistinguishable from a current one.
-    late: BTreeMap<u8, Instant>,
+    late: VecMap<u8, Instant>,
     /// Headers of responses to another client, and until when matching responses are distrusted.
-    foreign: BTreeMap<Header, Instant>,
+    foreign: VecMap<Header, Instant>,
 }
 
 /// All servers in use, by address or path.
-static SERVERS: Mutex<BTreeMap<(String, u16), Weak<Server>>> = Mutex::new(BTreeMap::new());
+static SERVERS: Mutex<VecMap<(String, u16), Weak<Server>>> = Mutex::new(VecMap::new());
 
 impl Server {
     /// The Modbus TCP server at an address. Connects on the first request.

@@ -7,6 +7,7 @@ use crate::api::events::Event;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Alarm, Alarms, State};
 use sensorctl_core::spelling::written;
+use sensorctl_core::vec_map::VecMap;
 
 const FIRING: &str = "alarm_rings";
 const SEEN: &str = "alarm_seen";
@@ -27,7 +28,7 @@ impl AlarmEvents {
     /// Takes a region's agreed alarms, and returns the events to emit. `before` is the prefix of each alarm number.
     pub(super) fn update(&mut self, region: &str, before: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
         let mut new_events = Vec::new();
-        let fired: BTreeMap<u64, &Alarm> =
+        let fired: VecMap<u64, &Alarm> =
             alarms.alarms.iter().filter_map(|alarm| Some((alarm.number?, alarm))).collect();
         for (number, alarm) in &fired {
             let known = self.0.entry(*number).or_insert_with(|| {

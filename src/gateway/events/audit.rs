@@ -2,7 +2,7 @@
 //!
 //! It follows from the roster and the history of the rules, so every gateway has the same trail, also of the time before it joined or while it was off.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster, RosterNote};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecMap;
 
 /// How long to wait for the actor who closed or opened the cluster, which is recorded after the change itself.
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
@@ -159,7 +160,7 @@ pub(crate) fn token_role(line: &Line) -> String {
 fn changes(roster: &Roster) -> Vec<Change<'_>> {
     let actor = |action| roster.actor(action).map(str::to_owned);
     let tokens = roster.lines().flat_map(|(id, line)| line.used.keys().map(move |key| (key, (id, line))));
-    let joined_with: BTreeMap<&Hash, (&Hash, &Line)> = tokens.collect();
+    let joined_with: VecMap<&Hash, (&Hash, &Line)> = tokens.collect();
     let mut changes = Vec::new();
     for (id, line) in roster.lines() {
         let gateway = line.place().map(|assignment| &assignment.node);

@@ -22,6 +22,7 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::spelling::written;
 use sensorctl_core::time::Now;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::{Liveness, View};
 use sensorctl_runtime::runner::NodeHandle;
 
@@ -124,7 +125,7 @@ fn new_top_leader(view: &View, known: &mut Option<String>) -> Option<Event> {
 }
 
 fn of_gateways(view: &View) -> Vec<Condition> {
-    let unreachable: BTreeSet<&RegionId> = view
+    let unreachable: VecSet<&RegionId> = view
         .regions
         .iter()
         .filter(|region| RegionState::of(view, region) == RegionState::Unreachable)
@@ -177,7 +178,7 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Condition> {
 }
 
 fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Condition> {
-    let alive: BTreeSet<&NodeId> =
+    let alive: VecSet<&NodeId> =
         view.members.iter().filter(|member| member.liveness == Liveness::Alive).map(|member| &member.node).collect();
     let mut active = Vec::new();
     let mut seen = BTreeSet::new();

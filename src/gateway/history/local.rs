@@ -15,6 +15,7 @@ use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series::{self, Due, Kind, Profile, Row, Sample, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::history::{History, SeriesFilter, SummaryQuery, Unsealed};
 
 const MINUTE: u64 = 60_000;
@@ -160,7 +161,7 @@ impl Reader<'_> {
         let all: Vec<_> = outdated.into_iter().collect();
         // The minutes of an imported day are in one block, which is then read once.
         for day in all.chunk_by(|a, b| a.0.as_millis() / DAY == b.0.as_millis() / DAY) {
-            let profiles: BTreeMap<_, _> = day.iter().flat_map(|(_, profiles)| profiles).collect();
+            let profiles: VecMap<_, _> = day.iter().flat_map(|(_, profiles)| profiles).collect();
             let wanted = |node: &NodeId, channel: &Channel| profiles.contains_key(&(node.clone(), channel.clone()));
             let time = Due { kind: Kind::Minute, from: day[0].0, to: later(day[day.len() - 1].0, HOUR) };
             for (source, minutes) in self.store.rows(time, &SummaryQuery { wanted: &wanted, recent }) {

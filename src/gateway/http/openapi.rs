@@ -3,7 +3,6 @@
 //! Request and response schemas come from each handler's types, and summaries from the table of endpoints.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use axum::http::Method;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
@@ -12,6 +11,7 @@ use serde_json::{Map, Value, json};
 use crate::api::model::ApiErrorBody;
 use crate::http::signature::Operation;
 use sensorctl_core::roster::Role;
+use sensorctl_core::vec_map::VecMap;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Where schemas stand in the description.
@@ -32,7 +32,7 @@ pub(super) fn describe(routes: &[Route]) -> Value {
     let mut request_schemas = SchemaGenerator::new(settings().for_deserialize());
     let mut response_schemas = SchemaGenerator::new(settings().for_serialize());
     let error = response_schemas.subschema_for::<ApiErrorBody>();
-    let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
+    let mut paths: VecMap<String, Map<String, Value>> = VecMap::new();
     for route in routes {
         let mut operation = Operation {
             request_schemas: &mut request_schemas,
@@ -105,6 +105,8 @@ fn name(method: &Method, path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,5 @@
 //! Answers the requests that other gateways send over the links, with the same service as those of clients.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +22,7 @@ use sensorctl_core::id::NodeId;
 use sensorctl_core::message::query::{Ask, Outcome, Part, Query};
 use sensorctl_core::queries::PART_BYTES_MAX;
 use sensorctl_core::roster::Role;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Requests of other gateways that are open at a time, watches included.
@@ -37,7 +37,7 @@ const HEADERS: [HeaderName; 4] = [CONTENT_TYPE, CACHE_CONTROL, RETRY_AFTER, LEAD
 /// Answers queries until the node stops. Dropping the future ends all open responses.
 pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
     let mut incoming = node.incoming_queries();
-    let mut open: BTreeMap<(Option<NodeId>, u64), mpsc::Sender<Query>> = BTreeMap::new();
+    let mut open: VecMap<(Option<NodeId>, u64), mpsc::Sender<Query>> = VecMap::new();
     let mut tasks = JoinSet::new();
     let uploads = Budget::default();
     while let Some(query) = incoming.recv().await {

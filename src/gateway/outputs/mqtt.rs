@@ -27,6 +27,7 @@ use sensorctl_core::ledger::rules::ALARM;
 use sensorctl_core::node::Node;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Mono;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
@@ -337,7 +338,7 @@ impl<'a> Session<'a> {
         let known = |node: &Node, now| (node.view(now), node.alarm_rules(), node.rules_in_use().clone());
         let (view, rules, agreed) = self.node.inspect(known).await?;
         let of_others = agreed.tables.iter().filter(|table| table.kind == ALARM).map(|table| table.name());
-        let names: BTreeSet<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(of_others).collect();
+        let names: VecSet<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(of_others).collect();
         if names.is_empty() {
             return Ok(Vec::new());
         }

@@ -3,10 +3,10 @@
 //! A broker may acknowledge a message that it drops (MQTT 3.1.1, 3.3.5). So the gateway subscribes to some of its own topics,
 //! and expects its messages back.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sensorctl_core::time::Mono;
+use sensorctl_core::vec_map::VecMap;
 
 /// A message that has not come back after this time was dropped.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(15);
@@ -17,9 +17,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct Rights {
     /// The sample topic for each kind of topic.
-    samples: BTreeMap<String, String>,
+    samples: VecMap<String, String>,
     /// When the first and the last unanswered message of each topic was sent.
-    pending: BTreeMap<String, (Mono, Mono)>,
+    pending: VecMap<String, (Mono, Mono)>,
     next_retry: Mono,
 }
 

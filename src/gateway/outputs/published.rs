@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sensorctl_core::time::Mono;
+use sensorctl_core::vec_map::VecSet;
 
 /// Minimum interval between values, since subscribers may store every message.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -39,7 +40,7 @@ impl LastPublished {
 
     /// The publications that are due now.
     pub(super) fn due(&mut self, publications: Vec<Publication>, now: Mono) -> Vec<Publication> {
-        let repeated: BTreeSet<String> =
+        let repeated: VecSet<String> =
             self.repeats.extract_if(.., |(at, _)| *at <= now).map(|(_, topic)| topic).collect();
         let is_due = |publication: &Publication| match self.messages.get(&publication.topic) {
             None => true,

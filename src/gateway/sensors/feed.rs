@@ -1,6 +1,6 @@
 //! The interface through which a source sends readings, reports failures and exposes its status.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use crate::sensors::timestamps::AHEAD_MAX_MS;
 use crate::sensors::tracker::{CHANNELS_MAX, TrackedSensor, Tracker};
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::{Mono, Now, Wall};
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::runner::NodeHandle;
 
@@ -207,7 +208,7 @@ impl Feed {
     /// Sends the readings of a source that reports all its channels on every poll. Channels that are missing since the
     /// last poll get a bad reading, whose reason is the first of `refused`, or else that the sensor has gone.
     pub async fn send_all(&self, mut readings: Readings, refused: Vec<String>) {
-        let given: BTreeSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
+        let given: VecSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         let why = refused.first().map_or("its sensor has gone", String::as_str);
         readings.extend(self.tracker().fail(
             |channel, known| !known.is_bad && !given.contains(channel),

@@ -23,6 +23,7 @@ use crate::sensors::{retained, valves};
 use sensorctl_core::id::Hash;
 use sensorctl_core::reading::Quality;
 use sensorctl_core::time::{Mono, Wall};
+use sensorctl_core::vec_map::VecSet;
 
 /// For how long after its start zigbee2mqtt may be sending its cache.
 const CACHE_MS: i64 = 30_000;
@@ -231,7 +232,7 @@ impl Messages {
             recent.push_front(id.clone());
             recent.truncate(RECENT_IDS);
         }
-        recent.iter().collect::<BTreeSet<_>>().len() < recent.len()
+        recent.iter().collect::<VecSet<_>>().len() < recent.len()
     }
 
     /// Records a message if it is an announcement, and returns whether it was.

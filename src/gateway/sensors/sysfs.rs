@@ -1,6 +1,5 @@
 //! Reads devices in sysfs, each by itself, so that a driver that does not answer holds up no other.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -10,24 +9,25 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::formats::Readings;
 use crate::sensors::feed::Feed;
+use sensorctl_core::vec_map::{VecMap, VecSet};
 use sensorctl_runtime::task;
 
 /// Polls devices with the blocking function `read`.
 pub(super) struct Reader<T> {
     read: fn(&Path) -> Vec<T>,
     /// Reads that timed out. Each device is awaited only once, and polled again after its read completes.
-    late: BTreeMap<PathBuf, JoinHandle<Vec<T>>>,
+    late: VecMap<PathBuf, JoinHandle<Vec<T>>>,
 }
 
 impl<T: Send + 'static> Reader<T> {
     pub(super) fn new(read: fn(&Path) -> Vec<T>) -> Self {
-        Self { read, late: BTreeMap::new() }
+        Self { read, late: VecMap::new() }
     }
 
     /// Reads all devices concurrently. Returns the results that arrive `within` this time, and an error for each late
     /// device.
     pub(super) async fn read(&mut self, devices: Vec<PathBuf>, within: Duration) -> (Vec<T>, Vec<String>) {
-        let known: BTreeSet<PathBuf> = self.late.keys().cloned().collect();
+        let known: VecSet<PathBuf> = self.late.keys().cloned().collect();
         let deadline = Instant::now() + within;
         let read = self.read;
         let spawn_read = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read(&device)));

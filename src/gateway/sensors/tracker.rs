@@ -26,6 +26,7 @@ use crate::sensors::timestamps::Timestamps;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Meaning, Reading};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 
 use naming::has_moved;
 
@@ -257,7 +258,7 @@ impl Tracker {
             let why = format!("feeds {CHANNELS_MAX} channels, and has no room for those of {}", message.device);
             message.refused.push(format!("{why}; select fewer, or use several sources"));
         }
-        let given: BTreeSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
+        let given: VecSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         for (channel, known) in &mut self.known {
             if known.device != message.device || known.is_bad || given.contains(channel) {
                 continue;

@@ -1,11 +1,11 @@
 //! Unreachable outputs, for status reports.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use sensorctl_core::time::Mono;
+use sensorctl_core::vec_map::VecMap;
 
 /// A grace period, so that a restarting target is not reported.
 const REPORTED_AFTER: Duration = Duration::from_secs(60);
@@ -14,7 +14,7 @@ const SUSPENDED: Range<Mono> = Mono::NEVER..Mono::NEVER;
 
 /// The problems of outputs, keyed by output and kind of problem. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Problems(Arc<Mutex<BTreeMap<String, Problem>>>);
+pub struct Problems(Arc<Mutex<VecMap<String, Problem>>>);
 
 /// The period in which a problem is shown, and its reason.
 type Problem = (Range<Mono>, String);
@@ -76,7 +76,7 @@ impl Problems {
         active.map(|(_, (_, sentence))| sentence.clone()).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Problem>> {
+    fn lock(&self) -> MutexGuard<'_, VecMap<String, Problem>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

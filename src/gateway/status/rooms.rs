@@ -15,6 +15,7 @@ use sensorctl_core::fusion::groups::{GroupKey, Groups};
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::RegionId;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::runner::AskError;
 
 /// Digits shown after an uncertainty's first significant digit.
@@ -45,8 +46,8 @@ pub fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
     let (derived, fused): (Vec<_>, Vec<_>) = fused.into_iter().partition(|fused| fused.estimate.derived.is_some());
     let derived = derived.into_iter().map(|fused| EstimateView { contributions: Vec::new(), ..fused });
     let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = fused.into_iter().partition(is_automatic);
-    let covered: BTreeSet<&Sensor> = by_rule.iter().flat_map(|fused| &fused.contributions).map(|c| &c.sensor).collect();
-    let covered_by_rule: BTreeSet<Option<&RegionId>> =
+    let covered: VecSet<&Sensor> = by_rule.iter().flat_map(|fused| &fused.contributions).map(|c| &c.sensor).collect();
+    let covered_by_rule: VecSet<Option<&RegionId>> =
         by_rule.iter().map(|s| s.estimate.subject.region.as_ref()).collect();
     let is_covered = |parts: &[Contribution]| !parts.is_empty() && parts.iter().all(|it| covered.contains(&it.sensor));
     let is_informative = |fused: &EstimateView| match size(fused) {
@@ -80,8 +81,8 @@ fn adds_information(fused: &EstimateView) -> bool {
 fn by_location(fused: Vec<EstimateView>) -> Vec<EstimateView> {
     let name = |fused: &EstimateView| Subject { region: None, ..fused.estimate.subject.clone() };
     let is_regional = |fused: &EstimateView| fused.estimate.subject.region.is_some();
-    let apart: BTreeSet<Subject> = fused.iter().filter(|it| is_regional(it) && size(it) > 1).map(name).collect();
-    let together: BTreeSet<Subject> =
+    let apart: VecSet<Subject> = fused.iter().filter(|it| is_regional(it) && size(it) > 1).map(name).collect();
+    let together: VecSet<Subject> =
         fused.iter().filter(|it| !is_regional(it)).map(name).filter(|name| !apart.contains(name)).collect();
     fused.into_iter().filter(|it| is_regional(it) != together.contains(&name(it))).collect()
 }

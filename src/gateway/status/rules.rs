@@ -6,6 +6,7 @@ use crate::text::first_few;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP};
 use sensorctl_core::ledger::rules_report::{RuleWarnings, RulesReport};
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::{Liveness, View};
 
 /// Maximum names per sentence, and maximum sentences about differing files.
@@ -150,7 +151,7 @@ impl Reports {
     /// Rules that differ between the gateways' files. Alarms are shared by all gateways, and groups within a region.
     /// Other settings may be meant for one gateway.
     fn add_differences(&self, found: &mut Findings) {
-        let names: BTreeSet<&String> = self.reporting().flat_map(|(_, report)| report.file.keys()).collect();
+        let names: VecSet<&String> = self.reporting().flat_map(|(_, report)| report.file.keys()).collect();
         let mut reasons = Vec::new();
         let mut notes = Vec::new();
         for name in names {

@@ -1,8 +1,6 @@
 //! `bench throughput`: how many updates per second one gateway accepts and all gateways receive. Also writes one key as
 //! fast as possible, and measures when its last value reaches all gateways.
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
@@ -18,6 +16,7 @@ use crate::stats::median;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};
+use sensorctl_core::vec_map::VecMap;
 
 #[derive(Args)]
 #[command(
@@ -177,7 +176,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: ThroughputArgs) -> Result<(),
     let host = Host::here();
     let steps = args.repetitions * if args.hot_ms > 0 { 2 } else { 1 };
     let progress = driver.progress(u64::from(steps) + 1, "starting");
-    let mut bench = Bench { pool: WorkerPool::start(plan).await?, before: 0, hot_written: 0, seen: BTreeMap::new() };
+    let mut bench = Bench { pool: WorkerPool::start(plan).await?, before: 0, hot_written: 0, seen: VecMap::new() };
     let measured = bench.measure(&args, progress).await;
     bench.pool.stop().await;
     let (floods, hot) = measured?;
@@ -219,7 +218,7 @@ struct Bench {
     before: u64,
     /// Number of updates of the hot key so far, and for each gateway the number that it has received.
     hot_written: u64,
-    seen: BTreeMap<usize, u64>,
+    seen: VecMap<usize, u64>,
 }
 
 impl Bench {
@@ -263,7 +262,7 @@ impl Bench {
         let hot_writes = self.pool.ask(0, WriteHotKey { millis: args.hot_ms, first }, FLOOD_TIMEOUT).await?;
         self.hot_written += hot_writes.written;
         let arrived = self.pool.ask_all(AwaitHotKey { value: self.hot_written }, FLOOD_TIMEOUT).await?;
-        let states: BTreeMap<usize, HotKeyState> = arrived.into_iter().flatten().collect();
+        let states: VecMap<usize, HotKeyState> = arrived.into_iter().flatten().collect();
         let elsewhere = states.iter().filter(|(index, _)| **index != 0);
         let seen = |(index, state): (&usize, &HotKeyState)| state.changes - self.seen.get(index).copied().unwrap_or(0);
         let seen: u64 = elsewhere.map(seen).sum();

@@ -28,6 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::chaos::history::{Action, FaultEvent, History, Key, Level, Op, SeenCheckpoint};
+use sensorctl_core::vec_map::{VecMap, VecSet};
 
 /// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -47,7 +48,7 @@ const SETTLED_US: u64 = 10_000_000;
 
 /// Number of different checkpoints that clients saw.
 pub(super) fn checkpoints(history: &History) -> u64 {
-    seen_checkpoints(history).map(|(_, position)| position.index).collect::<BTreeSet<_>>().len() as u64
+    seen_checkpoints(history).map(|(_, position)| position.index).collect::<VecSet<_>>().len() as u64
 }
 
 type Oracle = fn(&History) -> Vec<String>;
@@ -274,7 +275,7 @@ fn acknowledged(history: &History) -> Vec<String> {
         if !is_complete {
             continue;
         }
-        let stored: BTreeMap<(&str, &str), u64> =
+        let stored: VecMap<(&str, &str), u64> =
             values.iter().map(|(node, channel, value)| ((node.as_str(), channel.as_str()), *value)).collect();
         for ((node, channel), value) in &promised {
             let found = stored.get(&(node.as_str(), channel.as_str()));
@@ -299,7 +300,7 @@ pub(super) fn kept(history: &History) -> Vec<String> {
             Action::Delivered { values } => ("the database at", values),
             _ => continue,
         };
-        let has: BTreeSet<_> =
+        let has: VecSet<_> =
             values.iter().map(|(node, channel, value)| (node.as_str(), channel.as_str(), *value)).collect();
         let mut lacking = must_survive.iter().filter(|written| !has.contains(*written));
         if let Some((node, channel, value)) = lacking.next() {

@@ -7,7 +7,6 @@ mod find;
 mod schedule;
 mod stats;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,6 +30,7 @@ use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text};
 use sensorctl_cli::verbs::forget::forget_matching;
 use sensorctl_core::reading::NOTE_BYTES_MAX;
 use sensorctl_core::spelling::encode;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::clock::{Clock, machine_micros};
 use sensorctl_runtime::task;
 use sensorctl_shell::api::endpoints;
@@ -122,7 +122,7 @@ struct Report {
     sent: u64,
     ok: u64,
     requests: u64,
-    errors: BTreeMap<&'static str, u64>,
+    errors: VecMap<&'static str, u64>,
     missed_sends: u64,
     kept_schedule: bool,
     interrupted: bool,
@@ -131,7 +131,7 @@ struct Report {
     target_rate: String,
     latency: Latency,
     latency_uncorrected: Latency,
-    by_kind: BTreeMap<&'static str, Latency>,
+    by_kind: VecMap<&'static str, Latency>,
     convergence: Option<Convergence>,
     /// With `--find-max`: the highest rate within the limit, and every step of the search.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -293,7 +293,7 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
     let alive: Vec<_> = status.nodes.iter().filter(|node| node.is_alive()).collect();
     let probes: Vec<_> = alive.iter().map(|node| client.direct_addr(&status, node)).collect();
     let addrs: Vec<Option<String>> = stream::iter(probes).buffered(PROBES_AT_ONCE).collect().await;
-    let apis: BTreeMap<&str, &str> =
+    let apis: VecMap<&str, &str> =
         alive.iter().zip(&addrs).filter_map(|(node, addr)| Some((node.id.as_str(), addr.as_deref()?))).collect();
     let unwatched = status.nodes.iter().filter(|node| !node.has_left() && !apis.contains_key(node.id.as_str()));
     let unwatched = unwatched.map(|node| node.id.clone()).collect();

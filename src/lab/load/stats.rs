@@ -1,6 +1,6 @@
 //! Results of a run: corrected and uncorrected latencies, errors by kind, and when the readings reached all gateways.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::load::conn::RequestError;
 use crate::load::schedule::{Kind, Op};
 use crate::stats::{histogram, record};
+use sensorctl_core::vec_map::VecMap;
 
 /// Percentiles of times in µs; zeros without samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -60,9 +61,9 @@ pub(super) struct Stats {
     /// Latencies from the time at which an operation was sent. They are too low if it was sent late.
     pub uncorrected: Histogram<u64>,
     /// Corrected latencies of each kind of operation.
-    pub kinds: BTreeMap<&'static str, Histogram<u64>>,
+    pub kinds: VecMap<&'static str, Histogram<u64>>,
     /// Number of failures of each kind.
-    pub errors: BTreeMap<&'static str, u64>,
+    pub errors: VecMap<&'static str, u64>,
     /// Requests sent.
     pub requests: u64,
     /// Readings and other operations that were sent.
@@ -92,8 +93,8 @@ impl Stats {
         Self {
             corrected: histogram(),
             uncorrected: histogram(),
-            kinds: BTreeMap::new(),
-            errors: BTreeMap::new(),
+            kinds: VecMap::new(),
+            errors: VecMap::new(),
             requests: 0,
             sent: 0,
             ok: 0,

@@ -16,6 +16,7 @@ use sensorctl_core::keeping::Block;
 use sensorctl_core::series;
 use sensorctl_core::series::{Detail, Due, Kind, Profile, Row, Sample, Sealed, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
@@ -145,7 +146,7 @@ impl History {
         let adopted: BTreeSet<Source> = {
             let index = self.index();
             let blocks = index.overlapping(due.from, due.to, None);
-            let owners: BTreeSet<_> = blocks.map(|((chain, _), _)| index.node_of(chain)).collect();
+            let owners: VecSet<_> = blocks.map(|((chain, _), _)| index.node_of(chain)).collect();
             rows.keys().filter(|(node, _)| *node != self.0.me.node && owners.contains(node)).cloned().collect()
         };
         if adopted.is_empty() {
@@ -157,7 +158,7 @@ impl History {
         };
         for (source, mut complete) in self.rows_of(due, due.kind, None, &query) {
             let own = rows.entry(source).or_default();
-            let hours: BTreeSet<Wall> = own.iter().map(|row| Span::Hour.start(row.from)).collect();
+            let hours: VecSet<Wall> = own.iter().map(|row| Span::Hour.start(row.from)).collect();
             complete.retain(|row| hours.contains(&Span::Hour.start(row.from)));
             *own = complete;
         }
@@ -417,7 +418,7 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
         let newer: Vec<Entry> = known.values().flat_map(|known| known.newer.iter().copied()).collect();
         let is_pruned = known.values().any(|known| known.is_pruned);
         // Two stores of one gateway may each hold part of a channel, or one may hold corrections to the other.
-        let is_split = known.keys().map(|chain| index.node_of(*chain)).collect::<BTreeSet<_>>().len() < known.len();
+        let is_split = known.keys().map(|chain| index.node_of(*chain)).collect::<VecSet<_>>().len() < known.len();
         let are_exact = !is_split && sums.iter().all(|entry| entry.is_current);
         let is_summed_up = (are_exact || is_pruned)
             && newer.is_empty()

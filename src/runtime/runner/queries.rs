@@ -1,6 +1,5 @@
 //! Queries between gateways: outgoing ones that await a response, and incoming ones that await this gateway's API.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use sensorctl_core::id::NodeId;
 use sensorctl_core::message::QueryMessage;
 use sensorctl_core::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
 use sensorctl_core::roster::Role;
+use sensorctl_core::vec_map::VecMap;
 
 /// Maximum pending outgoing queries.
 const OPEN_MAX: usize = 1024;
@@ -35,7 +35,7 @@ pub(super) struct Queries(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    open: BTreeMap<u64, (NodeId, oneshot::Sender<Outcome>)>,
+    open: VecMap<u64, (NodeId, oneshot::Sender<Outcome>)>,
     incoming: Option<mpsc::Sender<Query>>,
 }
 

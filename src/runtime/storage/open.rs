@@ -1,6 +1,5 @@
 //! Opens a data directory and recovers a node's state.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,6 +21,7 @@ use sensorctl_core::id::{ClusterId, GroupId, Hash, Index, NameError, StoreId};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::roster::{Line, Roster};
+use sensorctl_core::vec_map::VecSet;
 
 /// Bytes of pages that a store keeps in memory.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
@@ -259,7 +259,7 @@ impl Storage {
             bodies.extend(self.body(&hash).ok().flatten());
         }
         // A set that is missing or damaged is fetched again with the next document.
-        let rules: BTreeSet<Hash> = recovered.documents.iter().filter_map(Document::rules_body).collect();
+        let rules: VecSet<Hash> = recovered.documents.iter().filter_map(Document::rules_body).collect();
         bodies.extend(rules.iter().filter_map(|hash| self.body(hash).ok().flatten()));
         recovered.bodies = bodies;
 

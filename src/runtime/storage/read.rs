@@ -1,7 +1,5 @@
 //! Reads documents, bodies and the ledger while the node runs, verifying each against its key.
 
-use std::collections::BTreeSet;
-
 use redb::ReadableDatabase;
 
 use crate::storage::compression::decompress;
@@ -13,6 +11,7 @@ use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::state::entry::{Entry, Key};
+use sensorctl_core::vec_map::VecSet;
 
 /// Why stored data could not be read. The node continues; peers may have it.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +78,7 @@ impl Storage {
     pub fn fusion_rules(&self, document: &Document, readings: &[(Key, Entry)]) -> Result<Option<Rules>, ReadError> {
         let body = document.rules_body().map(|hash| self.body(&hash)).transpose()?.flatten();
         let set = body.and_then(|body| document.header().rules.as_ref()?.resolve(&body));
-        let origins: BTreeSet<&str> = readings.iter().map(|(key, _)| key.origin.as_str()).collect();
+        let origins: VecSet<&str> = readings.iter().map(|(key, _)| key.origin.as_str()).collect();
         let fused = document.estimates_with(set.as_deref(), |node| origins.contains(node));
         Ok(fused.ok().flatten().and_then(|fused| Rules::new(fused.params).ok()))
     }

@@ -3,13 +3,14 @@
 //! Every connection gets a slot. If none is free, the oldest handshake is evicted: a member needs only milliseconds,
 //! while an attacker must hold its slot for long.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use sensorctl_core::vec_map::VecMap;
 
 /// Addresses whose wrong tokens are remembered.
 const WRONG_ADDRS_MAX: usize = 1024;
@@ -34,7 +35,7 @@ pub(super) struct HandshakeSlots {
 struct Occupied {
     next: u64,
     /// By sequence number, oldest first.
-    occupied: BTreeMap<u64, (Origin, Arc<Notify>)>,
+    occupied: VecMap<u64, (Origin, Arc<Notify>)>,
 }
 
 /// The slot of one connection. Dropping it frees the slot.
@@ -100,7 +101,7 @@ impl Drop for HandshakeSlot {
 
 /// The wrong tokens of the last minute, by address.
 #[derive(Default)]
-pub(super) struct WrongTokens(Mutex<BTreeMap<Origin, (Instant, u32)>>);
+pub(super) struct WrongTokens(Mutex<VecMap<Origin, (Instant, u32)>>);
 
 impl WrongTokens {
     /// Takes note of a wrong token.

@@ -3,7 +3,6 @@
 //! The first byte distinguishes plain frames from TLS. An open cluster accepts both. A closed one accepts only TLS,
 //! from keys on its roster and from joining gateways with a token, and reveals nothing to others.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -22,6 +21,7 @@ use crate::transport::handshake_slots::{HandshakeSlot, HandshakeSlots, Origin, W
 use crate::transport::join::Request;
 use crate::transport::{HANGUP_TIMEOUT, HELLO_TIMEOUT, Sink, join, link, tls};
 use sensorctl_core::id::LinkId;
+use sensorctl_core::vec_map::VecMap;
 
 /// Maximum concurrent inbound connections.
 const ACCEPTED_MAX: usize = 1024;
@@ -47,7 +47,7 @@ struct Keys {
     strangers: Arc<HandshakeSlots>,
     neighbours: Arc<HandshakeSlots>,
     /// Number of established links, by address.
-    known: Arc<Mutex<BTreeMap<Origin, usize>>>,
+    known: Arc<Mutex<VecMap<Origin, usize>>>,
     wrong_tokens: WrongTokens,
 }
 
@@ -208,10 +208,10 @@ async fn linger(mut stream: TcpStream) {
 }
 
 /// Counts a link while it is open.
-struct LinkGuard(Arc<Mutex<BTreeMap<Origin, usize>>>, Origin);
+struct LinkGuard(Arc<Mutex<VecMap<Origin, usize>>>, Origin);
 
 impl LinkGuard {
-    fn new(known: &Arc<Mutex<BTreeMap<Origin, usize>>>, origin: Origin) -> Self {
+    fn new(known: &Arc<Mutex<VecMap<Origin, usize>>>, origin: Origin) -> Self {
         *known.lock().expect("the lock is not poisoned").entry(origin).or_default() += 1;
         Self(known.clone(), origin)
     }

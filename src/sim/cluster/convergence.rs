@@ -1,8 +1,6 @@
 //! Final checks after healing: the gateways have converged, each group has one leader and commits, and no gateway uses
 //! more memory than needed.
 
-use std::collections::BTreeMap;
-
 use crate::cluster::load::CLIENT_CHANNELS;
 use crate::cluster::state::{Cluster, Phase};
 use crate::oracles::memory;
@@ -15,6 +13,7 @@ use sensorctl_core::signature::SIGNED;
 use sensorctl_core::state::entry::{Entry, Key, Scope};
 use sensorctl_core::system;
 use sensorctl_core::system::SystemValue;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_core::view::Liveness;
 
 /// Each group must commit this many checkpoints after everything works again.
@@ -105,7 +104,7 @@ impl Cluster {
         let (sites, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|(m, _)| self.members[*m].params.uplink.metered);
         let (_, hub): &(usize, &Node) = others.first()?;
         let global = hub.top()?.committed()?.header();
-        let mut uplinks = BTreeMap::new();
+        let mut uplinks = VecMap::new();
         for (m, node) in sites {
             let id = &self.members[m].id;
             let region = &self.members[m].params.region;
@@ -140,7 +139,7 @@ impl Cluster {
     /// Two gateways whose replicas differ. All gateways of a region must hold the same entries, and all gateways of the
     /// cluster the same global ones, unless they are metered.
     fn differing(&self, nodes: &[(usize, &Node)]) -> Option<String> {
-        let mut firsts: BTreeMap<GroupId, usize> = BTreeMap::new();
+        let mut firsts: VecMap<GroupId, usize> = VecMap::new();
         let is_metered = |m: usize| self.members[m].params.uplink.metered;
         let unmetered = nodes.iter().position(|(m, _)| !is_metered(*m)).unwrap_or(0);
         for (i, (m, node)) in nodes.iter().enumerate() {
@@ -187,7 +186,7 @@ impl Cluster {
     pub(super) fn too_much_memory(&self) -> Option<(&'static str, String)> {
         let scenario = &self.plan.scenario;
         let channels = scenario.load.channels + CLIENT_CHANNELS;
-        let mut by_region: BTreeMap<&RegionId, usize> = BTreeMap::new();
+        let mut by_region: VecMap<&RegionId, usize> = VecMap::new();
         self.members.iter().for_each(|member| *by_region.entry(&member.params.region).or_default() += 1);
         let region = by_region.into_values().max().unwrap_or(0);
         let size = memory::ClusterSize { nodes: self.members.len(), channels, regions: scenario.regions, region };

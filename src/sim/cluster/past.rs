@@ -12,6 +12,7 @@ use sensorctl_core::message::{HistoryMessage, Message};
 use sensorctl_core::params::HistoryParams;
 use sensorctl_core::series::Source;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 
 /// Every reading must be held by this many gateways in the end: by its own and by two others.
 const HOLDERS: usize = 3;
@@ -85,7 +86,7 @@ impl Cluster {
             return Times::new();
         }
         let others = || (0..self.members.len()).filter(|other| *other != m);
-        let elsewhere: BTreeSet<_> = others().flat_map(|other| self.payloads_of(other)).collect();
+        let elsewhere: VecSet<_> = others().flat_map(|other| self.payloads_of(other)).collect();
         let uncopied = self.payloads_of(m).into_iter().filter(|payload| !elsewhere.contains(payload));
         uncopied.flat_map(|payload| times(&payload).collect::<Vec<_>>()).chain(self.unpacked_of(m)).collect()
     }
@@ -133,7 +134,7 @@ impl Cluster {
         let now = self.queue.now();
         if self.keeps_all_readings() {
             let all = 0..self.members.len();
-            let payloads: BTreeSet<_> = all.clone().flat_map(|other| self.payloads_of(other)).collect();
+            let payloads: VecSet<_> = all.clone().flat_map(|other| self.payloads_of(other)).collect();
             for reading in
                 payloads.iter().flat_map(|payload| times(payload)).chain(all.flat_map(|other| self.unpacked_of(other)))
             {

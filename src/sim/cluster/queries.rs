@@ -1,7 +1,5 @@
 //! Queries between gateways over the links, and their oracle (Q1 to Q4).
 
-use std::collections::BTreeSet;
-
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use crate::queue::SimEvent;
@@ -10,6 +8,7 @@ use sensorctl_core::message::QueryMessage;
 use sensorctl_core::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
 use sensorctl_core::queries::PART_BYTES_MAX;
 use sensorctl_core::roster::Role;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::Liveness;
 
 /// Fraction of readings that trigger a query.
@@ -89,7 +88,7 @@ impl Cluster {
         let healed_from = *self.queries.healed_from.get_or_insert(self.queries.sent.len() as u64);
         let pair_of = |id: u64| (self.queries.sent[id as usize].0, self.queries.sent[id as usize].1);
         let outcomes = || self.queries.outcomes.range(healed_from..);
-        let answered: BTreeSet<_> = outcomes().filter(|(_, it)| it.is_ok()).map(|(id, _)| pair_of(*id)).collect();
+        let answered: VecSet<_> = outcomes().filter(|(_, it)| it.is_ok()).map(|(id, _)| pair_of(*id)).collect();
         let running: Vec<usize> = (0..self.members.len()).filter(|m| self.members[*m].node.is_some()).collect();
         let knows = |(from, to): &(usize, usize)| {
             let node = self.members[*from].node.as_ref();

@@ -2,7 +2,6 @@
 //!
 //! Each measured value is unique, so a notification shows which measurement it rests on.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::oracles::OracleResult;
@@ -10,6 +9,7 @@ use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Alarm, Ending, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecMap;
 
 /// An excursion must be notified if the process that measured it ran for this long after its end, or still runs.
 const UPTIME_AFTER_EXCURSION: Duration = Duration::from_secs(30);
@@ -50,10 +50,10 @@ pub(crate) struct Absence<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct AlarmTruth {
     /// The last time at which one gateway could not reach another, or itself since it was down.
-    apart: BTreeMap<(usize, usize), Wall>,
-    measured: BTreeMap<String, Vec<Measurement>>,
+    apart: VecMap<(usize, usize), Wall>,
+    measured: VecMap<String, Vec<Measurement>>,
     /// By sensor and receiver, and then by the time of firing.
-    notified: BTreeMap<(String, String), BTreeMap<Option<Wall>, Notified>>,
+    notified: VecMap<(String, String), VecMap<Option<Wall>, Notified>>,
 }
 
 impl AlarmTruth {

@@ -21,6 +21,7 @@ use sensorctl_core::message::history::{HistoryConfirm, Medium};
 use sensorctl_core::series;
 use sensorctl_core::series::{Header, Kind, Row, Sealed, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 
 /// Readings by channel and time.
 pub type Times = BTreeSet<(Source, Wall)>;
@@ -318,7 +319,7 @@ impl History {
         for write in self.requested.values_mut().chain(&mut self.promised) {
             write.crashed.insert(node.clone());
         }
-        let readings: BTreeSet<_> = readings.into_iter().collect();
+        let readings: VecSet<_> = readings.into_iter().collect();
         if let Some((((origin, channel), time), ack)) = self.lasting().find(|(promised, _)| readings.contains(promised))
         {
             return Err(format!("{origin}/{channel} of {time:?} was acknowledged as {ack:?}, and is lost with {node}"));
@@ -349,13 +350,13 @@ impl History {
 /// gateway's own if a former store has blocks of that time. An hour with adopted samples counts those of all chains.
 pub(crate) fn adds_up(me: &Voter, blocks: &[Block], rollup: &Sealed) -> OracleResult {
     let overlaps = |block: &&Block| block.header.from <= rollup.to && block.header.to >= rollup.from;
-    let others: BTreeSet<&NodeId> =
+    let others: VecSet<&NodeId> =
         blocks.iter().filter(overlaps).filter(|block| block.chain() != *me).map(|block| &block.header.node).collect();
     let raw = blocks.iter().filter(overlaps).filter(|block| block.header.kind == Kind::Raw);
     let stored: Vec<(bool, Series)> =
         raw.map(|block| (block.chain() == *me, unpacked(block.payload.as_deref().unwrap_or_default()))).collect();
     let own = stored.iter().filter(|(is_own, _)| *is_own).flat_map(|(_, series)| series);
-    let own_hours: BTreeSet<(&Source, Wall)> =
+    let own_hours: VecSet<(&Source, Wall)> =
         own.flat_map(|(source, all)| all.iter().map(move |sample| (source, Span::Hour.start(sample.time)))).collect();
     let mut samples = Series::new();
     for (is_own, series) in &stored {

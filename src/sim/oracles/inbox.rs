@@ -2,13 +2,12 @@
 //!
 //! A value encodes the virtual time of its measurement, so evidence is compared without trusting any gateway's clock.
 
-use std::collections::BTreeMap;
-
 use crate::clock::truth;
 use crate::oracles::OracleResult;
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::judge::{Alarm, Ending, State};
 use sensorctl_core::id::RegionId;
+use sensorctl_core::vec_map::VecMap;
 
 const COLD: f64 = 20.0;
 const WARM: f64 = 30.0;
@@ -31,9 +30,9 @@ struct Spell {
 /// What the temperature sensors have measured, by gateway.
 #[derive(Debug, Default)]
 pub(crate) struct Measured {
-    spells: BTreeMap<usize, Vec<Spell>>,
+    spells: VecMap<usize, Vec<Spell>>,
     /// Excursions in readings that came late, each with the time of its upload.
-    uploads: BTreeMap<usize, Vec<(u64, Spell)>>,
+    uploads: VecMap<usize, Vec<(u64, Spell)>>,
 }
 
 impl Measured {
@@ -122,7 +121,7 @@ fn value_at(time: u64, is_warm: bool) -> f64 {
 
 /// The alarms that fire as far as one receiver knows, by subject and reporting region, each with the time of its last message.
 #[derive(Debug, Default)]
-pub(crate) struct Inbox(BTreeMap<(About, RegionId), (Alarm, u64)>);
+pub(crate) struct Inbox(VecMap<(About, RegionId), (Alarm, u64)>);
 
 impl Inbox {
     /// The receiver has got a notification. `is_measured` if it is about a sensor of [`Measured`].

@@ -9,6 +9,7 @@ use sensorctl_core::hard_state::{Accepted, HardState, Position};
 use sensorctl_core::id::{GroupId, Hash, Index, Term, Voter};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::agreement::CheckpointAck;
+use sensorctl_core::vec_map::VecSet;
 
 /// All documents, and which voters have accepted and acknowledged them in which ballot.
 #[derive(Debug, Default)]
@@ -65,7 +66,7 @@ impl Quorums {
         let nobody = BTreeSet::new();
         let acks = self.acks.get(&key).unwrap_or(&none);
         let accepted = self.accepted.get(&key).unwrap_or(&nobody);
-        let ballots: BTreeSet<Term> = acks.keys().copied().chain(accepted.iter().map(|(ballot, _)| *ballot)).collect();
+        let ballots: VecSet<Term> = acks.keys().copied().chain(accepted.iter().map(|(ballot, _)| *ballot)).collect();
         let counts = |ballot: Term, voter: &Voter| {
             acks.get(&ballot).is_some_and(|acks| acks.contains(voter))
                 || (leader_of(ballot) == Some(voter) && accepted.contains(&(ballot, voter.clone())))

@@ -1,7 +1,6 @@
 //! Agreed rules: a number identifies one set, a checkpoint uses the set that it references, and no gateway reverts to
 //! an older one.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::oracles::OracleResult;
@@ -10,15 +9,16 @@ use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{GroupId, Index, Voter};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::ledger::rules::RuleSet;
+use sensorctl_core::vec_map::VecMap;
 
 /// What committed documents say of rules, and what gateways have used.
 #[derive(Debug, Default)]
 pub struct AgreedRules {
-    sets: BTreeMap<u64, Arc<RuleSet>>,
+    sets: VecMap<u64, Arc<RuleSet>>,
     /// The number in the newest document of each ledger.
-    newest: BTreeMap<GroupId, (Index, u64)>,
+    newest: VecMap<GroupId, (Index, u64)>,
     /// The highest number that each store has used.
-    used: BTreeMap<Voter, u64>,
+    used: VecMap<Voter, u64>,
 }
 
 impl AgreedRules {

@@ -1,15 +1,14 @@
 //! Restart leases: in a rolling restart, only one gateway of a region is down at a time (U1).
 
-use std::collections::BTreeMap;
-
 use crate::oracles::OracleResult;
 use sensorctl_core::id::RegionId;
+use sensorctl_core::vec_map::VecMap;
 
 /// The gateways that have taken a restart lease and are not back yet.
 #[derive(Debug, Default)]
 pub struct Turns {
     /// Each such gateway, its region, and when it took the lease, in microseconds.
-    away: BTreeMap<usize, (RegionId, u64)>,
+    away: VecMap<usize, (RegionId, u64)>,
     taken: u64,
 }
 

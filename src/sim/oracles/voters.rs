@@ -9,6 +9,7 @@ use crate::oracles::{OracleResult, is_quorum};
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Hash, Index, StoreId, Voter};
 use sensorctl_core::ledger::document::Document;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::voters::Voters;
 
 /// The voters of all documents so far.
@@ -84,7 +85,7 @@ fn voters(document: &Document, group: &GroupId) -> Option<Voters> {
 /// True if every quorum of `a` shares a voter with every quorum of `b`. Tries every set of voters: it must not be a
 /// quorum of `a` while all others are a quorum of `b`.
 fn always_intersect(a: &Voters, b: &Voters) -> bool {
-    let all: Vec<&Voter> = a.iter().chain(b.iter()).collect::<BTreeSet<_>>().into_iter().collect();
+    let all: Vec<&Voter> = a.iter().chain(b.iter()).collect::<VecSet<_>>().into_iter().collect();
     if all.len() > 16 {
         return !can_miss(a, b);
     }

@@ -2,7 +2,6 @@
 //!
 //! Invariant: if the gateway refuses the receiver or the test fails, the file is restored and the secrets are removed.
 
-use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
@@ -19,6 +18,7 @@ use crate::values;
 use crate::verbs::alarms::receivers::send_test;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, file_error, find_gateway, render, replace};
 use crate::verbs::reload;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::Reloaded;
 use sensorctl_shell::api::warning::Warning;
@@ -74,11 +74,11 @@ pub(super) struct AddReceiverArgs {
 
 impl AddReceiverArgs {
     /// The settings without secrets, and the secrets by the setting that names their file. A webhook's URL is a secret.
-    fn settings(&self) -> Result<(Table, BTreeMap<&'static str, String>), CliError> {
+    fn settings(&self) -> Result<(Table, VecMap<&'static str, String>), CliError> {
         let kind = self.kind.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
         let mut table = Table::from_iter([("name".to_owned(), self.name.as_deref().unwrap_or(&kind).into())]);
         let mut set = |key: &str, value: toml::Value| table.insert(key.to_owned(), value);
-        let mut secrets = BTreeMap::new();
+        let mut secrets = VecMap::new();
         let address = self.address.trim();
         match self.kind {
             ReceiverKind::Telegram => _ = set("chat", address.into()),

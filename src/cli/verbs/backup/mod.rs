@@ -9,7 +9,6 @@ mod unsealed;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -34,6 +33,7 @@ use region::RegionWriter;
 use sensorctl_core::id::{GroupId, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file;
 use sensorctl_shell::api::endpoints;
@@ -230,7 +230,7 @@ impl<W: Write> Writer<W> {
         let mut others = self.previous.regions();
         if all {
             let staying = status.nodes.iter().filter(|node| !node.has_left()).map(|node| &node.region);
-            let names: BTreeSet<&String> = status.regions.iter().map(|region| &region.id).chain(staying).collect();
+            let names: VecSet<&String> = status.regions.iter().map(|region| &region.id).chain(staying).collect();
             others.extend(names.into_iter().filter_map(|name| RegionId::new(name).ok()));
         }
         others.remove(home);

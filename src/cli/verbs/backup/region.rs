@@ -19,6 +19,7 @@ use sensorctl_core::keeping::Block;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::gap::Gap;
 use sensorctl_shell::api::model::{BlockChains, Status};
@@ -120,7 +121,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             let after = client.get(&endpoints::CHAINS, TIMEOUT).await?;
             let all = listed.damaged.iter().chain(&after.damaged);
             let of_chain = all.filter(|it| it.node == chain.node.as_str() && it.store == chain.store.to_string());
-            let numbers: BTreeSet<u64> = of_chain.map(|it| it.number).collect();
+            let numbers: VecSet<u64> = of_chain.map(|it| it.number).collect();
             for header in absent {
                 if numbers.contains(&header.number) {
                     damaged.push(header);

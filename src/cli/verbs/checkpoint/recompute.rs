@@ -10,6 +10,7 @@ use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
 use sensorctl_core::ledger::document::{Document, DocumentError, Header};
 use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::Status;
 
@@ -204,7 +205,7 @@ pub(super) fn with_rules(
     set: Option<&RuleSet>,
     readings: &[(Key, Entry)],
 ) -> Result<Fused, EstimateError> {
-    let origins: BTreeSet<&str> = readings.iter().map(|(key, _)| key.origin.as_str()).collect();
+    let origins: VecSet<&str> = readings.iter().map(|(key, _)| key.origin.as_str()).collect();
     let fused = document.estimates_with(set, |node| origins.contains(node));
     fused.map(Option::unwrap_or_default).map_err(|why| EstimateError::Mismatch(why.to_string()))
 }

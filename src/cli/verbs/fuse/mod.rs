@@ -4,7 +4,6 @@ mod diagnosis;
 pub mod history;
 pub(super) mod subject;
 
-use std::collections::BTreeSet;
 use std::io::{Write as _, stdout};
 use std::time::Duration;
 
@@ -25,6 +24,7 @@ use crate::print::{fields, flat, output};
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::{Subject, is_automatic, is_single, replace_rejected};
 use sensorctl_core::spelling::encode;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{ContributionRow, EstimateRow, Estimates};
 use sensorctl_shell::text::{and_more, first_few};
@@ -118,7 +118,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
 /// Removes the estimate over all regions of each group that has sensors in only one.
 fn remove_repeated(estimates: &mut Vec<EstimateRow>) {
     let key = |row: &EstimateRow| (row.group.clone(), row.quantity.clone(), row.n, row.stale);
-    let regional: BTreeSet<_> = estimates.iter().filter(|row| row.region.is_some()).map(key).collect();
+    let regional: VecSet<_> = estimates.iter().filter(|row| row.region.is_some()).map(key).collect();
     estimates.retain(|row| row.region.is_some() || !regional.contains(&key(row)));
 }
 

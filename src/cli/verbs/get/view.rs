@@ -14,6 +14,7 @@ use crate::verbs::get::history::{Pages, PastArgs};
 use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_core::series::Span;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::backtest::Gap;
 use sensorctl_shell::api::history_page::{Page, PageRow};
 use sensorctl_shell::api::model::HistoryRow;
@@ -79,8 +80,7 @@ impl<'a> View<'a> {
         }
         page.rows.iter().for_each(|row| self.gaps.add(row));
         if !page.head.calibrated.is_empty() {
-            let shown: BTreeSet<_> =
-                page.rows.iter().map(|row| (&*row.template.node, &*row.template.channel)).collect();
+            let shown: VecSet<_> = page.rows.iter().map(|row| (&*row.template.node, &*row.template.channel)).collect();
             page.head.calibrated.retain(|sensor| sensor.split_once(':').is_some_and(|it| shown.contains(&it)));
             self.calibrated.extend(page.head.calibrated.iter().cloned());
         }

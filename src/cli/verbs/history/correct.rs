@@ -18,6 +18,7 @@ use crate::verbs::get::history::{Pages, PastArgs};
 use crate::verbs::selection::suggestions;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::Declared;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_shell::api::corrections::Correction;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::gap::Gap;
@@ -328,7 +329,7 @@ pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliErro
 async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> Result<(), CliError> {
     let time = |row: Option<&HistoryRow>| row.and_then(|row| row.time.parse::<Timestamp>().ok());
     let (Some(since), Some(last)) = (time(rows.first()), time(rows.last())) else { return Ok(()) };
-    let values: BTreeMap<&str, Option<f64>> = rows.iter().map(|row| (row.time.as_str(), row.value)).collect();
+    let values: VecMap<&str, Option<f64>> = rows.iter().map(|row| (row.time.as_str(), row.value)).collect();
     let clashes = |row: &HistoryRow| values.get(row.time.as_str()).is_some_and(|value| *value != row.value);
     let selection =
         Selection { pattern: target, since, until: Some(last + Duration::from_millis(1)), is_selected: &clashes };

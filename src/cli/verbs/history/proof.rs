@@ -1,13 +1,14 @@
 //! Verifies a chain's blocks against the checkpoints. A referenced block proves all earlier ones, because each header
 //! has the hash of its predecessor.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 
 use crate::verbs::checkpoint::CheckpointId;
 use sensorctl_core::id::{Hash, Voter};
 use sensorctl_core::series::Header;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::rfc3339;
 
 /// A block that was altered or lost after sealing.
@@ -61,7 +62,7 @@ pub(super) fn prove(
 ) -> Proof {
     let own = headers.into_iter().filter(|header| (&header.node, header.store) == (&chain.node, chain.store));
     let mut headers: BTreeMap<u64, Header> = own.map(|header| (header.number, header)).collect();
-    let numbers: BTreeSet<u64> = headers.keys().chain(referenced.keys()).copied().collect();
+    let numbers: VecSet<u64> = headers.keys().chain(referenced.keys()).copied().collect();
     let mut proof = Proof::default();
     let mut above = None::<(u64, Option<Hash>)>;
     let mut since: Option<CheckpointId> = None;

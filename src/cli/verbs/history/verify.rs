@@ -28,6 +28,7 @@ use sensorctl_core::series;
 use sensorctl_core::series::{Header, Kind as Sort};
 use sensorctl_core::system::CORRECTION;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::corrections::CorrectionRecord;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::gap::Gap;
@@ -294,7 +295,7 @@ async fn verify_region(
             format!("the disk of {} has lost its copy, which is fetched again if there is another", found.answered_by);
         verified.broken.push(BrokenBlock::missing(chain, number, why));
     }
-    let stored: BTreeSet<Voter> = chains.keys().cloned().collect();
+    let stored: VecSet<Voter> = chains.keys().cloned().collect();
     for (chain, by) in references {
         let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
         ids.entry(chain.number).or_default().push((chain.id, by));

@@ -2,7 +2,6 @@
 //!
 //! Invariant: the gateway's file is only appended to, and is restored if the gateway refuses the result.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -19,6 +18,7 @@ use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, render, replace};
 use crate::verbs::reload;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::fleet::Reloaded;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
@@ -151,7 +151,7 @@ impl Edit {
         let mut after = before.clone();
         if existing.is_none() {
             let prefixes = elsewhere.iter().filter_map(|row| row.channel.split('/').next());
-            let taken: BTreeSet<&str> = raw.sources.iter().map(SourceConfig::name).chain(prefixes).collect();
+            let taken: VecSet<&str> = raw.sources.iter().map(SourceConfig::name).chain(prefixes).collect();
             let is_free = |name: &String| !taken.contains(name.as_str());
             let numbered = (2..taken.len() + 2).map(|number| format!("{}-{number}", wanted.kind()));
             let name = [wanted.kind().to_owned()].into_iter().chain(numbered).find(is_free);

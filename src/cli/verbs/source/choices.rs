@@ -5,6 +5,7 @@ use std::io::IsTerminal as _;
 
 use crate::error::CliError;
 use crate::print::output::{print_note, printable};
+use sensorctl_core::vec_map::VecSet;
 
 /// Choices that are listed.
 const LISTED_MAX: usize = 40;
@@ -38,7 +39,7 @@ pub(super) fn of(candidates: &[Candidate], is_alone: impl Fn(&str) -> bool) -> V
     for candidate in candidates {
         by_parent.entry(parent_of(&candidate.channel)).or_default().push(candidate.clone());
     }
-    let grandparents: BTreeSet<&str> = by_parent.keys().map(|parent| parent_of(parent)).collect();
+    let grandparents: VecSet<&str> = by_parent.keys().map(|parent| parent_of(parent)).collect();
     let are_parts = by_parent.len() == candidates.len()
         && grandparents.len() == 1
         && !grandparents.contains("")
@@ -110,7 +111,7 @@ pub(super) fn parent_of(channel: &str) -> &str {
 }
 
 fn differ_in_quantity(members: &[Candidate]) -> bool {
-    members.iter().map(|member| &member.quantity).collect::<BTreeSet<_>>().len() == members.len()
+    members.iter().map(|member| &member.quantity).collect::<VecSet<_>>().len() == members.len()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! How `top` draws its screen.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
@@ -14,6 +14,7 @@ use crate::print::wrap::wrap_lines;
 use crate::verbs::top::readings::Trend;
 use crate::verbs::top::{Focus, Top};
 use crate::verbs::{fuse, status};
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_shell::api::model::{EstimateRow, NodeStatus};
 
@@ -150,7 +151,7 @@ impl Top {
         let chosen = if self.focus == Focus::Gateways { self.gateways_at.selected() } else { None };
         let chosen = chosen.and_then(|i| self.status.nodes.get(i)).map(|node| node.id.as_str());
         visible.sort_by_key(|visible| Some(visible.row.node.as_str()) != chosen);
-        let liveness_by_node: BTreeMap<&str, &str> =
+        let liveness_by_node: VecMap<&str, &str> =
             self.status.nodes.iter().map(|node| (node.id.as_str(), node.liveness.as_str())).collect();
         let now_us = machine_micros();
         let rows: Vec<[String; 6]> = visible

@@ -5,7 +5,7 @@
 //!
 //! Invariant: an alarm is held back only from receivers for which an earlier one about its subject has not ended.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::rule::Checked;
 use crate::fusion::units::Conversion;
 use crate::time::Wall;
+use crate::vec_map::VecSet;
 
 /// An all-clear waits for as long as its subject has hovered, within these bounds. An alarm waits for the lower one.
 const HOLD_MIN: Duration = Duration::from_secs(15 * 60);
@@ -49,7 +50,7 @@ pub(super) fn is_near(observation: &Sight, limit: Option<f64>) -> bool {
 impl Alarms {
     /// The findings about the subjects that hover, or may begin to.
     pub(crate) fn near_limits(&self, rules: &[Checked], found: &Findings) -> BTreeMap<Subject, Finding> {
-        let hovering: BTreeSet<&About> = self.hovering.iter().map(|((_, about), _)| about).collect();
+        let hovering: VecSet<&About> = self.hovering.iter().map(|((_, about), _)| about).collect();
         let mut near = BTreeMap::new();
         for ((at, about), finding) in found {
             for name in finding.aliases.iter().chain([about]) {

@@ -17,6 +17,7 @@ use crate::alarm::rule::{Checked, Severity};
 use crate::id::{ClusterId, NodeId};
 use crate::state::entry::Value;
 use crate::time::Wall;
+use crate::vec_map::{VecMap, VecSet};
 
 /// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
 /// that counts its remaining violations.
@@ -342,19 +343,19 @@ impl Alarm {
 impl Alarms {
     /// Advances the alarms to `now`, given the rules' findings.
     pub fn judge(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
-        let indices: BTreeMap<&str, usize> =
+        let indices: VecMap<&str, usize> =
             rules.iter().enumerate().map(|(at, rule)| (rule.rule().name.as_str(), at)).collect();
         self.keep_subject_names(rules, &mut found, now);
         let finding: BTreeSet<usize> = found.keys().map(|(at, _)| *at).collect();
         let on = self.alarms.iter().filter(|alarm| alarm.is_on());
-        let ringing: BTreeSet<usize> = on.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
+        let ringing: VecSet<usize> = on.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
         for (at, rule) in rules.iter().enumerate().filter(|(at, _)| !finding.contains(at) && !ringing.contains(at)) {
             // The rule names a single subject, which does not exist.
             if rule.is_expected {
                 found.extend(rule.one().map(|about| ((at, about), Finding::missing(&Sight::default()))));
             }
         }
-        let wrong: BTreeSet<usize> =
+        let wrong: VecSet<usize> =
             found.iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong).map(|((at, _), _)| *at).collect();
         let receivers: BTreeSet<&String> = self.said.values().flat_map(|announced| &announced.sends).collect();
         let last = &mut self.last;
@@ -424,7 +425,7 @@ impl Alarms {
     /// several names, while its readers were not known to share it, keeps the one that fired first.
     fn keep_subject_names(&mut self, rules: &[Checked], found: &mut Findings, now: Wall) {
         let active = self.alarms.iter().filter(|alarm| alarm.is_on());
-        let ranks: BTreeMap<_, _> =
+        let ranks: VecMap<_, _> =
             active.map(|it| ((it.rule.as_str(), &it.about), (it.rang.is_none(), it.rang, it.since))).collect();
         let mut duplicates = BTreeSet::new();
         let shared: Vec<_> = found.extract_if(.., |_, finding| !finding.aliases.is_empty()).collect();
@@ -511,7 +512,7 @@ impl Alarms {
         }
         let mut summaries: BTreeMap<String, Alarm> = BTreeMap::new();
         let owed = self.alarms.iter().filter(|alarm| alarm.owes_end()).take(ALARMS_MAX);
-        let owed: BTreeSet<_> = owed.map(|alarm| alarm.number).collect();
+        let owed: VecSet<_> = owed.map(|alarm| alarm.number).collect();
         for alarm in
             self.alarms.extract_if(.., |alarm| !alarm.is_on() && !owed.contains(&alarm.number)).take(ALARMS_MAX)
         {
@@ -548,7 +549,7 @@ impl Alarms {
     #[doc(hidden)]
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
         let firing = self.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
-        let firing: BTreeSet<_> = firing.map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect();
+        let firing: VecSet<_> = firing.map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect();
         let mut names = BTreeMap::new();
         for ((at, about), finding) in found.iter() {
             names.extend(finding.aliases.iter().map(|alias| ((*at, alias.clone()), (*at, about.clone()))));

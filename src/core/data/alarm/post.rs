@@ -14,6 +14,7 @@ use crate::alarm::rule::{Checked, Rule};
 use crate::id::{NodeId, RegionId};
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::time::Wall;
+use crate::vec_map::VecMap;
 
 /// Maximum number of rules of all gateways together.
 const RULES_MAX: usize = 256;
@@ -203,7 +204,7 @@ impl Alarms {
             rule.units = self.units.get(name).cloned().unwrap_or_default();
             rule
         };
-        of_files.chain(agreed).collect::<BTreeMap<_, _>>().into_iter().map(with_units).collect()
+        of_files.chain(agreed).collect::<VecMap<_, _>>().into_iter().map(with_units).collect()
     }
 
     /// The effective rules by name.
@@ -231,7 +232,7 @@ impl Alarms {
     }
 
     pub(crate) fn mark_all(&mut self, marks: &[Mark]) {
-        let indices: BTreeMap<_, _> = self.alarms.iter().map(|alarm| alarm.number).zip(0..).collect();
+        let indices: VecMap<_, _> = self.alarms.iter().map(|alarm| alarm.number).zip(0..).collect();
         let mut summaries = Vec::new();
         for mark in marks {
             if let Some(&index) = indices.get(&Some(mark.number))

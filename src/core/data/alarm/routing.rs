@@ -2,7 +2,7 @@
 //!
 //! Invariant: a receiver whose gateways are offline, or whose hours are unknown, is still due its notifications.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
@@ -10,6 +10,7 @@ use crate::alarm::post::{AlarmConfig, ReceiverStates, SendFailure};
 use crate::alarm::rule::Rule;
 use crate::id::NodeId;
 use crate::time::Wall;
+use crate::vec_map::{VecMap, VecSet};
 
 /// A notification that has waited this long counts as undelivered, also if no attempt has failed.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);
@@ -38,7 +39,7 @@ impl Alarms {
     ) {
         let mut alarms = std::mem::take(&mut self.alarms);
         let senders = Senders::new(&self.said, alive, reports);
-        let rules: BTreeMap<_, _> =
+        let rules: VecMap<_, _> =
             self.counting().into_iter().map(|(name, rule)| (name, (rule, self.receivers_of(rule)))).collect();
         for alarm in alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
             if !alarm.is_provisional()
@@ -68,7 +69,7 @@ impl Alarms {
         if !rule.send.is_empty() {
             return rule.send.clone();
         }
-        let all: BTreeSet<&String> = self.said.values().flat_map(|announced| &announced.sends).collect();
+        let all: VecSet<&String> = self.said.values().flat_map(|announced| &announced.sends).collect();
         let first: Vec<String> = all.into_iter().filter(|name| !rule.escalate.contains(name)).cloned().collect();
         if first.is_empty() { rule.escalate.clone() } else { first }
     }

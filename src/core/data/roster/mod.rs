@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Hash, NodeId, RegionId};
 use crate::time::Wall;
+use crate::vec_map::VecSet;
 
 #[doc(hidden)]
 pub use fleet::Setting;
@@ -319,7 +320,7 @@ impl Roster {
     #[doc(hidden)]
     pub fn duplicate_names(&self) -> BTreeSet<&NodeId> {
         // Only keys that joined with a token count. A second key of the same gateway is added without a token.
-        let joined: BTreeSet<&Hash> = self.lines.values().flat_map(|line| line.used.keys()).collect();
+        let joined: VecSet<&Hash> = self.lines.values().flat_map(|line| line.used.keys()).collect();
         let mut seen = BTreeSet::new();
         joined
             .into_iter()
@@ -464,7 +465,7 @@ impl Roster {
 
     /// The first of gw-1, gw-2, ... that nobody has or had.
     fn next_name(&self, is_taken: impl Fn(&NodeId) -> bool) -> NodeId {
-        let had: BTreeSet<&NodeId> =
+        let had: VecSet<&NodeId> =
             self.lines.values().filter_map(Line::place).map(|assignment| &assignment.node).collect();
         let names = (1u32..).filter_map(|number| NodeId::new(&format!("gw-{number}")).ok());
         let mut free = names.filter(|name| !had.contains(name) && !is_taken(name));

@@ -3,7 +3,7 @@
 //! A branch begins as the table of the newest document, and is dropped as soon as there is a leader. What the leader
 //! has to know of it is listed as incidents all along.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::alarm::about::Cause;
 use crate::alarm::incident::Incident;
@@ -15,6 +15,7 @@ use crate::alerting::shared_backlog::SharedBacklog;
 use crate::id::NodeId;
 use crate::ledger::rules_report::RuleWarnings;
 use crate::time::{Now, Wall};
+use crate::vec_map::VecMap;
 use crate::work::Looked;
 
 /// Maximum number of delivered episodes that are remembered.
@@ -107,7 +108,7 @@ impl Branch {
     /// their own gateways (W12).
     pub(super) fn incidents(&self, inputs: &Inputs<'_>) -> Vec<Incident> {
         let region = &inputs.params.region;
-        let agreed: BTreeMap<_, _> = inputs.committed.alarms.iter().map(|it| ((it.number, it.rang), it.seen)).collect();
+        let agreed: VecMap<_, _> = inputs.committed.alarms.iter().map(|it| ((it.number, it.rang), it.seen)).collect();
         let mut incidents = Vec::new();
         for alarm in self.alarms.alarms.iter().filter(|alarm| !alarm.is_provisional()) {
             let is_new = !self.is_agreed(alarm) && alarm.episode.is_none();

@@ -18,6 +18,7 @@ use crate::state::entry::Value;
 use crate::system;
 use crate::system::LeaderClaim;
 use crate::time::{Mono, Now};
+use crate::vec_map::{VecMap, VecSet};
 
 /// A receipt for another region is remembered this long after that region's last request, since its next leader may ask
 /// again.
@@ -206,8 +207,8 @@ impl Dispatcher {
             return;
         }
         let undocumented = due.iter().filter(|it| it.unconfirmed || it.region.is_some());
-        let due: BTreeSet<DeliveryId> = undocumented.map(DeliveryId::of).collect();
-        let alarms: BTreeMap<_, _> = inputs.committed.alarms.iter().map(|alarm| (alarm.number, alarm)).collect();
+        let due: VecSet<DeliveryId> = undocumented.map(DeliveryId::of).collect();
+        let alarms: VecMap<_, _> = inputs.committed.alarms.iter().map(|alarm| (alarm.number, alarm)).collect();
         let has_room = self.receipts.len() <= RETAINED_MAX;
         self.receipts.retain(|id, receipt| {
             let is_unnoted = match (&id.region, id.is_unconfirmed) {

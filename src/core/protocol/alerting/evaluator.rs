@@ -22,6 +22,7 @@ use crate::ledger::rules_report::{RuleWarnings, WARNINGS_MAX};
 use crate::state::entry::{Entry, Key};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
+use crate::vec_map::{VecMap, VecSet};
 use crate::work::{Looked, Sights, Work};
 
 /// Base interval between evaluations. One more is added per `READINGS_PER_INTERVAL` readings.
@@ -318,7 +319,7 @@ fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluatio
     let fixed = rules.iter().filter(|rule| !rule.units.is_empty() && rule.rule().unit.is_none());
     alarms.units = fixed.map(|rule| (rule.rule().name.clone(), rule.units.clone())).collect();
     alarms.add_excursions(&rules, &mut found, excursions);
-    let by_name: BTreeMap<&str, &Checked> = rules.iter().map(|rule| (rule.rule().name.as_str(), rule)).collect();
+    let by_name: VecMap<&str, &Checked> = rules.iter().map(|rule| (rule.rule().name.as_str(), rule)).collect();
     alarms.end_where(at, |alarm| {
         let rule = by_name.get(alarm.rule.as_str())?;
         if presence.is_closed(&alarm.about) {
@@ -384,8 +385,8 @@ fn overdue(
 
 /// The rules that match nothing, and those with a receiver that no live gateway has.
 fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWarnings {
-    let matched: BTreeSet<usize> = evaluation.found.keys().map(|(at, _)| *at).collect();
-    let reached: BTreeSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
+    let matched: VecSet<usize> = evaluation.found.keys().map(|(at, _)| *at).collect();
+    let reached: VecSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
     let mut warnings = RuleWarnings::default();
     for (_, rule) in evaluation.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(WARNINGS_MAX) {
         let list = if rule.is_regional { &mut warnings.unmatched_here } else { &mut warnings.unmatched };

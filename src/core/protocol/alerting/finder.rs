@@ -19,6 +19,7 @@ use crate::reading::{Quality, Reading};
 use crate::replica::Replica;
 use crate::state::entry::Key;
 use crate::time::{Mono, Now, Wall};
+use crate::vec_map::VecSet;
 
 /// A reading is late if it is older than this when it arrives.
 const LATE_MIN: Duration = Duration::from_secs(10);
@@ -220,7 +221,7 @@ impl Finder {
         self.started = inputs.started;
         let early = std::mem::take(&mut self.early);
         self.check(now, inputs.me(), inputs.replica, &early);
-        let followed: BTreeSet<Key> = self.live.open.values().filter_map(|it| it.about.sensor_key()).collect();
+        let followed: VecSet<Key> = self.live.open.values().filter_map(|it| it.about.sensor_key()).collect();
         for (key, entry) in inputs.replica.of_origin(inputs.me()).map(|(key, entry)| (key.to_key(), entry)) {
             let reading = limits.watch(&key, false).then(|| entry.value.reading()).flatten();
             // A peer may have returned an earlier reading whose alarm was sent. Otherwise the owner raises it.

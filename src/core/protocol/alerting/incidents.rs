@@ -24,6 +24,7 @@ use crate::ledger::rules_report::RulesReport;
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
+use crate::vec_map::VecMap;
 
 /// Maximum number of incidents in memory. The disk has the newest ones that fit into an entry.
 const INCIDENTS_MAX: usize = 4096;
@@ -76,7 +77,7 @@ impl Incidents {
 
     /// Replaces the unsent incidents of a region.
     pub(super) fn set_unsent(&mut self, region: &RegionId, unsent: Vec<Incident>) {
-        let unsent: BTreeMap<_, _> = unsent.into_iter().map(|incident| (key_of(&incident), incident)).collect();
+        let unsent: VecMap<_, _> = unsent.into_iter().map(|incident| (key_of(&incident), incident)).collect();
         let count = self.all.len();
         self.all.retain(|key, it| !it.is_unanswered || it.region != *region || unsent.contains_key(key));
         self.has_changed |= self.all.len() < count;

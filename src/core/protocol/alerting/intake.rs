@@ -3,7 +3,7 @@
 //! The owner still compares each sensor's newest reading with its limits. That shows pending alarms and current values,
 //! and raises the alarm of a gateway that is too old to list it, or cannot.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::about::About;
@@ -17,6 +17,7 @@ use crate::alerting::listing::Missed;
 use crate::id::NodeId;
 use crate::system::Feature;
 use crate::time::Wall;
+use crate::vec_map::{VecMap, VecSet};
 use crate::work::Looked;
 
 /// What the gateways list at one evaluation.
@@ -58,7 +59,7 @@ impl<'a> Intake<'a> {
             ended.filter(|episode| episode.start.is_some()).chain(&missed.ongoing)
         });
         let ongoing = ongoing.filter(|episode| episode.since <= evaluation.at);
-        let ongoing: BTreeMap<_, _> = ongoing.map(|episode| ((&episode.rule, &episode.about), episode)).collect();
+        let ongoing: VecMap<_, _> = ongoing.map(|episode| ((&episode.rule, &episode.about), episode)).collect();
         for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit()) {
             let Some(episode) = ongoing.get(&(&alarm.rule, &alarm.about)) else { continue };
             let rule = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule);
@@ -81,7 +82,7 @@ impl<'a> Intake<'a> {
     fn adopt_listed(&self, alarms: &mut Alarms, rules: &[Checked], now: Wall) {
         for (node, Missed { episodes, starts, .. }) in &self.listed {
             let adopted = alarms.backfilled.get(*node).copied().unwrap_or_default();
-            let ended: BTreeSet<u64> = episodes.iter().filter_map(|(_, episode)| episode.start).collect();
+            let ended: VecSet<u64> = episodes.iter().filter_map(|(_, episode)| episode.start).collect();
             let mut records: Vec<_> = episodes.iter().chain(starts).filter(|(id, _)| *id > adopted).collect();
             records.sort_by_key(|(id, _)| *id);
             for (id, episode) in records {

@@ -5,7 +5,7 @@
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::incident::Incident;
@@ -14,6 +14,7 @@ use crate::alarm::post::Notification;
 use crate::alerting::Inputs;
 use crate::id::{NodeId, RegionId};
 use crate::time::Wall;
+use crate::vec_map::VecSet;
 
 /// The table of each lost region. An alarm that was never agreed has its handle for a number.
 pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: Wall) -> BTreeMap<RegionId, Alarms> {
@@ -38,7 +39,7 @@ pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: W
         }
     }
     for (region, table) in &mut tables {
-        let names: BTreeSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
+        let names: VecSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
         table.agreed = inputs.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
         let others = inputs.reports_with("omitted_incidents").filter(|(node, ..)| *node != inputs.me());
         table.omitted = others.map(|(.., report)| report.omitted_incidents).fold(0, u64::saturating_add);

@@ -17,6 +17,7 @@ use crate::id::{NodeId, RegionId};
 use crate::ledger::rules_report::RulesReport;
 use crate::system::UplinkReport;
 use crate::time::{Mono, Now, Wall};
+use crate::vec_map::{VecMap, VecSet};
 use crate::view::Liveness;
 
 /// A gateway has this long to connect after our start, after it was admitted, or after its clean shutdown.
@@ -115,7 +116,7 @@ impl Presence {
         }
         if rules.iter().any(|rule| rule.rule().when == Some(When::Unhealthy)) {
             let unhealthy = alarms.alarms.iter().filter(|it| it.is_on() && it.sight.cause == Some(Cause::Unhealthy));
-            let since: BTreeMap<_, _> = unhealthy.filter_map(|it| Some((gateway_of(&it.about)?, it.since))).collect();
+            let since: VecMap<_, _> = unhealthy.filter_map(|it| Some((gateway_of(&it.about)?, it.since))).collect();
             alarms.members.iter().for_each(|node| survey.health(node, since.get(node).copied()));
         }
         if rules.iter().any(|rule| rule.rule().when == Some(When::Lost)) {
@@ -455,7 +456,7 @@ impl Survey<'_> {
             let detail = Some(listed(&problems));
             let observation = Sight { cause: Some(Cause::Unhealthy), detail, ..Sight::default() };
             let entries = inputs.replica.of_origin(node).filter(|(_, entry)| entry.value.as_str().contains("retry_s"));
-            let failed_polls: BTreeSet<_> =
+            let failed_polls: VecSet<_> =
                 entries.filter_map(|(_, it)| it.value.reading()).filter_map(|it| it.note.zip(it.retry_s)).collect();
             // A source gives the same error as its problem and as the note of its readings.
             let retry_s =

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::alarm::about::About;
 use crate::alarm::judge::{Alarm, Alarms, State};
 use crate::time::{Mono, Now};
+use crate::vec_map::VecSet;
 
 /// How long the other side may take to send a resolution after this side has sent it.
 const REPEAT_AFTER: Duration = Duration::from_secs(15 * 60);
@@ -37,7 +38,7 @@ impl SharedBacklog {
         if self.sent_since.is_empty() {
             return;
         }
-        let unsent: BTreeSet<_> =
+        let unsent: VecSet<_> =
             unsent_resolutions(alarms).map(|(alarm, receiver)| (&alarm.rule, &alarm.about, receiver)).collect();
         let mut due = BTreeSet::new();
         self.sent_since.retain(|(rule, about, receiver), since| {

@@ -21,7 +21,7 @@ use crate::state::filter::Filter;
 use crate::system;
 use crate::system::{TopClaim, policy};
 use crate::time::Mono;
-use crate::vec_map::VecMap;
+use crate::vec_map::{VecMap, VecSet};
 
 /// Interval between checksum comparisons.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
@@ -96,7 +96,7 @@ fn region_of<'a>(replica: &'a Replica, node: &NodeId) -> Option<&'a RegionId> {
 
 /// The entries that a site and its hub share, with their fingerprints.
 fn shared<'a>(replica: &'a Replica, site: &RegionId) -> impl Iterator<Item = (u64, KeyRef<'a>)> {
-    let members: BTreeSet<&NodeId> =
+    let members: VecSet<&NodeId> =
         replica.members().filter(|(_, it)| it.region == *site).map(|(node, _)| node).collect();
     let global = replica.fingerprints(Share::Global).map(|(fingerprint, key, _)| (fingerprint, key));
     global.filter(move |(_, key)| policy(key.channel).reaches_sites || members.contains(key.origin))

@@ -40,7 +40,7 @@ use crate::series;
 use crate::series::{Sample, Series, Source};
 use crate::system::{Chain, Chains};
 use crate::time::{Mono, Wall};
-use crate::vec_map::VecMap;
+use crate::vec_map::{VecMap, VecSet};
 
 use copies::Copy;
 use fetch::Fetching;
@@ -497,7 +497,7 @@ impl History {
         is_lost: impl Fn(&Voter) -> bool,
     ) {
         self.members_due = Mono::NEVER;
-        let before: BTreeSet<NodeId> = self.keepers().cloned().collect();
+        let before: VecSet<NodeId> = self.keepers().cloned().collect();
         let alive = Ring::new(alive);
         let steady = Ring::new(steady);
         if alive != self.ring || steady != self.steady {
@@ -515,7 +515,7 @@ impl History {
         new.iter().for_each(|keeper| self.on_tail_request(keeper, TailPosition::default()));
         self.remind_replicas(cx, !new.is_empty());
         self.guests.retain(|_, until| cx.now.mono < *until);
-        let guests: BTreeSet<Voter> = self.guests.keys().cloned().collect();
+        let guests: VecSet<Voter> = self.guests.keys().cloned().collect();
         self.review_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
         self.catch_up(cx.now.mono);
         self.query_former_origins(cx.now.mono);

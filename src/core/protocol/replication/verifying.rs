@@ -13,6 +13,7 @@ use crate::roster::Roster;
 use crate::signature::{Batch, Digest, SIGNED, digest, is_batch};
 use crate::state::entry::{Key, KeyRef, KeyedEntry, Scope};
 use crate::time::Mono;
+use crate::vec_map::VecSet;
 
 /// How long an entry waits for its signature. If that comes later, a repair brings the entry again.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -140,7 +141,7 @@ impl Replication {
         let unprovable = self.replica.stored_of(origin).filter(|(key, entry)| {
             is_removed || (is_batch(key.channel) && self.valid_batch(roster, &KeyedEntry::of(*key, entry)).is_none())
         });
-        let stamps: BTreeSet<Hlc> = unprovable.map(|(_, entry)| entry.stamp).collect();
+        let stamps: VecSet<Hlc> = unprovable.map(|(_, entry)| entry.stamp).collect();
         if !stamps.is_empty() {
             self.replica.drop_of(origin, |entry| stamps.contains(&entry.stamp));
             cx.notice(Notice::RevokedDropped { origin: origin.clone() });

@@ -23,7 +23,7 @@ use crate::params::Params;
 use crate::roster::Restore;
 use crate::system::Addr;
 use crate::time::Mono;
-use crate::vec_map::VecMap;
+use crate::vec_map::{VecMap, VecSet};
 
 use breaks::Breaks;
 use refusals::{FOLLOWS_WITHIN, Refusals};
@@ -276,7 +276,7 @@ impl Sessions {
         if self.cluster.is_some() {
             return Vec::new();
         }
-        let known: BTreeSet<&NodeId> = self.known().map(|hello| &hello.node).collect();
+        let known: VecSet<&NodeId> = self.known().map(|hello| &hello.node).collect();
         let initial = self.params.initial_voters.values().flatten();
         initial.filter(|node| **node != self.params.node && !known.contains(node)).cloned().collect()
     }

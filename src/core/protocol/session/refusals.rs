@@ -1,10 +1,10 @@
 //! Recently refused gateways and the reasons: for the log, once per gateway, and for `status`.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::id::{NodeId, StoreId};
 use crate::time::Mono;
+use crate::vec_map::{VecMap, VecSet};
 
 /// A refusal counts as present for this long. A lost gateway is dialed again at least every ten seconds.
 const REPORTED_FOR: Duration = Duration::from_secs(45);
@@ -16,9 +16,9 @@ const REMEMBERED_MAX: usize = 16;
 /// The refused peers.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    logged: BTreeSet<(NodeId, StoreId)>,
+    logged: VecSet<(NodeId, StoreId)>,
     /// Refusals that an operator must fix, by peer name.
-    recent: BTreeMap<NodeId, Refusal>,
+    recent: VecMap<NodeId, Refusal>,
 }
 
 #[derive(Debug)]

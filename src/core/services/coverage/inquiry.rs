@@ -12,6 +12,7 @@ use crate::node::Node;
 use crate::pattern::Pattern;
 use crate::system::{self, NodeInfo};
 use crate::time::Wall;
+use crate::vec_map::VecSet;
 use crate::view::Liveness;
 
 /// A reading reaches the replicas within this time.
@@ -76,7 +77,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     let me = &node.params().node;
     let home = &node.params().region;
     let is_near = |origin: &NodeId| coverage::is_near(node, origin);
-    let announcing: BTreeSet<NodeId> =
+    let announcing: VecSet<NodeId> =
         node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin.clone()).collect();
     let mut members: BTreeSet<NodeId> = announcing.iter().filter(|it| is_near(it)).cloned().collect();
     // A voter not seen since this gateway started may have a history.

@@ -14,6 +14,7 @@ use crate::pattern::Pattern;
 use crate::state::entry::KeyRef;
 use crate::system::{ChainProgress, SenderState};
 use crate::time::{Mono, Wall};
+use crate::vec_map::VecSet;
 use crate::view::Liveness;
 
 /// A gateway that may be restarting keeps its chains for this long: its disk has the most exact progress.
@@ -59,7 +60,7 @@ impl ChainTask {
 
     fn with_originals(mut self, table: &Table) -> Self {
         let copies = self.pieces.iter().chain(&self.sealed).filter(|segment| segment.is_copy());
-        let stores: BTreeSet<_> = copies.map(|segment| segment.id(self.progress.store).0).collect();
+        let stores: VecSet<_> = copies.map(|segment| segment.id(self.progress.store).0).collect();
         self.originals = table.readings.values().filter(|it| stores.contains(&it.store)).cloned().collect();
         self
     }
@@ -192,7 +193,7 @@ pub fn unsent(node: &Node, table: &Table, wanted: &Pattern) -> Vec<NodeId> {
     let is_wanted = |key: &KeyRef<'_>| {
         !key.channel.is_system() && wanted.matches(region, key.origin.as_str(), &key.channel.written())
     };
-    let origins: BTreeSet<&NodeId> =
+    let origins: VecSet<&NodeId> =
         node.replica().iter().filter(|(key, _)| is_wanted(key)).map(|(key, _)| key.origin).collect();
     let is_sent =
         |of: &&NodeId| [*of].into_iter().chain(history.keepers_of(of)).any(|node| table.entries.contains_key(node));

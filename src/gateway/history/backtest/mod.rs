@@ -32,6 +32,7 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::series::Span;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use trial::{MILLISECOND, Steady, Subject, Trial};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -315,12 +316,12 @@ impl Run<'_> {
     }
 
     fn finish(self, report: &mut BacktestReport) {
-        let matched: BTreeSet<usize> = self.indices.keys().map(|(number, ..)| *number).collect();
+        let matched: VecSet<usize> = self.indices.keys().map(|(number, ..)| *number).collect();
         let unmatched = self.rules.iter().enumerate().filter(|(number, _)| !matched.contains(number));
         report.unmatched.extend(unmatched.map(|(_, (rule, _))| rule.rule().name.clone()));
         report.rang.extend(self.trials.into_iter().flat_map(|trial| trial.finish(self.backtest.period.end)));
         report.rang.sort_by(|a, b| a.from.cmp(&b.from));
-        let listed: BTreeSet<String> = report.gaps.iter().map(|gap| gap.sensor.clone()).collect();
+        let listed: VecSet<String> = report.gaps.iter().map(|gap| gap.sensor.clone()).collect();
         report.gaps.extend(self.gaps.list().into_iter().filter(|Gap { sensor, .. }| !listed.contains(sensor)));
         if !self.struck.is_empty() {
             report.notes.push(format!("struck readings of {} do not count", first_few(&self.struck, LISTED_MAX)));

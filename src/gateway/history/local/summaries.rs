@@ -14,6 +14,7 @@ use sensorctl_core::fusion::kind::Kind as Quantity;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::{Kind, Row, Source, Span, Summarizer, Table};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::history::SeriesFilter;
 
 /// Channels that the first part is assumed to have.
@@ -164,7 +165,7 @@ impl Page<'_> {
     fn open_held(&mut self) {
         let wanted = self.reader.wanted;
         for millis in LOOKBACK {
-            let found: BTreeSet<Source> = self
+            let found: VecSet<Source> = self
                 .all
                 .iter()
                 .filter(|(_, it)| it.summarizer.has_value() && it.spacing.is_settled())

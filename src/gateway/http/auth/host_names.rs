@@ -1,8 +1,8 @@
 //! This machine's names, read from local files so that outsiders cannot add any.
 
-use std::collections::BTreeSet;
-
 use sysinfo::System;
+
+use sensorctl_core::vec_map::VecSet;
 
 /// The host name, alone and with each search domain, and its aliases in `/etc/hosts`.
 pub fn names() -> Vec<String> {
@@ -30,7 +30,7 @@ fn names_of(name: &str, hosts: &str, resolv: &str) -> Vec<String> {
     let lines =
         hosts.lines().map(words).filter(|words| words.iter().skip(1).any(|word| *word == name || *word == short));
     let aliases = lines.flat_map(|words| words.into_iter().skip(1));
-    let all: BTreeSet<String> = in_domains.chain(aliases).chain([name.clone()]).collect();
+    let all: VecSet<String> = in_domains.chain(aliases).chain([name.clone()]).collect();
     all.into_iter().collect()
 }
 

@@ -1,6 +1,5 @@
 //! Login links and session cookies of browsers.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use axum::http::header::COOKIE;
 
 use sensorctl_core::id::Hash;
 use sensorctl_core::time::Mono;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::access::Token;
 
 /// How long a link works.
@@ -27,7 +27,7 @@ pub(crate) enum Permission {
 
 /// Unused links: hashes of their secrets, with their expiry.
 #[derive(Debug, Default)]
-pub(crate) struct Links(Mutex<BTreeMap<Hash, (Mono, Permission)>>);
+pub(crate) struct Links(Mutex<VecMap<Hash, (Mono, Permission)>>);
 
 impl Links {
     /// Adds a link; false if too many links are open.

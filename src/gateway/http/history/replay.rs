@@ -15,6 +15,7 @@ use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 
 /// Rows that are read at a time.
 const PAGE_ROWS: usize = 20_000;
@@ -65,7 +66,7 @@ pub(in crate::http) async fn load(
             }
         }
     }
-    let sensors: BTreeSet<Sensor> = records.iter().map(|record| record.sensor.clone()).collect();
+    let sensors: VecSet<Sensor> = records.iter().map(|record| record.sensor.clone()).collect();
     let newest = api.node.inspect(move |node, _| {
         let reading = |sensor: Sensor| {
             let entry = node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone()))?;

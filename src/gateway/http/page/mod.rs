@@ -6,7 +6,6 @@
 
 mod bundle;
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use axum::body::Bytes;
@@ -24,6 +23,7 @@ use crate::http::error::{Failure, no_such_path};
 use crate::http::state::Api;
 use axum::extract::State;
 use sensorctl_core::id::Hash;
+use sensorctl_core::vec_map::VecMap;
 
 /// The page's content security policy. The inline style is allowed by its hash.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
@@ -89,7 +89,7 @@ static FILES: LazyLock<[File; 4]> = LazyLock::new(|| {
 });
 
 /// The files as gzip, by path: compressed once, when the first browser asks.
-static PACKED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
+static PACKED: LazyLock<VecMap<&str, Bytes>> = LazyLock::new(|| {
     FILES.iter().map(|file| (file.path, gzip(file.text.as_bytes(), Compression::best()).into())).collect()
 });
 

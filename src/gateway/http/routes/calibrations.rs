@@ -1,6 +1,6 @@
 //! `GET /v1/calibrations`: the calibration records that the rules give to sensors, and whether they still hold.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
@@ -28,6 +28,7 @@ use sensorctl_core::ledger::rules::{GROUP, SENSOR};
 use sensorctl_core::reading::Reading;
 use sensorctl_core::reading::note::Note;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -63,7 +64,7 @@ pub(super) async fn of_sensor(
     let region = info.map_or_else(|| api.node.params().region.clone(), |info| info.region);
     let rules = api.node.rules().get();
     let naming = rules.naming(&region, node, channel);
-    let changes: BTreeSet<Wall> = naming.iter().map(|rule| rule.holds_from().unwrap_or_default()).collect();
+    let changes: VecSet<Wall> = naming.iter().map(|rule| rule.holds_from().unwrap_or_default()).collect();
     let mut records: Vec<_> =
         changes.into_iter().filter_map(|at| rules.calibration(&region, node, channel, at)).collect();
     records.dedup();

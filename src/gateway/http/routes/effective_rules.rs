@@ -1,6 +1,5 @@
 //! `GET /v1/rules/effective` lists the rules in effect, and `GET /v1/rules/members` the sensors that groups match.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
@@ -25,6 +24,7 @@ use sensorctl_core::ledger::rules_report::RulesReport;
 use sensorctl_core::node::Node;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_core::view::{Liveness, View};
 
 /// Longest list of patterns that is tried.
@@ -128,7 +128,7 @@ pub(super) async fn members(
     let stated = api.node.inspect(|node, _| {
         let stating = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("quantity"));
         let quantities = stating.filter_map(|(key, entry)| Some((key.to_key(), entry.value.reading()?.quantity?)));
-        quantities.collect::<BTreeMap<_, _>>()
+        quantities.collect::<VecMap<_, _>>()
     });
     let stated = stated.await?;
     let mut members = Vec::new();

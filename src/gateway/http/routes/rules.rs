@@ -1,7 +1,5 @@
 //! `/v1/rules`: shows, replaces, edits and takes back the agreed rules.
 
-use std::collections::BTreeSet;
-
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -27,6 +25,7 @@ use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENSOR, Table};
 use sensorctl_core::node::Node;
 use sensorctl_core::system;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::task;
 
@@ -108,7 +107,7 @@ pub(super) async fn resolve_names(api: &Api, base: &[Table], tables: &mut [Table
         return Ok(Vec::new());
     }
     let in_use = api.node.rules().get();
-    let replaced: BTreeSet<&str> = tables.iter().filter(|table| table.kind == GROUP).map(Table::name).collect();
+    let replaced: VecSet<&str> = tables.iter().filter(|table| table.kind == GROUP).map(Table::name).collect();
     let in_use = in_use.params().groups.iter().filter(|rule| !replaced.contains(rule.name.as_str()));
     let in_use = in_use.filter_map(|rule| serde_json::to_value(rule).ok()?.as_object().cloned());
     let groups = tables.iter().filter(|table| table.kind == GROUP).map(rules::keys_of).chain(in_use).collect();

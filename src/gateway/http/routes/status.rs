@@ -1,6 +1,6 @@
 //! `/v1/status`, `/v1/node`, `/v1/sensors`, `/livez`, `/readyz`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
@@ -33,6 +33,7 @@ use sensorctl_core::roster::Roster;
 use sensorctl_core::state::entry::Scope;
 use sensorctl_core::system::UplinkReport;
 use sensorctl_core::time::{Now, Wall};
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, Role, View};
 use sensorctl_runtime::telemetry::fusion::StandingFault;
 
@@ -107,7 +108,7 @@ async fn rejected(api: &Api) -> Result<Vec<String>, Failure> {
     let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;
     let now = api.node.clock().now().wall;
     let rows = estimates.into_iter().flat_map(|estimate| labelled(api, estimate, now).rejected);
-    Ok(rows.map(|row| format!("{}:{}", row.node, row.channel)).collect::<BTreeSet<_>>().into_iter().collect())
+    Ok(rows.map(|row| format!("{}:{}", row.node, row.channel)).collect::<VecSet<_>>().into_iter().collect())
 }
 
 fn notes(api: &Api, view: &View) -> Vec<String> {

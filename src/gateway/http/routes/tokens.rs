@@ -21,8 +21,8 @@ use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::params::UplinkKind;
 use sensorctl_core::roster::{Action, Grant, Line, Role, Roster, Setting};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::access::{Kind, Token};
-use std::collections::BTreeSet;
 
 /// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,7 +140,7 @@ async fn check_region(api: &Api, wanted: &WantedToken) -> Result<UplinkKind, Fai
 pub(super) async fn list(State(api): State<Api>) -> Json<Tokens> {
     let roster = api.keyring.roster();
     let now = api.node.clock().now().wall;
-    let gateways: BTreeSet<&NodeId> = roster.lines().filter_map(|(key, _)| Some(&roster.gateway(key)?.node)).collect();
+    let gateways: VecSet<&NodeId> = roster.lines().filter_map(|(key, _)| Some(&roster.gateway(key)?.node)).collect();
     let rows = tokens(&roster, now).map(|(id, name, line)| {
         let (until, uses_left) = match &line.grant {
             Grant::Newcomers { until, uses, .. } => (Some(*until), Some(uses.saturating_sub(line.used.len() as u32))),

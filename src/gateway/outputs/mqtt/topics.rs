@@ -27,6 +27,7 @@ use sensorctl_core::series::is_jump;
 use sensorctl_core::spelling::written;
 use sensorctl_core::state::entry::{Entry, KeyRef};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 
 /// What Home Assistant shows of one topic, and the topic's message.
 pub(super) type Topic = (Vec<Entity>, Publication);
@@ -116,7 +117,7 @@ pub(super) fn all(
     of_others: &Announced,
 ) -> Vec<Topic> {
     let counters = views.iter().filter(|view| view.estimate.kind == Kind::Counter);
-    let meters: BTreeSet<&Sensor> = counters.flat_map(|view| &view.contributions).map(|part| &part.sensor).collect();
+    let meters: VecSet<&Sensor> = counters.flat_map(|view| &view.contributions).map(|part| &part.sensor).collect();
     let wanted = sensors.iter().filter(|(sensor, latest)| latest.is_selected || meters.contains(sensor));
     let singles: Vec<Topic> = wanted.map(|(sensor, latest)| single(prefix, sensor, latest, of_others)).collect();
     fused(views, sensors, prefix, rules, of_others).into_iter().chain(singles).collect()
@@ -165,7 +166,7 @@ fn fused(
     let mut in_groups: Vec<EstimateView> =
         views.iter().filter(|it| has_value(it) && is_automatic(it)).cloned().collect();
     let shown: Vec<EstimateView> = worthy(views, true).into_iter().filter(has_value).collect();
-    let subjects: BTreeSet<_> = shown.iter().map(|view| &view.estimate.subject).collect();
+    let subjects: VecSet<_> = shown.iter().map(|view| &view.estimate.subject).collect();
     in_groups.retain(|view| !subjects.contains(&view.estimate.subject));
     let mut regions: BTreeSet<_> = subjects.iter().filter_map(|subject| subject.region.as_ref()).collect();
     let has_region_level = regions.len() > 1;

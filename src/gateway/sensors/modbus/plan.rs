@@ -1,9 +1,10 @@
 //! Which registers are read together, and what is done when a request has no answer.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use crate::connect::modbus::{Device, ReadError};
 use crate::formats::registers::Table;
+use sensorctl_core::vec_map::VecMap;
 
 /// Maximum gap of unwanted registers that is read to save a request.
 const GAP_MAX: usize = 16;
@@ -42,7 +43,7 @@ pub(super) struct Plan {
     /// Whether nothing was answered the last time.
     is_silent: bool,
     /// Unanswered ranges by index: for how many rounds they are skipped, how many of those remain, and why.
-    unanswered: BTreeMap<usize, (u32, u32, ReadError)>,
+    unanswered: VecMap<usize, (u32, u32, ReadError)>,
 }
 
 impl Plan {
@@ -62,7 +63,7 @@ impl Plan {
             answered: None,
             next_probe: 0,
             is_silent: false,
-            unanswered: BTreeMap::new(),
+            unanswered: VecMap::new(),
         }
     }
 
@@ -77,7 +78,7 @@ impl Plan {
         {
             self.probe(device, range).await?;
         }
-        let mut answers = BTreeMap::new();
+        let mut answers = VecMap::new();
         let mut requested = Vec::new();
         let mut is_any_good = false;
         let mut unreachable = None;

@@ -1,7 +1,6 @@
 //! The page of `--report`.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use crate::bench::convergence::curve::{Curve, curves};
 use crate::bench::convergence::live::show;
@@ -12,6 +11,7 @@ use crate::bench::svg;
 use crate::bench::svg::{Axis, Line, percent, trim, us};
 use crate::stats::Percentiles;
 use sensorctl_cli::print::output::text;
+use sensorctl_core::vec_map::VecSet;
 
 const METHOD: &str = "Writes were due at fixed times whether or not earlier ones had arrived, and every time counts \
     from when the write was due: a stall is charged to all writes that it delayed. An update counts as held by a node \
@@ -147,7 +147,7 @@ fn latency_by_nodes(curve: &Curve<'_>, baseline: Option<&Report>) -> Chart {
 }
 
 fn by_nodes(lines: &[Line]) -> String {
-    let sizes: BTreeSet<u64> = svg::xs(lines).map(|nodes| nodes as u64).collect();
+    let sizes: VecSet<u64> = svg::xs(lines).map(|nodes| nodes as u64).collect();
     let x = Axis::log(svg::xs(lines), "nodes", trim).marked(sizes.into_iter().map(|nodes| nodes as f64));
     svg::lines(&x, &Axis::log(svg::ys(lines), "time", us), lines)
 }

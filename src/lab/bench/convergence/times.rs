@@ -3,8 +3,6 @@
 //! An update has reached a gateway when the gateway holds it, or a newer one of the same writer. A gateway that has the
 //! newer one does not need the older one.
 
-use std::collections::BTreeMap;
-
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +10,7 @@ use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::Schedule;
 use crate::stats::{histogram, record};
 use sensorctl_cli::error::CliError;
+use sensorctl_core::vec_map::VecMap;
 
 /// Times in µs of one repetition.
 #[derive(Clone)]
@@ -115,7 +114,7 @@ impl From<NotReceived> for CliError {
 }
 
 /// For each writer, its updates with their times of arrival.
-type ByWriter = BTreeMap<usize, Vec<(u64, u64)>>;
+type ByWriter = VecMap<usize, Vec<(u64, u64)>>;
 
 /// For each writer, its updates in their order of arrival. Leaves out updates that arrived after a newer one.
 fn by_writer(notes: &ArrivalLog) -> ByWriter {

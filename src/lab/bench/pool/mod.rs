@@ -10,7 +10,7 @@ mod flood;
 mod raw;
 mod starting;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -31,6 +31,7 @@ use sensorctl_core::id::Hash;
 use sensorctl_core::roster;
 use sensorctl_core::roster::{Change, Grant, Line};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::task;
 
 use orders::{Bind, Bound, Command, Join, WorkerMessage};
@@ -123,7 +124,7 @@ impl WorkerPool {
     /// Lets the gateways of a worker join the cluster. It answers when they see all others.
     pub(super) async fn join(&mut self, i: usize) -> Result<Pending<Join>, CliError> {
         let all = self.workers.iter().flat_map(|worker| &worker.nodes);
-        let addrs: BTreeMap<usize, &String> = all.map(|node| (node.node_index, &node.listen)).collect();
+        let addrs: VecMap<usize, &String> = all.map(|node| (node.node_index, &node.listen)).collect();
         let contacts = |node: &NodePlan| {
             self.plan.contacts(node.node_index).iter().filter_map(|at| addrs.get(at).copied()).cloned().collect()
         };

@@ -1,6 +1,5 @@
 //! The gateways of one worker, and what each of them has received.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use tokio::runtime::Handle;
@@ -15,6 +14,7 @@ use sensorctl_core::reading::{NOTE_BYTES_MAX, Reading};
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::{VecMap, VecSet};
 use sensorctl_core::view::Activity;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
@@ -92,7 +92,7 @@ impl Received {
     }
 
     /// True if for every writer this update, or a newer one, has arrived.
-    pub(crate) fn has(&self, last: &BTreeMap<usize, u64>) -> bool {
+    pub(crate) fn has(&self, last: &VecMap<usize, u64>) -> bool {
         last.iter().all(|(writer, update)| self.newest.get(*writer).is_some_and(|newest| newest > update))
     }
 }
@@ -107,7 +107,7 @@ pub(crate) struct Flooded {
     pub keys: u64,
     pub keys_us: u64,
     /// Gateways that had introduced themselves before the first of these changes.
-    pub members: BTreeSet<NodeId>,
+    pub members: VecSet<NodeId>,
     /// Changes of the hot key.
     pub hot: HotKeyState,
 }
@@ -175,6 +175,8 @@ pub(crate) fn cpu_us() -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
 
     #[test]

@@ -2,7 +2,6 @@
 //!
 //! In its own process it reads commands from stdin. In the process of the benchmark it reads them from a pipe in memory.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +28,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::params::{LivenessParams, Params};
 use sensorctl_core::reading::Reading;
 use sensorctl_core::roster::Roster;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::access::{Identity, Keyring};
 use sensorctl_runtime::clock::{Clock, machine_micros};
@@ -281,7 +281,7 @@ impl Worker {
 
     /// Writes the updates for this worker's gateways when they are due. Returns how many writes began too late.
     async fn pace(&self, schedule: Schedule) -> Result<u64, CliError> {
-        let indices: BTreeMap<usize, NodeHandle> = self.own.nodes.iter().cloned().collect();
+        let indices: VecMap<usize, NodeHandle> = self.own.nodes.iter().cloned().collect();
         let written = write_paced(move |tasks| {
             let channel = Channel::new(CHANNEL).expect("a good name");
             let mut missed = 0;
@@ -300,7 +300,7 @@ impl Worker {
     /// Waits until all updates have arrived. Returns the numbers of this worker's gateways that did not get them in
     /// time.
     async fn wait_for_arrival(&self, schedule: Schedule) -> Vec<usize> {
-        let last: BTreeMap<usize, u64> = schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
+        let last: VecMap<usize, u64> = schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
         let end = schedule.begin_us + schedule.duration_us();
         let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + ARRIVAL_TIMEOUT;
         let has_all = |arrivals: &SharedReceived| arrivals.lock().expect("the lock is not poisoned").has(&last);

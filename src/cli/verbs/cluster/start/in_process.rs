@@ -1,6 +1,5 @@
 //! A cluster in this one process: many gateways on one machine, linked in memory.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::client::home::{LocalCluster, write_json};
@@ -12,6 +11,7 @@ use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
 use sensorctl_core::id::RegionId;
 use sensorctl_core::params::CROWD;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_core::view::{Liveness, MemberView, View};
 use sensorctl_runtime::storage::Depth;
 use sensorctl_runtime::telemetry;
@@ -105,7 +105,7 @@ async fn start_one(
 /// Waits until each gateway knows a checkpoint and all others of its region. Times out, since some peers may not be up
 /// yet.
 async fn wait_for_membership(gateways: &[Gateway]) {
-    let mut regions: BTreeMap<&RegionId, usize> = BTreeMap::new();
+    let mut regions: VecMap<&RegionId, usize> = VecMap::new();
     for gateway in gateways {
         *regions.entry(&gateway.node.params().region).or_default() += 1;
     }

@@ -39,7 +39,7 @@ use crate::replica::Replica;
 use crate::state::entry::{Key, Scope, Travel};
 use crate::system::has_priority;
 use crate::time::Mono;
-use crate::vec_map::VecMap;
+use crate::vec_map::{VecMap, VecSet};
 
 pub(super) use shared::SharedEntry;
 pub(crate) use shared::SharedTreeState;
@@ -418,7 +418,7 @@ impl Push {
         }
         if let (Some(wanted), Some(push_link)) = (&prune.all_but, self.push_links.get_mut(&link)) {
             let peer = push_link.node.clone();
-            let wanted: BTreeSet<&NodeId> = wanted.iter().chain([&self.params.node, &peer]).collect();
+            let wanted: VecSet<&NodeId> = wanted.iter().chain([&self.params.node, &peer]).collect();
             let is_enrolled = |number: u32, origin: &Origin| self.numbers.has(&origin.node, number);
             for (number, origin) in (0..).zip(&self.origins).filter(|(number, origin)| is_enrolled(*number, origin)) {
                 if !wanted.contains(&origin.node) {

@@ -21,6 +21,7 @@ use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
 use sensorctl_core::node::Node;
 use sensorctl_core::system;
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecSet;
 use sensorctl_runtime::task;
 
 /// Points per chart.
@@ -139,7 +140,7 @@ impl ChartCache {
         let past = self.clone();
         let compute = move || {
             let mut found = Vec::new();
-            let names: BTreeSet<Subject> = rooms.iter().map(nameless).collect();
+            let names: VecSet<Subject> = rooms.iter().map(nameless).collect();
             for slot in from..=to {
                 let (groups, end) = replay.advance(window.start(slot), window.start(slot + 1));
                 let extremes = replay.extremes(&groups, window.start(slot), end);

@@ -14,6 +14,7 @@ use crate::status::rooms::worthy;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::id::{Index, NodeId};
 use sensorctl_core::time::Wall;
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_core::view::{Liveness, View};
 use sensorctl_runtime::task;
 
@@ -65,7 +66,7 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
         member.last_heard = None;
     }
     let leader_events = before.into_iter().filter(|event| event.kind == "leader");
-    let leaders: BTreeMap<&str, &str> =
+    let leaders: VecMap<&str, &str> =
         leader_events.filter_map(|event| Some((event.region.as_deref()?, event.gateway.as_deref()?))).collect();
     for region in &mut view.regions {
         region.leader = leaders.get(region.id.as_str()).and_then(|leader| NodeId::new(leader).ok());

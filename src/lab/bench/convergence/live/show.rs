@@ -1,11 +1,10 @@
 //! What a live run shows besides its row: a table of regions, notes, and who did not answer.
 
-use std::collections::BTreeMap;
-
 use crate::bench::convergence::result::{Live, Missing, RegionTimes, Run};
 use crate::stats::Percentiles;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, text, wide};
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_shell::api::probes::TargetState;
 
 /// Maximum gateways listed per line.
@@ -62,7 +61,7 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
 
 /// A line for each reason why gateways are missing from the figures.
 pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
-    let mut by_state: BTreeMap<TargetState, Vec<&Missing>> = BTreeMap::new();
+    let mut by_state: VecMap<TargetState, Vec<&Missing>> = VecMap::new();
     live.missing.iter().for_each(|it| by_state.entry(it.state).or_default().push(it));
     let line = |(state, gateways): (TargetState, Vec<&Missing>)| {
         let why = match state {

@@ -9,6 +9,7 @@ use crate::bench::convergence::result::{Live, Missing, RegionTimes, Repaired, Re
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
 use crate::stats::{Percentiles, histogram, integer_median, record};
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_shell::api::probes::{ProbeArrival, ProbeTargets, TargetState};
 
 /// Times are capped at an hour, far beyond any timeout.
@@ -75,7 +76,7 @@ impl Tally {
     /// Adds the answers to one probe.
     pub(super) fn add(&mut self, arrivals: &[ProbeArrival]) {
         self.probes += 1;
-        let by_name: BTreeMap<&str, &ProbeArrival> = arrivals.iter().map(|it| (it.node.as_str(), it)).collect();
+        let by_name: VecMap<&str, &ProbeArrival> = arrivals.iter().map(|it| (it.node.as_str(), it)).collect();
         let mut by_region: BTreeMap<&str, Vec<&ProbeArrival>> = BTreeMap::new();
         for &arrival in by_name.values() {
             by_region.entry(&arrival.region).or_default().push(arrival);
