@@ -129,8 +129,17 @@ def measure_duckdb(table: Path, is_wide: bool) -> Figures:
 
         rows = "(UNPIVOT readings ON COLUMNS(* EXCLUDE time) INTO NAME sensor VALUE value)" if is_wide else "readings"
         exported = f"SELECT * FROM {rows} WHERE sensor LIKE '{EXPORTED}%' ORDER BY time, sensor"
+        loaded = seconds(f"CREATE TABLE readings AS FROM read_csv('{table}'); CHECKPOINT")
+        summarized = seconds(
+            f"""CREATE TABLE minutes AS SELECT sensor, date_trunc('minute', time) AS time, count(value) AS count,
+                    sum(value) AS sum, min(value) AS min, max(value) AS max FROM {rows} GROUP BY ALL ORDER BY 1, 2;
+                CREATE TABLE hours AS SELECT sensor, date_trunc('hour', time) AS time, sum(count) AS count,
+                    sum(sum) AS sum, min(min) AS min, max(max) AS max FROM minutes GROUP BY ALL ORDER BY 1, 2;
+                CHECKPOINT"""
+        )
         return {
-            "import, s": seconds(f"CREATE TABLE readings AS FROM read_csv('{table}'); CHECKPOINT"),
+            "import, s": loaded + summarized,
+            "import without minute and hour tables, s": loaded,
             "export as CSV, s": seconds(f"COPY ({exported}) TO '{folder}/output.csv'"),
         }
 
@@ -154,7 +163,7 @@ def main() -> None:
             with ProcessPoolExecutor(1) as process:
                 rounds["DuckDB"].append(process.submit(measure_duckdb, table, args.wide).result())
     print(f"| | {' | '.join(rounds)} |\n|---|{'---|' * len(rounds)}")
-    for what in rounds[args.programs[0]][0]:
+    for what in dict.fromkeys(what for runs in rounds.values() for what in runs[0]):
         medians = [f"{statistics.median(one[what] for one in runs):.2f}" if what in runs[0] else "" for runs in rounds.values()]
         print(f"| {what} | {' | '.join(medians)} |")
 

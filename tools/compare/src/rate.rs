@@ -16,10 +16,12 @@ use crate::systems::{Ours, connect, words};
 const BATCH: usize = 500;
 /// The length of one measurement, which spans a gateway's periodic work of every two and three seconds.
 const DURATION: Duration = Duration::from_secs(6);
+/// Readings a second of a client that does not write as fast as it can.
+const PACE: u32 = 25_000;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The unit of processor times in `/proc`.
 const TICK_US: f64 = 10_000.0;
-const ROWS: [&str; 7] = [
+const ROWS: [&str; 8] = [
     "median latency at 100 a second, µs",
     "processor µs for a single reading",
     "median latency at 800 a second, µs",
@@ -27,6 +29,7 @@ const ROWS: [&str; 7] = [
     "processor µs for a reading, 1,000 sensors",
     "values a second, 10,000 sensors",
     "processor µs for a reading, 10,000 sensors",
+    "the same at 25,000 a second",
 ];
 
 enum Cluster {
@@ -87,7 +90,8 @@ fn measure(cluster: &Cluster) -> Result<[f64; ROWS.len()], String> {
     };
     let few = batches(1_000)?;
     let many = batches(10_000)?;
-    Ok([slow.0, slow.1, fast, few.0, few.1, many.0, many.1])
+    let ((), paced) = clients.with_cost(|clients| clients.paced(10_000))?;
+    Ok([slow.0, slow.1, fast, few.0, few.1, many.0, many.1, paced])
 }
 
 impl Cluster {
@@ -127,7 +131,7 @@ impl<'a> Clients<'a> {
     }
 
     /// The result of a measurement, and the processor µs for each of its readings.
-    fn with_cost(&mut self, measure: impl Fn(&mut Self) -> Result<f64, String>) -> Result<(f64, f64), String> {
+    fn with_cost<T>(&mut self, measure: impl Fn(&mut Self) -> Result<T, String>) -> Result<(T, f64), String> {
         let used = self.cluster.processor_us()?;
         let sent = self.sent;
         let result = measure(self)?;
@@ -160,6 +164,20 @@ impl<'a> Clients<'a> {
         }
         self.wait_for(self.sent)?;
         Ok((self.sent - first) as f64 / begun.elapsed().as_secs_f64())
+    }
+
+    /// Writes batches at [`PACE`], so that a gateway's periodic work is shared by fewer readings.
+    fn paced(&mut self, sensors: usize) -> Result<(), String> {
+        let begun = Instant::now();
+        let mut due = Duration::ZERO;
+        while due < DURATION * 2 {
+            self.send(BATCH, sensors)?;
+            self.read_answer()?;
+            self.wait_for(self.sent)?;
+            due += Duration::from_secs(1) * BATCH as u32 / PACE;
+            std::thread::sleep(due.saturating_sub(begun.elapsed()));
+        }
+        Ok(())
     }
 
     fn send(&mut self, count: usize, sensors: usize) -> Result<(), String> {
