@@ -133,11 +133,6 @@ impl Summarizer {
         self.from
     }
 
-    /// True if the span has neither samples nor rows.
-    pub fn is_empty(&self) -> bool {
-        self.span.first_at.is_none() && self.span.tally.struck == 0
-    }
-
     /// The profile of the last value.
     pub fn profile(&self) -> Profile {
         self.profile

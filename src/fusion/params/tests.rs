@@ -96,7 +96,7 @@ fn a_ttl_is_that_of_the_sensor_or_else_the_longest_of_its_groups() {
     let groups = vec![GroupRule { ttl: ttl("1m"), ..hall() }, slow];
     let rules = Rules::new(FusionParams { groups, sensors, ..FusionParams::default() }).unwrap();
     let (region, node) = (RegionId::new("eu").unwrap(), NodeId::new("gw-1").unwrap());
-    let of = |channel: &str| rules.ttl_ms(&region, &node, &Channel::new(channel).unwrap());
+    let of = |channel: &str| rules.ttl_of(&region, &node, &Channel::new(channel).unwrap(), None);
     assert_eq!(["wired/temp", "radio/temp", "a/temp", "a/hum"].map(of), [1000, 7_200_000, 60_000, 300_000]);
 }
 

@@ -69,14 +69,8 @@ fn millis(text: &str) -> Option<f64> {
 }
 
 impl Rules {
-    /// A sensor's TTL in milliseconds: from its own rule, else the longest `ttl` of its groups, else the default.
-    #[doc(hidden)]
-    pub fn ttl_ms(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> u64 {
-        self.ttl_of(region, node, channel, None)
-    }
-
-    /// Like `ttl_ms`, for a sensor that may state its [interval](Reading::interval_s). Unless a rule sets the TTL, it
-    /// allows for one missed report.
+    /// A sensor's TTL in milliseconds: from its own rule, else the longest `ttl` of its groups, else the default. The
+    /// default allows for one missed report, if the sensor states its interval.
     #[doc(hidden)]
     pub fn ttl_of(&self, region: &RegionId, node: &NodeId, channel: &Channel, interval_s: Option<u32>) -> u64 {
         let own = self.first_with((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
