@@ -302,6 +302,7 @@ fn flat_and_regions_are_compared_on_one_network_and_a_plain_simulation_keeps_its
     let notes = |options: &[&str]| String::from_utf8(c.run(&[&plain[..], options].concat()).stderr).unwrap();
     let bare = notes(&[]);
     assert!(bare.trim_end().ends_with("--compare") && !bare.contains("no effect"), "{bare}");
-    let unused = notes(&["--closed", "--processes", "2"]);
+    let unused = notes(&["--closed", "--processes", "2", "--timeout", "9s"]);
+    assert!(unused.contains("--timeout has no effect"), "{unused}");
     assert!(unused.contains("--closed has no effect") && unused.contains("--processes has no effect"), "{unused}");
 }

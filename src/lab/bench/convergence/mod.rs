@@ -35,6 +35,8 @@ pub(super) use setting::List;
 const LINK_MS: f64 = 1.0;
 const FAR_MS: f64 = 30.0;
 const JITTER: f64 = 0.1;
+/// The default of `--timeout`.
+const PROBE_TIMEOUT_S: f64 = 5.0;
 
 /// Options for the gateways that this command starts.
 const OF_STARTED_CLUSTERS: [&str; 17] = [
@@ -218,6 +220,9 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
     }
     if args.closed && !any(|transport| !transport.is_virtual()) {
         print_note("warning: --closed has no effect in virtual time");
+    }
+    if args.timeout != PROBE_TIMEOUT_S {
+        print_note("warning: --timeout has no effect without --live");
     }
     if args.processes.is_some() && !any(|transport| transport == Transport::Tcp) {
         print_note("warning: --processes has no effect without --transport tcp");
