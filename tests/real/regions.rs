@@ -45,6 +45,12 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
     assert_eq!(eu["forwarded"][0]["region"], "eu");
     assert!(["gw-1", "gw-2", "gw-3"].contains(&eu["forwarded"][0]["node"].as_str().unwrap()), "{eu}");
 
+    let rules = c.home.path().join("rules.toml");
+    let alarm = "[[alarm]]\nname = \"hot\"\ngroup = \"everywhere\"\nquantity = \"temp\"\nabove = 90.0\n";
+    std::fs::write(&rules, alarm).unwrap();
+    let applied = String::from_utf8(c.run(&["rules", "apply", rules.to_str().unwrap()]).stderr).unwrap();
+    assert!(applied.contains("watches temp of everywhere in "), "{applied}");
+
     let top = c.json(&["checkpoint", "latest", "--group", "top", "--linearizable"]);
     let before = top["checkpoint"]["index"].as_u64().unwrap();
     // The summaries of the regions' leaders are merged in the global document.

@@ -87,9 +87,13 @@ impl Subjects {
                 region.is_some_and(applies_in)
                     && rule.watches_group(&row.group, region != Some(&row.group), &row.quantity)
             };
-            found.extend(
-                self.estimates.iter().filter(is_watched).map(|row| format!("{} of {}", row.quantity, row.group)),
-            );
+            let name = |row: &EstimateRow| match &row.region {
+                Some(region) if self.view.regions.len() > 1 && *region != row.group => {
+                    format!("{} of {} in {region}", row.quantity, row.group)
+                }
+                _ => format!("{} of {}", row.quantity, row.group),
+            };
+            found.extend(self.estimates.iter().filter(is_watched).map(name));
         } else {
             let gateways = self.view.members.iter().filter(|member| applies_in(member.region.as_str()));
             let gateways =
