@@ -1,4 +1,4 @@
-//! Data without protocol: entries, documents, alarms, the roster, and readings over time.
+//! Data without protocol: entries, documents, alarms, and the roster.
 
 pub mod base64_bytes;
 pub mod hlc;
