@@ -175,8 +175,6 @@ pub(crate) fn cpu_us() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     #[test]
@@ -191,7 +189,7 @@ mod tests {
     fn a_newer_update_of_the_same_writer_is_as_good() {
         let mut received = Received::default();
         received.note(8, 1, 100);
-        assert!(received.has(&BTreeMap::from([(1, 7)])) && received.has(&BTreeMap::from([(1, 8)])));
-        assert!(!received.has(&BTreeMap::from([(1, 9)])) && !received.has(&BTreeMap::from([(0, 7)])));
+        assert!(received.has(&VecMap::from_iter([(1, 7)])) && received.has(&VecMap::from_iter([(1, 8)])));
+        assert!(!received.has(&VecMap::from_iter([(1, 9)])) && !received.has(&VecMap::from_iter([(0, 7)])));
     }
 }
