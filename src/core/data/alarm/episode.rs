@@ -198,6 +198,17 @@ impl Series {
         given_up.into_iter().for_each(|(_, episode)| self.close(episode));
     }
 
+    /// Ends the episodes of the groups that this reading counts for, without an all-clear.
+    pub(crate) fn give_up_groups_of(&mut self, limits: &Limits, key: &Key, reading: &Reading) {
+        if self.open.is_empty() {
+            return;
+        }
+        let mut groups = Groups::new((*limits.fusion).clone());
+        groups.put(&limits.region, &key.origin, &key.channel, reading);
+        let found = of_groups_with(&limits.rules, Checked::has_limit, key, &groups, &limits.scene(reading.time));
+        self.give_up(|episode| found.keys().any(|(_, about)| *about == episode.about));
+    }
+
     /// Reports the selected open episodes that are due, as if they had ended. None is reported twice.
     pub(crate) fn report(&mut self, is_selected: impl Fn(&Episode) -> bool) {
         for episode in self.open.values_mut().filter(|episode| episode.is_due() && is_selected(episode)) {

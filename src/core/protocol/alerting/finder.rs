@@ -117,9 +117,7 @@ impl Finder {
             self.late_members.insert(key.channel.clone());
         } else if self.upload.is_none() && self.late_members.remove(&key.channel) {
             // The sensor is on time again. The second series lacks its readings from now on, so no episode there goes on.
-            for (group, _) in limits.fusion.groups_of(&key.origin, &key.channel) {
-                self.late.give_up(|it| it.about.group.as_deref() == Some(&*group));
-            }
+            self.late.give_up_groups_of(limits, key, &readings[0].1);
         }
         if !has_limit && !has_group {
             return;
