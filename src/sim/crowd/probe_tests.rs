@@ -75,14 +75,18 @@ fn with_jitter_and_loss_the_true_times_are_within_the_error_bound() {
 #[test]
 fn a_probe_takes_as_long_as_a_reading_and_nothing_is_sent_afterwards() {
     let mut sim = crowd(0.0, 0.0);
+    // The routes are final once the observers have released their bootstrap links (O6).
+    sim.run_until(sim.now() + 20_000_000);
     let measured = measure(&mut sim);
     sim.take_traffic();
     let due = sim.now() + 1000;
     sim.write_at(due, WRITER, Reading::new(1.0, ScaleSim::wall_at(due)));
     sim.run_until(due + 5_000_000);
     for (node, received) in sim.take_held().iter().enumerate() {
-        let mut probes = measured.iter().filter(|(arrival, _)| arrival.node == name(node));
-        assert!(probes.any(|(arrival, _)| arrival.after_us == received[0].2 - due), "n{node}: {received:?}");
+        let probes = measured.iter().filter(|(arrival, _)| arrival.node == name(node));
+        let times: Vec<u64> = probes.map(|(arrival, _)| arrival.after_us).collect();
+        let took = received[0].2 - due;
+        assert!(times.contains(&took), "n{node}: {took} µs, and the probes {times:?}");
     }
     assert!(!sim.take_traffic().contains_key("PROBE_ANSWER"));
 }

@@ -103,7 +103,7 @@ fn all_regions_tell_everybody_again_while_one_has_a_gateway_of_an_older_version(
 
 #[test]
 fn observers_of_many_regions_know_the_newest_global_checkpoint_and_the_rules_without_fetching_each() {
-    let mut world = regions(9, 1, 1);
+    let mut world = regions_with(9, 1, 1, |params| params.uplink.follows_readings = true);
     let held = world.global_document("r4-2").header().index;
     put(&mut world, "r3-1");
     world.pass(SECONDS(20));
@@ -118,7 +118,7 @@ fn observers_of_many_regions_know_the_newest_global_checkpoint_and_the_rules_wit
 
 #[test]
 fn among_many_regions_the_top_leader_hands_its_document_to_a_few() {
-    let mut world = regions(34, 1, 0);
+    let mut world = regions_with(34, 1, 0, |params| params.uplink.follows_readings = true);
     let leader = world.top_leader().unwrap();
     world.said.clear();
     put(&mut world, "r20-1");
@@ -193,12 +193,17 @@ fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothi
 }
 
 #[test]
-fn observers_have_links_to_other_regions_only_while_no_voter_of_theirs_runs() {
+fn observers_keep_their_links_to_other_regions_only_while_no_voter_of_theirs_runs() {
     let mut world = regions_with(3, 1, 2, |params| params.scope = Scope::Region);
     let has_remote_link = |world: &World, node: &str| {
         world.nodes[node].sessions.peers().iter().any(|peer| !peer.as_str().starts_with("r0-"))
     };
-    world.run_until(SECONDS(30), |w| !has_remote_link(w, "r0-2") && !has_remote_link(w, "r0-3"));
+    // The voters of other regions pick their cross-region links among all gateways. The dialing end has the lower id.
+    let keeps_own_link = |world: &World, node: &str| {
+        world.links.iter().any(|(id, (from, to, other))| from == node && id < other && !to.starts_with("r0-"))
+    };
+    assert!(world.dialed.contains(&("r0-2".into(), "r1-1".into())));
+    world.run_until(SECONDS(30), |w| !keeps_own_link(w, "r0-2") && !keeps_own_link(w, "r0-3"));
     assert!(has_remote_link(&world, "r0-1"));
     world.kill("r0-1");
     world.run_until(SECONDS(10), |w| has_remote_link(w, "r0-2") && has_remote_link(w, "r0-3"));
