@@ -31,12 +31,7 @@ impl Storage {
     /// # Errors
     /// [`OpenError::Newer`] if it cannot.
     pub fn check_layout(dir: &Path) -> Result<(), OpenError> {
-        // A store without a layout file predates that file.
-        let content = fs::read_to_string(dir.join(LAYOUT_FILE)).ok();
-        match content
-            .and_then(|content| content.trim().parse::<u32>().ok())
-            .filter(|found| *found > tables::FORMAT_VERSION)
-        {
+        match read_layout(dir).filter(|found| *found > tables::FORMAT_VERSION) {
             Some(found) => Err(OpenError::Newer { dir: dir.to_owned(), found, known: tables::FORMAT_VERSION }),
             None => Ok(()),
         }
@@ -55,6 +50,10 @@ impl Storage {
         writing.layout = layout;
         match self.meta(dir, tables::JOURNAL)? {
             Some(round) => writing.journal = Some(self.replay_journal(dir, round, depth)?),
+            // The layout file is written after the commit that begins the journal. So redb has fallen back behind that commit.
+            None if read_layout(dir) > Some(PLAIN) => {
+                return Err(OpenFailure::Corrupt(JournalError::StoreIsOlder.to_string()));
+            }
             None if layout <= PLAIN => writing.marks.write_each(),
             None => self.begin_journal(dir, writing).map_err(|error| open_failure(dir, error))?,
         }
@@ -129,6 +128,11 @@ fn open_journal(
 
 fn newest_layout() -> Change<'static> {
     Change::put(TableId::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION))
+}
+
+/// `None` for a store that predates the layout file, or whose creation was interrupted.
+fn read_layout(dir: &Path) -> Option<u32> {
+    fs::read_to_string(dir.join(LAYOUT_FILE)).ok()?.trim().parse().ok()
 }
 
 fn write_layout(dir: &Path, layout: u32) -> io::Result<()> {

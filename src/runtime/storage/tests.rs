@@ -296,7 +296,9 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
     }
     edit.commit().unwrap();
     drop(first);
-    std::fs::remove_file(dir.path().join("store.redb.journal")).unwrap();
+    for newer in ["store.redb.journal", "layout"] {
+        std::fs::remove_file(dir.path().join(newer)).unwrap();
+    }
     let layout = |storage: &Storage| {
         let read = storage.db().begin_read().unwrap();
         let meta = read.open_table(tables::META).unwrap();

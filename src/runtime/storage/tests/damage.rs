@@ -180,6 +180,24 @@ fn an_older_copy_of_the_main_file_is_reported() {
     }
 }
 
+/// The commit before a new store's first round has nothing but its identity.
+#[test]
+fn a_store_without_its_first_round_is_reported_unless_its_creation_was_interrupted() {
+    for is_interrupted in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        drop(Storage::open(dir.path()).unwrap());
+        let db = redb::Database::create(dir.path().join(FILES[STORE])).unwrap();
+        let commit = db.begin_write().unwrap();
+        commit.open_table(tables::META).unwrap().remove(tables::JOURNAL).unwrap();
+        commit.commit().unwrap();
+        drop(db);
+        if is_interrupted {
+            fs::remove_file(dir.path().join("layout")).unwrap();
+        }
+        assert_eq!(Storage::open(dir.path()).unwrap().set_aside.is_none(), is_interrupted);
+    }
+}
+
 /// redb trusts the allocator state of a file that was closed, and panics at a later commit if that is damaged.
 #[test]
 fn a_changed_byte_in_any_page_of_a_new_store_causes_no_later_panic() {
