@@ -49,8 +49,7 @@ fn one_seed_leaves_one_trace_and_another_seed_another() {
 #[test]
 fn rules_hold_under_a_storm_of_faults() {
     let mut struck = BTreeMap::new();
-    let seeds = if std::env::var_os("FULL_SIZE").is_some() { 30 } else { 10 };
-    for seed in 1..=seeds {
+    for seed in 1..=30 {
         for voters in [3, 5] {
             let report = go(&Scenario { voters, ..stormy() }, seed);
             assert_eq!(report.violation, None, "seed {seed}, {voters} voters");
