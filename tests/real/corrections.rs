@@ -114,10 +114,6 @@ fn a_gateway_that_once_took_readings_over_does_not_show_them_after_they_are_stru
     c.ok(&["cluster", "stop"]);
     fs::remove_dir_all(c.dir("gw-3").join("data/history")).unwrap();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
-    c.until("gw-3 stores them again", || {
-        let tail = fs::read(c.dir("gw-3").join("data/history/tail-1")).ok()?;
-        String::from_utf8_lossy(&tail).contains("level").then_some(())
-    });
     everywhere(&[4.0, 40.0]);
     c.ok(&["history", "strike", "gw-3:level", "--since", "2024-01-01T00:01Z", "--until", "2024-01-01T00:02Z"]);
     everywhere(&[4.0]);

@@ -85,7 +85,7 @@ impl Node {
         for (channel, samples) in samples {
             history.take_samples(cx, (self.me.node.clone(), channel), samples);
         }
-        history.seal_soon(cx.now.mono);
+        history.on_corrected(cx, before);
         self.await_durable_readings(cx, request, before, Ack::Mirrored);
         self.clients.acknowledge(cx, request, Reply::Done);
         // The new stamp tells all gateways that results derived from the history are outdated.

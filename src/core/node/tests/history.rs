@@ -8,7 +8,7 @@ use crate::message::HistoryMessage;
 use crate::pattern::Pattern;
 use crate::reading::NOTE_BYTES_MAX;
 use crate::series;
-use crate::series::{Kind, Series};
+use crate::series::{Kind, Sample, Series};
 use crate::view::Liveness;
 
 /// All history samples that a node stores.
@@ -293,6 +293,63 @@ fn replicas_return_a_segment_from_the_middle_of_a_tail() {
         assert_eq!(world.pasts["gw-1"].tail.iter().map(|it| series::count(&it.samples)).sum::<usize>(), 3);
         assert_eq!(times(&world, "gw-1", "gw-1", "temp").len(), 3);
     }
+}
+
+/// The samples of a channel that count in the chain of `gw-1`, where the last one of each time wins.
+fn counted(world: &World, channel: &str) -> Vec<Sample> {
+    let blocks = world.pasts["gw-1"].blocks.values().filter(|block| block.header.node == name("gw-1"));
+    let blocks = blocks.filter(|block| block.header.kind == Kind::Raw).filter_map(|block| block.payload.as_deref());
+    let (tail, _) = world.nodes["gw-1"].history().unwrap().recent();
+    let payloads = blocks.chain(tail.iter().map(|segment| &*segment.samples));
+    let unpacked = payloads.flat_map(|bytes| series::unpack(bytes, |_, of| of.as_str() == channel).unwrap());
+    let mut samples = unpacked.flat_map(|(_, samples)| samples).collect();
+    series::resolve(&mut samples);
+    samples
+}
+
+#[test]
+fn a_returned_reading_does_not_undo_a_later_write() {
+    // After five seconds the correction is sealed, and no longer in the tail.
+    for seconds_until_return in [0, 5] {
+        let mut world = began();
+        for time in 1..=4 {
+            sense(&mut world, "gw-1", "temp", START + time, None);
+        }
+        world.run_until(SECONDS(3), |w| THREE.iter().all(|node| times(w, node, "gw-1", "temp").len() == 4));
+        world.tamper = Box::new(|_, _, message| {
+            (!matches!(message, Message::History(HistoryMessage::HistoryReturn(_)))).then_some(message)
+        });
+        restart(&mut world, "gw-1");
+        world.run_until(SECONDS(20), |w| w.nodes["gw-1"].history().unwrap().keepers().count() == 2);
+        assert_eq!(counted(&world, "temp"), []);
+
+        let at = |time| Wall::from_millis(START + time);
+        let samples = vec![Sample::struck(at(2)), Sample::from(&Reading::new(7.0, at(3)))];
+        let request = world.ask("gw-1", Command::Correct { samples: vec![(Channel::new("temp").unwrap(), samples)] });
+        world.run_until(SECONDS(5), |w| w.reply(request) == Some(&Reply::Done));
+        world.pass(SECONDS(seconds_until_return));
+        world.tamper = Box::new(|_, _, message| Some(message));
+        world.run_until(SECONDS(10), |w| counted(w, "temp").len() == 4);
+
+        let values: Vec<_> = counted(&world, "temp").iter().map(|it| it.value.filter(|_| !it.is_struck())).collect();
+        assert_eq!(values, [Some((START + 1) as f64), None, Some(7.0), Some((START + 4) as f64)]);
+    }
+}
+
+#[test]
+fn a_returned_correction_still_replaces_the_reading_before_it() {
+    let mut world = began();
+    sense(&mut world, "gw-1", "temp", START, None);
+    wait(&mut world, 70);
+    let corrected = Reading::new(7.0, Wall::from_millis(START));
+    world
+        .queue
+        .push_back(("gw-1".into(), Event::Sensed { readings: vec![(Channel::new("temp").unwrap(), corrected)] }));
+    wait(&mut world, 3);
+    restart(&mut world, "gw-1");
+    assert_eq!(counted(&world, "temp")[0].value, Some(START as f64), "the power failed before it was written");
+    wait(&mut world, 20);
+    assert_eq!(counted(&world, "temp")[0].value, Some(7.0));
 }
 
 #[test]

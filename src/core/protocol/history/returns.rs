@@ -1,20 +1,20 @@
 //! Returns lost segments to their gateway, so that its chain and its query results are complete again. If it does not
 //! accept them, the replica adopts them into its own chain.
 //!
-//! Invariant: a chain takes a segment only if it has none with the same identity.
+//! Invariant: a chain takes a segment only if it has none with the same identity, and a later write stays the last.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::history::{Fact, History, MESSAGE_BYTES};
-use crate::id::{NodeId, Voter};
+use crate::id::{Channel, NodeId, Voter};
 use crate::keeping::{Segment, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryConfirm, HistoryReturn, Medium};
-use crate::series;
-use crate::time::Mono;
+use crate::series::{self, Sample, Series, Source};
+use crate::time::{Mono, Wall};
 
 /// Segments that their gateway has not confirmed are sent again after this time.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
@@ -23,11 +23,15 @@ const RESEND_INTERVAL: Duration = Duration::from_secs(3);
 const ADOPT_UNKNOWN_AFTER: Duration = Duration::from_secs(6);
 /// Segments are adopted after this time in any case.
 const ADOPT_AFTER: Duration = Duration::from_secs(60);
+/// Bytes of the newest corrections that stay in memory after they are sealed.
+const CORRECTION_BYTES_MAX: usize = 1 << 20;
 
 /// Segments being returned to their gateways.
 #[derive(Debug)]
 pub(super) struct Returns {
     chains: BTreeMap<Voter, Pending>,
+    /// Our newest segments with corrections, which may be sealed before the readings that they correct return.
+    corrections: VecDeque<Arc<Segment>>,
     pub due: Mono,
 }
 
@@ -39,7 +43,7 @@ struct Pending {
 
 impl Default for Returns {
     fn default() -> Self {
-        Self { chains: BTreeMap::new(), due: Mono::NEVER }
+        Self { chains: BTreeMap::new(), corrections: VecDeque::new(), due: Mono::NEVER }
     }
 }
 
@@ -111,15 +115,77 @@ impl History {
         self.cut(cx);
         let before = self.last;
         let mut unsealed: BTreeSet<_> = self.tail.iter().map(|segment| segment.id(self.me.store)).collect();
+        let mut taken = Vec::new();
         for segment in segments {
             let id = segment.id(chain.store);
             if !self.inventory.contains(id) && unsealed.insert(id) {
                 self.push(cx, segment.copied_to(self.last.next(), chain.store));
+                taken.push(segment);
             }
+        }
+        // What is adopted from another gateway yields to that gateway's own chain anyway.
+        let newest = taken.iter().map(|segment| segment.id(chain.store).1).max();
+        if let Some(newest) = newest.filter(|_| chain.node == self.me.node) {
+            for (source, samples) in self.replacements(&taken, newest) {
+                self.take_samples(cx, source, samples);
+            }
+            self.cut_unsent(cx);
         }
         for keeper in self.keepers().chain(sender).cloned().collect::<BTreeSet<_>>() {
             self.on_tail_request(&keeper, before);
         }
+    }
+
+    /// Our samples that were written after the segments `taken`, and replace samples in them. The last sample of a time
+    /// counts, so these have to follow `taken` once more. `newest` is the original position of the last of `taken`.
+    fn replacements(&self, taken: &[&Arc<Segment>], newest: TailPosition) -> Series {
+        let mut end = Wall::default();
+        each_samples(
+            taken.iter().copied(),
+            |_, _| true,
+            Wall::from_millis(u64::MAX),
+            |_, samples| {
+                end = samples.iter().map(|sample| sample.time + Duration::from_millis(1)).fold(end, Wall::max);
+            },
+        );
+        let is_sealed = |segment: &&Arc<Segment>| self.tail.front().is_none_or(|first| segment.place < first.place);
+        let segments = self.returns.corrections.iter().filter(is_sealed).chain(&self.tail);
+        let segments = segments.filter(|segment| segment.id(self.me.store).1 > newest);
+        let mut later = Series::new();
+        each_samples(
+            segments,
+            |node, _| *node == self.me.node,
+            end,
+            |source, samples| {
+                later.entry(source).or_default().extend(samples);
+            },
+        );
+        later.values_mut().for_each(|samples| samples.sort_by_key(|sample| sample.time));
+
+        let mut replacements = Series::new();
+        let has_later = |node: &NodeId, channel: &Channel| later.contains_key(&(node.clone(), channel.clone()));
+        each_samples(taken.iter().copied(), has_later, end, |source, samples| {
+            let later = &later[&source];
+            for sample in samples {
+                let last = later[..later.partition_point(|it| it.time <= sample.time)].last();
+                if let Some(last) = last.filter(|last| last.time == sample.time && **last != sample) {
+                    replacements.entry(source.clone()).or_default().push(last.clone());
+                }
+            }
+        });
+        replacements
+    }
+
+    /// The samples that were taken after the segment `before` are a correction.
+    pub(crate) fn on_corrected(&mut self, cx: &mut Cx<'_>, before: TailPosition) {
+        self.cut(cx);
+        let corrections = &mut self.returns.corrections;
+        corrections.extend(self.tail.iter().filter(|segment| segment.place > before).cloned());
+        let mut bytes: usize = corrections.iter().map(|segment| segment.samples.len()).sum();
+        while let Some(oldest) = corrections.pop_front_if(|_| bytes > CORRECTION_BYTES_MAX) {
+            bytes -= oldest.samples.len();
+        }
+        self.seal_soon(cx.now.mono);
     }
 
     /// A replica gives back what this gateway has lost.
@@ -142,5 +208,18 @@ impl History {
             self.returns.chains.retain(|_, pending| !pending.pieces.is_empty());
             self.return_segments(cx);
         }
+    }
+}
+
+/// Calls `take` with the samples before `end` of each wanted channel, segment by segment. A seal skips unreadable
+/// segments too.
+fn each_samples<'a>(
+    segments: impl Iterator<Item = &'a Arc<Segment>>,
+    wanted: impl Fn(&NodeId, &Channel) -> bool,
+    end: Wall,
+    mut take: impl FnMut(Source, Vec<Sample>),
+) {
+    for segment in segments {
+        let _ = series::each_samples(&segment.samples, &wanted, Wall::default()..end, &mut take);
     }
 }

@@ -29,7 +29,7 @@ impl History {
 
     /// Schedules an early seal for a correction. If replicas adopted the tail with the correction still in it, the
     /// block that it corrects would take precedence.
-    pub(crate) fn seal_soon(&mut self, now: Mono) {
+    pub(super) fn seal_soon(&mut self, now: Mono) {
         self.seal_due = self.seal_due.min(now + CORRECTION_DELAY);
     }
 
