@@ -109,6 +109,9 @@ pub struct Clock {
 /// How far ahead of the wall clock the watermark is written. After a crash, stamps are ahead of it by at most this
 /// much.
 pub const MARK_STEP: Duration = Duration::from_secs(3);
+/// How far the watermark is written beyond stamps that are ahead of the wall clock. Only their counter rises, so this is
+/// room for millions, and a gateway that restarts again and again does not move ahead.
+const COUNTER_STEP: Duration = Duration::from_millis(100);
 
 impl Clock {
     /// Starts above all stamps that were issued before a restart, by the watermark on disk.
@@ -150,11 +153,11 @@ impl Clock {
     /// The next watermark to write to disk, once the clock is within half a step of the last requested one. Each
     /// watermark is returned only once.
     pub fn wants_mark(&mut self, wall: Wall) -> Option<Hlc> {
-        let base = Hlc::new(wall, 0).max(self.last);
-        if Hlc::new(base.wall() + MARK_STEP / 2, 0) <= self.requested {
+        let last = self.last.wall();
+        if Hlc::new((wall + MARK_STEP / 2).max(last + COUNTER_STEP / 2), 0) <= self.requested {
             return None;
         }
-        self.requested = Hlc::new(base.wall() + MARK_STEP, 0);
+        self.requested = Hlc::new((wall + MARK_STEP).max(last + COUNTER_STEP), 0);
         Some(self.requested)
     }
 
@@ -255,6 +258,35 @@ mod tests {
         let mark = again.wants_mark(at(200)).unwrap();
         again.on_durable(mark);
         assert!(again.issue(at(200)).unwrap() > before);
+    }
+
+    #[test]
+    fn quick_restarts_do_not_move_the_watermark_ahead() {
+        let mut mark = Hlc::ZERO;
+        let mut last = Hlc::ZERO;
+        for wall in (1000..20_000).step_by(200).map(at) {
+            let mut clock = Clock::recover(mark);
+            mark = clock.wants_mark(wall).unwrap();
+            clock.on_durable(mark);
+            let stamp = clock.issue(wall).unwrap();
+            assert!(last < stamp && mark.wall() <= wall + MARK_STEP, "{stamp} below {mark} at {wall:?}");
+            last = stamp;
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_of_the_wall_never_runs_out_of_stamps() {
+        let mut clock = Clock::recover(Hlc::new(at(60_000), 0));
+        let mut writes = 0;
+        for _ in 0..200 {
+            if let Some(mark) = clock.wants_mark(at(1000)) {
+                clock.on_durable(mark);
+                writes += 1;
+            }
+            let stamp = clock.issue(at(1000)).unwrap();
+            clock.observe(Hlc::new(stamp.wall(), u16::MAX));
+        }
+        assert!(writes <= 5, "{writes}");
     }
 
     /// A clock whose watermark is far ahead, and that has issued a stamp at each of `times`.

@@ -3,7 +3,8 @@
 //! No stamp is issued above the watermark, and a gateway starts above it. The persisted watermark is a *far* one, a
 //! minute ahead, stored with the exact watermark and the machine's uptime. Within one boot these bound how far the
 //! watermark can have advanced, and a gateway whose process died starts at that bound. After a reboot it starts at the
-//! far watermark.
+//! far watermark. The first watermark after a start is persisted as it is, so that quick restarts do not add up the slack
+//! of these bounds.
 //!
 //! In layout 1 the far watermark is the exact one and each is persisted, as the version with that layout requires.
 //!
@@ -93,7 +94,7 @@ impl Watermarks {
         self.is_each_written = true;
     }
 
-    /// Persists a far watermark next time, and rarely after that.
+    /// Persists the next two watermarks, and rarely after that.
     pub(crate) fn write_rarely(&mut self) {
         *self = Self { newest: self.newest, ..Self::default() };
     }
@@ -108,6 +109,10 @@ impl Watermarks {
         self.newest = mark;
         if self.is_each_written {
             changes.push(Change::put(TableId::Meta, tables::CLOCK_MARK.as_bytes(), seal(&mark)));
+            return true;
+        }
+        if self.far == Hlc::ZERO {
+            self.persist(mark, None, changes);
             return true;
         }
         // Correcting a clock that was far ahead lowers its watermarks.
@@ -125,14 +130,18 @@ impl Watermarks {
 
     /// Piggybacks fresh watermarks on another write if half of the lead is used up.
     pub(crate) fn piggyback(&mut self, changes: &mut Vec<Change<'_>>) {
-        if !self.is_each_written && self.newest > Hlc::ZERO && self.far.wall() < self.newest.wall() + LEAD / 2 {
+        if !self.is_each_written && self.far > self.newest && self.far.wall() < self.newest.wall() + LEAD / 2 {
             self.renew(Moment::now(), changes);
         }
     }
 
     fn renew(&mut self, now: Option<Moment>, changes: &mut Vec<Change<'_>>) {
-        self.far = lead(self.newest);
-        self.near = now.map(|at| Near { at, mark: self.newest });
+        self.persist(lead(self.newest), now.map(|at| Near { at, mark: self.newest }), changes);
+    }
+
+    fn persist(&mut self, far: Hlc, near: Option<Near>, changes: &mut Vec<Change<'_>>) {
+        self.far = far;
+        self.near = near;
         changes.push(Change::put(TableId::Meta, tables::CLOCK_MARK.as_bytes(), seal(&self.far)));
         changes.push(match &self.near {
             Some(near) => Change::put(TableId::Meta, tables::CLOCK_NEAR.as_bytes(), seal(near)),
@@ -173,7 +182,7 @@ mod tests {
     fn the_persisted_watermark_is_an_upper_bound_and_rarely_written() {
         let mut marks = Watermarks::default();
         let mut needs_write = |second| marks.take_at(moment(second - 90), at(second), &mut Vec::new());
-        assert_eq!((100..300).filter(|second| needs_write(*second)).collect::<Vec<u64>>(), [100, 161, 222, 283]);
+        assert_eq!((100..300).filter(|second| needs_write(*second)).collect::<Vec<u64>>(), [100, 101, 162, 223, 284]);
         assert!(needs_write(250), "a mark that is taken back takes the far one with it");
     }
 
@@ -181,6 +190,7 @@ mod tests {
     fn a_forward_clock_jump_is_persisted() {
         let mut marks = Watermarks::default();
         let mut changes = Vec::new();
+        marks.take_at(moment(9), at(99), &mut Vec::new());
         assert!(marks.take_at(moment(10), at(100), &mut changes));
         assert!(!marks.take_at(moment(20), at(111), &mut changes));
         assert!(marks.take_at(moment(21), at(113), &mut changes));
@@ -194,6 +204,9 @@ mod tests {
         let mut changes = Vec::new();
         marks.piggyback(&mut changes);
         assert!(changes.is_empty());
+        marks.take_at(None, at(99), &mut changes);
+        marks.piggyback(&mut changes);
+        assert_eq!((marks.far, &marks.near), (at(99), &None), "a restart begins exactly at the first watermark");
         marks.take_at(None, at(100), &mut changes);
         marks.take_at(None, at(140), &mut changes);
         marks.piggyback(&mut changes);

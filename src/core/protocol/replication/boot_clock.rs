@@ -23,7 +23,7 @@ pub(super) struct BootClock {
 impl BootClock {
     /// `None` if the wall clock is not behind the watermark.
     pub(super) fn at_start(now: Now, mark: Hlc, skew_max: Duration) -> Option<Self> {
-        // Quick restarts move the watermark of a right clock up to one step beyond `skew_max`.
+        // After a crash, the watermark of a right clock is up to two steps ahead.
         let is_behind = now.wall + skew_max + MARK_STEP * 2 < mark.wall();
         let estimate = wall_offset(Now { wall: mark.wall(), ..now });
         is_behind.then_some(Self { own: wall_offset(now), estimate, given: None })
