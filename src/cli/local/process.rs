@@ -1,5 +1,6 @@
 //! The processes of a local cluster: detached from the terminal, identified by pid and start time.
 
+use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 #[cfg(target_os = "linux")]
 use std::os::fd::AsFd;
@@ -9,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Signal, kill_process};
-use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
+use sysinfo::{Pid, ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
 
 use crate::client::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_json};
 use crate::client::{Client, Target};
@@ -24,13 +25,20 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Start times are in seconds, and either side may round them.
 const START_SLACK_S: u64 = 2;
+/// The pid file while a process is being started. It stays if the starting command is killed at that moment.
+const STARTING: ProcessRef = ProcessRef { pid: 0, started: 0, since_boot: None };
+
+/// The first arguments of a node's process.
+fn arguments(node: &LocalNode) -> [OsString; 3] {
+    ["node".into(), "--config".into(), node.config_file().into()]
+}
 
 /// Starts a node in its own process group, so that Ctrl-C reaches only this process.
 pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, CliError> {
     let program = std::env::current_exe()?;
     let log = OpenOptions::new().create(true).append(true).open(node.log_file())?;
     let mut command = Command::new(program);
-    command.arg("node").arg("--config").arg(node.config_file());
+    command.args(arguments(node));
     for setting in extra {
         command.arg("--set").arg(setting);
     }
@@ -42,6 +50,7 @@ pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, 
     if let Some(namespace) = &node.namespace {
         enter(&mut command, namespace)?;
     }
+    write_json(&node.pid_file(), &STARTING)?;
     let child = command.spawn().map_err(|error| CliError::because("a node's process cannot be started", &error))?;
     write_json(&node.pid_file(), &process_ref(child.id()))?;
     Ok(child)
@@ -89,12 +98,25 @@ impl Processes {
     /// The node's pid, if it is running. A reused pid does not count.
     pub fn running(node: &LocalNode) -> Option<u32> {
         let noted: ProcessRef = read_json(&node.pid_file()).ok()??;
+        if noted.pid == STARTING.pid {
+            return Self::find(&arguments(node));
+        }
         let started = Self::snapshot(&[noted.pid]).started(noted.pid)?;
         let is_same = match (&noted.since_boot, since_boot(noted.pid)) {
             (Some(noted), Some(found)) => *noted == found,
             _ => started.abs_diff(noted.started) <= START_SLACK_S,
         };
         is_same.then_some(noted.pid)
+    }
+
+    /// Searches all processes for one with these arguments.
+    fn find(arguments: &[OsString]) -> Option<u32> {
+        let mut system = System::new().ok()?;
+        let commands = ProcessRefreshKind::nothing().without_tasks().with_cmd(UpdateKind::Always);
+        system.refresh_processes_specifics(ProcessesToUpdate::All, true, commands);
+        let mut processes = system.processes().values();
+        let found = processes.find(|process| process.cmd().windows(arguments.len()).any(|it| it == arguments))?;
+        Some(found.pid().as_u32())
     }
 }
 
@@ -192,13 +214,29 @@ pub async fn run_node(node: &LocalNode, set: &[String]) -> Result<Child, CliErro
 mod tests {
     use super::*;
 
-    fn runs(noted: &ProcessRef) -> bool {
-        let folder = tempfile::tempdir().unwrap();
+    fn node_in(folder: &Path, noted: &ProcessRef) -> LocalNode {
         let (id, region, none) = ("gw-1".to_owned(), "main".to_owned(), String::new);
-        let dir = folder.path().to_owned();
-        let node = LocalNode { id, region, listen: none(), api: none(), namespace: None, dir };
+        let node = LocalNode { id, region, listen: none(), api: none(), namespace: None, dir: folder.to_owned() };
         write_json(&node.pid_file(), noted).unwrap();
-        Processes::running(&node).is_some()
+        node
+    }
+
+    fn runs(noted: &ProcessRef) -> bool {
+        Processes::running(&node_in(tempfile::tempdir().unwrap().path(), noted)).is_some()
+    }
+
+    #[tokio::test]
+    async fn a_process_is_stopped_although_its_starter_was_killed_before_it_noted_the_pid() {
+        let folder = tempfile::tempdir().unwrap();
+        let [node, other] = ["gw-1", "gw-2"].map(|name| node_in(&folder.path().join(name), &STARTING));
+        let mut waiting = Command::new("sh");
+        let mut child = waiting.args(["-c", "read line"]).args(arguments(&node)).stdin(Stdio::piped()).spawn().unwrap();
+        let found = until_every(POLL_INTERVAL, START_TIMEOUT, async || Processes::running(&node)).await;
+        assert_eq!((found, Processes::running(&other)), (Some(child.id()), None));
+
+        let _open = child.stdin.take();
+        assert_eq!(stop(&[&node]).await, [""; 0]);
+        assert_eq!(std::os::unix::process::ExitStatusExt::signal(&child.wait().unwrap()), Some(Signal::TERM.as_raw()));
     }
 
     #[test]
