@@ -15,6 +15,7 @@ use crate::location::{Location, locate};
 use crate::majority;
 use crate::operation::Operation;
 use crate::partial::{Member, Partial, Rejected, Sensor, Sketch, Sorted, Terms, rejected, sort};
+use crate::rejection::Rejection;
 use crate::robust::Datum;
 use crate::small::{self, Agreement};
 use crate::uncertainty::{Prior, WeightedValues, priors};
@@ -151,6 +152,14 @@ pub struct Contribution {
     /// Why the sensor is excluded: `stale`, `outlier`, or what is wrong with it. A sensor beside a reference has no
     /// weight, and no reason.
     pub reason: Option<String>,
+}
+
+impl Contribution {
+    /// Its `reason`, parsed.
+    #[doc(hidden)]
+    pub fn rejection(&self) -> Option<Rejection<'_>> {
+        self.reason.as_deref().map(Rejection::parse)
+    }
 }
 
 /// A voter's part in an estimate.
@@ -643,7 +652,7 @@ fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
         reason: part.reason.map(str::to_owned),
     };
     let mut found: Vec<Contribution> = parts.iter().map(explained).collect();
-    let stale = sorted.stale.iter().map(|member| (*member, "stale".to_owned()));
+    let stale = sorted.stale.iter().map(|member| (*member, Rejection::Stale.to_string()));
     let copies = sorted.copies.iter().map(|member| (*member, COPY.to_owned()));
     let faulty = sorted.faulty.iter().map(|(member, reason)| (*member, reason.clone()));
     for (member, reason) in stale.chain(copies).chain(faulty) {

@@ -27,6 +27,8 @@ mod moments;
 pub mod grid;
 pub mod partial;
 pub mod estimate;
+#[doc(hidden)]
+pub mod rejection;
 pub mod units;
 pub mod kind;
 #[doc(hidden)]

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::edition::Edition;
 use crate::interval::Method;
 use crate::kind::{Kind, Measure};
+use crate::rejection::Rejection;
 use crate::units::Conversion;
 use sensorctl_values::id::{Channel, NodeId};
 use sensorctl_values::reading::note::Note;
@@ -107,7 +108,7 @@ impl Member {
 
     /// Its value, if that is marked as out of range.
     pub(super) fn out_of_range(&self) -> Option<f64> {
-        if self.fault.as_deref() == Some("range") { self.value } else { None }
+        if self.fault.as_deref().map(Rejection::parse) == Some(Rejection::Range) { self.value } else { None }
     }
 
     /// Whether the member has a value, and its only fault is a statistical one.

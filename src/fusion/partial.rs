@@ -14,6 +14,7 @@ use crate::edition::Edition;
 use crate::grid::Grid;
 use crate::interval::Interval;
 pub use crate::member::{Member, NUMBER_MAX, Sensor, Terms};
+use crate::rejection::Rejection;
 use crate::robust::{Datum, Moments};
 use crate::uncertainty;
 use crate::units::Conversion;
@@ -322,12 +323,14 @@ pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Te
             continue;
         }
         // A detector that its gateway suspects may still be the only one that detects the smoke.
-        let excludes = |fault: &&String| !(terms.measure.is_alarm() && member.value.is_some() && *fault != "range");
+        let excludes = |fault: &&String| {
+            !(terms.measure.is_alarm() && member.value.is_some() && Rejection::parse(fault) != Rejection::Range)
+        };
         match (member.fault.as_ref().filter(excludes), member.value) {
             (Some(fault), _) => sorted.faulty.push((member, fault.clone())),
-            (None, None) => sorted.faulty.push((member, "failed".to_owned())),
+            (None, None) => sorted.faulty.push((member, Rejection::Failed.to_string())),
             (None, Some(value)) if member.is_computable() => sorted.fresh.push((member, value)),
-            (None, Some(_)) => sorted.faulty.push((member, "range".to_owned())),
+            (None, Some(_)) => sorted.faulty.push((member, Rejection::Range.to_string())),
         }
     }
     if terms.edition >= Edition::SHARED_JUMPS {

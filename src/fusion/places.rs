@@ -11,6 +11,7 @@ pub use crate::group_key::{GLOBAL, GroupKey, measures};
 use crate::kind::Kind;
 use crate::params::{Edition, GroupRule, Rules};
 use crate::partial::{Member, Sensor};
+use crate::rejection::Rejection;
 use crate::units::Conversion;
 use crate::{synonyms, units};
 use sensorctl_values::id::{Channel, NodeId, RegionId};
@@ -131,10 +132,10 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
         known.is_some_and(|rule| rule.min.is_some_and(|min| value < min) || rule.max.is_some_and(|max| value > max))
     };
     let fault = match reading.quality {
-        Quality::Good if reading.value.is_some_and(outside) => Some("range".to_owned()),
+        Quality::Good if reading.value.is_some_and(outside) => Some(Rejection::Range.to_string()),
         Quality::Good => None,
         Quality::Uncertain => Some(reading.note.as_deref().and_then(leading_words).unwrap_or("uncertain").to_owned()),
-        Quality::Bad => Some("failed".to_owned()),
+        Quality::Bad => Some(Rejection::Failed.to_string()),
     };
     // Edition 1 has neither `step` nor `device`, and its summaries must stay byte-identical.
     let later = rules.params().edition > Edition::FIRST;
@@ -184,12 +185,9 @@ pub fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, editi
     let member = match conversion {
         Ok(conversion) => member.clone().converted(conversion.for_differences(is_difference)),
         Err(error) => {
-            let fault = match edition {
-                Edition::FIRST => format!("unit {}", error.from),
-                _ if error.from == units::NONE => units::NONE.to_owned(),
-                _ => format!("unit {}", error.from),
-            };
-            Member { value: None, fault: Some(fault), ..member.clone() }
+            let has_none = edition > Edition::FIRST && error.from == units::NONE;
+            let fault = if has_none { Rejection::NoUnit } else { Rejection::Unit(&error.from) };
+            Member { value: None, fault: Some(fault.to_string()), ..member.clone() }
         }
     };
     MemberWithUnit { member: in_group(member), unit: Some(wanted.to_owned()), is_difference }

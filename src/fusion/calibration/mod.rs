@@ -31,6 +31,14 @@ pub struct Record {
 pub const KEYS: [&str; 7] = ["offset", "gain", "scatter", "shared_sigma", "range", "date", "origin"];
 /// The `origin` of the identity record that ends a replaced sensor's calibration.
 pub const REPLACED: &str = "sensor replaced";
+/// How the `origin` of a record begins that was fitted to a reference, and to the other sensors of a group.
+pub const REFERENCE: &str = "reference ";
+pub const PEERS: &str = "peers in ";
+
+/// Whether the command `calibrate` writes such an `origin`.
+pub fn is_of_command(origin: &str) -> bool {
+    origin == REPLACED || origin.starts_with(REFERENCE) || origin.starts_with(PEERS)
+}
 
 /// The variance doubles at this distance from the middle of the calibrated range, in range widths.
 const DOUBLES_AT: f64 = 0.8;

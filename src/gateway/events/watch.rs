@@ -16,8 +16,9 @@ use crate::offload::offload;
 use crate::status::reasons::stale_after;
 use crate::status::regions::RegionState;
 use crate::status::rooms::all;
-use sensorctl_core::fusion::estimate::{COPY, Contribution, OUTLIER, Status};
+use sensorctl_core::fusion::estimate::{Contribution, Status};
 use sensorctl_core::fusion::params::Rules;
+use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::spelling::written;
@@ -211,7 +212,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
             });
         }
         for part in &room.contributions {
-            let Some(reason) = part.reason.as_deref().filter(|reason| *reason != COPY) else { continue };
+            let Some(reason) = part.rejection().filter(|reason| *reason != Rejection::Copy) else { continue };
             // A sensor may be in several rooms.
             if !seen.insert(&part.sensor) {
                 continue;
@@ -225,7 +226,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
                 ..start_event
             };
             let is_lost = !alive.contains(node);
-            if reason == "stale" {
+            if reason == Rejection::Stale {
                 silent.entry(node).or_default().push(Condition {
                     start_event: of(room_event("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
                     end_event: ("sensor_back", format!("{name}: {sensor} is back online")),
@@ -239,7 +240,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
                 end_event: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
                 delay: SUSPECT_AFTER,
                 // A sensor that goes stale neither starts nor ends a rejection event.
-                covered: is_lost || reason == "stale" || (contradict && reason == OUTLIER),
+                covered: is_lost || reason == Rejection::Stale || (contradict && reason == Rejection::Outlier),
             });
         }
     }
@@ -253,9 +254,9 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
 }
 
 /// Why a sensor is rejected: how far off it is, or what its gateway says.
-fn why(part: &Contribution, reason: &str, unit: Option<&str>) -> String {
+fn why(part: &Contribution, reason: Rejection<'_>, unit: Option<&str>) -> String {
     let off = part.residual.zip(part.sigma).map(|(residual, sigma)| residual * sigma).filter(|off| *off != 0.0);
-    if reason == OUTLIER
+    if reason == Rejection::Outlier
         && let Some(off) = off
     {
         let decimals = (1 - off.abs().log10().floor() as i32).clamp(0, 9) as usize;
@@ -263,7 +264,7 @@ fn why(part: &Contribution, reason: &str, unit: Option<&str>) -> String {
         let unit = unit.map(|unit| format!(" {unit}")).unwrap_or_default();
         format!("{:.decimals$}{unit} {side} the others", off.abs())
     } else {
-        reason.to_owned()
+        reason.to_string()
     }
 }
 

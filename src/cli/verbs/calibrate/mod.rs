@@ -24,8 +24,10 @@ use crate::verbs::calibrate::series::{Period, Series, between};
 use crate::verbs::{rules, selection};
 use sensorctl_core::fusion::calibration::fit::{Fitted, Model, Table, fit};
 use sensorctl_core::fusion::calibration::{KEYS, Record, date};
+use sensorctl_core::fusion::calibration::{PEERS, REFERENCE};
 use sensorctl_core::fusion::kind::{Kind, Measure};
 use sensorctl_core::fusion::params::SensorRule;
+use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_shell::api::calibrations::CalibrationRow;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{EstimateRow, Estimates};
@@ -181,7 +183,10 @@ fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow]
     let parts = || current.estimates.iter().flat_map(|group| &group.contributions);
     for rule in report.sensors.iter_mut().filter_map(|row| row.record.as_mut()) {
         let is_match = |node: &str, channel: &str| rule.sensors.split_once(':') == Some((node, channel));
-        let part = parts().find(|part| is_match(&part.node, &part.channel) && part.reason.as_deref() != Some("stale"));
+        let part = parts().find(|part| {
+            is_match(&part.node, &part.channel)
+                && part.reason.as_deref().map(Rejection::parse) != Some(Rejection::Stale)
+        });
         let read = part.and_then(|part| now.checked_sub(Duration::from_millis(part.age_ms)).ok()).unwrap_or(now);
         let last = before.iter().find(|row| is_match(&row.node, &row.channel));
         let last = last.and_then(|row| date::parse(row.date.as_deref()?));
@@ -367,7 +372,7 @@ fn fit_group(
     report.mean =
         fitted.mean.map(|mean| Errors { raw: mean.raw, cross_validated: mean.corrected, unit: group.unit.clone() });
     let origin = reference
-        .map_or_else(|| format!("peers in {}", group.group), |reference| format!("reference {}", reference.name));
+        .map_or_else(|| format!("{PEERS}{}", group.group), |reference| format!("{REFERENCE}{}", reference.name));
     let origin: String = origin.chars().take(ORIGIN_MAX).collect();
     for ((name, series), fitted) in sensors.iter().zip(fitted.sensors) {
         let unit = series.unit.clone();

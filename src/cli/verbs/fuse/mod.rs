@@ -23,6 +23,7 @@ use crate::print::output::{
 use crate::print::{fields, flat, output};
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::{Subject, is_automatic, is_single, replace_rejected};
+use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::endpoints;
@@ -330,20 +331,18 @@ fn no_estimate_reason(row: &EstimateRow) -> &'static str {
 /// Why a sensor is excluded, in words that do not need the documentation.
 fn reason(reason: &str, off: Option<f64>, row: &EstimateRow) -> String {
     let unit = row.unit.as_deref().map(|unit| format!(" {unit}")).unwrap_or_default();
-    match (reason, off) {
-        ("outlier", Some(off)) => {
+    match (Rejection::parse(reason), off) {
+        (Rejection::Outlier, Some(off)) => {
             let side = if off < 0.0 { "below" } else { "above" };
             format!("{}{unit} {side} the others", value_text(two_digits(off.abs()), None))
         }
-        ("outlier", None) => "too far from the others".to_owned(),
-        ("range", _) => "more or less than it can measure".to_owned(),
-        ("failed", _) => "gives no value".to_owned(),
-        ("copy", _) => "the same device has a newer reading elsewhere".to_owned(),
-        ("no unit", _) => "has no unit".to_owned(),
-        (other, _) => match other.strip_prefix("unit ") {
-            Some(wrong) => format!("measures in {wrong}"),
-            None => other.to_owned(),
-        },
+        (Rejection::Outlier, None) => "too far from the others".to_owned(),
+        (Rejection::Range, _) => "more or less than it can measure".to_owned(),
+        (Rejection::Failed, _) => "gives no value".to_owned(),
+        (Rejection::Copy, _) => "the same device has a newer reading elsewhere".to_owned(),
+        (Rejection::NoUnit, _) => "has no unit".to_owned(),
+        (Rejection::Unit(wrong), _) => format!("measures in {wrong}"),
+        (Rejection::Stale | Rejection::Other(_), _) => reason.to_owned(),
     }
 }
 

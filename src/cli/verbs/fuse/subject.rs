@@ -8,13 +8,12 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::selection::{self, did_you_mean, similar};
 use sensorctl_core::fusion::groups::is_meant;
+use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{EstimateRow, Estimates, RejectedRow};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Reasons for which a room leaves out a sensor that measures rightly.
-const NOT_WRONG: [&str; 3] = ["copy", "unit ", "no unit"];
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct Subject {
@@ -71,7 +70,10 @@ pub(super) fn replace_rejected(shown: &mut Vec<EstimateRow>, all: &[EstimateRow]
     for room in all.iter().filter(|row| !is_automatic(row) && !row.rejected.is_empty()) {
         let is_rejected = |row: &EstimateRow| {
             let is_wrong = |it: &RejectedRow| {
-                it.channel == row.quantity && !NOT_WRONG.iter().any(|why| it.reason.starts_with(why))
+                // For these reasons a room leaves out a sensor that measures correctly.
+                let is_correct =
+                    matches!(Rejection::parse(&it.reason), Rejection::Copy | Rejection::Unit(_) | Rejection::NoUnit);
+                it.channel == row.quantity && !is_correct
             };
             is_single(row) && row.region == room.region && room.rejected.iter().any(is_wrong)
         };

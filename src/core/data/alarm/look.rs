@@ -9,11 +9,12 @@ use crate::alarm::contradiction::Contradiction;
 use crate::alarm::rule::{Checked, Of, Wrong};
 use crate::alarm::{gap, hovering, limit_units, readers};
 use crate::fusion::derived::Operation;
-use crate::fusion::estimate::{COPY, Contribution, Estimate, Status};
+use crate::fusion::estimate::{Contribution, Estimate, Status};
 use crate::fusion::groups::{GroupKey, Groups};
 use crate::fusion::kind::Kind;
 use crate::fusion::params::Rules;
 use crate::fusion::partial::Sensor;
+use crate::fusion::rejection::Rejection;
 use crate::fusion::units;
 use crate::id::{NodeId, RegionId};
 use crate::reading::{Quality, Reading};
@@ -251,7 +252,8 @@ pub fn look_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
 fn is_contradiction(estimate: &Estimate) -> bool {
     let is_extreme =
         estimate.kind == Kind::Alarm || matches!(estimate.derived, Some(Operation::Minimum | Operation::Maximum));
-    let is_out_of_range = estimate.rejected.iter().any(|rejected| rejected.reason == "range");
+    let is_out_of_range =
+        estimate.rejected.iter().any(|rejected| Rejection::parse(&rejected.reason) == Rejection::Range);
     estimate.status == Status::Inconsistent && !(is_extreme && is_out_of_range)
 }
 
@@ -263,7 +265,7 @@ fn parts(groups: &Groups, key: &GroupKey, scene: &Scene<'_>) -> Vec<Contribution
 }
 
 fn is_stale(part: &Contribution) -> bool {
-    part.reason.as_deref() == Some("stale")
+    part.rejection() == Some(Rejection::Stale)
 }
 
 /// The latest expiry time among the `expired` readings that could contradict a good estimate.
@@ -447,7 +449,7 @@ fn of_group<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Co
 fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], blank: &Sight) -> Finding {
     let of = |value| measured(rule, Sight { value, ..blank.clone() }, estimate.is_difference());
     let Some(interval) = estimate.interval else { return of(None) };
-    let voters = parts.iter().filter(|part| !is_stale(part) && part.reason.as_deref() != Some(COPY));
+    let voters = parts.iter().filter(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
     let values: Vec<f64> =
         voters.filter_map(|part| part.value).filter(|it| (interval.lo..=interval.hi).contains(it)).collect();
     // A group that is too large to list its sensors has only its interval, whose ends nobody has measured.

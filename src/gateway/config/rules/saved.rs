@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::config::rules::{RulesFile, render};
-use sensorctl_core::fusion::calibration::{KEYS, REPLACED};
+use sensorctl_core::fusion::calibration::{KEYS, is_of_command};
 use sensorctl_core::ledger::rules::{ALARM, ByName, SENSOR, Table};
 use sensorctl_core::time::Wall;
 
@@ -40,8 +40,7 @@ fn calibrated_at(table: &Table) -> Option<Wall> {
     let text = |key: &str| table.keys.get(key).and_then(Value::as_str);
     let origin = text("origin")?;
     let time: Timestamp = text("date")?.parse().ok()?;
-    let is_of_command = origin == REPLACED || origin.starts_with("reference ") || origin.starts_with("peers in ");
-    is_of_command.then(|| Wall::from_millis(time.as_millisecond().unsigned_abs()))
+    is_of_command(origin).then(|| Wall::from_millis(time.as_millisecond().unsigned_abs()))
 }
 
 /// Whether one table takes the place of the other. A sensor has a table for each of its records.

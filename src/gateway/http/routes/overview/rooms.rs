@@ -10,8 +10,9 @@ use crate::api::overview::{DoubtedRow, LimitRow, Line, PartRow, RoomRow};
 use crate::fusion::EstimateView;
 use crate::status::rooms::rounded;
 use sensorctl_core::alarm::rule::Checked;
-use sensorctl_core::fusion::estimate::{COPY, Contribution, Estimate, Status};
+use sensorctl_core::fusion::estimate::{Contribution, Estimate, Status};
 use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
@@ -56,7 +57,7 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         .map(|out| (Sensor { node: out.node.clone(), channel: out.channel.clone() }, out.off))
         .collect();
     // Silent sensors are only counted, and a device received by two gateways is one reading.
-    let is_reporting = |part: &Contribution| !matches!(part.reason.as_deref(), Some("stale" | COPY));
+    let is_reporting = |part: &Contribution| !matches!(part.rejection(), Some(Rejection::Stale | Rejection::Copy));
     let (out, mut parts): (Vec<_>, Vec<_>) =
         contributions.into_iter().filter(is_reporting).partition(|part| part.reason.is_some());
     parts.sort_by_key(|part| Reverse((part.weight * 1e9) as u64));
