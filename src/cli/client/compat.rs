@@ -13,3 +13,8 @@ pub(crate) fn lacks_packed_history(error: &CliError) -> bool {
 pub(crate) fn is_unexplained_timeout(error: &RequestError) -> bool {
     matches!(error, RequestError::Refused(error) if error.kind == "timeout" && error.message.starts_with("no answer"))
 }
+
+/// Whether the gateway has refused a request of this program for a field that only newer versions know.
+pub(super) fn lacks_field(message: &str) -> bool {
+    message.contains("the JSON body") && message.contains("unknown field")
+}

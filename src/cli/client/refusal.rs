@@ -2,6 +2,7 @@
 
 use reqwest::Response;
 
+use crate::client::compat;
 use crate::error::{CliError, Kind};
 use sensorctl_shell::api::model::{ApiError, ApiErrorBody};
 
@@ -36,8 +37,7 @@ impl From<RequestError> for CliError {
         let hint = match (kind.as_str(), api) {
             ("unauthorized", _) => Some(TOKEN_HINT.to_owned()),
             (_, Some(api)) => Some(format!("ask the leader at {api}")),
-            // This program has made the request, so it knows a field that the gateway does not.
-            ("bad_request", _) if message.contains("the JSON body") && message.contains("unknown field") => {
+            ("bad_request", _) if compat::lacks_field(&message) => {
                 Some("this gateway runs an older version: upgrade it first".to_owned())
             }
             (_, None) => hint,

@@ -51,6 +51,8 @@ pub(super) struct Change<'a> {
     api: &'a Api,
     /// Whether another gateway has passed it on.
     is_forwarded: bool,
+    /// Who has made the request here; `None` if another gateway has forwarded it in the name of its caller.
+    actor: Option<String>,
     pub base: Arc<RuleSet>,
     pub at: Wall,
     pub by: String,
@@ -60,7 +62,9 @@ impl<'a> Change<'a> {
     /// Begins with the newest rules that this gateway knows.
     pub(super) async fn begin(api: &'a Api, caller: &Caller, query: ActorQuery) -> Result<Self, Failure> {
         let (base, at) = api.node.inspect(|node, now| (node.newest_rules().clone(), now.wall)).await?;
-        Ok(Self { api, is_forwarded: caller.requester.is_some(), base, at, by: query.actor(api, caller) })
+        let is_forwarded = caller.requester.is_some();
+        let actor = (!is_forwarded || query.by.is_none()).then(|| caller.actor());
+        Ok(Self { api, is_forwarded, actor, base, at, by: query.actor(api, caller) })
     }
 
     /// The dry-run response for a change that results in these tables.
@@ -113,9 +117,8 @@ impl<'a> Change<'a> {
         let view = api.node.view().await?;
         let leader = view.top.unwrap_or(view.group).leader.filter(|leader| leader != me);
         let leader = leader.ok_or(RefusedCommand::NoLeader)?;
-        let actor = self.by.strip_suffix(&format!(" on {me}"));
         // Forward only once: two gateways may each take the other for the leader.
-        let call = call.with("by", actor.ok_or(RefusedCommand::NoLeader)?);
+        let call = call.with("by", self.actor.as_deref().ok_or(RefusedCommand::NoLeader)?);
         let response = remote::send(api, &leader, &call.request, TIMEOUT).await?;
         let status = response.status();
         let body = to_bytes(response.into_body(), remote::ANSWER_BYTES_MAX).await.unwrap_or_default();
