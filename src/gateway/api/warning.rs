@@ -35,6 +35,16 @@ impl fmt::Display for Warning {
     }
 }
 
+/// The reason for a problem that a gateway reports of itself.
+pub fn of_gateway(node: &str, problem: &str) -> String {
+    format!("{node}: {problem}")
+}
+
+/// Whether a reason was made by [`of_gateway`] for this gateway.
+pub fn is_of_gateway(reason: &str, node: &str) -> bool {
+    reason.starts_with(&of_gateway(node, ""))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -50,5 +60,7 @@ mod tests {
             assert_eq!(warning.to_string(), text);
         }
         assert_eq!(Warning::parse("one failure"), None);
+        assert_eq!(of_gateway("gw-1", "the disk is full"), "gw-1: the disk is full");
+        assert!(is_of_gateway("gw-1: the disk is full", "gw-1") && !is_of_gateway("gw-10: the disk is full", "gw-1"));
     }
 }

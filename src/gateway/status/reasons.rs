@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::api::warning::Warning;
+use crate::api::overview::Problem;
+use crate::api::warning::{self, Warning};
 use crate::status::health::Health;
 use crate::status::members::is_cut_off;
 use crate::status::regions::voters_alive;
@@ -47,30 +48,39 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
 }
 
 /// All problems, both as this node sees them and as other gateways report their own.
-pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &View, now: Now) -> Vec<String> {
+pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &View, now: Now) -> Vec<Problem> {
     let view = &without_closed(node, roster, view);
-    let mut reasons = if is_former_hub(node, roster, view) {
+    let me = &node.params().node;
+    let own = |text| Problem::of_gateway(me, text);
+    let mut problems = if is_former_hub(node, roster, view) {
         // Advice about voters and regions would make it found a third cluster.
-        vec![format!(
-            "{} was restored from a backup on another machine, and the fleet has followed. What this one measures may be \
-             lost: switch it off, or set it up anew under another name",
-            node.params().node
-        )]
+        vec![own(format!(
+            "{me} was restored from a backup on another machine, and the fleet has followed. What this one measures may be \
+             lost: switch it off, or set it up anew under another name"
+        ))]
     } else {
-        of_cluster(node, view, now)
+        outside_cluster(node, view).map_or_else(|| of_cluster(node, view, now), |text| vec![own(text)])
     };
     // Links that keep breaking are the likely cause of the rest, so they come first.
-    let at = if view.condition.breaking.is_empty() { reasons.len() } else { 0 };
-    reasons.splice(at..at, health.reasons(&view.condition, now));
-    reasons.extend(of_others(node, view));
-    reasons.extend(Reports::of(view).findings().reasons);
-    reasons.extend(roster.duplicate_names().into_iter().map(|name| {
-        format!(
+    let at = if view.condition.breaking.is_empty() { problems.len() } else { 0 };
+    problems.splice(at..at, health.reasons(&view.condition, now).into_iter().map(own));
+    for member in view.members.iter().filter(|member| member.node != *me && member.liveness != Liveness::Left) {
+        problems
+            .extend(member.ails.iter().map(|text| of_member(member, warning::of_gateway(member.node.as_str(), text))));
+    }
+    problems.extend(Reports::of(view).findings().reasons);
+    problems.extend(roster.duplicate_names().into_iter().map(|name| {
+        let text = format!(
             "several gateways have joined as {name} while the network was split: `sensorctl remove {name}`, and let each join \
              again under a name of its own"
-        )
+        );
+        Problem::of_gateway(&name, text)
     }));
-    reasons
+    problems
+}
+
+fn of_member(member: &MemberView, text: String) -> Problem {
+    Problem { region: Some(member.region.to_string()), ..Problem::of_gateway(&member.node, text) }
 }
 
 /// Whether this gateway has given way to its own backup. While the restored one is off, the sites let it in again.
@@ -96,101 +106,108 @@ fn without_closed(node: &NodeHandle, roster: &Roster, view: &View) -> View {
     view
 }
 
-/// What is wrong with the cluster as this node sees it.
-fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
+/// Why this node takes no part in the cluster. It then knows too little for advice about voters and regions.
+fn outside_cluster(node: &NodeHandle, view: &View) -> Option<String> {
     let params = node.params();
     if view.cluster.is_none() {
-        return vec![format!("{}: {}", params.node, not_joined(node, view))];
+        return Some(warning::of_gateway(params.node.as_str(), &not_joined(node, view)));
     }
     if view.group.checkpoint.is_none() && node.storage().loss().is_some() {
-        // It knows only the cluster's first document, so advice about voters and regions would be wrong.
-        return vec![format!("{} has not received the checkpoints of region {}", params.node, params.region)];
+        return Some(format!("{} has not received the checkpoints of region {}", params.node, params.region));
     }
     let is_alone = view.members.iter().all(|other| other.node == params.node || other.liveness != Liveness::Alive);
-    if is_alone && let Some(why) = view.refused.as_ref() {
-        // All other symptoms follow from this refusal.
-        return vec![format!("the others refuse {}: {why}", params.node)];
-    }
-    let mut reasons = Vec::new();
-    let own_region = view.regions.iter().find(|region| region.id == params.region);
+    view.refused.as_ref().filter(|_| is_alone).map(|why| format!("the others refuse {}: {why}", params.node))
+}
+
+/// What is wrong with the cluster as this node sees it.
+fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
+    let params = node.params();
+    let region = &params.region;
+    let mut problems = Vec::new();
+    let own_region = view.regions.iter().find(|it| it.id == *region);
     if let Some(why) = own_region.and_then(|region| lost_majority(view, region)) {
-        reasons.push(why);
+        problems.push(Problem::of_region(region, why));
     } else if view.group.leader.is_none() {
-        reasons.push(format!("region {} has no leader; a new one is being elected", params.region));
+        problems.push(Problem::of_region(region, format!("region {region} has no leader; a new one is being elected")));
     }
+    problems.extend(of_members(node, view));
+    if !view.in_region {
+        let text = if view.top.is_some() && own_region.is_some() {
+            format!(
+                "{} has not received the checkpoints of region {region}: start the region's other gateways{}",
+                params.node,
+                last_resort(view, format!(". If they are lost for good: `sensorctl regions recover {region}`"))
+            )
+        } else {
+            format!(
+                "region {region} is not part of cluster {} (yet): `sensorctl cluster add-region {region}` adds it, or correct \
+                 `region` in the configuration of {}",
+                params.cluster, params.node
+            )
+        };
+        problems.push(Problem::of_gateway(&params.node, text));
+        return problems;
+    }
+    problems.extend(of_regions(node, view, now));
+    match view.group.checkpoint.as_ref().map(|checkpoint| age_of(checkpoint, now)) {
+        None => problems.push("no checkpoint has been committed yet".to_owned().into()),
+        Some(age) if age > stale_after(params.consensus.checkpoint_interval) => {
+            problems.push(format!("no checkpoint has been committed for {}", duration(age)).into());
+        }
+        Some(_) => {}
+    }
+    problems
+}
+
+/// The members and voters that are missing, or in no region.
+fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
+    let params = node.params();
+    let mut problems = Vec::new();
     if view.group.leader.is_none() {
         let unlinked =
             view.members.iter().filter(|it| it.region == params.region && it.voter && it.last_heard.is_none());
-        reasons.extend(unlinked.filter_map(|voter| unanswered_address(node, view, voter)));
+        problems.extend(unlinked.filter_map(|voter| Some(of_member(voter, unanswered_address(node, view, voter)?))));
     }
     let is_cut_off = is_cut_off(params, view);
-    let voting = |member: &MemberView| if member.voter { "voter " } else { "" };
     for member in view.members.iter().filter(|member| !is_cut_off || member.region == params.region) {
+        let name = &member.node;
+        let voter = if member.voter { "voter " } else { "" };
         let last_seen =
             member.last_heard.map_or_else(String::new, |last_seen| format!(", last heard {} ago", duration(last_seen)));
-        match member.liveness {
+        let offline = |text| Problem { offline: true, ..of_member(member, text) };
+        problems.push(match member.liveness {
             Liveness::Dead if member.entries == 0 => {
-                let name = &member.node;
                 let advice = last_resort(view, format!("; if it is gone for good: `sensorctl remove {name}`"));
-                reasons.push(format!("{}{name} has not been seen{advice}", voting(member)));
+                of_member(member, format!("{voter}{name} has not been seen{advice}"))
             }
-            Liveness::Dead => reasons.push(format!("{}{} is dead{last_seen}", voting(member), member.node)),
-            Liveness::Suspect => reasons.push(format!("{}{} is suspect{last_seen}", voting(member), member.node)),
-            Liveness::Left if member.voter => reasons.push(format!("voter {} has left", member.node)),
-            Liveness::Left | Liveness::Alive => {}
-        }
+            Liveness::Dead => offline(format!("{voter}{name} is dead{last_seen}")),
+            Liveness::Suspect => offline(format!("{voter}{name} is suspect{last_seen}")),
+            Liveness::Left if member.voter => of_member(member, format!("voter {name} has left")),
+            Liveness::Left | Liveness::Alive => continue,
+        });
     }
-    for voter in &view.group.voters {
-        match view.members.iter().find(|member| member.node == voter.node) {
-            None => reasons.push(format!("voter {} has not been seen", voter.node)),
-            Some(member) if member.store != voter.store => reasons.push(format!(
-                "voter {} lost its data directory: it cannot vote until the leader has updated the voters",
-                voter.node
-            )),
-            Some(_) => {}
-        }
+    for Voter { node: name, store } in &view.group.voters {
+        let text = match view.members.iter().find(|member| member.node == *name) {
+            None => format!("voter {name} has not been seen"),
+            Some(member) if member.store != *store => {
+                format!("voter {name} lost its data directory: it cannot vote until the leader has updated the voters")
+            }
+            Some(_) => continue,
+        };
+        problems.push(Problem::of_gateway(name, text));
     }
     let is_region = |member: &MemberView| view.regions.iter().any(|region| region.id == member.region);
-    let own = |member: &MemberView| member.node == params.node;
-    for member in view.members.iter().filter(|member| !own(member) && !is_region(member)) {
+    for member in view.members.iter().filter(|member| member.node != params.node && !is_region(member)) {
         if member.liveness == Liveness::Alive && view.in_region {
-            let node = &member.node;
-            let region = &member.region;
-            reasons.push(format!(
+            let MemberView { node, region, .. } = member;
+            let text = format!(
                 "{node} is in region {region}, which is not a region of this cluster: correct `region` in the configuration of \
                  {node}, or add the region with `sensorctl cluster add-region {region}`"
-            ));
+            );
+            problems.push(of_member(member, text));
         }
     }
-    if !view.in_region && view.top.is_some() && own_region.is_some() {
-        let region = &params.region;
-        reasons.push(format!(
-            "{} has not received the checkpoints of region {region}: start the region's other gateways{}",
-            params.node,
-            last_resort(view, format!(". If they are lost for good: `sensorctl regions recover {region}`"))
-        ));
-        return reasons;
-    }
-    if !view.in_region {
-        reasons.push(format!(
-            "region {} is not part of cluster {} (yet): `sensorctl cluster add-region {}` adds it, or correct `region` in \
-             the configuration of {}",
-            params.region, params.cluster, params.region, params.node
-        ));
-        return reasons;
-    }
-    reasons.extend(of_regions(node, view, now));
-    let interval = params.consensus.checkpoint_interval;
-    match &view.group.checkpoint {
-        None => reasons.push("no checkpoint has been committed yet".to_owned()),
-        Some(checkpoint) => {
-            let age = age_of(checkpoint, now);
-            if age > stale_after(interval) {
-                reasons.push(format!("no checkpoint has been committed for {}", duration(age)));
-            }
-        }
-    }
-    reasons
+    problems
 }
 
 /// Names the address of a voter that may run, although this gateway cannot dial it.
@@ -211,7 +228,7 @@ fn unanswered_address(node: &NodeHandle, view: &View, voter: &MemberView) -> Opt
 }
 
 /// What is wrong with the top level, and which regions are silent.
-fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
+fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
     let Some(top) = &view.top else { return Vec::new() };
     if is_cut_off(node.params(), view) {
         // All other symptoms in the other regions follow from this problem.
@@ -219,24 +236,24 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
             "region {} reaches no gateway of another region: check its uplink, and whether those gateways run. It goes on by \
              itself, and catches up when the link is back",
             node.params().region
-        )];
+        ).into()];
     }
-    let mut reasons = Vec::new();
+    let mut problems = Vec::new();
 
     let voting = view.regions.iter().filter(|region| !region.top_voters.is_empty()).count();
     let lost: Vec<&RegionView> = view.regions.iter().filter(|region| has_lost_majority(view, region)).collect();
     if 2 * (voting - lost.len()) <= voting {
         let names: Vec<&str> = lost.iter().map(|region| region.id.as_str()).collect();
-        reasons.push(format!(
+        problems.push(format!(
             "the top level is down and stays down: {} of {} regions have lost most of their top voters ({}); start those \
              gateways again with their data{}",
             lost.len(),
             voting,
             names.join(", "),
             last_resort(view, format!("; if that is lost for good: {RECOVER}"))
-        ));
+        ).into());
     } else if top.leader.is_none() {
-        reasons.push("the regions have no common leader; a new one is being elected".to_owned());
+        problems.push("the regions have no common leader; a new one is being elected".to_owned().into());
     }
     let stale = |checkpoint: &CheckpointView, interval: Duration| {
         let age = age_of(checkpoint, now);
@@ -246,32 +263,37 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     let idle = params.top.checkpoint_interval * if view.quiet { params.uplink.idle_factor } else { 1 };
     let interval = idle + if view.metered { METERED_DELAY } else { Duration::ZERO };
     match &top.checkpoint {
-        None => reasons.push("no global checkpoint has been committed yet".to_owned()),
+        None => problems.push("no global checkpoint has been committed yet".to_owned().into()),
         Some(checkpoint) => {
-            reasons.extend(
-                stale(checkpoint, interval).map(|age| format!("no global checkpoint has been committed for {age}")),
+            problems.extend(
+                stale(checkpoint, interval)
+                    .map(|age| format!("no global checkpoint has been committed for {age}").into()),
             );
         }
     }
     for region in view.regions.iter().filter(|region| region.id != params.region) {
         let id = &region.id;
         if let Some(why) = lost_majority(view, region) {
-            reasons.push(why);
+            problems.push(Problem::of_region(id, why));
             continue;
         }
-        let silent = |age| format!("region {id} has committed nothing new for {age}, as far as is known here");
+        let silent = |age| {
+            Problem::of_region(id, format!("region {id} has committed nothing new for {age}, as far as is known here"))
+        };
         match &region.checkpoint {
             // Only the top-level leader receives the region reports, so rely on its verdict of whether a region is
             // stale.
             _ if view.quiet && !region.stale => {}
-            None => reasons.push(format!("nothing recent has been heard from region {id}")),
+            None => problems.push(Problem::of_region(id, format!("nothing recent has been heard from region {id}"))),
             Some(checkpoint) => {
-                reasons.extend(stale(checkpoint, params.consensus.checkpoint_interval_min()).map(silent))
+                problems.extend(stale(checkpoint, params.consensus.checkpoint_interval_min()).map(silent))
             }
         }
     }
-    reasons.extend(view.regions.iter().filter_map(|region| not_metered(view, region)));
-    reasons
+    problems.extend(
+        view.regions.iter().filter_map(|region| Some(Problem::of_region(&region.id, not_metered(view, region)?))),
+    );
+    problems
 }
 
 /// Reports that half or more of a region's voters are gone, with the remedy.
@@ -409,7 +431,7 @@ pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
         .into_iter()
         .chain(fragile_top(view, &node.params().initial_voters))
         .chain(view.regions.iter().filter_map(|region| not_filtered(view, region)))
-        .chain(Reports::of(view).findings().notes)
+        .chain(Reports::of(view).findings().notes.into_iter().map(|note| note.text))
         .collect()
 }
 
@@ -422,17 +444,26 @@ pub fn openness(closed: Closed, peers: &Addr, api: Option<&Addr>) -> Option<&'st
     is_api_open.then_some("whoever reaches the API can change this cluster. Close it: sensorctl secure api")
 }
 
-/// The problems that other gateways report about themselves.
-fn of_others(node: &NodeHandle, view: &View) -> Vec<String> {
-    let own = &node.params().node;
-    let alive = view.members.iter().filter(|member| member.node != *own && member.liveness != Liveness::Left);
-    alive.flat_map(|member| member.ails.iter().map(|reason| format!("{}: {reason}", member.node))).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use sensorctl_core::id::StoreId;
+
+    #[tokio::test]
+    async fn a_problem_names_its_own_gateway_and_is_offline_only_if_it_says_no_more() {
+        let closed = crate::testing::closed("").await;
+        let node = &closed.gateway.node;
+        let mut view = node.view().await.unwrap();
+        // `dead` is also a word of the problem of gw-2.
+        for (name, liveness, entries) in
+            [("dead", Liveness::Alive, 1), ("gw-2", Liveness::Dead, 1), ("gw-3", Liveness::Dead, 0)]
+        {
+            view.members.push(MemberView { node: name.parse().unwrap(), liveness, entries, ..view.members[0].clone() });
+        }
+        let subjects: Vec<_> =
+            of_members(node, &view).into_iter().map(|it| (it.gateways.join(" "), it.offline)).collect();
+        assert_eq!(subjects, [("gw-2".to_owned(), true), ("gw-3".to_owned(), false)]);
+    }
 
     #[tokio::test]
     async fn recovery_is_not_advised_while_the_own_links_keep_breaking() {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::api::overview::Problem;
 use crate::text::first_few;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP};
@@ -32,8 +33,8 @@ struct Gateway {
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Findings {
     /// These make the cluster unhealthy.
-    pub reasons: Vec<String>,
-    pub notes: Vec<String>,
+    pub reasons: Vec<Problem>,
+    pub notes: Vec<Problem>,
 }
 
 impl Reports {
@@ -81,22 +82,23 @@ impl Reports {
         if !behind.is_empty() {
             let all = self.gateways.len();
             let newest = self.newest;
-            found.reasons.push(format!(
+            let text = format!(
                 "version {newest} of the rules is in use on {} of {all} gateways; behind: {}",
                 all - behind.len(),
-                list_names(behind)
-            ));
+                list_names(&behind)
+            );
+            found.reasons.push(Problem { gateways: behind.iter().map(ToString::to_string).collect(), ..text.into() });
         }
         for (Gateway { node, .. }, report) in self.reporting() {
             let refused =
                 report.refused.iter().map(|why| format!("{node} cannot use the agreed rules; upgrade it: {why}"));
-            let failing = report.receivers.unreachable();
-            found.reasons.extend(refused.chain(failing.map(|(name, why)| {
+            let failing = report.receivers.unreachable().map(|(name, why)| {
                 let argument = name.replace('\'', r"'\''");
                 format!(
                     "{node} cannot send alarms to {name:?}: {why}. `sensorctl alarms test '{argument}'` tries it again"
                 )
-            })));
+            });
+            found.reasons.extend(refused.chain(failing).map(|text| Problem::of_gateway(node, text)));
         }
         self.add_warnings(&mut found);
         self.add_differences(&mut found);
@@ -122,15 +124,15 @@ impl Reports {
         for rule in nowhere {
             let is_overdue = known().all(|(_, warnings)| warnings.overdue.contains(rule));
             let list = if is_overdue { &mut found.reasons } else { &mut found.notes };
-            list.push(format!("the alarm {rule:?} matches nothing: {CHECK}"));
+            list.push(format!("the alarm {rule:?} matches nothing: {CHECK}").into());
         }
         for (region, warnings) in known() {
             for rule in &warnings.unmatched_here {
                 let list = if warnings.overdue.contains(rule) { &mut found.reasons } else { &mut found.notes };
-                list.push(format!("the alarm {rule:?} matches nothing in {region}: {CHECK}"));
+                list.push(format!("the alarm {rule:?} matches nothing in {region}: {CHECK}").into());
             }
             found.reasons.extend(warnings.undelivered.iter().map(|(receiver, rule)| {
-                format!("the alarm {rule:?} rings in {region} and has not reached {receiver:?}: see `sensorctl alarms -o wide`")
+                format!("the alarm {rule:?} rings in {region} and has not reached {receiver:?}: see `sensorctl alarms -o wide`").into()
             }));
         }
         let mut by_receiver: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
@@ -140,10 +142,13 @@ impl Reports {
         for (receiver, rules) in by_receiver {
             let rules = list_names(rules);
             match receiver {
-                "" => found.notes.push(format!("nobody is notified of {rules}: no running gateway has a [[send]]")),
-                _ => found.reasons.push(format!(
-                    "{receiver:?} is not notified of {rules}: no running gateway has a [[send]] of that name"
-                )),
+                "" => {
+                    found.notes.push(format!("nobody is notified of {rules}: no running gateway has a [[send]]").into())
+                }
+                _ => found.reasons.push(
+                    format!("{receiver:?} is not notified of {rules}: no running gateway has a [[send]] of that name")
+                        .into(),
+                ),
             }
         }
     }
@@ -176,15 +181,17 @@ impl Reports {
                 } else {
                     &mut notes
                 };
-                list.push(format!("the files of gateways differ in the rule `{name}` ({})", sides.join(" | ")));
+                let text = format!("the files of gateways differ in the rule `{name}` ({})", sides.join(" | "));
+                let gateways = versions.values().flatten().take(LISTED_MAX * LISTED_MAX).map(ToString::to_string);
+                list.push(Problem { gateways: gateways.collect(), ..text.into() });
             }
         }
         for (mut list, to) in [(reasons, &mut found.reasons), (notes, &mut found.notes)] {
             if let Some(more) = list.len().checked_sub(LISTED_MAX).filter(|more| *more > 0) {
-                list.splice(LISTED_MAX.., [format!("the files of gateways differ in {more} more rules")]);
+                list.splice(LISTED_MAX.., [format!("the files of gateways differ in {more} more rules").into()]);
             }
             if let Some(last) = list.last_mut() {
-                last.push_str(": make the files equal, or agree on one set with `sensorctl rules apply`");
+                last.text.push_str(": make the files equal, or agree on one set with `sensorctl rules apply`");
             }
             to.extend(list);
         }
@@ -218,7 +225,8 @@ mod tests {
     #[test]
     fn gateways_that_lag_or_run_an_older_version_are_named() {
         let all = [("a", json!({ "number": 2 })), ("a", json!({ "number": 1 })), ("a", Value::Null)];
-        assert_eq!(found(&all).reasons, ["version 2 of the rules is in use on 1 of 3 gateways; behind: gw-2, gw-3"]);
+        let text = "version 2 of the rules is in use on 1 of 3 gateways; behind: gw-2, gw-3".to_owned();
+        assert_eq!(found(&all).reasons, [Problem { gateways: vec!["gw-2".into(), "gw-3".into()], ..text.into() }]);
     }
 
     #[test]
@@ -236,7 +244,7 @@ mod tests {
         let file = |name: &str, digest: &str| json!({ "file": { name: digest } });
         let (group, alarm) = (|digest| file("fusion.group cold", digest), |digest| file("alarm warm", digest));
         let reasons = found(&[("a", group("x")), ("a", json!({})), ("a", group("x"))]).reasons;
-        assert!(reasons[0].contains("`fusion.group cold` (not on gw-2 | gw-1, gw-3)"), "{reasons:?}");
+        assert!(reasons[0].text.contains("`fusion.group cold` (not on gw-2 | gw-1, gw-3)"), "{reasons:?}");
         assert_eq!(found(&[("a", group("x")), ("b", group("y")), ("a", Value::Null)]), Findings::default());
         assert_eq!(found(&[("a", alarm("x")), ("a", json!({}))]), Findings::default());
         assert_eq!(found(&[("a", alarm("x")), ("b", alarm("y"))]).reasons.len(), 1);
@@ -247,14 +255,14 @@ mod tests {
         let overdue = json!({ "flaws": { "unmatched": ["typo"], "overdue": ["typo"] } });
         assert_eq!(found(&[("a", overdue.clone()), ("b", json!({ "flaws": {} }))]), Findings::default());
         let Findings { reasons, notes } = found(&[("a", overdue.clone()), ("b", overdue)]);
-        assert!(notes.is_empty() && reasons[0].starts_with("the alarm \"typo\" matches nothing"), "{reasons:?}");
+        assert!(notes.is_empty() && reasons[0].text.starts_with("the alarm \"typo\" matches nothing"), "{reasons:?}");
     }
 
     #[test]
     fn a_rule_that_matches_in_no_region_and_one_that_reaches_nobody_are_shown() {
         let first = json!({ "flaws": { "unmatched": ["typo", "freezer"], "unreachable": { "freezer": "dutty" } } });
         let Findings { reasons, notes } = found(&[("a", first), ("b", json!({ "flaws": { "unmatched": ["typo"] } }))]);
-        assert!(notes.len() == 1 && notes[0].starts_with("the alarm \"typo\" matches nothing"), "{notes:?}");
-        assert!(reasons[0].starts_with("\"dutty\" is not notified of \"freezer\""), "{reasons:?}");
+        assert!(notes.len() == 1 && notes[0].text.starts_with("the alarm \"typo\" matches nothing"), "{notes:?}");
+        assert!(reasons[0].text.starts_with("\"dutty\" is not notified of \"freezer\""), "{reasons:?}");
     }
 }

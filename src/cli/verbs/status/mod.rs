@@ -18,7 +18,7 @@ use crate::values::seconds;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 use sensorctl_shell::api::request::Call;
-use sensorctl_shell::api::warning::Warning;
+use sensorctl_shell::api::warning::{self, Warning};
 
 pub use show::print;
 pub(crate) use show::{alarms_line, notes};
@@ -124,10 +124,9 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
     for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {
         let Some(part) = parts.remove(&node.id) else { continue };
         // A node's own report replaces the queried gateway's view of it.
-        let own = format!("{}: ", node.id);
-        status.reasons.retain(|reason| !reason.starts_with(&own));
+        status.reasons.retain(|reason| !warning::is_of_gateway(reason, &node.id));
         if !status.regions.iter().any(|region| region.id == node.region && region.closed) {
-            status.reasons.extend(part.own.reasons.iter().map(|reason| format!("{}: {reason}", node.id)));
+            status.reasons.extend(part.own.reasons.iter().map(|reason| warning::of_gateway(&node.id, reason)));
         }
         node.own = part.own;
     }

@@ -28,7 +28,7 @@ export function gateway({ answer, trouble, overview, place: { of: [id] } }) {
   if (!row) return make('h1', {}, 'There is no such gateway.');
   const [state] = Object.entries(STATES).find(([liveness]) => liveness === row.liveness)?.[1] ?? [row.liveness];
   const known = trouble ? undefined : answer;
-  const reported = overview.reasons.filter(reason => reason.split(/[\s,:;()]+/).includes(id));
+  const reported = (overview.problems ?? []).filter(({ gateways }) => gateways?.includes(id)).map(({ text }) => text);
   const problems = [...reported, ...(trouble ? [`its sources and outputs are not available: ${trouble.message}`] : []),
     ...(known ? ownProblems(known).filter(text => !reported.some(reason => reason.includes(text))) : [])];
   return [

@@ -10,7 +10,7 @@ const SILENT_IN_FULL = 3;
 
 /** Entries `{key, title, more, to, act}`. `before` are the reasons that the last answer gave. */
 export function needs(overview, { alarms }, before) {
-  const { regions, gateways, rooms, reasons } = overview;
+  const { regions, gateways, rooms, reasons, problems = reasons.map(text => ({ text })) } = overview;
   const silent = regions.filter(region => region.state === 'unreachable');
   const isGone = name => silent.some(region => region.id === name);
   const ringing = alarms.filter(isRinging);
@@ -22,7 +22,8 @@ export function needs(overview, { alarms }, before) {
     ...lost.map(gateway => lostGateway(gateway, regions)),
     ...rooms.filter(row => row.status === 'inconsistent' && !isAutomatic(row) && !isGone(row.region)
       && !rings({ group: row.group, quantity: row.quantity })).map(contradiction),
-    ...reasons.filter(reason => isNews(reason, overview) && (!before || before.includes(reason))).map(other),
+    // Dead gateways and unreachable regions have their entries above, and a suspect gateway is dead or back within seconds.
+    ...problems.filter(({ text, region, offline }) => !offline && !isGone(region) && (!before || before.includes(text))).map(other),
   ];
 }
 
@@ -57,16 +58,7 @@ function contradiction(row) {
   return { key: `group ${roomLink(row)}`, title, more, to: roomLink(row) };
 }
 
-/** Whether a reason of the gateway's says more than the entries above. Who is suspect is lost or back within seconds. */
-function isNews(reason, { gateways, regions }) {
-  const words = reason.split(/[^\p{L}\p{N}_-]+/u);
-  if (regions.some(region => region.state === 'unreachable' && (words.includes(region.id) || (region.label && reason.startsWith(region.label))))) return false;
-  return !gateways.some(({ id }) => [`${id} is dead`, `${id} is suspect`].some(known => isAbout(reason, known)));
-}
-
-const isAbout = (reason, known) => reason.startsWith(known) || reason.startsWith(`voter ${known}`);
-
-function other(reason) {
-  const [, title, more] = /^(.*?): (.*)$/s.exec(reason) ?? [null, reason, ''];
-  return { key: reason, title: sentence(title), more: sentence(more) };
+function other({ text }) {
+  const [, title, more] = /^(.*?): (.*)$/s.exec(text) ?? [null, text, ''];
+  return { key: text, title: sentence(title), more: sentence(more) };
 }

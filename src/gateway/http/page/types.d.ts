@@ -8,7 +8,7 @@ export type Room = { region: string | null; group: string; label?: string; quant
 export type Estimate = Room & { status: string; contributions?: (Sensor & { value: number | null; weight: number; reason?: string })[] };
 export type PastEstimate = Room & { time: string; rejected: Sensor[] };
 export type Gateway = { id: string; region: string; liveness: string; version: string; sensors: number };
-export type Overview = { answered_by: string; reasons: string[]; rooms: Room[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
+export type Overview = { answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: Room[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
 
 export type Alarm = { id: string | null; name: string; state: string; region: string; sensor?: string; limit?: number; unit?: string; seen: string | null; silenced: boolean; told: { to: string; at: string | null; failed: string | null }[] };

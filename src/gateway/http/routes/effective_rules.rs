@@ -62,7 +62,7 @@ pub(super) async fn list(
         alarms,
         groups: merge(&set, GROUP, &api.node.params().fusion.params().groups),
         receivers,
-        problems: [findings.reasons, findings.notes].concat(),
+        problems: findings.reasons.into_iter().chain(findings.notes).map(|problem| problem.text).collect(),
     }))
 }
 

@@ -55,7 +55,7 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
     let (view, now, configs) =
         api.node.inspect(|node, now| (members::view(node, now), now, alarm_configs(node))).await?;
     let roster = api.keyring.roster();
-    let reasons = reasons::all(&api.node, &roster, &api.health, &view, now);
+    let problems = reasons::all(&api.node, &roster, &api.health, &view, now);
     let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
     let nodes: Vec<NodeStatus> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
     let scope = api.node.params().scope;
@@ -68,8 +68,8 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
         if view.top.is_some() { agreed.checkpoint.as_ref().map(|at| age(at, now.wall)) } else { checkpoint };
     Ok(Json(Status {
         schema: Status::SCHEMA.into(),
-        healthy: reasons.is_empty(),
-        reasons,
+        healthy: problems.is_empty(),
+        reasons: problems.into_iter().map(|problem| problem.text).collect(),
         notes: notes(&api, &view).into_iter().chain(single_senders(&view, &configs)).collect(),
         ringing: ringing(&view, &roster),
         rejected: if query.rejected { rejected(&api).await? } else { Vec::new() },

@@ -35,7 +35,7 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 
-use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
+use crate::api::overview::{GatewayRow, Overview, Problem, RegionRow, RoomRow};
 use crate::http::remote::regions;
 use crate::status;
 use crate::status::regions::{RegionState, region_state, voters_alive};
@@ -80,7 +80,7 @@ pub(super) async fn overview(
     let is_listed = |event: &Event| query.access != Some(false) || !event.is_about_access();
     let others = if query.here { Vec::new() } else { regions::with_own_readings(&api, None).await? };
     let mut missing = BTreeSet::new();
-    let (fused, reasons, saved, events) = match at {
+    let (fused, problems, saved, events) = match at {
         None => {
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
             let fused = status::rooms::all(&api.fuser).await?;
@@ -96,13 +96,13 @@ pub(super) async fn overview(
             then::put_back(&mut view, at, now.wall, &events);
             let then = rfc3339(at);
             events.retain(|event| event.time <= then);
-            let reasons = standing(events.iter()).into_iter().map(|event| event.text.clone()).collect();
+            let problems = standing(events.iter()).into_iter().map(then::problem).collect();
             let newest = events.into_iter().rev().filter(is_listed).take(EVENTS).collect();
             let mut estimates;
             (estimates, missing) = then::estimates(&api, query.here.then_some(&api.node.params().region), at).await?;
             // These regions draw their own rooms, which must not be counted twice.
             estimates.retain(|room| others.iter().all(|it| room.estimate.subject.region.as_ref() != Some(&it.id)));
-            (estimates, reasons, then::saved(&api, &view, at)?, newest)
+            (estimates, problems, then::saved(&api, &view, at)?, newest)
         }
     };
     let alarmed = api.node.inspect(|node, _| alarmed_groups(node)).await?;
@@ -129,7 +129,8 @@ pub(super) async fn overview(
             id: view.cluster.map(|cluster| cluster.to_string()),
         },
         answered_by: api.node.params().node.to_string(),
-        reasons,
+        reasons: Vec::new(),
+        problems,
         saved: saved.map(rfc3339),
         checkpoint: highest.and_then(|group| group.checkpoint.as_ref()).map(|newest| newest.position.index.get()),
         top_leader: view.top.as_ref().and(highest).and_then(|top| top.leader.as_ref()).map(ToString::to_string),
@@ -143,6 +144,7 @@ pub(super) async fn overview(
     if !query.here {
         add_other_regions(&api, &mut overview, others, &alarmed, span, at).await;
     }
+    overview.reasons = overview.problems.iter().map(|problem| problem.text.clone()).collect();
     overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
     Ok(Json(overview))
 }
@@ -167,9 +169,9 @@ async fn add_other_regions(
     let call =
         |_: &RegionId| endpoints::OVERVIEW.with("here", true).with("span", &span).with_some("at", at.map(rfc3339));
     let survey = regions::ask(api, others, regions::ALL_TIME, REGION_TIMEOUT, call).await;
-    overview
-        .reasons
-        .extend(survey.silent.iter().map(|(region, why)| format!("the rooms of region {region} are missing: {why}")));
+    for (region, why) in &survey.silent {
+        overview.problems.push(Problem::of_region(region, format!("the rooms of region {region} are missing: {why}")));
+    }
     for (region, _, theirs) in survey.answers {
         let is_in_region = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
         overview.rooms.retain(|room| !is_in_region(room));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::events::Event;
+use crate::api::overview::Problem;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::history::replay::load;
@@ -39,6 +40,16 @@ pub(super) async fn estimates(
         (worthy(groups.subjects().into_iter().map(explain).collect(), false), missing)
     };
     Ok(task::spawn_blocking(estimate).await?)
+}
+
+/// The problem that began with this event.
+pub(super) fn problem(event: &Event) -> Problem {
+    Problem {
+        text: event.text.clone(),
+        gateways: event.gateway.iter().cloned().collect(),
+        region: event.region.clone(),
+        offline: event.kind == "gateway_lost",
+    }
 }
 
 /// Rewinds the gateways and leaders of the current view to `at`. Anything without an event is assumed unchanged.
