@@ -233,7 +233,7 @@ fn resume(world: &mut World, paused: &mut Paused, node: &str) {
 #[test]
 fn under_any_order_of_restores_and_outages_no_ledger_forks_and_no_removed_key_stays() {
     const SITES: [&str; 4] = ["a1", "a2", "a3", "b1"];
-    let seeds = if std::env::var_os("FULL_SIZE").is_some() { 12 } else { 3 };
+    let seeds = if is_full_size() { 12 } else { 3 };
     for seed in 1..=seeds {
         let mut rng = Rng::new(seed);
         let mut world = fleet(&[("a", 3), ("b", 1), ("c", 1)]);
@@ -331,8 +331,11 @@ fn the_hub_keeps_the_history_of_a_site_of_one_gateway_while_the_roster_says_so()
         for node in ["a1", "b1"] {
             let readings = vec![(Channel::new("temp").unwrap(), Reading::new(4.0, world.now.wall))];
             world.ask(node, Command::Put { readings, ack: Ack::Memory });
+            if !is_full_size() {
+                world.seal(node);
+            }
         }
-        world.pass(SECONDS(3700));
+        world.pass(SECONDS(if is_full_size() { 3700 } else { 120 }));
         let chains = world.pasts["hub1"].blocks.keys().map(|(chain, _)| chain.node.to_string());
         chains.filter(|node| node != "hub1").collect::<BTreeSet<_>>()
     };

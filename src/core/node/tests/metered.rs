@@ -153,13 +153,14 @@ fn a_site_learns_that_a_hub_gateway_is_dead_although_readings_stay_in_their_regi
 fn readings_wait_for_the_next_batch_and_only_go_up() {
     let mut world = hub_and(&[("a", 3), ("b", 1)]);
     world.said.clear();
-    for _ in 0..96 {
+    let rounds = if is_full_size() { 96 } else { 40 };
+    for _ in 0..rounds {
         for node in ["a3", "b1", "gw-3"] {
             put(&mut world, node, 1.0, Ack::Memory);
         }
         world.pass(SECONDS(5));
     }
-    assert!(world.said.iter().filter(|(from, _)| from == "b1").count() <= 24, "two frames in 48 s");
+    assert!(world.said.iter().filter(|(from, _)| from == "b1").count() <= rounds / 4, "two frames in 48 s");
     put(&mut world, "a3", 2.0, Ack::Memory);
     world.run_until(SECONDS(49), |w| THREE.iter().all(|node| held(w, node, "a3") == Some(2.0)));
     assert_eq!((held(&world, "b1", "a3"), held(&world, "a1", "gw-3")), (None, None));
@@ -245,6 +246,9 @@ fn the_hub_keeps_the_history_of_a_site_of_one_gateway() {
     assert!(tail(&world, "b1").len() == 2 && tail(&world, "gw-2") == tail(&world, "b1"));
     let holders =
         |w: &World| THREE.iter().filter(|node| w.pasts[**node].blocks.contains_key(&(chain.clone(), 1))).count();
+    if !is_full_size() {
+        world.seal("b1");
+    }
     world.run_until(SECONDS(3800), |w| holders(w) >= 2);
     assert!(world.pasts["b1"].blocks.keys().all(|(of, _)| *of == chain), "and the site none of the hub's");
 }

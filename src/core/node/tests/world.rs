@@ -56,6 +56,11 @@ pub(super) struct World {
     pub configure: Box<dyn Fn(&mut Params)>,
 }
 
+/// Whether long tests run at their full size, as in CI and `tools/check`.
+pub(super) fn is_full_size() -> bool {
+    std::env::var_os("FULL_SIZE").is_some()
+}
+
 pub(super) type Tamper = dyn Fn(&str, &str, Message) -> Option<Message>;
 
 /// Removes the entries that `is_lost` selects from every push and repair.
@@ -358,10 +363,15 @@ impl World {
             let step = next.since(self.now.mono).max(Duration::from_micros(100));
             self.now.mono = self.now.mono + step;
             self.now.wall = Wall::from_millis(1_700_000_000_000 + self.now.mono.as_micros() / 1000);
-            let names: Vec<String> = self.nodes.keys().cloned().collect();
-            self.queue.extend(names.into_iter().map(|node| (node, Event::Wake)));
+            let due = self.nodes.iter().filter(|(_, node)| node.deadline() <= self.now.mono);
+            self.queue.extend(due.map(|(name, _)| (name.clone(), Event::Wake)));
             self.drain();
         }
+    }
+
+    /// Makes a gateway seal its tail without waiting for the full hour, as a correction does.
+    pub(super) fn seal(&mut self, node: &str) {
+        self.ask(node, Command::Correct { samples: Vec::new() });
     }
 
     /// Lets this much time pass.
