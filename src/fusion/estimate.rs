@@ -23,10 +23,7 @@ use crate::units;
 use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
 
-/// Rejection reason for a sensor that its gateway considers healthy, but whose value lies too far from the others.
-pub const OUTLIER: &str = "outlier";
-/// Rejection reason for a reading that another gateway has also received from the same device.
-pub const COPY: &str = "copy";
+pub use crate::rejection::{COPY, OUTLIER};
 
 /// The subject of an estimate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
