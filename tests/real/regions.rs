@@ -30,7 +30,8 @@ fn three_by_three() -> Cluster {
 fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are_forwarded() {
     let c = three_by_three();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
-    let status = c.json(&["status"]);
+    // On a busy machine, the first leader may soon lose its majority.
+    let status = c.until("the top has a leader", || c.status_of("gw-1").filter(|status| status["leader"].is_string()));
     assert_eq!((status["mode"].as_str(), status["regions"].as_array().unwrap().len()), (Some("hierarchical"), 3));
     let leader = status["leader"].as_str().unwrap().to_owned();
     let nodes = status["nodes"].as_array().unwrap().clone();

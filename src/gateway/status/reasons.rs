@@ -454,6 +454,11 @@ mod tests {
         let closed = crate::testing::closed("").await;
         let node = &closed.gateway.node;
         let mut view = node.view().await.unwrap();
+        // A gateway becomes a member with its first write.
+        while view.members.is_empty() {
+            tokio::task::yield_now().await;
+            view = node.view().await.unwrap();
+        }
         // `dead` is also a word of the problem of gw-2.
         for (name, liveness, entries) in
             [("dead", Liveness::Alive, 1), ("gw-2", Liveness::Dead, 1), ("gw-3", Liveness::Dead, 0)]

@@ -322,7 +322,10 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
         write(&last.storage, vec![Record::UpgradeFinished]);
         assert_eq!(layout(&last.storage).0, 3);
     }
-    write(&last.storage, vec![Record::ClockMark(at(9))]);
+    // The first watermark is stored as it is in every layout.
+    for second in [8, 9] {
+        write(&last.storage, vec![Record::ClockMark(at(second))]);
+    }
     drop(last);
     let after = Storage::open(dir.path()).unwrap();
     assert_eq!(layout(&after.storage), (3, true));
