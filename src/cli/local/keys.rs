@@ -29,8 +29,12 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     {
         roster.merge([admin_for_owner(&name_of(first)?, now)]);
     }
-    for node in nodes.iter().filter(|node| !has_key(node)) {
+    for node in nodes.iter().filter(|node| is_new || !has_key(node)) {
         let identity = identity(node)?;
+        // An interrupted first start may have made a key, with or without its line.
+        if roster.line(&identity.key()).is_some() {
+            continue;
+        }
         let name = name_of(node)?;
         // The previous gateway of this name has lost its disk.
         let before = roster.removing(roster.keys_of(&name), &name, now);
@@ -90,4 +94,26 @@ fn identity(node: &LocalNode) -> Result<Identity, CliError> {
 /// Writes the roster with which a gateway begins.
 pub fn write(data: &Path, roster: &Roster) -> Result<(), CliError> {
     seed::write(data, roster).map_err(|error| CliError::because(format!("cannot write {}", data.display()), &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_first_start_admits_the_keys_of_an_interrupted_one_and_each_only_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let nodes = ["gw-1", "gw-2"].map(|id| {
+            let (region, dir) = ("main".to_owned(), folder.path().join(id));
+            LocalNode { id: id.to_owned(), region, listen: String::new(), api: String::new(), namespace: None, dir }
+        });
+        let key = identity(&nodes[0]).unwrap().key();
+        let roster = || seed::read(&nodes[1].dir.join("data")).unwrap();
+
+        enroll(&nodes, true).unwrap();
+        let first = roster();
+        assert_eq!(first.keys_of(&name_of(&nodes[0]).unwrap()).collect::<Vec<_>>(), [key]);
+        enroll(&nodes, true).unwrap();
+        assert_eq!(roster(), first);
+    }
 }
