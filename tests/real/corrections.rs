@@ -67,7 +67,9 @@ fn readings_are_struck_out_written_again_and_moved_and_each_correction_is_listed
         listed.as_array().unwrap().iter().map(output).collect::<Vec<_>>(),
         ["struck", "renamed", "renamed", "undid"]
     );
-    assert!(listed[0]["what"].as_str().unwrap().ends_with(": lay outside") && listed[0]["by"] != json!(""), "{listed}");
+    assert!(listed[0]["what"].as_str().unwrap().ends_with(": lay outside"), "{listed}");
+    let author = |index: usize| listed[index]["by"].as_str().unwrap();
+    assert_eq!(author(0), format!("{} on gw-2", author(3)), "the strike was forwarded, and the undo was not");
 
     let path = "/v1/history?pattern=fridge/level&since=2020-01-01T00:00:00Z&format=csv&limit=1";
     let (status, csv) = crate::single_gateway::ask(&c.apis[2], "GET", path, &[("Host", "localhost")], "").unwrap();

@@ -30,6 +30,12 @@ pub(super) struct Via {
     path: String,
 }
 
+impl Via {
+    pub(super) fn set_query(&mut self, query: &str) {
+        self.path = format!("{}?{query}", self.path.split('?').next().unwrap_or_default());
+    }
+}
+
 /// Takes the prefixes `/via/NAME` off a request's path, so that its route is found, and notes them as a [`Via`].
 ///
 /// # Errors

@@ -103,7 +103,7 @@ async fn guard(
 ) -> Response {
     let (mut head, body) = request.into_parts();
     let connection: Connection = head.extensions.get().copied().unwrap_or_default();
-    let via = head.extensions.remove::<Via>();
+    let mut via = head.extensions.remove::<Via>();
     // Forwarding requires at least the read role.
     let role = if via.is_some() { role.or(Some(Role::Read)) } else { role };
     let is_permitted =
@@ -128,8 +128,13 @@ async fn guard(
         Some(admitted) => admitted.guard(body),
         None => body,
     };
-    // The leader records who has acknowledged.
+    // The leader records who has acknowledged, and the gateway of a channel who has corrected it.
     let actor = acknowledges.then(|| encode(&caller.actor()));
+    if let Some(via) =
+        via.as_mut().filter(|_| !caller.is_forwarded() && head.uri.path() == endpoints::CORRECT.request.path)
+    {
+        via.set_query(&format!("by={}", encode(&caller.actor())));
+    }
     head.extensions.insert(caller);
     if streaming == Streaming::Request && via.is_none() {
         let body = guarded(body);

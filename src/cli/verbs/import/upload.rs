@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use reqwest::Response;
 use tokio::sync::mpsc;
 
 use crate::client::Client;
+use crate::client::refusal::RequestError;
 use crate::client::retry::{Reconnect, is_transient};
 use crate::error::{CliError, chain};
 use sensorctl_core::id::Channel;
@@ -56,12 +58,18 @@ pub(super) async fn send(
     is_export: bool,
 ) -> Result<StreamReply, CliError> {
     let reconnect = Reconnect::default();
-    let deliver = async |body: Vec<u8>| match attempt(client, &body, is_export).await {
-        Err(error) if is_transient(&error) => {
-            reconnect.retry(&error, async || attempt(client, &body, is_export).await).await
-        }
-        done => done,
-    };
+    let deliver =
+        async |body: Vec<u8>| match request(client, &body, is_export).await {
+            // The gateway runs, and has waited long enough for a confirmation.
+            Err(error) if error.is("timeout") => Err(CliError::from(error)
+                .hint("`sensorctl status` shows what is wrong; it is safe to import the file again")),
+            first => match reply_of(first).await {
+                Err(error) if is_transient(&error) => {
+                    reconnect.retry(&error, async || attempt(client, &body, is_export).await).await
+                }
+                done => done,
+            },
+        };
     let mut in_flight = FuturesUnordered::new();
     let mut total: Option<StreamReply> = None;
     let mut has_more = true;
@@ -89,8 +97,16 @@ pub(super) async fn send(
 }
 
 async fn attempt(client: &Client, body: &[u8], is_export: bool) -> Result<ImportReply, CliError> {
+    reply_of(request(client, body, is_export).await).await
+}
+
+async fn request(client: &Client, body: &[u8], is_export: bool) -> Result<Response, RequestError> {
     let call = endpoints::IMPORT.with_some("diagnosed", is_export.then_some(true)).bytes(body.to_vec());
-    let answer = match client.send(&call.request, TIMEOUT).await {
+    client.send(&call.request, TIMEOUT).await
+}
+
+async fn reply_of(response: Result<Response, RequestError>) -> Result<ImportReply, CliError> {
+    let answer = match response {
         Err(error) if error.is("busy") => return Err(CliError::unreachable(CliError::from(error).message)),
         answer => answer?,
     };

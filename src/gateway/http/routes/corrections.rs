@@ -12,11 +12,13 @@ use crate::api::corrections::{Corrected, Correction, CorrectionRecord};
 use crate::formats::json::PushReading;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
-use crate::http::extract::JsonBody;
+use crate::http::extract::{JsonBody, Query};
 use crate::http::remote::info_of;
+use crate::http::routes::readings::unconfirmed;
+use crate::http::routes::rule_changes::ActorQuery;
 use crate::http::state::Api;
 use sensorctl_core::coverage::{Holders, held};
-use sensorctl_core::event::{Command, RefusedCommand};
+use sensorctl_core::event::{Ack, Command, RefusedCommand};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::node::Node;
 use sensorctl_core::series::Sample;
@@ -33,6 +35,7 @@ const DURATION_MS_MAX: u64 = 24 * 3_600_000;
 pub(super) async fn correct(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
+    Query(query): Query<ActorQuery>,
     JsonBody(Correction { what, id, strike, write, declared, gone }): JsonBody<Correction>,
 ) -> Result<Json<Corrected>, Failure> {
     let now = api.node.clock().now().wall;
@@ -72,7 +75,8 @@ pub(super) async fn correct(
     if let Some(channel) = samples.keys().find(|channel| channel.is_system()) {
         return Err(RefusedCommand::SystemChannel(channel.clone()).into());
     }
-    let record = serde_json::to_string(&CorrectionRecord { by: caller.actor(), what }).expect("texts are JSON");
+    let by = query.forwarded(&caller).unwrap_or_else(|| caller.actor());
+    let record = serde_json::to_string(&CorrectionRecord { by, what }).expect("texts are JSON");
     let record = Sample { note: Some(record.into()), ..Sample::struck(Wall::from_millis(id)) };
     // The record comes first, so that no part is stored without it.
     let samples = [(system::channel(system::CORRECTION), vec![record])].into_iter().chain(samples).collect();
@@ -80,7 +84,8 @@ pub(super) async fn correct(
         Some(node) => Command::CorrectGone { node, samples },
         None => Command::Correct { samples },
     };
-    api.run(command, TIMEOUT).await?;
+    let late = |error| unconfirmed(error, &api.node.params().node, "the correction", Ack::Mirrored);
+    api.accepted(api.node.ask(command, TIMEOUT).await.map_err(late)?).await?;
     if let Some(gone) = gone {
         let late =
             |_| Failure::busy(format!("the gateways that hold the history of {gone} have not stored the correction"));

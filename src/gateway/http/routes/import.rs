@@ -12,9 +12,10 @@ use crate::api::model::StreamReply;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::history::present;
+use crate::http::routes::readings::unconfirmed;
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
-use sensorctl_core::event::{RefusedCommand, Reply};
+use sensorctl_core::event::{Ack, RefusedCommand, Reply};
 use sensorctl_runtime::runner::answer;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -37,7 +38,8 @@ pub(super) async fn import(
     match ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)? {
         ImportRequest::Store(readings) => {
             taken = readings.len() as u64;
-            match answer(api.intake.import(readings, query.diagnosed).await?, TIMEOUT).await? {
+            let late = |error| unconfirmed(error, &api.node.params().node, "the batch", Ack::Mirrored);
+            match answer(api.intake.import(readings, query.diagnosed).await?, TIMEOUT).await.map_err(late)? {
                 Reply::Refused { why: why @ RefusedCommand::DiskBehind } => return Err(Failure::busy(why.to_string())),
                 Reply::Refused { why } => return Err(why.into()),
                 _ => {}

@@ -112,7 +112,7 @@ pub(crate) async fn push(
     let mut readings = parse_batch(&bytes, now).map_err(Failure::bad_request)?;
     api.intake.assign_times(&mut readings, now).await;
     let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
-    let stamps = stamps(reply.map_err(|error| unconfirmed(error, &api.node.params().node, ack))?)?;
+    let stamps = stamps(reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the reading", ack))?)?;
     Ok(Json(PutReply {
         schema: PutReply::SCHEMA.into(),
         node: api.node.params().node.to_string(),
@@ -127,7 +127,7 @@ fn stamp_text(stamp: Hlc) -> String {
 }
 
 /// The error for an unconfirmed write: the gateway has the readings, and they may still reach the requested level.
-fn unconfirmed(error: AskError, node: &NodeId, ack: Ack) -> Failure {
+pub(super) fn unconfirmed(error: AskError, node: &NodeId, what: &str, ack: Ack) -> Failure {
     let missing = match ack {
         Ack::Memory => return error.into(),
         Ack::Disk => "its disk has not confirmed it".to_owned(),
@@ -138,7 +138,7 @@ fn unconfirmed(error: AskError, node: &NodeId, ack: Ack) -> Failure {
     match error {
         AskError::Stopped => error.into(),
         AskError::TimedOut(waited) => {
-            let text = format!("not confirmed after {} s: {node} has the reading, but {missing}", waited.as_secs_f64());
+            let text = format!("not confirmed after {} s: {node} has {what}, but {missing}", waited.as_secs_f64());
             Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", text)
         }
     }

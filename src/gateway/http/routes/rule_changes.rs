@@ -36,13 +36,14 @@ pub(super) struct ActorQuery {
 impl ActorQuery {
     /// Who has made the request, and on which gateway.
     pub(super) fn actor(self, api: &Api, caller: &Caller) -> String {
-        let by = match (&caller.requester, self.by) {
-            (Some(gateway), Some(by)) => {
-                format!("{} on {gateway}", by.chars().take(ACTOR_CHARS_MAX).collect::<String>())
-            }
-            _ => format!("{} on {}", caller.actor(), api.node.params().node),
-        };
-        by.replace(char::is_control, " ")
+        let local = || format!("{} on {}", caller.actor(), api.node.params().node).replace(char::is_control, " ");
+        self.forwarded(caller).unwrap_or_else(local)
+    }
+
+    /// Like `actor`, if another gateway has forwarded the request in its caller's name.
+    pub(super) fn forwarded(&self, caller: &Caller) -> Option<String> {
+        let by: String = self.by.as_ref()?.chars().take(ACTOR_CHARS_MAX).collect();
+        Some(format!("{by} on {}", caller.requester.as_ref()?).replace(char::is_control, " "))
     }
 }
 
@@ -62,9 +63,8 @@ impl<'a> Change<'a> {
     /// Begins with the newest rules that this gateway knows.
     pub(super) async fn begin(api: &'a Api, caller: &Caller, query: ActorQuery) -> Result<Self, Failure> {
         let (base, at) = api.node.inspect(|node, now| (node.newest_rules().clone(), now.wall)).await?;
-        let is_forwarded = caller.requester.is_some();
-        let actor = (!is_forwarded || query.by.is_none()).then(|| caller.actor());
-        Ok(Self { api, is_forwarded, actor, base, at, by: query.actor(api, caller) })
+        let actor = query.forwarded(caller).is_none().then(|| caller.actor());
+        Ok(Self { api, is_forwarded: caller.requester.is_some(), actor, base, at, by: query.actor(api, caller) })
     }
 
     /// The dry-run response for a change that results in these tables.
