@@ -133,7 +133,7 @@ impl Health {
         reasons.extend(condition.breaking.iter().map(|peer| {
             format!(
                 "its links to {peer} break again and again: if small packets arrive and large ones do not, lower the MTU \
-                 of the interface"
+                 of the interface; if {peer} restarts again and again, read its log"
             )
         }));
         if condition.disk_wait > DISK_WAIT_MAX {

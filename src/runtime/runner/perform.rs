@@ -55,6 +55,8 @@ pub(super) struct Executor {
     answers: VecDeque<(RequestId, oneshot::Sender<Reply>)>,
     next_request: u64,
     observer: Option<Observer>,
+    /// The time of the first step. An entry from before it has not been under way since it was written.
+    started: Option<Wall>,
 }
 
 impl Executor {
@@ -89,6 +91,7 @@ impl Executor {
             answers: VecDeque::new(),
             next_request: 0,
             observer,
+            started: None,
         }
     }
 
@@ -152,6 +155,8 @@ impl Executor {
 
     /// Performs everything in `fx` and empties it. A reason to stop ends it at once.
     pub(super) fn perform(&mut self, fx: &mut Vec<Effect>, wall: Wall) -> Option<StopReason> {
+        // The minimum, since the clock may be set back.
+        let started = *self.started.insert(self.started.map_or(wall, |started| started.min(wall)));
         let is_watched = OnceCell::new();
         for effect in fx.drain(..) {
             match effect {
@@ -178,7 +183,7 @@ impl Executor {
                 }
                 Effect::Changed { key, entry } => {
                     self.notify_observer(Activity::Changed(&key, &entry));
-                    if key.origin != self.node {
+                    if key.origin != self.node && entry.stamp.wall() >= started {
                         self.shared.metrics.observe_lag(wall.millis_after(entry.stamp.wall()).max(0) as u64);
                     }
                     if *is_watched.get_or_init(|| !self.watchers.is_empty()) {
