@@ -187,6 +187,7 @@ impl Gateway {
         let memory = process.map(|all| all.net.listen_as(config.params.addr.clone(), Some(keyring.key())));
         let listener = Listener { tcp: Some(tcp), memory };
         let set_aside = opened.set_aside.clone();
+        let last_run = opened.recovered.clock_mark.wall();
         if let Some((path, why)) = &set_aside {
             warn!(path = %path.display(), err = %why, "the store was corrupt and has been set aside");
         }
@@ -252,6 +253,7 @@ impl Gateway {
         let health =
             Health::new(node.clone(), sources_status.clone(), intake.clone(), problems.clone(), node.storage().loss());
         let events = Events::open(config.data_dir.as_deref());
+        events.note_downtime(&node.params().node, last_run, node.clock().now().wall);
         task::spawn(store_loss::watch(node.clone(), problems, receivers, events.clone()));
         let shutdown =
             if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };

@@ -22,6 +22,7 @@ use crate::status::health::{Health, SourcesStatus};
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Role, Roster};
 use sensorctl_core::time::Wall;
+use sensorctl_core::view::View;
 use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
 use sensorctl_runtime::task;
 
@@ -80,6 +81,17 @@ pub async fn closed(access: &str) -> Closed {
 }
 
 impl Closed {
+    /// The gateway's view, once its first write has made it a member.
+    pub async fn view_as_member(&self) -> View {
+        loop {
+            let view = self.gateway.node.view().await.unwrap();
+            if !view.members.is_empty() {
+                return view;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Puts a gateway's key on the roster.
     pub fn admit(&self, key: Hash, node: &str) {
         self.add(key, gateway_grant(node));

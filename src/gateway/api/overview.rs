@@ -18,7 +18,7 @@ pub struct Overview {
     pub cluster: ClusterRef,
     /// The node that answered.
     pub answered_by: String,
-    /// Problems, one sentence each, as in `/v1/status`; for a past time, the events unresolved then.
+    /// Problems, one sentence each, as in `/v1/status`; for a past time, the alarms and events unresolved then.
     pub reasons: Vec<String>,
     /// The same problems, with their subjects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -28,7 +28,7 @@ pub struct Overview {
     /// The index of that checkpoint; absent in the past.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<u64>,
-    /// The top-level leader; absent if there is none, without regions, and in the past.
+    /// The top-level leader; absent if there is none, and without regions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top_leader: Option<String>,
     /// Every region.

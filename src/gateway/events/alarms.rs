@@ -67,6 +67,16 @@ impl AlarmEvents {
     }
 }
 
+/// The last firing event of each alarm that has not ended in these events, which are given oldest first.
+pub(crate) fn ringing(events: &[Event]) -> Vec<&Event> {
+    let mut ringing: Vec<&Event> = Vec::new();
+    for event in events.iter().filter(|event| [FIRING, RESOLVED].contains(&event.kind.as_str())) {
+        ringing.retain(|earlier| earlier.alarm != event.alarm);
+        ringing.extend((event.kind == FIRING).then_some(event));
+    }
+    ringing
+}
+
 /// The number in `17` or `hamburg:17`.
 fn number(id: &str) -> Option<u64> {
     id.rsplit(':').next()?.parse().ok()

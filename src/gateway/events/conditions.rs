@@ -94,6 +94,7 @@ impl Debouncer {
 const ENDS: &[(&str, &str)] = &[
     ("region_lost", "region_back"),
     ("gateway_lost", "gateway_back"),
+    ("gateway_off", "gateway_started"),
     ("no_leader", "leader_back"),
     ("not_saved", "saved"),
     ("sensors_disagree", "sensors_agree"),

@@ -14,10 +14,12 @@ use std::sync::{Arc, Mutex};
 
 use crate::api::events::Event;
 use crate::api::rfc3339;
+use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
 
 use log::Log;
 
+pub(crate) use alarms::ringing;
 pub(crate) use audit::{Audit, token_name, token_role};
 pub use conditions::standing;
 pub use watch::watch;
@@ -36,6 +38,21 @@ impl Events {
     pub fn note(&self, event: Event, now: Wall) -> u64 {
         tracing::debug!(kind = event.kind, "{}", event.text);
         self.0.lock().expect("the lock is not poisoned").add(Event { time: rfc3339(now), ..event })
+    }
+
+    /// Notes that this gateway was off. It has not run after `last_run`, its stored clock watermark, which is up to a
+    /// minute late.
+    pub(crate) fn note_downtime(&self, node: &NodeId, last_run: Wall, now: Wall) {
+        if last_run == Wall::default() || last_run >= now {
+            return;
+        }
+        for (kind, text, time) in [
+            ("gateway_off", format!("{node} is not running, and records no events"), last_run),
+            ("gateway_started", format!("{node} has started"), now),
+        ] {
+            let gateway = Some(node.to_string());
+            self.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, time);
+        }
     }
 
     /// The events that match `wanted`, oldest first.

@@ -453,12 +453,7 @@ mod tests {
     async fn a_problem_names_its_own_gateway_and_is_offline_only_if_it_says_no_more() {
         let closed = crate::testing::closed("").await;
         let node = &closed.gateway.node;
-        let mut view = node.view().await.unwrap();
-        // A gateway becomes a member with its first write.
-        while view.members.is_empty() {
-            tokio::task::yield_now().await;
-            view = node.view().await.unwrap();
-        }
+        let mut view = closed.view_as_member().await;
         // `dead` is also a word of the problem of gw-2.
         for (name, liveness, entries) in
             [("dead", Liveness::Alive, 1), ("gw-2", Liveness::Dead, 1), ("gw-3", Liveness::Dead, 0)]

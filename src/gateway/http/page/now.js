@@ -43,14 +43,14 @@ function headline(wanted, { rooms, gateways }, { alarms }, isPast) {
     [sum(rooms, rejected), 'sensor', 'rejected'],
     [sum(rooms, row => offline(row, gateways)), 'sensor', 'offline'],
   ].find(([n]) => n > 0);
-  if (!found) return isPast ? 'Nothing needed you.' : 'Nothing needs you.';
+  if (!found) return isPast ? 'No problem is on record.' : 'Nothing needs you.';
   const [n, what, state] = found;
   return `${Count(n, `${what} ${is}`, `${what}s ${are}`)} ${state}.`;
 }
 
 const sum = (rows, of) => rows.reduce((total, row) => total + of(row), 0);
 
-function summary({ gateways, rooms }, isPast) {
+function summary({ gateways, rooms, answered_by: recorder }, isPast) {
   const [is, are] = isPast ? ['was', 'were'] : ['is', 'are'];
   const there = gateways.filter(gateway => gateway.liveness !== 'left');
   const up = there.filter(gateway => gateway.liveness === 'alive').length;
@@ -58,7 +58,7 @@ function summary({ gateways, rooms }, isPast) {
   const out = sum(rooms, rejected);
   const all = there.length === 1 ? `The gateway ${is} up` : `All ${there.length} gateways ${are} up`;
   const left = out > 0 && [' ', make('a', { href: link({ screen: 'sensors' }) }, `${Count(out, `sensor ${is}`, `sensors ${are}`)} left out`), ' of the estimates.'];
-  return [`${count(sensors, 'sensor')}. ${up === there.length ? all : `${up} of ${there.length} gateways ${are} up`}.`, left];
+  return [`${count(sensors, 'sensor')}. ${up === there.length ? all : `${up} of ${there.length} gateways ${are} up`}${isPast ? `, as far as ${recorder} has recorded` : ''}.`, left];
 }
 
 export const need = ({ key, title, more, to, act }) => make('li', { 'data-key': key }, mark('bad'),

@@ -20,7 +20,6 @@ use crate::api::events::Event;
 use crate::api::model::ClusterRef;
 use crate::api::rfc3339;
 use crate::config::Span;
-use crate::events::standing;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
@@ -96,7 +95,7 @@ pub(super) async fn overview(
             then::put_back(&mut view, at, now.wall, &events);
             let then = rfc3339(at);
             events.retain(|event| event.time <= then);
-            let problems = standing(events.iter()).into_iter().map(then::problem).collect();
+            let problems = then::problems(&events);
             let newest = events.into_iter().rev().filter(is_listed).take(EVENTS).collect();
             let mut estimates;
             (estimates, missing) = then::estimates(&api, query.here.then_some(&api.node.params().region), at).await?;
@@ -133,7 +132,7 @@ pub(super) async fn overview(
         problems,
         saved: saved.map(rfc3339),
         checkpoint: highest.and_then(|group| group.checkpoint.as_ref()).map(|newest| newest.position.index.get()),
-        top_leader: view.top.as_ref().and(highest).and_then(|top| top.leader.as_ref()).map(ToString::to_string),
+        top_leader: view.top.as_ref().and_then(|top| top.leader.as_ref()).map(ToString::to_string),
         regions: view.regions.iter().map(|region| region_row(&view, region, at.is_some())).collect(),
         gateways: view.members.iter().map(|member| gateway_row(&api, member, &sensors, at.is_some())).collect(),
         rooms: rooms.into_iter().map(row).collect(),

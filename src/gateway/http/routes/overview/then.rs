@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::events::Event;
 use crate::api::overview::Problem;
+use crate::events::{ringing, standing};
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::history::replay::load;
@@ -42,22 +43,28 @@ pub(super) async fn estimates(
     Ok(task::spawn_blocking(estimate).await?)
 }
 
-/// The problem that began with this event.
-pub(super) fn problem(event: &Event) -> Problem {
-    Problem {
+/// The alarms and conditions that have begun and not ended in these events.
+pub(super) fn problems(events: &[Event]) -> Vec<Problem> {
+    let problem = |event: &Event| Problem {
         text: event.text.clone(),
         gateways: event.gateway.iter().cloned().collect(),
         region: event.region.clone(),
         offline: event.kind == "gateway_lost",
-    }
+    };
+    ringing(events).into_iter().chain(standing(events.iter())).map(problem).collect()
 }
 
 /// Rewinds the gateways and leaders of the current view to `at`. Anything without an event is assumed unchanged.
 pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
     let (before, after): (Vec<&Event>, Vec<&Event>) =
         events.iter().partition(|event| moment(&event.time, now).is_some_and(|time| time <= at));
-    // A subject's next event reveals its state before that event.
     let mut liveness_by_node: BTreeMap<(Option<&str>, Option<&str>), Liveness> = BTreeMap::new();
+    for event in standing(before.iter().copied()) {
+        if ["gateway_lost", "region_lost"].contains(&event.kind.as_str()) {
+            liveness_by_node.insert((event.region.as_deref(), event.gateway.as_deref()), Liveness::Dead);
+        }
+    }
+    // Otherwise a subject's next event reveals its state before that event.
     for event in after {
         let (liveness, gateway) = match event.kind.as_str() {
             "gateway_lost" => (Liveness::Alive, event.gateway.as_deref()),
@@ -75,6 +82,10 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
             .or_else(|| liveness_by_node.get(&(region, None)));
         member.liveness = reported.copied().unwrap_or(member.liveness);
         member.last_heard = None;
+    }
+    if let Some(top) = &mut view.top {
+        let last = before.iter().rfind(|event| event.kind == "top_leader");
+        top.leader = last.and_then(|event| NodeId::new(event.gateway.as_deref()?).ok());
     }
     let leader_events = before.into_iter().filter(|event| event.kind == "leader");
     let leaders: VecMap<&str, &str> =
@@ -113,4 +124,54 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::rfc3339;
+    use crate::events::Events;
+    use sensorctl_core::view::MemberView;
+
+    fn at(second: u64) -> Wall {
+        Wall::from_millis(1_700_000_000_000 + second * 1000)
+    }
+
+    fn event(second: u64, kind: &str, gateway: Option<&str>) -> Event {
+        let (region, gateway) = (Some("site".to_owned()), gateway.map(str::to_owned));
+        Event { time: rfc3339(at(second)), kind: kind.into(), region, gateway, text: kind.into(), ..Event::default() }
+    }
+
+    #[tokio::test]
+    async fn a_gateway_was_dead_although_its_whole_region_was_lost_later() {
+        let closed = crate::testing::closed("").await;
+        let mut view = closed.view_as_member().await;
+        let member = |name: &str| {
+            let (node, region) = (name.parse().unwrap(), "site".parse().unwrap());
+            MemberView { node, region, liveness: Liveness::Dead, ..view.members[0].clone() }
+        };
+        view.members = vec![member("gw-7"), member("gw-8")];
+        let events = [event(10, "gateway_lost", Some("gw-8")), event(30, "region_lost", None)];
+        let alive_at = |second| {
+            let mut view = view.clone();
+            put_back(&mut view, at(second), at(60), &events);
+            view.members.iter().filter(|member| member.liveness == Liveness::Alive).count()
+        };
+        assert_eq!([5, 20, 40].map(alive_at), [2, 1, 0]);
+    }
+
+    #[test]
+    fn alarms_and_the_own_downtime_are_problems_only_while_they_last() {
+        let log = Events::default();
+        for (second, kind) in [(10, "alarm_rings"), (15, "alarm_seen"), (20, "alarm_over")] {
+            log.note(Event { alarm: Some("1".into()), ..event(second, kind, None) }, at(second));
+        }
+        let me = NodeId::new("gw-1").unwrap();
+        log.note_downtime(&me, at(30), at(40));
+        // A first start, and one within a minute of the last run.
+        log.note_downtime(&me, Wall::default(), at(50));
+        log.note_downtime(&me, at(65), at(60));
+        let count_at = |second| problems(&log.list(|event| event.time <= rfc3339(at(second)))).len();
+        assert_eq!([5, 12, 17, 25, 35, 45, 55, 70].map(count_at), [0, 1, 1, 0, 1, 0, 0, 0]);
+    }
 }
