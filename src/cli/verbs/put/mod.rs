@@ -10,6 +10,7 @@ use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
 use crate::client::compat::is_unexplained_timeout;
+use crate::client::refusal::RequestError;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
@@ -93,7 +94,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let reply = client.try_command(&write.json(&reading), answer_timeout).await;
     let again = "it is safe to write it again; `sensorctl status` shows what is wrong";
     let reply = reply.map_err(|error| match error {
-        error if is_unexplained_timeout(&error) => CliError::unreachable(format!(
+        RequestError::Refused(error) if is_unexplained_timeout(&error) => CliError::unreachable(format!(
             "not confirmed after {} s: the gateway has the reading, but it is not yet as \
             safe as --ack {ack} asks",
             seconds
