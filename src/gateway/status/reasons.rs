@@ -74,7 +74,7 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
             "several gateways have joined as {name} while the network was split: `sensorctl remove {name}`, and let each join \
              again under a name of its own"
         );
-        Problem::of_gateway(&name, text)
+        Problem::of_gateway(name, text)
     }));
     problems
 }
