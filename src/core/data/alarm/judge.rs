@@ -135,6 +135,10 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub has_reported_gap: bool,
+    /// Whether its value was beyond the limit, and went missing before the alarm fired.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub was_beyond_limit: bool,
     /// After it ends: the last violating observation, for receivers not yet notified of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_wrong: Option<Sight>,
@@ -618,7 +622,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     let verdict = match finding.verdict {
         _ if is_outdated => Verdict::Unknown,
         // `until` applies only after a crossed limit.
-        Verdict::Between if lacked_value && finding.sight.value.is_some() => Verdict::Right,
+        Verdict::Between if lacked_value && !alarm.was_beyond_limit && finding.sight.value.is_some() => Verdict::Right,
         verdict => verdict,
     };
     let grace = if finding.has_finder { FINDER_GRACE } else { Duration::ZERO };
@@ -652,6 +656,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
                     alarm.notify(now);
                 }
             }
+            alarm.was_beyond_limit |= alarm.sight.is_beyond_limit() && !finding.sight.is_beyond_limit();
             alarm.sight = finding.sight;
             alarm.unsure = None;
             note_problems(alarm, rule, finding.problems, new_fault, now);

@@ -53,7 +53,7 @@ function what(alarm) {
   const detail = alarm.detail ? ` (${alarm.detail})` : '';
   const beyond = `${value}, limit ${alarm.limit}${detail}.`;
   const told = { above: beyond, below: beyond, silent: `The sensor is offline${detail}.`,
-    disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': `There is no reliable value${detail}.`, overflow: `${alarm.value} more are not listed.`,
+    disagree: 'The sensors contradict each other.', lost: 'Offline.', 'cannot-tell': `${value || 'There is no reliable value'}${detail}.`, overflow: `${alarm.value} more are not listed.`,
     unhealthy: `The gateway reports: ${alarm.detail}.` };
   return told[alarm.cause] ?? 'It is over by now.';
 }

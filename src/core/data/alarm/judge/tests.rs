@@ -67,6 +67,32 @@ fn what_cannot_be_told_is_never_quiet() {
 }
 
 #[test]
+fn until_applies_if_the_limit_was_crossed_before_the_value_went_missing() {
+    let states_after = |findings: &[(Verdict, Option<f64>)]| {
+        let (rules, mut alarms) = (checked(warm()), Alarms::default());
+        let states = (0..).zip(findings).map(|(step, (verdict, value))| {
+            alarms.judge(&rules, found(*verdict, *value), at(10 * step));
+            alarms = Value::of(&alarms).read().unwrap();
+            shown(&alarms).map(|(state, _)| state)
+        });
+        states.collect::<Vec<_>>()
+    };
+    let (above, missing) = ((Verdict::Wrong, Some(5.3)), (Verdict::Wrong, None));
+    let (between, good) = ((Verdict::Between, Some(4.8)), (Verdict::Right, Some(4.4)));
+    let [waiting, ringing, over] = [State::Waiting, State::Ringing, State::Over].map(Some);
+
+    assert_eq!(
+        states_after(&[above, missing, between, missing, between, good]),
+        [waiting, ringing, ringing, ringing, ringing, over]
+    );
+    assert_eq!(
+        states_after(&[above, between, missing, missing, between]),
+        [waiting, None, waiting, ringing, over],
+        "an excursion that has lapsed does not count"
+    );
+}
+
+#[test]
 fn a_thing_that_a_rule_names_and_nobody_has_rings_until_it_is_there() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
     alarms.judge(&rules, Findings::new(), at(0));
