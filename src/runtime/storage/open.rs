@@ -3,7 +3,6 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable};
@@ -284,18 +283,13 @@ pub(super) fn create(dir: &Path, path: &Path, lock: Option<Arc<File>>) -> Result
 fn open_verified(path: &Path, depth: Depth) -> Result<Database, DatabaseError> {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
-    // redb verifies a file by itself only after a crash.
-    let is_verified = Arc::new(AtomicBool::new(false));
-    let on_repair = is_verified.clone();
-    builder.set_repair_callback(move |_| on_repair.store(true, Ordering::Relaxed));
-    let mut db = match depth {
-        Depth::Disk => builder.create(path)?,
-        Depth::System => builder.create_with_backend(Unsynced::open(path)?)?,
-    };
-    if !is_verified.load(Ordering::Relaxed) {
-        db.check_integrity()?;
+    // Otherwise redb verifies a file only after a crash. In a closed file it follows damaged page pointers, and may
+    // allocate gigabytes for one page.
+    builder.set_check_integrity_on_open(true);
+    match depth {
+        Depth::Disk => builder.create(path),
+        Depth::System => builder.create_with_backend(Unsynced::open(path)?),
     }
-    Ok(db)
 }
 
 fn open_store(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Opened, OpenFailure> {

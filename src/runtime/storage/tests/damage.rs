@@ -213,6 +213,28 @@ fn a_changed_byte_in_any_page_of_a_new_store_causes_no_later_panic() {
     }
 }
 
+/// A page pointer states the size of its page, so following a damaged one can take gigabytes of memory.
+#[test]
+fn a_damaged_page_pointer_is_found_by_its_checksum_and_not_followed() {
+    let dir = tempfile::tempdir().unwrap();
+    drop(Storage::open(dir.path()).unwrap());
+    let path = dir.path().join(FILES[STORE]);
+    let mut bytes = fs::read(&path).unwrap();
+    let first_table = b"allocator_state";
+    for leaf in bytes.chunks_mut(PAGE).filter(|page| page.windows(first_table.len()).any(|it| it == first_table)) {
+        // A leaf has the number of its keys, then their ends. The first value follows the last key.
+        let last_end = 4 * usize::from(leaf[2]);
+        let table = usize::from(u16::from_le_bytes([leaf[last_end], leaf[last_end + 1]]));
+        // These bits of the table's root pointer make it a page of 16 MiB.
+        leaf[table + 17] = 12 << 3;
+    }
+    fs::write(&path, bytes).unwrap();
+
+    let (_, why) = Storage::open(dir.path()).unwrap().set_aside.unwrap();
+
+    assert!(why.contains("Primary is corrupted"), "{why}");
+}
+
 #[test]
 fn a_loss_outlasts_restarts_and_a_store_that_is_set_aside_on_purpose_is_none() {
     let dir = tempfile::tempdir().unwrap();
