@@ -130,8 +130,9 @@ async fn guard(
     };
     // The leader records who has acknowledged, and the gateway of a channel who has corrected it.
     let actor = acknowledges.then(|| encode(&caller.actor()));
-    if let Some(via) =
-        via.as_mut().filter(|_| !caller.is_forwarded() && head.uri.path() == endpoints::CORRECT.request.path)
+    if let Some(via) = &mut via
+        && !caller.is_forwarded()
+        && head.uri.path() == endpoints::CORRECT.request.path
     {
         via.set_query(&format!("by={}", encode(&caller.actor())));
     }

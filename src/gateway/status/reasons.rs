@@ -115,8 +115,10 @@ fn outside_cluster(node: &NodeHandle, view: &View) -> Option<String> {
     if view.group.checkpoint.is_none() && node.storage().loss().is_some() {
         return Some(format!("{} has not received the checkpoints of region {}", params.node, params.region));
     }
-    let is_alone = view.members.iter().all(|other| other.node == params.node || other.liveness != Liveness::Alive);
-    view.refused.as_ref().filter(|_| is_alone).map(|why| format!("the others refuse {}: {why}", params.node))
+    if view.members.iter().any(|other| other.node != params.node && other.liveness == Liveness::Alive) {
+        return None;
+    }
+    view.refused.as_ref().map(|why| format!("the others refuse {}: {why}", params.node))
 }
 
 /// What is wrong with the cluster as this node sees it.

@@ -331,7 +331,8 @@ fn a_returned_reading_does_not_undo_a_later_write() {
         world.tamper = Box::new(|_, _, message| Some(message));
         world.run_until(SECONDS(10), |w| counted(w, "temp").len() == 4);
 
-        let values: Vec<_> = counted(&world, "temp").iter().map(|it| it.value.filter(|_| !it.is_struck())).collect();
+        let value = |sample: &Sample| if sample.is_struck() { None } else { sample.value };
+        let values: Vec<_> = counted(&world, "temp").iter().map(value).collect();
         assert_eq!(values, [Some((START + 1) as f64), None, Some(7.0), Some((START + 4) as f64)]);
     }
 }

@@ -124,8 +124,9 @@ impl History {
             }
         }
         // What is adopted from another gateway yields to that gateway's own chain anyway.
-        let newest = taken.iter().map(|segment| segment.id(chain.store).1).max();
-        if let Some(newest) = newest.filter(|_| chain.node == self.me.node) {
+        if chain.node == self.me.node
+            && let Some(newest) = taken.iter().map(|segment| segment.id(chain.store).1).max()
+        {
             for (source, samples) in self.replacements(&taken, newest) {
                 self.take_samples(cx, source, samples);
             }
