@@ -42,13 +42,13 @@ async fn cluster_on(names: &[&str], on: impl Fn(&str) -> (bool, Option<MemoryNet
         params.bootstrap = addrs.clone();
         params.initial_voters = BTreeMap::from([(region.clone(), ids.clone())]);
         params.consensus.checkpoint_interval = Duration::from_millis(200);
-        run(params, listener, i as u64)
+        run(params, listener, Clock::default(), i as u64)
     });
     nodes.collect()
 }
 
-fn run(params: Params, listener: Listener, seed: u64) -> Running {
-    let (clock, opened) = (Clock::default(), Storage::in_memory());
+fn run(params: Params, listener: Listener, clock: Clock, seed: u64) -> Running {
+    let opened = Storage::in_memory();
     let (handle, task) = start(Start {
         params,
         clock,
@@ -81,7 +81,7 @@ async fn a_dial_failure_is_reported_with_its_reason() {
     let mut params = Params::new("lab", NodeId::new("gw-1").unwrap(), region.clone(), own);
     params.bootstrap = vec![web_addr.clone(), closed_addr.clone()];
     params.initial_voters = BTreeMap::from([(region, ["gw-1", "gw-2"].map(|id| NodeId::new(id).unwrap()).to_vec())]);
-    let node = run(params, Listener { tcp: Some(listener), memory: None }, 1);
+    let node = run(params, Listener { tcp: Some(listener), memory: None }, Clock::default(), 1);
     let why = |addr: &Addr| node.handle.dials().why(addr).unwrap_or_default();
     until(&node.handle, |_| why(&web_addr).contains("no gateway") && why(&closed_addr).contains("refused")).await;
     page.abort();
@@ -221,6 +221,41 @@ async fn three_nodes_over_loopback_share_readings_and_commit_checkpoints() {
         node.handle.leave().await;
         assert_eq!(node.task.await.unwrap().unwrap(), StopReason::Left);
     }
+}
+
+#[tokio::test]
+async fn entries_from_before_a_start_have_no_lag_and_later_ones_have() {
+    const AGE_MS: i64 = 600_000;
+    let mut bootstrap = Vec::new();
+    let mut start_node = async |name: &str, clock: Clock| {
+        let listener = transport::listen("peer", "127.0.0.1:0").await.unwrap();
+        let (addr, region) = (Addr::from(listener.local_addr().unwrap().to_string()), RegionId::new("main").unwrap());
+        let mut params = Params::new("lab", NodeId::new(name).unwrap(), region.clone(), addr.clone());
+        bootstrap.push(addr);
+        params.bootstrap = bootstrap.clone();
+        params.initial_voters = BTreeMap::from([(region, vec![NodeId::new("gw-1").unwrap()])]);
+        params.clock_skew_max = Duration::from_millis(2 * AGE_MS.unsigned_abs());
+        run(params, listener.into(), clock, bootstrap.len() as u64).handle
+    };
+    let put = async |node: &NodeHandle, count: usize, ack: Ack| {
+        let reading = |n| (Channel::new(&format!("t{n}")).unwrap(), Reading::new(1.0, node.clock().now().wall));
+        let reply = node.ask(Command::Put { readings: (0..count).map(reading).collect(), ack }, TIMEOUT).await.unwrap();
+        assert!(matches!(reply, Reply::Put { .. }), "{reply:?}");
+    };
+    let first = start_node("gw-1", Clock::new(-AGE_MS)).await;
+    until(&first, |view| committed(view, 1)).await;
+    put(&first, 400, Ack::Memory).await;
+
+    let second = start_node("gw-2", Clock::default()).await;
+    let mut changes = second.watch(|key| !key.channel.is_system());
+    for _ in 0..400 {
+        tokio::time::timeout(TIMEOUT, std::future::poll_fn(|cx| changes.poll(cx))).await.unwrap().unwrap();
+    }
+    let lag_ms = second.metrics().lag_ms();
+    assert!(lag_ms < Some(AGE_MS as f64 / 2.0), "{lag_ms:?}");
+
+    put(&second, 1, Ack::Peers(1)).await;
+    until(&first, |_| first.metrics().lag_ms().is_some()).await;
 }
 
 #[tokio::test]
