@@ -84,24 +84,19 @@ impl Client {
 mod tests {
     use axum::Router;
     use axum::routing::get;
-    use tokio::net::TcpListener;
 
     use super::*;
-    use crate::client::Target;
     use sensorctl_core::id::Hash;
-    use sensorctl_runtime::task;
 
     #[tokio::test]
     async fn an_older_gateway_without_a_ledger_is_known_by_the_name_of_its_cluster() {
         let status = r#"{"schema":"","healthy":false,"reasons":[],"cluster":{"name":"shop"},"mode":"flat","term":0,
             "regions":[],"answered_by":"gw-1","nodes":[]}"#;
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let target = Target { addrs: vec![listener.local_addr().unwrap().to_string()], cluster: None };
         let routes = Router::new().route("/v1/status", get(move || async move { status }));
-        task::spawn(async move { axum::serve(listener, routes).await.unwrap() });
         let ask = async |name: &str| {
             let identity = ClusterIdentity { name: name.to_owned(), keys: [Hash::of(b"key")].into() };
-            Client::new(target.clone()).expecting(Some(identity)).get(&endpoints::STATUS, Duration::from_secs(60)).await
+            let client = Client::of_mock(routes.clone()).await.expecting(Some(identity));
+            client.get(&endpoints::STATUS, Duration::from_secs(60)).await
         };
         ask("shop").await.unwrap();
         assert!(ask("demo").await.unwrap_err().message.contains("another cluster, called shop"));

@@ -433,6 +433,17 @@ async fn read<T: DeserializeOwned>(response: Response) -> Result<T, CliError> {
 }
 
 #[cfg(test)]
+impl Client {
+    /// A client of a mock gateway that serves these routes.
+    pub(crate) async fn of_mock(routes: axum::Router) -> Self {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let target = Target { addrs: vec![listener.local_addr().unwrap().to_string()], cluster: None };
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        Self::new(target)
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;

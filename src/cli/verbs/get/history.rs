@@ -250,7 +250,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::client::Target;
 
     #[tokio::test]
     async fn a_gateway_that_refuses_packed_pages_is_asked_for_plain_ones() {
@@ -265,9 +264,7 @@ mod tests {
                 json!({"schema": "", "answered_by": "gw-1", "since": "", "until": "", "rows": [row], "silent": []});
             (StatusCode::OK, Json(page))
         };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = Client::new(Target { addrs: vec![listener.local_addr().unwrap().to_string()], cluster: None });
-        tokio::spawn(axum::serve(listener, Router::new().route("/v1/history", get(released))).into_future());
+        let client = Client::of_mock(Router::new().route("/v1/history", get(released))).await;
         let past = PastArgs { begin: None, until: None, every: None };
 
         let page = Pages::new(&client, "a", &past, Timestamp::UNIX_EPOCH).next().await.unwrap().unwrap();

@@ -102,12 +102,12 @@ pub(crate) struct Selection<'a> {
 }
 
 impl Selection<'_> {
-    /// Gives the readings to `take`, page by page.
+    /// Gives the readings to `take`, page by page. Returns the permanent gaps of the period in words, if it has any.
     async fn each(
         &self,
         client: &Client,
         mut take: impl AsyncFnMut(Vec<HistoryRow>) -> Result<(), CliError>,
-    ) -> Result<(), CliError> {
+    ) -> Result<Option<String>, CliError> {
         let past = PastArgs { begin: None, until: self.until, every: None };
         let mut pages = Pages::new(client, self.pattern, &past, self.since);
         while let Some(mut page) = pages.next().await? {
@@ -133,7 +133,7 @@ impl Selection<'_> {
             }
             take(page.rows).await?;
         }
-        Ok(())
+        Ok((!pages.silent.is_empty()).then(|| pages.missing()))
     }
 
     async fn count(&self, client: &Client) -> Result<Vec<Affected>, CliError> {
@@ -153,16 +153,16 @@ impl Selection<'_> {
             }
             Ok(())
         };
-        self.each(client, count).await?;
-        if all.is_empty() {
-            Err(CliError::failed(format!(
-                "the history has no matching readings of {}; nothing was changed{}",
-                self.pattern,
-                suggestions(client, self.pattern).await
-            )))
-        } else {
-            Ok(all.into_values().collect())
+        let gaps = self.each(client, count).await?;
+        if !all.is_empty() {
+            return Ok(all.into_values().collect());
         }
+        let message = format!("the history has no matching readings of {}; nothing was changed", self.pattern);
+        Err(match gaps {
+            Some(gaps) => CliError::failed(format!("{message}; it lacks the readings of {gaps}"))
+                .hint("if a gateway with a copy of them is offline, start it and run the command again"),
+            None => CliError::failed(message + &suggestions(client, self.pattern).await),
+        })
     }
 }
 
@@ -338,7 +338,7 @@ async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> R
         let message = format!("{target} has another reading at {}; nothing was changed", time::date_time(&row.time));
         Err(CliError::failed(message).hint("remove that reading first with `history strike`, or choose another name"))
     };
-    selection.each(client, refuse).await
+    selection.each(client, refuse).await.map(drop)
 }
 
 fn unfinished(error: CliError) -> CliError {
@@ -352,4 +352,27 @@ fn report(cx: &Context, what: &str, channels: &[Affected], is_dry: bool) -> Resu
         print_note(if is_dry { "nothing was changed" } else { what });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::routing::get;
+    use axum::{Json, Router};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_empty_selection_names_the_readings_that_the_history_lacks() {
+        let refusal = async |silent: &[&str]| {
+            let page =
+                json!({"schema": "", "answered_by": "gw-1", "since": "", "until": "", "rows": [], "silent": silent});
+            let client = Client::of_mock(Router::new().route("/v1/history", get(async move || Json(page)))).await;
+            let selection =
+                Selection { pattern: "a", since: Timestamp::UNIX_EPOCH, until: None, is_selected: &|_| true };
+            selection.count(&client).await.err().unwrap().message
+        };
+        assert!(refusal(&["the lost disk of gw-2"]).await.ends_with("it lacks the readings of the lost disk of gw-2"));
+        assert!(refusal(&[]).await.ends_with("nothing was changed"));
+    }
 }

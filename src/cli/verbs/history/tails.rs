@@ -56,17 +56,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::client::Target;
 
     /// What `incomplete` makes of a gateway that answers with this status.
     async fn incomplete_at(status: StatusCode) -> Result<Vec<String>, CliError> {
         let page =
             json!({"schema": "", "answered_by": "gw-1", "since": "", "until": "", "rows": [], "silent": ["gw-2"]});
         let router = Router::new().route("/v1/history", get(async move || (status, Json(page))));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = Client::new(Target { addrs: vec![listener.local_addr().unwrap().to_string()], cluster: None });
-        tokio::spawn(axum::serve(listener, router).into_future());
-        incomplete(&client, "main").await
+        incomplete(&Client::of_mock(router).await, "main").await
     }
 
     #[tokio::test]

@@ -114,3 +114,40 @@ async fn reply_of(response: Result<Response, RequestError>) -> Result<ImportRepl
     serde_json::from_slice(&answer.bytes().await.map_err(broken)?)
         .map_err(|error| CliError::because("this version of sensorctl does not understand the answer", &error))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use axum::http::StatusCode;
+    use axum::{Json, Router};
+    use serde_json::json;
+
+    use super::*;
+
+    /// Sends one batch to a gateway that refuses the first request with an error of this kind.
+    async fn send_after_refusal(kind: &'static str) -> Result<StreamReply, CliError> {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let answer = async move || match requests.fetch_add(1, Ordering::Relaxed) {
+            0 => (StatusCode::GATEWAY_TIMEOUT, Json(json!({"error": {"kind": kind, "message": "not confirmed"}}))),
+            _ => {
+                let reply = json!({"schema": "", "node": "gw-1", "ack": "disk", "taken": 1, "refused": 0, "ended": ""});
+                (StatusCode::OK, Json(reply))
+            }
+        };
+        let client = Client::of_mock(Router::new().fallback(answer)).await;
+        let (sender, batches) = mpsc::channel(1);
+        sender.send(ImportBatch::default().take_json()).await.unwrap();
+        drop(sender);
+        send(&client, batches, false).await
+    }
+
+    #[tokio::test]
+    async fn a_batch_is_sent_again_after_a_restart_but_not_after_the_gateway_has_waited_for_a_copy() {
+        assert_eq!(send_after_refusal("stopped").await.unwrap().taken, 1);
+        let error = send_after_refusal("timeout").await.unwrap_err();
+        assert_eq!(error.message, "not confirmed");
+        assert!(error.hint.unwrap().contains("safe to import the file again"));
+    }
+}
