@@ -1,11 +1,14 @@
 //! `/v1/checkpoints…` and `/v1/documents/{hash}`: the ledgers of the region and of the top level.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tokio::time::Instant;
 
 use crate::api::hash_or_index;
 use crate::api::model::{CheckpointRow, Checkpoints, Latest, ReadingRow};
@@ -20,11 +23,14 @@ use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::pattern::Pattern;
-use sensorctl_runtime::storage::{ReadError, hash_prefix};
+use sensorctl_runtime::storage::{ReadError, Storage, hash_prefix};
 
 /// Default and maximum number of rows per response.
 const LIMIT: u64 = 20;
 const LIMIT_MAX: u64 = 10_000;
+/// How long a request waits for the store to have a commit, and how often it looks.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+const STORE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Api {
     /// The group whose ledger is asked for: `top`, or the node's own region, which is also the default.
@@ -111,10 +117,22 @@ pub(super) async fn latest(
 ) -> Result<Json<Latest>, Failure> {
     let group = api.group(group.as_deref())?;
     let latest = api.latest(linearizable, group == GroupId::Top).await?;
-    // Right after a commit, the document may still be on its way into the ledger's table.
+    if let Some(position) = latest {
+        await_stored(api.node.storage(), &group, position.index).await?;
+    }
     let checkpoint = latest.map(|position| api.row(&group, position)).transpose()?;
     let node = api.node.params().node.to_string();
     Ok(Json(Latest { schema: Latest::SCHEMA.into(), node, linearizable, checkpoint }))
+}
+
+/// Waits until the store has a commit, or for the timeout. The node knows a commit first, and all answers about it
+/// are read from the store.
+async fn await_stored(storage: &Storage, group: &GroupId, index: Index) -> Result<(), ReadError> {
+    let deadline = Instant::now() + STORE_TIMEOUT;
+    while storage.newest(group)?.is_none_or(|newest| newest.index < index) && Instant::now() < deadline {
+        tokio::time::sleep(STORE_POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 /// The group to whose ledger an index belongs.
@@ -220,4 +238,30 @@ pub(super) fn readings_at(api: &Api, name: &str, pattern: &Pattern) -> Result<(I
         wanted.then(|| reading_row(&key, &entry, &region, taken_at)).flatten()
     });
     Ok((index, rows.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use sensorctl_core::hard_state::Record;
+    use sensorctl_core::id::PersistSeq;
+
+    #[tokio::test]
+    async fn only_a_commit_that_is_not_stored_yet_is_waited_for() {
+        let storage = Storage::in_memory().storage;
+        let commit = |index| {
+            let record = Record::Committed(GroupId::Top, Position { index: Index(index), hash: Hash::of(b"document") });
+            storage.commit(vec![(PersistSeq(index), vec![record])]).unwrap();
+        };
+        let stored = |index| Box::pin(await_stored(&storage, &GroupId::Top, Index(index)));
+        commit(2);
+        assert!(stored(1).now_or_never().is_some() && stored(2).now_or_never().is_some());
+
+        let mut next = stored(3);
+        assert!(next.as_mut().now_or_never().is_none());
+        commit(3);
+        next.await.unwrap();
+    }
 }
