@@ -13,6 +13,8 @@ use serde_json::Value;
 
 /// Generous for a slow machine under load; a passing test never waits this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer, since a benchmark may compute for half a minute, and share its core with five other tests.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Cluster {
     program: PathBuf,
@@ -102,7 +104,7 @@ impl Cluster {
         let output = runtime.block_on(async {
             let mut command = tokio::process::Command::from(command);
             let child = command.kill_on_drop(true).spawn().unwrap();
-            tokio::time::timeout(TIMEOUT, child.wait_with_output()).await
+            tokio::time::timeout(COMMAND_TIMEOUT, child.wait_with_output()).await
         });
         let stderr = std::fs::read(printed.path()).unwrap();
         match output {
