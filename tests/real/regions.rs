@@ -63,6 +63,11 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
         estimates.into_iter().find(|estimate| estimate["quantity"] == "temp" && estimate["n"] == 9)
     });
     assert_eq!(estimate["status"], "ok", "{estimate}");
+    let global = c.json(&["checkpoint", "latest", "--group", "top", "--node", &leader]);
+    let refusal = c.fails(1, &["get", "--at", global["checkpoint"]["hash"].as_str().unwrap(), "--node", &leader]);
+    let regional = refusal.split('`').find_map(|part| part.strip_prefix("--at ")).expect(&refusal);
+    let kept = c.json(&["get", "--at", regional, "--node", &leader]);
+    assert!(!kept["readings"].as_array().unwrap().is_empty(), "{kept}");
     // The estimates can be recomputed from the readings that the regions keep.
     let verified = c.json(&["checkpoint", "verify", "--group", "top"]);
     assert!(verified["ok"] == true && verified["estimates_checked"].as_u64() > Some(0), "{verified}");
@@ -198,7 +203,13 @@ fn large_rules_are_applied_at_any_gateway_and_verified_from_the_ledger_and_a_bac
     std::fs::write(&rules, (1..450).map(record).fold(group.to_owned(), |text, record| text + &record)).unwrap();
     // A gateway that does not lead passes the text on in parts.
     let asked = if c.json(&["status"])["leader"] == "gw-4" { 4 } else { 3 };
-    c.ok(&["rules", "apply", &rules, "--node", &c.apis[asked]]);
+    c.until("the rules are applied", || {
+        let output = c.run(&["rules", "apply", &rules, "--node", &c.apis[asked]]);
+        // On a busy machine, a leader can lose its majority meanwhile.
+        let is_deposed = String::from_utf8_lossy(&output.stderr).contains("stopped leading");
+        assert!(output.status.success() || is_deposed, "{output:?}");
+        output.status.success().then_some(())
+    });
 
     c.ok(&["backup", &backup, "--node", &c.apis[0]]);
     let text = std::fs::read_to_string(&backup).unwrap();

@@ -229,7 +229,16 @@ pub(super) fn body(api: &Api, index: Index, document: &Document) -> Result<Optio
 pub(super) fn readings_at(api: &Api, name: &str, pattern: &Pattern) -> Result<(Index, Vec<ReadingRow>), Failure> {
     let (index, document) = find(api, &api.group(None)?, name)?;
     let region = api.node.params().region.to_string();
-    let taken_at = document.header().taken_at.time.wall();
+    let header = document.header();
+    if !header.regions.is_empty() {
+        let hint = match header.regions.get(&api.node.params().region) {
+            Some(own) => format!("for region {region}, use `--at {}`", own.index.get()),
+            None => format!("it has none of region {region}; ask a gateway of another region with --node"),
+        };
+        let message = format!("{name} is a global checkpoint; its readings are in the checkpoints of the regions");
+        return Err(Failure::not_found(message).hint(hint));
+    }
+    let taken_at = header.taken_at.time.wall();
     let Some(body) = body(api, index, &document)? else { return Ok((index, Vec::new())) };
     let entries = body.entries().map_err(|error| corrupt(&error))?;
     let rows = entries.into_iter().filter_map(|keyed| {
