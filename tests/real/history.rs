@@ -113,8 +113,12 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     assert_eq!((&proved["ok"], &proved["broken"]), (&json!(true), &json!([])), "{proved}");
     let by = proved["chains"][0]["unaltered_since"]["index"].as_u64().unwrap();
     assert!(by <= c.index("gw-1"));
-    let output = c.ok(&["history", "verify", "lobby/temp", "--node", "gw-1"]);
-    assert!(output.contains("gw-1") && output.contains(&by.to_string()), "{output}");
+    // A later checkpoint may name a second block between two commands.
+    c.until("the table names the same checkpoint", || {
+        let by = verify("gw-1")["chains"][0]["unaltered_since"]["index"].to_string();
+        let output = c.ok(&["history", "verify", "lobby/temp", "--node", "gw-1"]);
+        (output.contains("gw-1") && output.contains(&by)).then_some(())
+    });
     let proved = |name| c.json(&["history", "verify", name, "--node", "gw-1"])["chains"][0]["readings"].take();
     assert_eq!(proved("lobby"), proved("lobby/temp"));
     let elsewhere = c.json(&["history", "verify", "lobby/temp", "--since", "2026-01-02", "--until", "2026-01-03"]);

@@ -26,6 +26,16 @@ fn three_by_three() -> Cluster {
     Cluster::at(home, peers, apis)
 }
 
+/// Returns the notes of `rules apply`. It is repeated if it says so: on a busy machine, a leader can lose its majority.
+fn apply_rules(c: &Cluster, args: &[&str]) -> String {
+    c.until("the rules are applied", || {
+        let output = c.run(&[&["rules", "apply"], args].concat());
+        let notes = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() || notes.contains("try again"), "{notes}");
+        output.status.success().then_some(notes)
+    })
+}
+
 #[test]
 fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are_forwarded() {
     let c = three_by_three();
@@ -49,7 +59,7 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
     let rules = c.home.path().join("rules.toml");
     let alarm = "[[alarm]]\nname = \"hot\"\ngroup = \"everywhere\"\nquantity = \"temp\"\nabove = 90.0\n";
     std::fs::write(&rules, alarm).unwrap();
-    let applied = String::from_utf8(c.run(&["rules", "apply", rules.to_str().unwrap()]).stderr).unwrap();
+    let applied = apply_rules(&c, &[rules.to_str().unwrap()]);
     assert!(applied.contains("watches temp of everywhere in "), "{applied}");
 
     let top = c.json(&["checkpoint", "latest", "--group", "top", "--linearizable"]);
@@ -203,13 +213,7 @@ fn large_rules_are_applied_at_any_gateway_and_verified_from_the_ledger_and_a_bac
     std::fs::write(&rules, (1..450).map(record).fold(group.to_owned(), |text, record| text + &record)).unwrap();
     // A gateway that does not lead passes the text on in parts.
     let asked = if c.json(&["status"])["leader"] == "gw-4" { 4 } else { 3 };
-    c.until("the rules are applied", || {
-        let output = c.run(&["rules", "apply", &rules, "--node", &c.apis[asked]]);
-        // On a busy machine, a leader can lose its majority meanwhile.
-        let is_deposed = String::from_utf8_lossy(&output.stderr).contains("stopped leading");
-        assert!(output.status.success() || is_deposed, "{output:?}");
-        output.status.success().then_some(())
-    });
+    apply_rules(&c, &[&rules, "--node", &c.apis[asked]]);
 
     c.ok(&["backup", &backup, "--node", &c.apis[0]]);
     let text = std::fs::read_to_string(&backup).unwrap();
