@@ -25,6 +25,7 @@ impl Reading {
             queued_s,
             meaning,
             kind: _,
+            first_read: _,
         } = self;
         let start = into.len();
         write_field(into, r#","value":"#, value.as_ref());
@@ -99,7 +100,7 @@ mod tests {
             let [retry_s, queued_s] = if quality.is_good() { [None; 2] } else { waits };
             let reading = Reading {
                 value, unit, sigma, quality, note, time, step, device, machine, interval_s, quantity, retry_s, queued_s,
-                meaning, kind: None,
+                meaning, kind: None, first_read: None,
             };
             let (json, mut written) = (serde_json::to_string(&reading).unwrap(), Vec::new());
             reading.write_json(&mut written);

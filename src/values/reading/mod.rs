@@ -71,6 +71,10 @@ pub struct Reading {
     #[doc(hidden)]
     #[serde(skip)]
     pub kind: Option<SeriesKind>,
+    /// For a line of a file that is read again after a restart: when it was first read. It is not sent to others.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub first_read: Option<Wall>,
 }
 
 /// What a sensor's values stand for. Outputs describe the sensor by it, and estimates do not depend on it.
@@ -193,6 +197,7 @@ impl Reading {
             queued_s: None,
             meaning: None,
             kind: None,
+            first_read: None,
         }
     }
 

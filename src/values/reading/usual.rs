@@ -75,6 +75,7 @@ impl From<RawReading<'_>> for Reading {
             queued_s: None,
             meaning: None,
             kind: None,
+            first_read: None,
         }
     }
 }

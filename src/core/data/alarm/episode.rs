@@ -155,7 +155,7 @@ pub(crate) struct Series {
     pub open: BTreeMap<(String, About), Episode>,
     /// The episodes that have ended after their rule's delay, for the caller to take.
     pub ended: Vec<Episode>,
-    /// Whether an episode has begun or ended since the caller reset this.
+    /// Whether an episode has begun or ended, or a pending one has lost its value, since the caller reset this.
     pub has_changed: bool,
 }
 
@@ -183,9 +183,9 @@ impl Series {
         }
     }
 
-    /// Lets time pass for the episodes whose last reading is current.
-    pub(crate) fn tick(&mut self, limits: &Limits, now: Wall) {
-        for episode in self.open.values_mut().filter(|it| it.is_pending && Some(now) <= it.valid) {
+    /// Lets time pass for the selected episodes whose last reading is current.
+    pub(crate) fn tick(&mut self, limits: &Limits, now: Wall, is_selected: impl Fn(&Episode) -> bool) {
+        for episode in self.open.values_mut().filter(|it| it.is_pending && Some(now) <= it.valid && is_selected(it)) {
             if let Some(rule) = limits.rule(&episode.rule) {
                 episode.hold(rule, now - Duration::from_millis(episode.lag_ms));
             }
@@ -241,6 +241,7 @@ impl Series {
             if sight.is_beyond_limit() && sight.cause != episode.peak.cause {
                 self.close(Episode { until: held, ..episode });
             } else if verdict == Verdict::Wrong && !sight.is_beyond_limit() {
+                self.has_changed |= episode.is_pending && Some(held) < episode.valid;
                 self.open.insert(subject, Episode { valid: Some(held), ..episode });
                 return;
             } else {

@@ -9,6 +9,7 @@ mod pairs;
 mod presence;
 mod queued;
 mod readings;
+mod restarts;
 
 use super::top::region;
 use super::world::losing_entries;

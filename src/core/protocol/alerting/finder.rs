@@ -23,6 +23,8 @@ use crate::vec_map::VecSet;
 
 /// A reading is late if it is older than this when it arrives.
 const LATE_MIN: Duration = Duration::from_secs(10);
+/// The time that sources have after a start to deliver the readings of the downtime.
+const BACKLOG_GRACE: Duration = Duration::from_secs(10);
 /// Maximum number of readings that wait, and of those evaluated per tick.
 const WAITING_MAX: usize = 200_000;
 const READINGS_PER_TICK: usize = 2000;
@@ -59,6 +61,7 @@ pub(super) struct Finder {
     /// Whether episodes from before this start are missing: they did not fit on the disk, or the disk is new.
     pub has_forgotten: bool,
     started: Wall,
+    first_tick: Option<Mono>,
     last: Option<Now>,
     /// The time of the newest reading of each watched sensor.
     newest: BTreeMap<Channel, Wall>,
@@ -112,7 +115,7 @@ impl Finder {
         let is_late = |time: Wall| time + LATE_MIN < now.wall;
         let has_limit = limits.watch(key, false);
         let has_group =
-            readings.iter().any(|(_, it)| is_late(it.time) || it.queued_s.is_some()) && limits.watch(key, true);
+            readings.iter().any(|(_, it)| came_late(it, now.wall) || it.queued_s.is_some()) && limits.watch(key, true);
         if has_group {
             self.late_members.insert(key.channel.clone());
         } else if self.upload.is_none() && self.late_members.remove(&key.channel) {
@@ -125,7 +128,7 @@ impl Finder {
         let published = || published_time(replica, key);
         // After the clock was set back, no reading would be newer.
         let newest = self.newest.get(&key.channel).copied().or_else(published).filter(|time| *time <= now.wall);
-        for (_, reading) in readings.iter().filter(|(_, reading)| reading.check().is_ok()) {
+        for (_, reading) in readings.iter().filter(|(_, it)| it.check().is_ok() && !was_checked(it, newest)) {
             let reading = Reading { time: reading.time.min(now.wall), ..reading.clone() };
             let time = reading.time;
             let is_older = Some(time) < newest;
@@ -144,7 +147,7 @@ impl Finder {
             let is_queued = reading.queued_s.is_some() && reading.quality != Quality::Bad;
             let reading = if is_queued { Reading { quality: Quality::Good, note: None, ..reading } } else { reading };
             let for_sensor = has_limit && (is_older || is_queued);
-            let for_groups = has_group && (is_late(time) || is_queued);
+            let for_groups = has_group && (came_late(&reading, now.wall) || is_queued);
             if for_sensor {
                 self.unsorted.check_sensor(limits, key, &reading, now.wall);
                 self.live.has_changed |= std::mem::take(&mut self.unsorted.has_changed);
@@ -168,6 +171,15 @@ impl Finder {
         }
     }
 
+    /// Continues an episode from before this start. A peer may return a pending one that later readings have ended.
+    pub(super) fn resume(&mut self, episode: Episode) {
+        let newest = episode.about.sensor_key().and_then(|key| self.newest.get(&key.channel).copied());
+        let has_later_reading = self.limits.is_some() && Some(self.started) <= newest;
+        if !(episode.is_pending && has_later_reading) {
+            self.live.resume(episode);
+        }
+    }
+
     /// Fires the episodes that have lasted, and evaluates uploads. With `is_final`, nothing is left for later.
     pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, is_final: bool) {
         self.follow_clock(now);
@@ -180,7 +192,8 @@ impl Finder {
             self.note_alarms(inputs.committed);
         }
         let Some(limits) = &self.limits else { return };
-        self.live.tick(limits, now.wall);
+        let is_starting = now.mono < *self.first_tick.get_or_insert(now.mono) + BACKLOG_GRACE;
+        self.live.tick(limits, now.wall, |episode| !is_starting || self.started <= episode.until);
         let is_gone = |key: Key| inputs.replica.get(&key).is_none();
         self.live.give_up(|it| it.valid < Some(now.wall) && it.about.sensor_key().is_none_or(is_gone));
         if self.newest.len() > inputs.replica.count_of(inputs.me()) {
@@ -330,6 +343,17 @@ fn spread_queued(upload: &mut [Late]) {
             late.reading.time = late.reading.time - (step * newer + step / 2);
         }
     }
+}
+
+/// Whether a reading was late when the gateway first got it.
+fn came_late(reading: &Reading, now: Wall) -> bool {
+    reading.time + LATE_MIN < reading.first_read.unwrap_or(now)
+}
+
+/// Whether a reading was checked before a restart, and the result stored with its sensor's `newest` reading. A late one
+/// may have come after newer ones, so only a reading that was measured after its arrival proves that.
+fn was_checked(reading: &Reading, newest: Option<Wall>) -> bool {
+    reading.first_read.is_some_and(|read| Some(if came_late(reading, read) { read } else { reading.time }) <= newest)
 }
 
 fn published_time(replica: &Replica, key: &Key) -> Option<Wall> {

@@ -69,6 +69,16 @@ impl Missed {
         }
         outline
     }
+
+    /// Whether an open episode of `before` has ended, or has lost its value while it was pending. After a crash, it
+    /// would go on and fire.
+    fn interrupts(&self, before: &Self) -> bool {
+        let goes_on = |old: &Episode| {
+            let new = self.ongoing.iter().find(|it| it.since == old.since && it.is_like(old));
+            new.is_some_and(|new| !new.is_pending || old.valid <= new.valid)
+        };
+        !before.ongoing.iter().all(goes_on)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -97,7 +107,7 @@ impl Listing {
                 self.waiting.push(episode);
             }
         }
-        earlier.ongoing.into_iter().for_each(|episode| finder.live.resume(episode));
+        earlier.ongoing.into_iter().for_each(|episode| finder.resume(episode));
         earlier.late.into_iter().for_each(|episode| finder.late.resume(episode));
         finder.has_forgotten |= earlier.is_cut;
     }
@@ -156,7 +166,7 @@ impl Listing {
         let entry = self.entry(finder);
         let is_due = match inputs.entry(inputs.me(), system::MISSED) {
             None => entry != Missed::default(),
-            Some(_) if entry.outline() != self.published.outline() => true,
+            Some(_) if entry.outline() != self.published.outline() || entry.interrupts(&self.published) => true,
             Some(stored) => self.published_at + REFRESHED_AFTER <= now && stored.value != Value::of(&entry),
         };
         if is_due {
@@ -169,10 +179,7 @@ impl Listing {
 
     fn publish(&mut self, now: Mono, entry: Missed, facts: &mut Vec<Fact>) {
         let before = &self.published;
-        // After a crash, a pending episode that has lapsed would fire.
-        let goes_on = |old: &Episode| entry.ongoing.iter().any(|it| it.since == old.since && it.is_like(old));
-        self.is_urgent |=
-            entry.last != before.last || entry.open.len() > before.open.len() || !before.ongoing.iter().all(goes_on);
+        self.is_urgent |= entry.last != before.last || entry.open.len() > before.open.len() || entry.interrupts(before);
         facts.push(Fact::Publish { channel: system::MISSED, value: Value::of(&entry) });
         (self.published, self.published_at) = (entry, now);
     }

@@ -33,7 +33,7 @@ pub struct FilePosition {
     pub head: (u64, String),
     /// All readings before this offset are durable.
     pub offset: u64,
-    /// The chunks read since then that have lines without a timestamp.
+    /// The chunks read since then.
     #[serde(default, rename = "pieces")]
     pub chunks: Vec<Chunk>,
 }

@@ -147,16 +147,18 @@ impl Reading {
         if again.is_none() {
             chunk.make_room(lines.len());
         }
-        let parsed = chunk.read(lines);
+        let mut parsed = chunk.read(lines);
         if parsed.is_timed_here {
             self.last = self.last.max(chunk.to);
-            if again.is_none() && positions.are_kept() {
-                // Record the chunk before sending its readings, so that a reread assigns the same times.
-                let positions = positions.clone();
-                let name = name.to_owned();
-                let id = self.found.id;
-                let _ = task::spawn_blocking(move || positions.add_piece(&name, id, chunk)).await;
-            }
+        }
+        if again.is_some() {
+            parsed.readings.iter_mut().for_each(|(_, reading)| reading.first_read = Some(chunk.read));
+        } else if positions.are_kept() {
+            // Record the chunk before sending its readings, so that a reread assigns the same times.
+            let positions = positions.clone();
+            let name = name.to_owned();
+            let id = self.found.id;
+            let _ = task::spawn_blocking(move || positions.add_piece(&name, id, chunk)).await;
         }
         if is_past {
             feed.send_past(parsed.readings, parsed.refused).await
@@ -175,7 +177,7 @@ impl Reading {
         };
         let room = chunk.end.saturating_sub(self.position);
         match room.checked_sub(CHUNK_BYTES) {
-            // Other chunks precede it, whose lines have their own timestamps.
+            // Other chunks precede it: older versions record none whose lines all have timestamps.
             Some(before @ 1..) => (before.min(PAST_BYTES), None),
             _ => (room, self.again.pop_front()),
         }

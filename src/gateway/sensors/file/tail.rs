@@ -229,6 +229,34 @@ mod tests {
     use sensorctl_runtime::clock::Clock;
 
     #[tokio::test]
+    async fn only_lines_that_an_earlier_run_has_read_say_so() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let source: FileSource = toml::from_str(&format!("path = {path:?}\nfrom_start = true")).unwrap();
+        let mut text = String::new();
+        let mut runs = Vec::new();
+        for time in ["", ",\"time\":\"2026-01-01T00:00:00Z\"", ""] {
+            text += &format!("{{\"channel\":\"a\",\"value\":1{time}}}\n");
+            fs::write(&path, &text).unwrap();
+            let (out, mut sent) = mpsc::channel(8);
+            let run = async {
+                let feed = Feed::new("log", "file", Clock::default(), out);
+                let mut tail = Tail::new(&source, &feed, Positions::open(dir.path(), Duration::MAX));
+                while tail.read().await.unwrap() {}
+            };
+            let receive = async {
+                let mut were_read = Vec::new();
+                while let Some(some) = sent.recv().await {
+                    were_read.extend(some.readings.iter().map(|(_, reading)| reading.first_read.is_some()));
+                }
+                were_read
+            };
+            runs.push(tokio::join!(run, receive).1);
+        }
+        assert_eq!(runs, [vec![false], vec![true, false], vec![true, true, false]]);
+    }
+
+    #[tokio::test]
     async fn lines_without_a_time_stay_in_order_when_their_file_is_rotated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");

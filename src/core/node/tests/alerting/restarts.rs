@@ -1,0 +1,120 @@
+//! A restart repeats no excursion, and makes none longer than it was.
+
+use super::*;
+use crate::reading::Quality;
+
+const BOTH: [State; 2] = [State::Ringing, State::Over];
+
+/// A gateway whose only sensor is a file.
+struct Logger {
+    fleet: Fleet,
+    /// Each line that the gateway has read, and when.
+    lines: Vec<(Reading, Wall)>,
+}
+
+impl Logger {
+    fn new(rule: Rule) -> Self {
+        Self { fleet: Fleet::retaining(SINGLE, rule), lines: Vec::new() }
+    }
+
+    /// The gateway reads a line with each of these values, one a second.
+    fn read(&mut self, values: &[f64]) {
+        for value in values {
+            let now = self.fleet.world.now.wall;
+            self.lines.push((Reading::new(*value, now), now));
+            self.fleet.put("gw-1", *value);
+            self.fleet.world.pass(SECONDS(1));
+        }
+    }
+
+    /// The gateway crashes, and reads all lines again.
+    fn restart(&mut self) {
+        self.fleet.restart("gw-1");
+        for (reading, read) in &self.lines {
+            self.fleet.put_reading("gw-1", "temp", Reading { first_read: Some(*read), ..reading.clone() });
+        }
+    }
+}
+
+#[test]
+fn lines_that_are_read_again_repeat_no_excursion() {
+    for rule in [warm(), warm_room()] {
+        let mut logger = Logger::new(rule.clone());
+        logger.read(&[1.0, 9.0, 9.0, 9.0, 1.0, 1.0]);
+        assert_eq!(logger.fleet.states(40), BOTH, "{rule:?}");
+        for _ in 0..2 {
+            logger.restart();
+            assert_eq!(logger.fleet.states(20), [], "{rule:?}");
+        }
+    }
+}
+
+#[test]
+fn an_excursion_in_lines_that_were_read_but_not_checked_is_notified() {
+    // The newest lines, and late ones that came after a newer reading.
+    for age in [3, 900] {
+        let mut logger = Logger::new(warm());
+        logger.read(&[1.0]);
+        logger.fleet.world.pass(RETAIN + SECONDS(5));
+        let now = logger.fleet.world.now.wall;
+        logger
+            .lines
+            .extend([(9.0, age), (1.0, age - 1)].map(|(value, age)| (Reading::new(value, now - SECONDS(age)), now)));
+        logger.restart();
+        assert_eq!(logger.fleet.states(20).last(), Some(&State::Over), "{age} s old");
+    }
+}
+
+#[test]
+fn a_pending_excursion_waits_for_the_readings_of_the_downtime() {
+    for (backlog, expected) in [(Some(1.0), &[][..]), (Some(9.0), &[State::Ringing]), (None, &[State::Ringing])] {
+        let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 6000, ..warm() });
+        let began = fleet.world.now.wall;
+        let readings = vec![(Channel::new("temp").unwrap(), Reading::new(9.0, began))];
+        fleet.world.ask("gw-1", Command::Put { readings, ack: Ack::Disk });
+        fleet.world.pass(SECONDS(2));
+        fleet.world.kill("gw-1");
+        fleet.world.pass(SECONDS(3));
+        fleet.restart("gw-1");
+        assert_eq!(fleet.states(4), []);
+        if let Some(value) = backlog {
+            fleet.put_reading("gw-1", "temp", Reading::new(value, began + SECONDS(3)));
+        }
+        assert_eq!(fleet.states(12), expected, "{backlog:?}");
+    }
+}
+
+#[test]
+fn a_value_that_went_missing_before_a_crash_does_not_count_after_it() {
+    for (value, expected) in [(1.0, &[][..]), (9.0, &[State::Ringing])] {
+        let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 20_000, ..warm() });
+        let readings = vec![(Channel::new("temp").unwrap(), Reading::new(9.0, fleet.world.now.wall))];
+        fleet.world.ask("gw-1", Command::Put { readings, ack: Ack::Disk });
+        fleet.world.pass(SECONDS(2));
+        let failed = Reading { value: None, quality: Quality::Bad, ..Reading::new(0.0, fleet.world.now.wall) };
+        fleet.put_reading("gw-1", "temp", failed);
+        fleet.world.pass(SECONDS(2));
+        fleet.world.kill("gw-1");
+        fleet.world.pass(SECONDS(18));
+        fleet.restart("gw-1");
+        fleet.put("gw-1", value);
+        assert_eq!(fleet.states(15), expected, "{value}");
+    }
+}
+
+#[test]
+fn a_pending_excursion_that_a_peer_returns_counts_only_without_a_later_reading() {
+    for (has_later_reading, expected) in [(true, &[][..]), (false, &[State::Ringing])] {
+        let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 20_000, ..warm() });
+        fleet.put("gw-1", 9.0);
+        let key = Key::new(name("gw-1"), system::channel(system::MISSED));
+        let pending = fleet.world.nodes["gw-1"].topology().replica().get(&key).unwrap().value.clone();
+        fleet.restart("gw-1");
+        fleet.world.pass(SECONDS(3));
+        if has_later_reading {
+            fleet.put("gw-1", 1.0);
+        }
+        fleet.world.nodes.get_mut("gw-1").unwrap().alerting.recall(&key.channel, &pending);
+        assert_eq!(fleet.states(25), expected);
+    }
+}
