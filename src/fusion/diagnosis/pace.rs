@@ -17,6 +17,8 @@ pub(super) struct Pace {
     arrived: Wall,
     typical_ms: f32,
     late: u8,
+    /// When the first of the `late` readings arrived.
+    late_since: Wall,
 }
 
 /// The time since the reading before.
@@ -31,7 +33,7 @@ pub(super) struct Passed {
 impl Pace {
     /// Starts from a sensor's first reading.
     pub(super) fn new(time: Wall, arrived: Wall) -> Self {
-        Self { time: possible(time, arrived), arrived, typical_ms: 0.0, late: 0 }
+        Self { time: possible(time, arrived), arrived, ..Self::default() }
     }
 
     /// Records the next reading. `None` if it is out of order or a duplicate. An impossible time is replaced by the
@@ -40,6 +42,9 @@ impl Pace {
         let time = possible(time, arrived);
         let measured = time.millis_after(self.time);
         if measured < 0 && self.late < CONFIRMING_REPEATS {
+            if self.late == 0 {
+                self.late_since = arrived;
+            }
             self.late += 1;
             return None;
         }
@@ -48,9 +53,12 @@ impl Pace {
         if same_value && ms < DUPLICATE_WITHIN * self.typical_ms {
             return None;
         }
-        *self = Self { time, arrived, typical_ms: self.typical_ms, late: 0 };
+        // Older readings that arrive together are an earlier period, and not from a clock that was set back.
+        let is_earlier_period = measured < 0 && (arrived.millis_after(self.late_since) as f32) < self.typical_ms;
+        let distance_ms = if is_earlier_period { -measured as f32 } else { ms };
+        *self = Self { time, arrived, typical_ms: self.typical_ms, ..Self::default() };
         let known = self.typical_ms > 0.0;
-        let turns = if known { f64::from(ms / self.typical_ms).max(1.0) } else { 1.0 };
+        let turns = if known { f64::from(distance_ms / self.typical_ms).max(1.0) } else { 1.0 };
         self.typical_ms =
             if known { self.typical_ms + (ms.min(10.0 * self.typical_ms) - self.typical_ms) / MEMORY } else { ms };
         Some(Passed { turns, live: 2 * waited >= measured })

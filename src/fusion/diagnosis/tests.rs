@@ -195,6 +195,16 @@ fn spikes_are_a_fault_and_trust_is_earned_back() {
 }
 
 #[test]
+fn an_earlier_period_begins_without_a_spike_and_its_own_spikes_are_found() {
+    let mut sensor = TestSensor::warm(LIMITS);
+    let values = [[5.0; 10].as_slice(), &[45.0, 5.0]].concat();
+    let day_before = |second: u64| Wall::from_millis(BEGAN_MS - 24 * HOUR + second * 1000);
+    let judged = values.into_iter().zip(0..).map(|(value, second)| sensor.judged_at(value, day_before(second), None));
+    let marked: Vec<usize> = judged.enumerate().filter_map(|(at, verdict)| verdict.map(|_| at)).collect();
+    assert_eq!(marked, [10]);
+}
+
+#[test]
 fn after_a_long_silence_any_value_may_follow() {
     let mut sensor = TestSensor::warm(LIMITS);
     sensor.second += 600;
