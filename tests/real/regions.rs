@@ -74,7 +74,10 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
     });
     assert_eq!(estimate["status"], "ok", "{estimate}");
     let global = c.json(&["checkpoint", "latest", "--group", "top", "--node", &leader]);
-    let refusal = c.fails(1, &["get", "--at", global["checkpoint"]["hash"].as_str().unwrap(), "--node", &leader]);
+    let printed_hash = &global["checkpoint"]["hash"].as_str().unwrap()[..12];
+    assert_eq!(c.json(&["fuse", "--at", printed_hash, "--node", &leader])["at"], global["checkpoint"]["index"]);
+    assert!(c.fails(2, &["fuse", "--at", "abcdefabcdef", "--node", &leader]).contains("no checkpoint of region"));
+    let refusal = c.fails(1, &["get", "--at", printed_hash, "--node", &leader]);
     let regional = refusal.split('`').find_map(|part| part.strip_prefix("--at ")).expect(&refusal);
     let kept = c.json(&["get", "--at", regional, "--node", &leader]);
     assert!(!kept["readings"].as_array().unwrap().is_empty(), "{kept}");

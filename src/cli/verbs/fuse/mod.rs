@@ -46,7 +46,7 @@ pub struct FuseArgs {
     /// List every sensor with its weight and baseline, and why it was rejected
     #[arg(long)]
     explain: bool,
-    /// Show the estimates of this checkpoint: its index or hash
+    /// Show the estimates of this checkpoint: its hash, or its index in the region
     #[arg(long, value_name = "INDEX")]
     at: Option<String>,
     /// Print an estimate whenever it changes
@@ -103,7 +103,12 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
             "missing, because no gateway answers there: estimates of {regions}"
         )));
     }
-    if cx.format.is_for_people() && estimates.estimates.is_empty() {
+    if let Some(at) = args.at.as_ref().filter(|_| cx.format.is_for_people() && estimates.estimates.is_empty()) {
+        output::print_note(&format!(
+            "no estimate of checkpoint {at} matches; it has none for a single sensor without a [[fusion.group]]: \
+             `sensorctl get --at {at}` lists its readings"
+        ));
+    } else if cx.format.is_for_people() && estimates.estimates.is_empty() {
         let hint = subject.suggestions(&client).await;
         output::print_note(&format!(
             "no sensors match{}",

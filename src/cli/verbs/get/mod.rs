@@ -35,7 +35,7 @@ pub struct GetArgs {
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     #[arg(long, value_name = "NODE", hide = true)]
     from: Option<String>,
-    /// Show the readings of this checkpoint: its index or hash
+    /// Show the readings of this checkpoint: its hash, or its index in the region
     #[arg(long = "at", alias = "as-of", value_name = "INDEX", conflicts_with = "since")]
     as_of: Option<String>,
     #[command(flatten)]

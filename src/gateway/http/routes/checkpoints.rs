@@ -202,10 +202,14 @@ pub(super) fn find(api: &Api, group: &GroupId, name: &str) -> Result<(Index, Doc
     let (index, hash) = match hash_or_index(name) {
         Ok(Ok(hash)) => (None, hash),
         Ok(Err(index)) => (Some(index), api.position(group, index)?.hash),
-        Err(_) => {
-            let position = hash_prefix::find(storage, group, name)?.map_err(Failure::bad_request)?;
-            (Some(position.index), position.hash)
-        }
+        Err(_) => match hash_prefix::find(storage, group, name)? {
+            Ok(position) => (Some(position.index), position.hash),
+            // The whole hash of a global checkpoint is found, so its beginning is too.
+            Err(why) if *group != GroupId::Top => {
+                (None, hash_prefix::find(storage, &GroupId::Top, name)?.map_err(|_| Failure::bad_request(why))?.hash)
+            }
+            Err(why) => return Err(Failure::bad_request(why)),
+        },
     };
     let missing = || Failure::not_found(format!("document {} is not held here", hash.short()));
     let document = storage.document(&hash)?.ok_or_else(missing)?;

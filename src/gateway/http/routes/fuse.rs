@@ -162,6 +162,7 @@ fn at_checkpoint(
 ) -> Result<(u64, Wall, Vec<EstimateView>), Failure> {
     let (index, document) = checkpoints::find(api, &api.group(None)?, name)?;
     let header = document.header();
+    let index = if header.group == GroupId::Top { header.index } else { index };
     let taken_at = header.taken_at.time.wall();
     let none = || Failure::not_found(format!("checkpoint {} carries no estimates", index.get()));
     let fused = header.fused.as_ref().ok_or_else(none)?;
