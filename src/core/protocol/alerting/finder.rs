@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, TIME_UNCERTAIN};
+use crate::alarm::about::{About, Cause, SEVERAL_TIMES, TIME_UNCERTAIN};
 use crate::alarm::episode::{Episode, Limits, Series};
-use crate::alarm::judge::Alarms;
+use crate::alarm::judge::{Alarm, Alarms, State};
 use crate::alarm::look::ARCHIVE_AGE;
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
@@ -24,7 +24,9 @@ use crate::vec_map::VecSet;
 /// A reading is late if it is older than this when it arrives.
 const LATE_MIN: Duration = Duration::from_secs(10);
 /// The time that sources have after a start to deliver the readings of the downtime.
-const BACKLOG_GRACE: Duration = Duration::from_secs(10);
+pub(super) const BACKLOG_GRACE: Duration = Duration::from_secs(10);
+/// A group's pending alarm goes on in those readings if they begin within this time after its document.
+const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
 /// Maximum number of readings that wait, and of those evaluated per tick.
 const WAITING_MAX: usize = 200_000;
 const READINGS_PER_TICK: usize = 2000;
@@ -35,6 +37,8 @@ const UPLOAD_MAX: Duration = Duration::from_secs(60);
 const STEP_MIN: Duration = Duration::from_secs(2);
 /// Beyond this many ended episodes of an unfinished upload, those of one subject are merged.
 const UNSORTED_MAX: usize = 512;
+/// Beyond this many episodes that wait for the end of their upload, those of one subject are merged at once.
+const UNMERGED_MAX: usize = 32;
 /// Maximum number of remembered alarms.
 const ALARMED_MAX: usize = 2048;
 
@@ -67,6 +71,8 @@ pub(super) struct Finder {
     newest: BTreeMap<Channel, Wall>,
     pub live: Series,
     pub late: Series,
+    /// The groups' alarms that were pending before this start, until the first upload continues them.
+    interrupted: Vec<Episode>,
     /// The sensors whose last readings have counted for groups in the second series.
     late_members: BTreeSet<Channel>,
     /// When the first and the last reading of an upload arrived, and its readings for the second series.
@@ -128,7 +134,7 @@ impl Finder {
         let published = || published_time(replica, key);
         // After the clock was set back, no reading would be newer.
         let newest = self.newest.get(&key.channel).copied().or_else(published).filter(|time| *time <= now.wall);
-        for (_, reading) in readings.iter().filter(|(_, it)| it.check().is_ok() && !was_checked(it, newest)) {
+        for (_, reading) in readings.iter().filter(|(_, reading)| reading.check().is_ok()) {
             let reading = Reading { time: reading.time.min(now.wall), ..reading.clone() };
             let time = reading.time;
             let is_older = Some(time) < newest;
@@ -136,10 +142,12 @@ impl Finder {
                 self.live.check_sensor(limits, key, &reading, now.wall);
                 self.newest.insert(key.channel.clone(), time);
                 for episode in self.live.ended.drain(..) {
-                    if is_late(time) && episode.start.is_none() {
-                        Episode { resolved: None, ..episode }.merge_into(&mut self.past);
-                    } else {
+                    if !is_late(time) || episode.start.is_some() {
                         episode.merge_into(&mut self.ended);
+                    } else if self.past.len() < UNMERGED_MAX {
+                        self.past.push(Episode { resolved: None, ..episode });
+                    } else {
+                        Episode { resolved: None, ..episode }.merge_into(&mut self.past);
                     }
                 }
             }
@@ -183,6 +191,9 @@ impl Finder {
     /// Fires the episodes that have lasted, and evaluates uploads. With `is_final`, nothing is left for later.
     pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, is_final: bool) {
         self.follow_clock(now);
+        if self.first_tick.is_none() {
+            self.interrupted = pending_of_groups(inputs);
+        }
         let is_new_document = self.index.replace(inputs.index) != Some(inputs.index);
         let has_other_fusion = self.limits.as_ref().is_some_and(|it| !Arc::ptr_eq(&it.fusion, inputs.fusion));
         if is_new_document || has_other_fusion || self.has_uncommitted_config {
@@ -291,6 +302,7 @@ impl Finder {
             if let Some(time) = self.sorted.front().map(|it| it.reading.time) {
                 // Between two readings that were merely overtaken lie others, which this series lacks.
                 let is_late = time + LATE_MIN + UPLOAD_PAUSE < now.wall;
+                self.interrupted.drain(..).for_each(|episode| self.late.resume(episode));
                 self.late.give_up(|it| !is_late || time < it.since || it.valid < Some(time));
             }
         }
@@ -316,6 +328,8 @@ impl Finder {
             }
         }
         if self.sorted.is_empty() {
+            let past = std::mem::take(&mut self.past).into_iter().filter(|it| !was_raised(&self.alarmed, it));
+            past.for_each(|episode| episode.merge_into(&mut self.past));
             self.ended.append(&mut self.past);
             self.upload = (!self.uploaded.is_empty()).then_some((now.mono, last));
             self.unsorted = Series::default();
@@ -346,14 +360,15 @@ fn spread_queued(upload: &mut [Late]) {
 }
 
 /// Whether a reading was late when the gateway first got it.
-fn came_late(reading: &Reading, now: Wall) -> bool {
+pub(super) fn came_late(reading: &Reading, now: Wall) -> bool {
     reading.time + LATE_MIN < reading.first_read.unwrap_or(now)
 }
 
-/// Whether a reading was checked before a restart, and the result stored with its sensor's `newest` reading. A late one
-/// may have come after newer ones, so only a reading that was measured after its arrival proves that.
-fn was_checked(reading: &Reading, newest: Option<Wall>) -> bool {
-    reading.first_read.is_some_and(|read| Some(if came_late(reading, read) { read } else { reading.time }) <= newest)
+/// The episodes of the groups whose values are beyond a limit in the newest document, but not for long enough yet.
+fn pending_of_groups(inputs: &Inputs<'_>) -> Vec<Episode> {
+    let valid = inputs.taken_at.map(|time| time + INTERRUPTED_VALID);
+    let is_pending = |it: &&Alarm| it.state == State::Waiting && it.about.group.is_some() && it.sight.is_beyond_limit();
+    inputs.committed.alarms.iter().filter(is_pending).map(|it| Episode { valid, ..Episode::of(it, it.since) }).collect()
 }
 
 fn published_time(replica: &Replica, key: &Key) -> Option<Wall> {
@@ -367,4 +382,13 @@ fn is_alarmed(alarmed: &Alarmed, episode: &Episode) -> bool {
             && *since <= episode.until
             && episode.since <= *until
     })
+}
+
+/// Whether a committed alarm began during a single episode. The owner raises one while the sensor's gateway is down.
+fn was_raised(alarmed: &Alarmed, episode: &Episode) -> bool {
+    episode.peak.detail.as_deref() != Some(SEVERAL_TIMES)
+        && alarmed.values().any(|(rule, about, cause, since, _)| {
+            (rule, about, *cause) == (&episode.rule, &episode.about, episode.peak.cause)
+                && (episode.since..=episode.until).contains(since)
+        })
 }

@@ -13,6 +13,7 @@ use crate::alarm::judge::{Alarm, Alarms, State};
 use crate::alarm::look::{Finding, Verdict};
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
+use crate::alerting::finder::BACKLOG_GRACE;
 use crate::alerting::listing::Missed;
 use crate::id::NodeId;
 use crate::system::Feature;
@@ -53,6 +54,7 @@ impl<'a> Intake<'a> {
 
     /// Before an evaluation is applied: lets open episodes say since when their conditions hold.
     pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut Looked) {
+        self.await_backlog(alarms, evaluation);
         let running = || self.listed.iter().filter(|(node, _)| self.inputs.is_alive(node)).map(|(_, missed)| missed);
         let ongoing = running().flat_map(|missed| {
             let ended = missed.episodes.iter().map(|(_, episode)| episode).chain(&missed.open);
@@ -74,6 +76,22 @@ impl<'a> Intake<'a> {
                 {
                     evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
                 }
+            }
+        }
+    }
+
+    /// Just after this gateway's start, a pending alarm fires only on a reading since then. That may be under way.
+    fn await_backlog(&self, alarms: &Alarms, evaluation: &mut Looked) {
+        let started = self.inputs.started;
+        if !(started..started + BACKLOG_GRACE).contains(&evaluation.at) {
+            return;
+        }
+        for alarm in alarms.alarms.iter().filter(|it| it.state == State::Waiting && it.sight.is_beyond_limit()) {
+            let Some(at) = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule) else { continue };
+            let subject = (at, alarm.about.clone());
+            let is_outdated = |it: &Finding| it.verdict == Verdict::Wrong && it.evidence < Some(started);
+            if evaluation.found.get(&subject).is_none_or(is_outdated) {
+                evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
             }
         }
     }

@@ -179,7 +179,9 @@ impl Listing {
 
     fn publish(&mut self, now: Mono, entry: Missed, facts: &mut Vec<Fact>) {
         let before = &self.published;
-        self.is_urgent |= entry.last != before.last || entry.open.len() > before.open.len() || entry.interrupts(before);
+        // The start of an episode too: a checkpoint may store its readings, and they are not checked again after a crash.
+        let has_more = entry.open.len() > before.open.len() || entry.ongoing.len() > before.ongoing.len();
+        self.is_urgent |= entry.last != before.last || has_more || entry.interrupts(before);
         facts.push(Fact::Publish { channel: system::MISSED, value: Value::of(&entry) });
         (self.published, self.published_at) = (entry, now);
     }

@@ -5,6 +5,7 @@
 //! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
 //! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the owner adopts them.
+//! - [`reread`]: the readings that a source repeats after a restart.
 //! - [`replay`]: the readings that the previous owner may not have seen.
 //! - [`branch`]: the table of a gateway without a leader.
 //! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
@@ -26,6 +27,7 @@ mod lost_regions;
 mod presence;
 mod receivers;
 mod replay;
+mod reread;
 mod shared_backlog;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,6 +50,7 @@ use evaluator::Evaluator;
 use finder::Finder;
 use incidents::Incidents;
 use listing::Listing;
+use reread::Reread;
 
 pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
 pub(crate) use listing::Room;
@@ -73,6 +76,7 @@ pub(crate) enum Fact {
 #[derive(Debug, Default)]
 pub(crate) struct Alerting {
     evaluator: Evaluator,
+    reread: Reread,
     finder: Finder,
     listing: Listing,
     dispatcher: Dispatcher,
@@ -186,7 +190,7 @@ impl Alerting {
         if self.finder.limits.is_none() {
             self.evaluator.recent.on_early(now.mono, me, readings);
         }
-        self.finder.check(now, me, replica, readings);
+        self.finder.check(now, me, replica, &self.reread.unchecked(me, replica, readings));
         self.listing.on_checked(now.mono, &mut self.finder, &mut self.facts);
     }
 

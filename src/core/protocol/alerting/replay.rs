@@ -22,6 +22,8 @@ const EVALUATED_MAX: usize = 4000;
 const EVALUATION_LAG: Duration = Duration::from_secs(2);
 /// The value of a document's pending alarm counts for this long without a reading.
 const PENDING_VALID: Duration = Duration::from_secs(20);
+/// After a longer downtime, its readings are late, and their gateway continues the pending alarms.
+const GAP_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Recent {
@@ -86,8 +88,11 @@ impl Recent {
         let mut series = Series::default();
         for alarm in alarms.alarms.iter().filter(|it| it.is_on() && it.about.group.is_some()) {
             let episode = Episode { valid: Some(taken_at + PENDING_VALID), ..Episode::of(alarm, alarm.since) };
-            // Without the readings since the document, a pending alarm may have lapsed unseen.
-            if alarm.sight.is_beyond_limit() && (!episode.is_pending || first <= taken_at + KEPT_FOR) {
+            // Without the readings since the document, a pending alarm may have lapsed unseen. The first document after
+            // a start repeats the alarms from before it.
+            let is_interrupted = alarm.evidence.is_some_and(|time| time < inputs.started && time + GAP_MAX < from);
+            let has_readings = first <= taken_at + KEPT_FOR && !is_interrupted;
+            if alarm.sight.is_beyond_limit() && (!episode.is_pending || has_readings) {
                 series.resume(Episode { is_reported: !episode.is_pending, ..episode });
             }
         }

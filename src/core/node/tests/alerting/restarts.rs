@@ -10,19 +10,22 @@ struct Logger {
     fleet: Fleet,
     /// Each line that the gateway has read, and when.
     lines: Vec<(Reading, Wall)>,
+    /// The age of a line when it is written.
+    lag: Duration,
 }
 
 impl Logger {
     fn new(rule: Rule) -> Self {
-        Self { fleet: Fleet::retaining(SINGLE, rule), lines: Vec::new() }
+        Self { fleet: Fleet::retaining(SINGLE, rule), lines: Vec::new(), lag: Duration::ZERO }
     }
 
     /// The gateway reads a line with each of these values, one a second.
     fn read(&mut self, values: &[f64]) {
         for value in values {
             let now = self.fleet.world.now.wall;
-            self.lines.push((Reading::new(*value, now), now));
-            self.fleet.put("gw-1", *value);
+            let reading = Reading::new(*value, now - self.lag);
+            self.lines.push((reading.clone(), now));
+            self.fleet.put_reading("gw-1", "temp", reading);
             self.fleet.world.pass(SECONDS(1));
         }
     }
@@ -38,13 +41,13 @@ impl Logger {
 
 #[test]
 fn lines_that_are_read_again_repeat_no_excursion() {
-    for rule in [warm(), warm_room()] {
-        let mut logger = Logger::new(rule.clone());
+    for (rule, lag_s) in [(warm(), 0), (warm(), 15), (warm_room(), 0)] {
+        let mut logger = Logger { lag: SECONDS(lag_s), ..Logger::new(rule.clone()) };
         logger.read(&[1.0, 9.0, 9.0, 9.0, 1.0, 1.0]);
         assert_eq!(logger.fleet.states(40), BOTH, "{rule:?}");
         for _ in 0..2 {
             logger.restart();
-            assert_eq!(logger.fleet.states(20), [], "{rule:?}");
+            assert_eq!(logger.fleet.states(20), [], "{rule:?}, {lag_s} s late");
         }
     }
 }
@@ -81,6 +84,44 @@ fn a_pending_excursion_waits_for_the_readings_of_the_downtime() {
             fleet.put_reading("gw-1", "temp", Reading::new(value, began + SECONDS(3)));
         }
         assert_eq!(fleet.states(12), expected, "{backlog:?}");
+    }
+}
+
+#[test]
+fn an_excursion_that_ends_during_a_long_downtime_is_notified_if_it_has_lasted() {
+    let past = [(Some(Cause::Above), Some(Ending::Past))];
+    for (rule, delay_s) in [(warm(), 3), (warm_room(), 3), (warm_room(), 0)] {
+        for (warm_s, expected) in [(2, &[][..]), (15, &past)] {
+            let mut logger = Logger::new(Rule { for_ms: 20_000, ..rule.clone() });
+            logger.read(&[1.0; 5]);
+            // A group that a rule names is missing until its first reading.
+            logger.fleet.world.told.clear();
+            logger.read(&[9.0; 12]);
+            logger.fleet.world.kill("gw-1");
+            logger.fleet.world.pass(SECONDS(38 - delay_s));
+            logger.restart();
+            assert_eq!(logger.fleet.causes(delay_s), [], "{rule:?}");
+            let backlog: Vec<_> =
+                (0..38).map(|second| (if second < warm_s { 9.0 } else { 1.0 }, 38 - second)).collect();
+            logger.fleet.put_batch("gw-1", &backlog);
+            assert_eq!(logger.fleet.causes(20), expected, "{rule:?}, {delay_s} s, {warm_s} s");
+        }
+    }
+}
+
+#[test]
+fn the_backlog_repeats_no_excursion_that_the_leader_has_notified_and_has_the_others() {
+    let [first, second] = [&[(9.0, 50), (1.0, 45)][..], &[(9.0, 35), (1.0, 20)]];
+    for (backlog, expected) in [([first, &[]], &[None][..]), ([first, second], &[None, Some(Ending::Past)])] {
+        let mut fleet = Fleet::retaining(FLAT, Rule { for_ms: 6000, ..warm() });
+        let node = if fleet.world.leader().unwrap() == "gw-2" { "gw-3" } else { "gw-2" };
+        fleet.put(node, 9.0);
+        fleet.world.pass(SECONDS(2));
+        fleet.world.kill(node);
+        assert_eq!(fleet.states(55), [State::Ringing]);
+        fleet.restart(node);
+        fleet.put_batch(node, &[backlog.concat(), vec![(1.0, 0)]].concat());
+        assert_eq!(fleet.causes(20).into_iter().map(|(_, ending)| ending).collect::<Vec<_>>(), expected);
     }
 }
 
