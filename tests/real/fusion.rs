@@ -76,7 +76,10 @@ fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute
     assert!(verdict["ok"] == true && verdict["estimates_checked"].as_u64().unwrap() >= 2, "{verdict}");
     assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":5,"groups":[{"#));
     let unlisted = c.run(&["fuse", "no-such-quantity", "--at", &index]);
-    assert!(String::from_utf8_lossy(&unlisted.stderr).contains(&format!("get --at {index}")), "{unlisted:?}");
+    assert!(
+        String::from_utf8_lossy(&unlisted.stderr).contains(&format!("no estimate of checkpoint {index}")),
+        "{unlisted:?}"
+    );
     let none = c.json(&["fuse", "no-such-quantity"]);
     assert_eq!(none["estimates"].as_array().map(Vec::len), Some(0));
 }

@@ -77,6 +77,7 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
     let printed_hash = &global["checkpoint"]["hash"].as_str().unwrap()[..12];
     assert_eq!(c.json(&["fuse", "--at", printed_hash, "--node", &leader])["at"], global["checkpoint"]["index"]);
     assert!(c.fails(2, &["fuse", "--at", "abcdefabcdef", "--node", &leader]).contains("no checkpoint of region"));
+    assert!(c.fails(1, &["fuse", "--at", "123456789012", "--node", &leader]).contains("there is no checkpoint"));
     let refusal = c.fails(1, &["get", "--at", printed_hash, "--node", &leader]);
     let regional = refusal.split('`').find_map(|part| part.strip_prefix("--at ")).expect(&refusal);
     let kept = c.json(&["get", "--at", regional, "--node", &leader]);

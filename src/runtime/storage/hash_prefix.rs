@@ -7,7 +7,8 @@ use sensorctl_core::id::{GroupId, Index};
 /// Minimum length of a hash prefix.
 const DIGITS_MIN: usize = 4;
 /// Digits that tables print: enough to be unique among all checkpoints ever taken.
-const DIGITS_UNIQUE: usize = 12;
+#[doc(hidden)]
+pub const DIGITS_UNIQUE: usize = 12;
 /// Checkpoints read at a time.
 const PAGE: u64 = 10_000;
 /// How many of the newest checkpoints are searched: two months at the default interval.

@@ -105,8 +105,8 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     }
     if let Some(at) = args.at.as_ref().filter(|_| cx.format.is_for_people() && estimates.estimates.is_empty()) {
         output::print_note(&format!(
-            "no estimate of checkpoint {at} matches; it has none for a single sensor without a [[fusion.group]]: \
-             `sensorctl get --at {at}` lists its readings"
+            "no estimate of checkpoint {at} matches; a checkpoint has none for a single sensor outside any group, and a \
+             global one only has groups that span regions"
         ));
     } else if cx.format.is_for_people() && estimates.estimates.is_empty() {
         let hint = subject.suggestions(&client).await;

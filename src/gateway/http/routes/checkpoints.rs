@@ -201,20 +201,29 @@ pub(super) fn find(api: &Api, group: &GroupId, name: &str) -> Result<(Index, Doc
     let storage = api.node.storage();
     let (index, hash) = match hash_or_index(name) {
         Ok(Ok(hash)) => (None, hash),
-        Ok(Err(index)) => (Some(index), api.position(group, index)?.hash),
-        Err(_) => match hash_prefix::find(storage, group, name)? {
-            Ok(position) => (Some(position.index), position.hash),
-            // The whole hash of a global checkpoint is found, so its beginning is too.
-            Err(why) if *group != GroupId::Top => {
-                (None, hash_prefix::find(storage, &GroupId::Top, name)?.map_err(|_| Failure::bad_request(why))?.hash)
+        Ok(Err(index)) => match api.position(group, index) {
+            Ok(position) => (Some(index), position.hash),
+            // A printed hash may have only decimal digits.
+            Err(unknown) if name.len() == hash_prefix::DIGITS_UNIQUE => {
+                (None, find_by_prefix(storage, group, name)?.map_err(|_| unknown)?)
             }
-            Err(why) => return Err(Failure::bad_request(why)),
+            Err(unknown) => return Err(unknown),
         },
+        Err(_) => (None, find_by_prefix(storage, group, name)?.map_err(Failure::bad_request)?),
     };
     let missing = || Failure::not_found(format!("document {} is not held here", hash.short()));
     let document = storage.document(&hash)?.ok_or_else(missing)?;
     let index = index.or_else(|| document.index_in(group)).ok_or_else(missing)?;
     Ok((index, document))
+}
+
+/// The hash that begins with `prefix` in a group's ledger, or else in the global one.
+fn find_by_prefix(storage: &Storage, group: &GroupId, prefix: &str) -> Result<Result<Hash, String>, ReadError> {
+    let found = match hash_prefix::find(storage, group, prefix)? {
+        Err(why) if *group != GroupId::Top => hash_prefix::find(storage, &GroupId::Top, prefix)?.map_err(|_| why),
+        found => found,
+    };
+    Ok(found.map(|position| position.hash))
 }
 
 /// The readings a document names; `None` if it names none (the genesis).
