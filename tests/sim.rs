@@ -54,7 +54,11 @@ fn one_seed_leaves_one_trace_and_another_seed_another() {
 #[test]
 fn rules_hold_under_a_storm_of_faults() {
     let mut struck = BTreeMap::new();
-    for seed in 1..=sized(10, 30) {
+    let on = stormy().faults;
+    for seed in 1..=30 {
+        if seed > sized(10, 30) && struck.len() >= on.len() {
+            break;
+        }
         for voters in [3, 5] {
             let report = go(&Scenario { voters, ..stormy() }, seed);
             assert_eq!(report.violation, None, "seed {seed}, {voters} voters");
@@ -63,7 +67,6 @@ fn rules_hold_under_a_storm_of_faults() {
             }
         }
     }
-    let on = stormy().faults;
     assert!(on.keys().all(|fault| struck.contains_key(fault)), "every kind of fault must strike: {struck:?}");
 }
 
