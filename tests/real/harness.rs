@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use crate::capacity::Permit;
+
 /// Generous for a slow machine under load; a passing test never waits this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Longer, since a benchmark may compute for half a minute, and share its core with five other tests.
@@ -21,6 +23,7 @@ pub(crate) struct Cluster {
     pub home: tempfile::TempDir,
     pub peers: Vec<String>,
     pub apis: Vec<String>,
+    _permit: Permit,
 }
 
 /// Free addresses, each returned only once. Their ports are below the ephemeral range: otherwise a redial to a dead
@@ -73,7 +76,9 @@ impl Cluster {
 
     /// A cluster whose `test.toml` is already in `home`.
     pub(crate) fn at(home: tempfile::TempDir, peers: Vec<String>, apis: Vec<String>) -> Self {
-        Self { program: env!("CARGO_BIN_EXE_sensorctl").into(), home, peers, apis }
+        // Without addresses, the test starts the default cluster of three.
+        let permit = Permit::acquire(if peers.is_empty() { 3 } else { peers.len() });
+        Self { program: env!("CARGO_BIN_EXE_sensorctl").into(), home, peers, apis, _permit: permit }
     }
 
     pub(crate) fn file(&self) -> String {

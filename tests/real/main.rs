@@ -8,6 +8,7 @@ mod attacks;
 #[cfg(feature = "lab")]
 mod benches;
 mod browsers;
+mod capacity;
 mod closed;
 mod closed_pipes;
 mod commands;

@@ -87,7 +87,8 @@ fn put_takes_lines_from_a_pipe_and_says_which_were_refused() {
         (output.status.code(), text(output.stdout), text(output.stderr))
     };
     let many: String = (0..3000).map(|i| format!("{{\"channel\":\"many/{i}\",\"value\":{i}}}\n")).collect();
-    let (code, printed, _) = put(&many, &["--ack", "checkpoint", "-o", "json"]);
+    // Unoptimized gateways take four seconds for this, and on a busy machine more than the default timeout.
+    let (code, printed, _) = put(&many, &["--ack", "checkpoint", "--timeout", "60", "-o", "json"]);
     let printed: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(
         (code, &printed["taken"], &printed["refused"], &printed["ack"]),
