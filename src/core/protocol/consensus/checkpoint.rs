@@ -192,9 +192,13 @@ impl Group {
         if propose.term < self.hard.term {
             return self.refuse_proposal(cx, propose, Refusal::StaleTerm);
         }
-        if !self.follow(cx, propose.term, &propose.leader) {
-            return;
+        if self.follow(cx, propose.term, &propose.leader) {
+            self.answer_proposal(cx, documents, propose);
         }
+    }
+
+    /// Accepts or refuses a proposal of the present term. One whose body is missing waits for it.
+    fn answer_proposal(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, propose: &CheckpointPropose) {
         let document = match self.examine(propose) {
             Ok(document) => document,
             Err(refusal) => return self.refuse_proposal(cx, propose, refusal),
@@ -364,7 +368,8 @@ impl Group {
         if let Some(propose) = self.bodyless.take()
             && propose.term == self.hard.term
         {
-            self.on_checkpoint_propose(cx, documents, &propose);
+            // Content may come from any peer, so it does not show that the leader is alive (C8).
+            self.answer_proposal(cx, documents, &propose);
         }
         self.try_catch_up(cx, documents, from);
         self.try_learn(cx, documents, from);

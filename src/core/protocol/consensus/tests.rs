@@ -19,21 +19,23 @@ use std::collections::BTreeMap;
 
 const REPLACE_AFTER: Duration = Duration::from_secs(30);
 
-/// All existing documents. Every node has all of them.
-#[derive(Default)]
-struct Shelf(Vec<Document>);
+/// The documents of a node, and whether it has their bodies.
+struct Shelf {
+    documents: Vec<Document>,
+    has_bodies: bool,
+}
 
 impl Documents for Shelf {
     fn document(&self, hash: &Hash) -> Option<Document> {
-        self.0.iter().find(|document| document.hash() == *hash).cloned()
+        self.documents.iter().find(|document| document.hash() == *hash).cloned()
     }
 
     fn has_body(&self, _hash: &Hash) -> bool {
-        true
+        self.has_bodies
     }
 
     fn adopt(&mut self, document: &Document) -> Vec<Record> {
-        self.0.push(document.clone());
+        self.documents.push(document.clone());
         Vec::new()
     }
 }
@@ -79,7 +81,7 @@ impl Fixture {
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
         let id = GroupId::Region(main());
         let group = Group::recover(&mut cx, id, voter(me), params, hard, genesis.clone(), None);
-        let (writes, shelf) = (Writes::default(), Shelf(vec![genesis]));
+        let (writes, shelf) = (Writes::default(), Shelf { documents: vec![genesis], has_bodies: true });
         Self { group, writes, shelf, rng, now: Mono::ZERO, notices: Vec::new(), facts: Vec::new() }
     }
 
@@ -264,7 +266,7 @@ fn a_refused_candidate_takes_what_it_fetched_and_acknowledges_nothing() {
     leader.lead('c');
     leader.propose();
     let newer = leader.group.hard().accepted;
-    fixture.shelf.0.extend(leader.shelf.0.iter().cloned());
+    fixture.shelf.documents.extend(leader.shelf.documents.iter().cloned());
     fixture.time_out();
     fixture.facts.clear();
     fixture.vote('c', true, false, Some(Refusal::Behind), newer);
@@ -388,7 +390,7 @@ fn a_deposed_leader_that_has_learned_of_a_later_commit_takes_late_answers_for_no
     }
     let later = new.group.hard().committed.unwrap();
     assert!(later.index > old.group.hard().accepted.index);
-    old.shelf.0.extend(new.shelf.0.iter().cloned());
+    old.shelf.documents.extend(new.shelf.documents.iter().cloned());
     old.with(|group, cx, shelf| group.learn(cx, shelf, later, &voter('b').node));
     assert!(old.group.is_leader() && old.group.hard().committed == Some(later));
     old.accepted_by("c");
@@ -474,6 +476,28 @@ fn a_pre_vote_is_refused_while_a_leader_is_heard_and_for_what_could_not_be_voted
 }
 
 #[test]
+fn a_proposal_that_waits_for_its_body_does_not_keep_its_leader_in_office() {
+    let mut leader = Fixture::new('b', "abc");
+    leader.lead('c');
+    leader.accepted_by("c");
+    leader.propose();
+    let propose = leader.proposal();
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.shelf.has_bodies = false;
+    fixture.with(|group, cx, shelf| group.on_checkpoint_propose(cx, shelf, &propose));
+    assert_eq!(fixture.asked_by('c', 2, true), Some(Refusal::HearsLeader));
+
+    fixture.now = fixture.now + ConsensusParams::default().election_timeout;
+    fixture.with(|group, cx, shelf| group.on_content(cx, shelf, &voter('c').node));
+    assert_eq!(fixture.asked_by('c', 2, true), None);
+
+    fixture.facts.clear();
+    fixture.shelf.has_bodies = true;
+    fixture.with(|group, cx, shelf| group.on_content(cx, shelf, &voter('c').node));
+    assert_eq!((fixture.sent(), fixture.group.accepted().hash()), (vec!["CHECKPOINT_ACK"], propose.hash));
+}
+
+#[test]
 fn a_candidate_that_is_behind_gets_no_vote_although_its_term_is_adopted() {
     let mut fixture = Fixture::new('a', "abc");
     let (group, accepted) = (fixture.group.id().clone(), fixture.group.hard().accepted);
@@ -556,7 +580,7 @@ fn a_proposal_that_does_not_hold_together_is_refused_and_nothing_is_accepted() {
     assert_eq!(fixture.group.hard().committed, Some(committed));
     let later = first.term.next();
     refused(&mut fixture, CheckpointPropose { term: later, ..other }, Refusal::Malformed);
-    let genesis = fixture.shelf.0[0].clone();
+    let genesis = fixture.shelf.documents[0].clone();
     let (index, hash, document) = (Index(0), genesis.hash(), genesis.bytes().into());
     refused(
         &mut fixture,
@@ -684,7 +708,7 @@ fn a_document_is_awaited_from_when_it_is_asked_for_until_it_is_here() {
     let awaits = |fixture: &Fixture| [newer.hash, Hash::of(b"another")].map(|hash| fixture.group.awaits(&hash));
     for mut fixture in [refused, follower] {
         assert_eq!(awaits(&fixture), [true, false]);
-        fixture.shelf.0.extend(leader.shelf.0.iter().cloned());
+        fixture.shelf.documents.extend(leader.shelf.documents.iter().cloned());
         fixture.with(|group, cx, shelf| group.on_content(cx, shelf, &from));
         assert_eq!(awaits(&fixture), [false, false]);
     }

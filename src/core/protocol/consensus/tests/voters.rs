@@ -192,7 +192,7 @@ fn a_voter_removed_by_a_document_it_never_accepted_stops_voting() {
     leader.accepted_by("b");
     let committed = leader.group.hard().committed.unwrap();
     assert_eq!(committed.hash, leader.group.hard().accepted.hash);
-    gone.shelf.0.extend(leader.shelf.0.iter().cloned());
+    gone.shelf.documents.extend(leader.shelf.documents.iter().cloned());
     gone.with(|group, cx, shelf| group.learn(cx, shelf, committed, &voter('a').node));
     assert_eq!((gone.group.voters(), gone.group.role()), (voters("ab"), Role::Observer));
     gone.facts.clear();
