@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::archive::Archive;
+use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::hard_state::Position;
 use crate::id::{GroupId, Index};
@@ -77,6 +78,7 @@ impl Ledgers {
         position: Position,
         document: &Document,
     ) {
+        archive.retain_rules_of([topology.group(), topology.top()].map(|group| group.map(Group::accepted)));
         let accepted = topology.region.group().and_then(|group| group.accepted().header().body);
         let mut records = archive.on_committed(document, accepted);
         if *group == GroupId::Top {

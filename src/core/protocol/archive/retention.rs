@@ -3,7 +3,7 @@
 //! The rule applies twice: to the checkpoints of this region's ledger, and to those that global documents name. The body
 //! of a set of rules is kept until the region has committed a newer set, and as long as the readings of a checkpoint with it.
 //!
-//! Invariant: the body that an accepted document names is kept, whether the document belongs to this region or to one
+//! Invariant: the bodies that an accepted document names are kept, whether the document belongs to this region or to one
 //! that the node has left. The node may have to propose that document again, and must then be able to send its body.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,8 @@ pub(super) struct Retention {
     tentative: VecMap<Hash, Index>,
     /// Bodies of the rule sets that the region has not replaced yet, with the number of the set.
     rules: VecMap<Hash, u64>,
+    /// Those of them that the accepted documents of the region and the top name.
+    pub accepted_rules: [Option<Hash>; 2],
     of_region: Rotation,
     of_globals: Rotation,
     /// Bodies of documents that were accepted in a region which this node has left.
@@ -80,6 +82,7 @@ impl Retention {
             written: stored.iter().flat_map(bodies_of).collect(),
             tentative: VecMap::new(),
             rules: VecMap::new(),
+            accepted_rules: [None; 2],
             of_region: Rotation::default(),
             of_globals: Rotation::default(),
             elsewhere: left.filter_map(|document| document.header().body).collect(),
@@ -130,8 +133,12 @@ impl Retention {
         let superseded = self.tentative.iter().filter(|(hash, index)| over(hash, **index)).map(|(hash, _)| *hash);
         let superseded: Vec<Hash> = superseded.collect();
         let number = header.rules.as_ref().map_or(0, |set| set.number);
-        let mut gone: Vec<Hash> = self.rules.iter().filter(|(_, of)| **of < number).map(|(hash, _)| *hash).collect();
-        self.rules.retain(|_, of| *of >= number);
+        let mut gone = Vec::new();
+        self.rules.retain(|hash, of| {
+            let is_replaced = *of < number && !self.accepted_rules.contains(&Some(*hash));
+            gone.extend(is_replaced.then_some(*hash));
+            !is_replaced
+        });
         for hash in superseded {
             self.tentative.remove(&hash);
             gone.push(hash);
@@ -194,6 +201,7 @@ mod tests {
     use crate::hlc::{Hlc, Stamp};
     use crate::id::{GroupId, NodeId, RegionId, StoreId, Voter};
     use crate::ledger::document::{Counts, Header};
+    use crate::ledger::rules::RuleSet;
     use crate::voters::Voters;
 
     /// A region's checkpoint with a body of its own, or a global document.
@@ -243,6 +251,23 @@ mod tests {
         let gone: Vec<Hash> = all.iter().flat_map(|one| commit(&mut retention, one)).collect();
         let kept: Vec<usize> = (0..10).filter(|i| !gone.contains(&all[*i].1)).collect();
         assert_eq!(kept, [0, 5, 7, 8, 9]);
+    }
+
+    #[test]
+    fn replaced_rules_stay_until_no_accepted_document_names_them() {
+        let with_second_set = |index| {
+            let (document, body) = region("eu", index, index);
+            let rules = Some(RuleSet { number: 2, ..RuleSet::default() }.into());
+            (Document::seal(Header { rules, ..document.header().clone() }), body)
+        };
+        let mut retention = Retention::recover(3, &[], std::iter::empty());
+        let first_set = Hash::of(b"rules");
+        retention.write(first_set);
+        retention.want_rules(first_set, 1);
+        retention.accepted_rules = [None, Some(first_set)];
+        assert_eq!(commit(&mut retention, &with_second_set(1)), []);
+        retention.accepted_rules = [None; 2];
+        assert_eq!(commit(&mut retention, &with_second_set(2)), [first_set]);
     }
 
     #[test]

@@ -38,6 +38,11 @@ impl Archive {
         }
     }
 
+    /// Keeps the rules of these accepted documents on disk, even if a newer set is committed (C4).
+    pub(crate) fn retain_rules_of(&mut self, accepted: [Option<&Document>; 2]) {
+        self.retention.accepted_rules = accepted.map(|document| document?.rules_body());
+    }
+
     /// The rules of a document, with their tables. `None` if it has none, or their body is not in memory.
     pub(crate) fn rules_of(&self, document: &Document) -> Option<Arc<RuleSet>> {
         let set = document.header().rules.as_ref()?;
