@@ -67,8 +67,8 @@ impl Cluster {
         let member = &self.members[m];
         let sensor = format!("{}:{WATCHED}", member.id);
         // The rule applies from when this process first lists it. A leader that steps down may not list it for a while.
-        let is_watched = self.oracles.alarms.truth.last_process(&sensor) == Some(member.life)
-            || member.node.as_ref().is_some_and(|node| !node.alarm_rules().is_empty());
+        let was_watched = self.oracles.alarms.truth.last_process(&sensor) == Some(member.life);
+        let is_watched = member.node.as_ref().is_some_and(|node| was_watched || !node.alarm_rules().is_empty());
         let time = member.clock.now(now).wall;
         let measurement =
             Measurement { time, value, is_beyond_limit: is_warm, process: is_watched.then_some(member.life) };
