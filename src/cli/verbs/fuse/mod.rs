@@ -103,12 +103,13 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
             "missing, because no gateway answers there: estimates of {regions}"
         )));
     }
-    if let Some(at) = args.at.as_ref().filter(|_| cx.format.is_for_people() && estimates.estimates.is_empty()) {
+    let explains_absence = cx.format.is_for_people() && estimates.estimates.is_empty();
+    if explains_absence && let Some(at) = &args.at {
         output::print_note(&format!(
             "no estimate of checkpoint {at} matches; a checkpoint has none for a single sensor outside any group, and a \
              global one only has groups that span regions"
         ));
-    } else if cx.format.is_for_people() && estimates.estimates.is_empty() {
+    } else if explains_absence {
         let hint = subject.suggestions(&client).await;
         output::print_note(&format!(
             "no sensors match{}",
