@@ -50,8 +50,8 @@ impl Report<'_> {
     }
 
     /// Continues a firing alarm with this episode. If the alarm belongs to an earlier one, whose end this table has
-    /// missed, it is sent and has to be acknowledged again.
-    fn attach(&self, alarm: &mut Alarm, has_ended: bool, now: Wall) {
+    /// missed, it is sent and has to be acknowledged again. It keeps its start while one of the `receivers` lacks it.
+    fn attach(&self, alarm: &mut Alarm, has_ended: bool, receivers: &[String], now: Wall) {
         if alarm.about != self.episode.about || self.id.is_none() {
             return;
         }
@@ -62,7 +62,9 @@ impl Report<'_> {
         alarm.episode = self.id;
         alarm.evidence = alarm.evidence.max(Some(self.episode.until));
         if is_another && !self.episode.may_continue {
-            alarm.since = self.episode.since;
+            if alarm.silenced || receivers.iter().all(|to| alarm.told.get(to).is_some_and(Delivery::is_known)) {
+                alarm.since = self.episode.since;
+            }
             alarm.sight = self.episode.peak.clone();
             alarm.seen = None;
             // A minority may have used the next revision for the end, and receivers drop a revision that they have.
@@ -80,7 +82,10 @@ impl Alarms {
         }
         let mut alarm = report.alarm();
         match self.alarms.iter().position(|it| it.is_on() && report.is_about(it)) {
-            Some(at) if report.is_like(&self.alarms[at]) => return report.attach(&mut self.alarms[at], false, now),
+            Some(at) if report.is_like(&self.alarms[at]) => {
+                let receivers = self.receivers_of(report.rule.rule());
+                return report.attach(&mut self.alarms[at], false, &receivers, now);
+            }
             Some(at) if self.alarms[at].state == State::Waiting => {
                 let pending = self.alarms.remove(at);
                 if pending.sight.cause == alarm.sight.cause && pending.evidence >= alarm.evidence {
@@ -121,6 +126,7 @@ impl Alarms {
         if resolved.is_some() {
             self.alarms.retain(|it| it.state != State::Waiting || !report.is_about(it) || *until < it.since);
         }
+        let receivers = self.receivers_of(report.rule.rule());
         let active = self.alarms.iter().position(|it| it.is_on() && report.is_about(it));
         if let Some(alarm) = active.map(|at| &mut self.alarms[at])
             && is_single
@@ -128,7 +134,7 @@ impl Alarms {
             && alarm.since <= *until
         {
             if resolved.is_some() {
-                report.attach(alarm, true, now);
+                report.attach(alarm, true, &receivers, now);
                 self.adopt_end(report, now);
             }
             return;
@@ -151,8 +157,7 @@ impl Alarms {
         }
         alarm.silenced = is_silenced(&alarm, fired) && is_silenced(&alarm, *until);
         if !alarm.silenced {
-            alarm.told =
-                self.receivers_of(report.rule.rule()).into_iter().map(|to| (to, Delivery::default())).collect();
+            alarm.told = receivers.into_iter().map(|to| (to, Delivery::default())).collect();
         }
         // Receivers get a subject's alarms in the order of this list.
         let pending = active.filter(|at| self.alarms[*at].state == State::Waiting);

@@ -338,6 +338,24 @@ fn a_pending_alarm_that_fires_for_the_next_excursion_does_not_hide_the_first() {
 }
 
 #[test]
+fn an_alarm_that_fires_on_through_the_next_excursion_keeps_its_start_until_its_receiver_has_it() {
+    for is_delivered in [true, false] {
+        let mut fleet = Fleet::retaining(FLAT, warm());
+        fleet.world.failing.extend((!is_delivered).then(|| "duty".to_owned()));
+        let first = fleet.world.now.wall;
+        fleet.put("gw-2", 9.0);
+        fleet.states(5);
+        let second = fleet.world.now.wall;
+        fleet.put_batch("gw-2", &[(1.0, 1), (9.0, 0)]);
+        fleet.world.pass(SECONDS(3));
+        fleet.world.failing.clear();
+        fleet.world.pass(SECONDS(40));
+        let since = fleet.world.told.last().unwrap().1.alarm.since;
+        assert_eq!(since, if is_delivered { second } else { first });
+    }
+}
+
+#[test]
 fn an_excursion_is_notified_although_the_same_leader_is_elected_again() {
     let mut fleet = Fleet::new(&[("main", &["gw-2"])], warm());
     fleet.world.start_in("gw-1", "main", &fleet.voters, 9);
