@@ -183,6 +183,17 @@ impl Series {
         }
     }
 
+    /// Continues the episodes of groups with readings that came on time, and reports those that become due. The owner
+    /// has these readings too, so an episode that begins in them is never reported.
+    pub(crate) fn continue_groups(&mut self, limits: &Limits, groups: &mut Groups, readings: &[(Key, Reading)]) {
+        let Some(first) = readings.first().map(|(_, reading)| reading.time) else { return };
+        self.give_up(|episode| episode.about.group.is_some() && episode.valid < Some(first));
+        self.check_groups(limits, groups, readings);
+        self.report(|_| true);
+        self.ended.retain(|episode| episode.since < first);
+        self.open.values_mut().filter(|episode| first <= episode.since).for_each(|episode| episode.is_reported = true);
+    }
+
     /// Lets time pass for the selected episodes whose last reading is current.
     pub(crate) fn tick(&mut self, limits: &Limits, now: Wall, is_selected: impl Fn(&Episode) -> bool) {
         for episode in self.open.values_mut().filter(|it| it.is_pending && Some(now) <= it.valid && is_selected(it)) {

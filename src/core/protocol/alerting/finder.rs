@@ -1,9 +1,10 @@
 //! Checks this gateway's own readings against the limits, one by one (W11).
 //!
 //! A sensor's readings form one series, whatever their age. Those older than its newest reading, queued ones, and late
-//! readings of groups form a second series, which gives only alarms about the past.
+//! readings of groups form a second series, which gives alarms about the past. If a group's excursion goes on after a
+//! backlog, that series also tells the owner when it began.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ const LATE_MIN: Duration = Duration::from_secs(10);
 pub(super) const BACKLOG_GRACE: Duration = Duration::from_secs(10);
 /// A group's pending alarm goes on in those readings if they begin within this time after its document.
 const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
+/// After a sensor's backlog, its current readings continue the episodes of its groups for this long.
+const BACKLOG_FOLLOWED: Duration = Duration::from_secs(10);
 /// Maximum number of readings that wait, and of those evaluated per tick.
 const WAITING_MAX: usize = 200_000;
 const READINGS_PER_TICK: usize = 2000;
@@ -73,8 +76,10 @@ pub(super) struct Finder {
     pub late: Series,
     /// The groups' alarms that were pending before this start, until the first upload continues them.
     interrupted: Vec<Episode>,
-    /// The sensors whose last readings have counted for groups in the second series.
-    late_members: BTreeSet<Channel>,
+    /// The sensors whose last readings have counted for groups in the second series, and until when their current
+    /// readings do. Those wait in `after_backlog` for the end of the upload.
+    late_members: BTreeMap<Channel, Mono>,
+    after_backlog: Vec<(Key, Reading)>,
     /// When the first and the last reading of an upload arrived, and its readings for the second series.
     upload: Option<(Mono, Mono)>,
     uploaded: Vec<Late>,
@@ -122,13 +127,14 @@ impl Finder {
         let has_limit = limits.watch(key, false);
         let has_group =
             readings.iter().any(|(_, it)| came_late(it, now.wall) || it.queued_s.is_some()) && limits.watch(key, true);
+        let mut is_followed = self.late_members.get(&key.channel).is_some_and(|until| now.mono < *until);
         if has_group {
-            self.late_members.insert(key.channel.clone());
-        } else if self.upload.is_none() && self.late_members.remove(&key.channel) {
+            self.late_members.entry(key.channel.clone()).or_insert(now.mono);
+        } else if !is_followed && self.upload.is_none() && self.late_members.remove(&key.channel).is_some() {
             // The sensor is on time again. The second series lacks its readings from now on, so no episode there goes on.
             self.late.give_up_groups_of(limits, key, &readings[0].1);
         }
-        if !has_limit && !has_group {
+        if !has_limit && !has_group && !is_followed {
             return;
         }
         let published = || published_time(replica, key);
@@ -165,6 +171,14 @@ impl Finder {
                     let ended = std::mem::take(&mut self.unsorted.ended);
                     ended.into_iter().for_each(|episode| episode.merge_into(&mut self.unsorted.ended));
                 }
+            }
+            if for_groups && !is_older && reading.queued_s.is_none() {
+                self.late_members.insert(key.channel.clone(), now.mono + BACKLOG_FOLLOWED);
+                is_followed = true;
+            }
+            let is_current = !is_late(time) && !is_older && reading.queued_s.is_none();
+            if is_followed && is_current && self.upload.is_some() && self.after_backlog.len() < READINGS_PER_TICK {
+                self.after_backlog.push((key.clone(), reading.clone()));
             }
             if for_sensor || for_groups {
                 self.uploaded.push(Late { key: key.clone(), reading, for_sensor, for_groups });
@@ -243,6 +257,7 @@ impl Finder {
         self.started = inputs.started;
         let early = std::mem::take(&mut self.early);
         self.check(now, inputs.me(), inputs.replica, &early);
+        self.newest.retain(|channel, _| limits.watch(&Key::new(inputs.me().clone(), channel.clone()), false));
         let followed: VecSet<Key> = self.live.open.values().filter_map(|it| it.about.sensor_key()).collect();
         for (key, entry) in inputs.replica.of_origin(inputs.me()).map(|(key, entry)| (key.to_key(), entry)) {
             let reading = limits.watch(&key, false).then(|| entry.value.reading()).flatten();
@@ -306,6 +321,7 @@ impl Finder {
                 self.late.give_up(|it| !is_late || time < it.since || it.valid < Some(time));
             }
         }
+        let newest = self.sorted.back().map(|it| it.reading.time);
         let mut of_groups = Vec::new();
         for late in self.sorted.drain(..READINGS_PER_TICK.min(self.sorted.len())) {
             if late.for_sensor {
@@ -317,6 +333,12 @@ impl Finder {
         self.late.check_groups(limits, groups, &of_groups);
         if self.sorted.is_empty() {
             self.late.report(|_| true);
+            if self.uploaded.is_empty() {
+                let mut current = std::mem::take(&mut self.after_backlog);
+                current.retain(|(_, reading)| newest < Some(reading.time));
+                current.sort_by_key(|(_, reading)| reading.time);
+                self.late.continue_groups(limits, groups, &current);
+            }
             self.live.report(|it| it.valid <= Some(now.wall));
         }
         for episode in self.late.ended.drain(..).chain(self.live.ended.extract_if(.., |it| it.start.is_none())) {

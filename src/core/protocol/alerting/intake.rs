@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alarm::about::About;
+use crate::alarm::about::{About, TIME_UNCERTAIN};
 use crate::alarm::adoption::Report;
 use crate::alarm::episode::Episode;
 use crate::alarm::judge::{Alarm, Alarms, State};
@@ -54,6 +54,7 @@ impl<'a> Intake<'a> {
 
     /// Before an evaluation is applied: lets open episodes say since when their conditions hold.
     pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut Looked) {
+        self.follow_backlogs(alarms, evaluation.at);
         self.await_backlog(alarms, evaluation);
         let running = || self.listed.iter().filter(|(node, _)| self.inputs.is_alive(node)).map(|(_, missed)| missed);
         let ongoing = running().flat_map(|missed| {
@@ -80,17 +81,46 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Just after this gateway's start, a pending alarm fires only on a reading since then. That may be under way.
+    /// Lets the pending alarm of a group begin with the episode that a gateway has found in its backlog.
+    fn follow_backlogs(&self, alarms: &mut Alarms, now: Wall) {
+        for episode in self.of_backlogs().filter(|episode| episode.until <= now) {
+            let Some(alarm) = alarms.alarms.iter_mut().find(|it| is_pending_for(it, episode)) else { continue };
+            let is_interrupted = self.is_starting(now) && alarm.since < self.inputs.started;
+            if is_interrupted && alarm.since < episode.since {
+                // The value was good during the downtime.
+                alarm.since = episode.since;
+            } else if alarm.since <= episode.until || alarm.evidence.is_some_and(|newest| newest <= episode.until) {
+                // Readings that always lag must not shorten the delay.
+                let lag = Duration::from_millis(now.millis_after(episode.until).unsigned_abs());
+                alarm.since = alarm.since.min(if episode.is_pending { episode.since + lag } else { episode.since });
+            }
+        }
+    }
+
+    /// The open episodes of groups that gateways have found in late readings with known times.
+    fn of_backlogs(&self) -> impl Iterator<Item = &Episode> {
+        let late = self.listed.iter().flat_map(|(_, missed)| &missed.late);
+        late.filter(|it| it.about.group.is_some() && it.peak.detail.as_deref() != Some(TIME_UNCERTAIN))
+    }
+
+    fn is_starting(&self, now: Wall) -> bool {
+        (self.inputs.started..self.inputs.started + BACKLOG_GRACE).contains(&now)
+    }
+
+    /// Just after this gateway's start, a pending alarm fires only on a reading since then. That may be under way. A
+    /// group's alarm from before the start also waits until its backlog is evaluated.
     fn await_backlog(&self, alarms: &Alarms, evaluation: &mut Looked) {
         let started = self.inputs.started;
-        if !(started..started + BACKLOG_GRACE).contains(&evaluation.at) {
+        if !self.is_starting(evaluation.at) {
             return;
         }
         for alarm in alarms.alarms.iter().filter(|it| it.state == State::Waiting && it.sight.is_beyond_limit()) {
             let Some(at) = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule) else { continue };
             let subject = (at, alarm.about.clone());
-            let is_outdated = |it: &Finding| it.verdict == Verdict::Wrong && it.evidence < Some(started);
-            if evaluation.found.get(&subject).is_none_or(is_outdated) {
+            let is_interrupted = alarm.about.group.is_some() && alarm.evidence < Some(started);
+            let waits = |it: &Finding| it.verdict == Verdict::Wrong && (is_interrupted || it.evidence < Some(started));
+            let has_lasted = |it: &Episode| !it.is_pending && it.since == alarm.since && is_pending_for(alarm, it);
+            if evaluation.found.get(&subject).is_none_or(waits) && !self.of_backlogs().any(has_lasted) {
                 evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
             }
         }
@@ -152,6 +182,13 @@ impl<'a> Intake<'a> {
 
 /// Lets a pending alarm begin with an episode that has gone on since before it.
 fn backdate(alarms: &mut Alarms, episode: &Episode) {
-    let is_same = |it: &&mut Alarm| it.state == State::Waiting && Episode::of(it, it.since).is_like(episode);
-    alarms.alarms.iter_mut().filter(is_same).for_each(|alarm| alarm.since = alarm.since.min(episode.since));
+    for alarm in alarms.alarms.iter_mut().filter(|it| is_pending_for(it, episode)) {
+        alarm.since = alarm.since.min(episode.since);
+    }
+}
+
+/// Whether an alarm is pending with an episode's rule, subject and cause.
+fn is_pending_for(alarm: &Alarm, episode: &Episode) -> bool {
+    alarm.state == State::Waiting
+        && (&alarm.rule, &alarm.about, alarm.sight.cause) == (&episode.rule, &episode.about, episode.peak.cause)
 }

@@ -47,7 +47,7 @@ pub(super) struct Missed {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ongoing: Vec<Episode>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    late: Vec<Episode>,
+    pub late: Vec<Episode>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cut: bool,
     /// The episodes of any gateway that it has delivered without a leader.

@@ -1,5 +1,7 @@
 //! A restart repeats no excursion, and makes none longer than it was.
 
+use std::ops::Range;
+
 use super::*;
 use crate::reading::Quality;
 
@@ -107,6 +109,80 @@ fn an_excursion_that_ends_during_a_long_downtime_is_notified_if_it_has_lasted() 
             assert_eq!(logger.fleet.causes(20), expected, "{rule:?}, {delay_s} s, {warm_s} s");
         }
     }
+}
+
+/// Runs for 130 s with a line every `interval_s`, which is too warm in the given seconds. The gateway is down from
+/// second 10 to 70. Returns the second, state and ending of each notification.
+fn notified_around_downtime(
+    regions: &[(&str, &[&str])],
+    rule: Rule,
+    interval_s: u64,
+    warm_s: &[Range<u64>],
+) -> Vec<(u64, State, Option<Ending>)> {
+    let mut fleet = Fleet::retaining(regions, rule);
+    let node = *regions[0].1.last().unwrap();
+    fleet.put(node, 1.0);
+    fleet.states(30);
+    let value = |second| if warm_s.iter().any(|it| it.contains(&second)) { 9.0 } else { 1.0 };
+    let mut notified = Vec::new();
+    for second in (0..10).chain(70..130) {
+        if second == 70 {
+            fleet.world.kill(node);
+            fleet.world.pass(SECONDS(60));
+            fleet.restart(node);
+            let lines = (10..=70).filter(|at| at % interval_s == 0);
+            fleet.put_batch(node, &Vec::from_iter(lines.map(|at| (value(at), 70 - at))));
+        } else if second % interval_s == 0 {
+            fleet.put(node, value(second));
+        }
+        fleet.world.pass(SECONDS(1));
+        notified.extend(fleet.world.told.drain(..).map(|(_, it)| (second, it.alarm.state, it.alarm.ended)));
+    }
+    notified
+}
+
+#[test]
+fn an_excursion_of_a_group_counts_from_its_start_in_the_backlog() {
+    let rule = Rule { for_ms: 30_000, ..warm_room() };
+    // The seconds in which it is too warm, and those in which the alarm is expected.
+    let cases = [(SINGLE, 1, 25..115, 70..80), (SINGLE, 1, 55..95, 85..90), (SINGLE, 25, 25..115, 70..82)];
+    for (regions, interval_s, warm_s, due) in cases.into_iter().chain([(FLAT, 1, 25..115, 70..80)]) {
+        let notified = notified_around_downtime(regions, rule.clone(), interval_s, std::slice::from_ref(&warm_s));
+        let is_right =
+            matches!(notified[..], [(at, State::Ringing, None), (_, State::Over, None)] if due.contains(&at));
+        assert!(is_right, "{warm_s:?}, every {interval_s} s: {notified:?}");
+    }
+}
+
+#[test]
+fn a_good_line_in_the_backlog_restarts_the_delay_of_a_group() {
+    let rule = Rule { for_ms: 30_000, ..warm_room() };
+    for warm_s in [[5..20, 55..80], [5..20, 66..90], [40..63, 66..90]] {
+        assert_eq!(notified_around_downtime(SINGLE, rule.clone(), 1, &warm_s), [], "{warm_s:?}");
+    }
+    let notified = notified_around_downtime(SINGLE, rule, 1, &[5..20, 55..100]);
+    assert!(matches!(notified[..], [(85..90, State::Ringing, None), (_, State::Over, None)]), "{notified:?}");
+}
+
+#[test]
+fn late_readings_of_a_group_do_not_shorten_its_delay() {
+    // An upload of an earlier time that ends too warm, just before the present does.
+    let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 30_000, ..warm_room() });
+    fleet.put("gw-1", 1.0);
+    fleet.states(60);
+    fleet.put("gw-1", 1.0);
+    fleet.put_batch("gw-1", &[(9.0, 50), (9.0, 40)]);
+    for _ in 0..20 {
+        fleet.put("gw-1", 9.0);
+        assert_eq!(fleet.states(1), []);
+    }
+
+    let mut logger = Logger { lag: SECONDS(15), ..Logger::new(Rule { for_ms: 90_000, ..warm_room() }) };
+    logger.read(&[1.0; 5]);
+    logger.fleet.states(0);
+    logger.read(&[9.0; 85]);
+    logger.read(&[1.0; 5]);
+    assert_eq!(logger.fleet.states(20), []);
 }
 
 #[test]
