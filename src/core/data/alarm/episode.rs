@@ -73,6 +73,11 @@ impl Episode {
         self.rule == other.rule && self.about == other.about && self.peak.cause == other.peak.cause
     }
 
+    /// Whether it is about a group, and its times are not estimated.
+    pub(crate) fn is_of_timed_group(&self) -> bool {
+        self.about.group.is_some() && self.peak.detail.as_deref() != Some(TIME_UNCERTAIN)
+    }
+
     /// Whether it has fired, and nobody has been given it yet.
     pub(crate) fn is_due(&self) -> bool {
         !self.is_pending && !self.is_reported && self.start.is_none()
@@ -183,15 +188,25 @@ impl Series {
         }
     }
 
-    /// Continues the episodes of groups with readings that came on time, and reports those that become due. The owner
-    /// has these readings too, so an episode that begins in them is never reported.
-    pub(crate) fn continue_groups(&mut self, limits: &Limits, groups: &mut Groups, readings: &[(Key, Reading)]) {
-        let Some(first) = readings.first().map(|(_, reading)| reading.time) else { return };
-        self.give_up(|episode| episode.about.group.is_some() && episode.valid < Some(first));
-        self.check_groups(limits, groups, readings);
+    /// Reports the open episodes at the end of an upload, and continues those of groups with the `current` readings that
+    /// have followed it. Returns the reports of the groups whose values were current.
+    pub(crate) fn finish_upload(
+        &mut self,
+        limits: &Limits,
+        groups: &mut Groups,
+        current: &[(Key, Reading)],
+        now: Wall,
+    ) -> Vec<Episode> {
+        self.report(|episode| !episode.is_of_timed_group() || episode.valid < Some(now));
+        let past = std::mem::take(&mut self.ended);
         self.report(|_| true);
-        self.ended.retain(|episode| episode.since < first);
-        self.open.values_mut().filter(|episode| first <= episode.since).for_each(|episode| episode.is_reported = true);
+        self.check_groups(limits, groups, current);
+        self.report(|_| true);
+        // The owner has the current readings too, and finds the episodes that begin in them.
+        let is_new = |episode: &Episode| current.first().is_some_and(|(_, first)| first.time <= episode.since);
+        self.ended.retain(|episode| !is_new(episode));
+        self.open.values_mut().filter(|episode| is_new(episode)).for_each(|episode| episode.is_reported = true);
+        std::mem::replace(&mut self.ended, past)
     }
 
     /// Lets time pass for the selected episodes whose last reading is current.

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use crate::alarm::about::{About, Cause, SEVERAL_TIMES, TIME_UNCERTAIN};
 use crate::alarm::episode::{Episode, Limits, Series};
-use crate::alarm::judge::{Alarm, Alarms, State};
+use crate::alarm::judge::Alarms;
 use crate::alarm::look::ARCHIVE_AGE;
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
+use crate::alerting::downtime::Downtime;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, Index, NodeId};
 use crate::reading::{Quality, Reading};
@@ -26,8 +27,6 @@ use crate::vec_map::VecSet;
 const LATE_MIN: Duration = Duration::from_secs(10);
 /// The time that sources have after a start to deliver the readings of the downtime.
 pub(super) const BACKLOG_GRACE: Duration = Duration::from_secs(10);
-/// A group's pending alarm goes on in those readings if they begin within this time after its document.
-const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
 /// After a sensor's backlog, its current readings continue the episodes of its groups for this long.
 const BACKLOG_FOLLOWED: Duration = Duration::from_secs(10);
 /// Maximum number of readings that wait, and of those evaluated per tick.
@@ -74,8 +73,7 @@ pub(super) struct Finder {
     newest: BTreeMap<Channel, Wall>,
     pub live: Series,
     pub late: Series,
-    /// The groups' alarms that were pending before this start, until the first upload continues them.
-    interrupted: Vec<Episode>,
+    pub downtime: Downtime,
     /// The sensors whose last readings have counted for groups in the second series, and until when their current
     /// readings do. Those wait in `after_backlog` for the end of the upload.
     late_members: BTreeMap<Channel, Mono>,
@@ -175,6 +173,7 @@ impl Finder {
             if for_groups && !is_older && reading.queued_s.is_none() {
                 self.late_members.insert(key.channel.clone(), now.mono + BACKLOG_FOLLOWED);
                 is_followed = true;
+                self.live.has_changed |= self.downtime.on_upload();
             }
             let is_current = !is_late(time) && !is_older && reading.queued_s.is_none();
             if is_followed && is_current && self.upload.is_some() && self.after_backlog.len() < READINGS_PER_TICK {
@@ -206,7 +205,7 @@ impl Finder {
     pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, is_final: bool) {
         self.follow_clock(now);
         if self.first_tick.is_none() {
-            self.interrupted = pending_of_groups(inputs);
+            self.downtime.on_start(inputs);
         }
         let is_new_document = self.index.replace(inputs.index) != Some(inputs.index);
         let has_other_fusion = self.limits.as_ref().is_some_and(|it| !Arc::ptr_eq(&it.fusion, inputs.fusion));
@@ -215,6 +214,7 @@ impl Finder {
         }
         if is_new_document {
             self.note_alarms(inputs.committed);
+            self.downtime.on_document(inputs.committed);
         }
         let Some(limits) = &self.limits else { return };
         let is_starting = now.mono < *self.first_tick.get_or_insert(now.mono) + BACKLOG_GRACE;
@@ -317,8 +317,8 @@ impl Finder {
             if let Some(time) = self.sorted.front().map(|it| it.reading.time) {
                 // Between two readings that were merely overtaken lie others, which this series lacks.
                 let is_late = time + LATE_MIN + UPLOAD_PAUSE < now.wall;
-                self.interrupted.drain(..).for_each(|episode| self.late.resume(episode));
                 self.late.give_up(|it| !is_late || time < it.since || it.valid < Some(time));
+                self.downtime.resume_in(&mut self.late, time);
             }
         }
         let newest = self.sorted.back().map(|it| it.reading.time);
@@ -331,14 +331,15 @@ impl Finder {
         }
         let groups = self.groups.get_or_insert_with(|| Groups::new((*limits.fusion).clone()));
         self.late.check_groups(limits, groups, &of_groups);
+        let mut ongoing = Vec::new();
         if self.sorted.is_empty() {
-            self.late.report(|_| true);
-            if self.uploaded.is_empty() {
-                let mut current = std::mem::take(&mut self.after_backlog);
-                current.retain(|(_, reading)| newest < Some(reading.time));
-                current.sort_by_key(|(_, reading)| reading.time);
-                self.late.continue_groups(limits, groups, &current);
-            }
+            let mut current =
+                if self.uploaded.is_empty() { std::mem::take(&mut self.after_backlog) } else { Vec::new() };
+            current.retain(|(_, reading)| newest < Some(reading.time));
+            current.sort_by_key(|(_, reading)| reading.time);
+            ongoing = self.late.finish_upload(limits, groups, &current, now.wall);
+            let is_first = self.first_tick.is_none_or(|start| first < start + BACKLOG_GRACE);
+            self.downtime.on_evaluated(&self.late, is_first, now.wall);
             self.live.report(|it| it.valid <= Some(now.wall));
         }
         for episode in self.late.ended.drain(..).chain(self.live.ended.extract_if(.., |it| it.start.is_none())) {
@@ -353,6 +354,9 @@ impl Finder {
             let past = std::mem::take(&mut self.past).into_iter().filter(|it| !was_raised(&self.alarmed, it));
             past.for_each(|episode| episode.merge_into(&mut self.past));
             self.ended.append(&mut self.past);
+            // These are not merged with earlier ones, since the owner drops those that it fires for.
+            ongoing.retain(|it| !is_alarmed(&self.alarmed, it) && !was_raised(&self.alarmed, it));
+            self.ended.extend(ongoing.into_iter().map(|episode| Episode { resolved: None, ..episode }));
             self.upload = (!self.uploaded.is_empty()).then_some((now.mono, last));
             self.unsorted = Series::default();
             for late in self.uploaded.iter().filter(|late| late.for_sensor) {
@@ -384,13 +388,6 @@ fn spread_queued(upload: &mut [Late]) {
 /// Whether a reading was late when the gateway first got it.
 pub(super) fn came_late(reading: &Reading, now: Wall) -> bool {
     reading.time + LATE_MIN < reading.first_read.unwrap_or(now)
-}
-
-/// The episodes of the groups whose values are beyond a limit in the newest document, but not for long enough yet.
-fn pending_of_groups(inputs: &Inputs<'_>) -> Vec<Episode> {
-    let valid = inputs.taken_at.map(|time| time + INTERRUPTED_VALID);
-    let is_pending = |it: &&Alarm| it.state == State::Waiting && it.about.group.is_some() && it.sight.is_beyond_limit();
-    inputs.committed.alarms.iter().filter(is_pending).map(|it| Episode { valid, ..Episode::of(it, it.since) }).collect()
 }
 
 fn published_time(replica: &Replica, key: &Key) -> Option<Wall> {

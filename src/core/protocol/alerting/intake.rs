@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alarm::about::{About, TIME_UNCERTAIN};
+use crate::alarm::about::About;
 use crate::alarm::adoption::Report;
 use crate::alarm::episode::Episode;
 use crate::alarm::judge::{Alarm, Alarms, State};
 use crate::alarm::look::{Finding, Verdict};
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
+use crate::alerting::downtime::began_with;
 use crate::alerting::finder::BACKLOG_GRACE;
 use crate::alerting::listing::Missed;
 use crate::id::NodeId;
@@ -81,49 +82,57 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Lets the pending alarm of a group begin with the episode that a gateway has found in its backlog.
+    /// Lets the pending alarms of groups begin where the backlogs of gateways say.
     fn follow_backlogs(&self, alarms: &mut Alarms, now: Wall) {
-        for episode in self.of_backlogs().filter(|episode| episode.until <= now) {
-            let Some(alarm) = alarms.alarms.iter_mut().find(|it| is_pending_for(it, episode)) else { continue };
-            let is_interrupted = self.is_starting(now) && alarm.since < self.inputs.started;
-            if is_interrupted && alarm.since < episode.since {
-                // The value was good during the downtime.
-                alarm.since = episode.since;
-            } else if alarm.since <= episode.until || alarm.evidence.is_some_and(|newest| newest <= episode.until) {
-                // Readings that always lag must not shorten the delay.
-                let lag = Duration::from_millis(now.millis_after(episode.until).unsigned_abs());
-                alarm.since = alarm.since.min(if episode.is_pending { episode.since + lag } else { episode.since });
+        for (node, missed) in &self.listed {
+            for lapsed in &missed.backlog.lapsed {
+                alarms.alarms.iter_mut().filter(|it| began_with(it, lapsed)).for_each(|it| it.since = lapsed.until);
+            }
+            for episode in missed.late.iter().filter(|it| it.is_of_timed_group() && it.until <= now) {
+                let Some(alarm) = alarms.alarms.iter_mut().find(|it| is_pending_for(it, episode)) else { continue };
+                if alarm.since <= episode.until || alarm.evidence.is_some_and(|newest| newest <= episode.until) {
+                    // Readings that always lag must not shorten the delay. Those of a downtime are late only once.
+                    let is_exact = !episode.is_pending || Some(episode.since) < self.start_of(node);
+                    let lag = Duration::from_millis(now.millis_after(episode.until).unsigned_abs());
+                    alarm.since = alarm.since.min(if is_exact { episode.since } else { episode.since + lag });
+                }
             }
         }
     }
 
-    /// The open episodes of groups that gateways have found in late readings with known times.
-    fn of_backlogs(&self) -> impl Iterator<Item = &Episode> {
-        let late = self.listed.iter().flat_map(|(_, missed)| &missed.late);
-        late.filter(|it| it.about.group.is_some() && it.peak.detail.as_deref() != Some(TIME_UNCERTAIN))
+    fn start_of(&self, node: &NodeId) -> Option<Wall> {
+        Some(self.inputs.info(node)?.start.wall())
     }
 
-    fn is_starting(&self, now: Wall) -> bool {
-        (self.inputs.started..self.inputs.started + BACKLOG_GRACE).contains(&now)
-    }
-
-    /// Just after this gateway's start, a pending alarm fires only on a reading since then. That may be under way. A
-    /// group's alarm from before the start also waits until its backlog is evaluated.
+    /// Just after a start, pending alarms wait for the readings of the downtime. After this gateway's start, one fires
+    /// only on a reading since then, or on its backlog. A group's alarm also waits while any gateway checks its backlog.
     fn await_backlog(&self, alarms: &Alarms, evaluation: &mut Looked) {
-        let started = self.inputs.started;
-        if !self.is_starting(evaluation.at) {
+        let is_recent = |start: &Wall| (*start..*start + BACKLOG_GRACE).contains(&evaluation.at);
+        let started = Some(self.inputs.started).filter(is_recent);
+        let checking = self.listed.iter().filter(|(_, missed)| missed.backlog.is_checking);
+        let checking_since = checking.filter_map(|(node, _)| self.start_of(node).filter(is_recent)).max();
+        if started.or(checking_since).is_none() {
             return;
         }
         for alarm in alarms.alarms.iter().filter(|it| it.state == State::Waiting && it.sight.is_beyond_limit()) {
             let Some(at) = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule) else { continue };
             let subject = (at, alarm.about.clone());
-            let is_interrupted = alarm.about.group.is_some() && alarm.evidence < Some(started);
-            let waits = |it: &Finding| it.verdict == Verdict::Wrong && (is_interrupted || it.evidence < Some(started));
-            let has_lasted = |it: &Episode| !it.is_pending && it.since == alarm.since && is_pending_for(alarm, it);
-            if evaluation.found.get(&subject).is_none_or(waits) && !self.of_backlogs().any(has_lasted) {
+            let finding = evaluation.found.get(&subject);
+            let is_unchecked = alarm.about.group.is_some() && Some(alarm.since) < checking_since;
+            let is_outdated = started.is_some() && finding.is_none_or(|it| it.evidence < started);
+            if finding.is_none_or(|it| it.verdict == Verdict::Wrong)
+                && (is_unchecked || (is_outdated && !self.goes_on_after_backlog(alarm)))
+            {
                 evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
             }
         }
+    }
+
+    /// Whether a backlog that was evaluated since this gateway's start ends with a pending alarm's condition.
+    fn goes_on_after_backlog(&self, alarm: &Alarm) -> bool {
+        let checked = self.listed.iter().filter(|(_, missed)| missed.backlog.checked >= Some(self.inputs.started));
+        let mut episodes = checked.flat_map(|(_, missed)| &missed.late);
+        episodes.any(|it| it.is_of_timed_group() && began_with(alarm, it) && alarm.evidence <= Some(it.until))
     }
 
     /// Adopts the records that the table lacks, in their order.

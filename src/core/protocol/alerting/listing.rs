@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::{Cause, Sight};
 use crate::alarm::episode::Episode;
+use crate::alerting::downtime::BacklogReport;
 use crate::alerting::finder::Finder;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::NodeId;
@@ -21,7 +22,7 @@ use crate::time::{Mono, Now};
 const LOG_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;
 const ENDED_BYTES_MAX: usize = VALUE_BYTES_MAX * 3 / 4;
 /// Room for the names of an entry's fields.
-const FRAME_BYTES: usize = 256;
+const FRAME_BYTES: usize = 384;
 /// Beyond this many episodes without room in the log, those of one subject are merged.
 const UNMERGED_MAX: usize = 32;
 /// Up to this many episodes, each change is stored with the reading that caused it. Beyond that it waits for a tick.
@@ -50,6 +51,8 @@ pub(super) struct Missed {
     pub late: Vec<Episode>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cut: bool,
+    #[serde(skip_serializing_if = "BacklogReport::is_empty")]
+    pub backlog: BacklogReport,
     /// The episodes of any gateway that it has delivered without a leader.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     sent: BTreeSet<(u64, NodeId)>,
@@ -198,6 +201,7 @@ impl Listing {
         room.0 += VALUE_BYTES_MAX - ENDED_BYTES_MAX - FRAME_BYTES;
         open.extend(room.fill(counted(unlisted.filter(|episode| episode.start.is_none())).values()));
         let ongoing = room.fill(finder.live.open.values());
+        let backlog = &finder.downtime.report;
         Missed {
             episodes,
             starts,
@@ -206,6 +210,7 @@ impl Listing {
             is_cut: ongoing.len() < finder.live.open.len(),
             ongoing,
             sent: room.fill(self.delivered.iter().rev()).into_iter().collect(),
+            backlog: BacklogReport { lapsed: room.fill(backlog.lapsed.iter()), ..*backlog },
             late: room.fill(finder.late.open.values()),
         }
     }

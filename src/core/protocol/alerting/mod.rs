@@ -5,6 +5,7 @@
 //! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
 //! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the owner adopts them.
+//! - [`downtime`]: what the backlog of a restart says about the pending alarms of groups.
 //! - [`reread`]: the readings that a source repeats after a restart.
 //! - [`replay`]: the readings that the previous owner may not have seen.
 //! - [`branch`]: the table of a gateway without a leader.
@@ -17,6 +18,7 @@
 
 mod branch;
 mod dispatcher;
+mod downtime;
 mod evaluator;
 mod finder;
 mod incidents;

@@ -120,7 +120,8 @@ fn notified_around_downtime(
     warm_s: &[Range<u64>],
 ) -> Vec<(u64, State, Option<Ending>)> {
     let mut fleet = Fleet::retaining(regions, rule);
-    let node = *regions[0].1.last().unwrap();
+    let leader = fleet.world.leader().unwrap();
+    let node = *regions[0].1.iter().rfind(|node| **node != leader).unwrap_or(&"gw-1");
     fleet.put(node, 1.0);
     fleet.states(30);
     let value = |second| if warm_s.iter().any(|it| it.contains(&second)) { 9.0 } else { 1.0 };
@@ -144,9 +145,17 @@ fn notified_around_downtime(
 #[test]
 fn an_excursion_of_a_group_counts_from_its_start_in_the_backlog() {
     let rule = Rule { for_ms: 30_000, ..warm_room() };
-    // The seconds in which it is too warm, and those in which the alarm is expected.
-    let cases = [(SINGLE, 1, 25..115, 70..80), (SINGLE, 1, 55..95, 85..90), (SINGLE, 25, 25..115, 70..82)];
-    for (regions, interval_s, warm_s, due) in cases.into_iter().chain([(FLAT, 1, 25..115, 70..80)]) {
+    // The time between lines, the seconds in which it is too warm, and those in which the alarm is expected.
+    let cases = [
+        (SINGLE, 1, 25..115, 70..77),
+        (FLAT, 1, 25..115, 70..77),
+        (SINGLE, 1, 55..95, 85..88),
+        (SINGLE, 1, 46..79, 76..79),
+        (SINGLE, 25, 25..115, 70..77),
+        (SINGLE, 19, 57..95, 87..90),
+        (SINGLE, 26, 0..78, 70..77),
+    ];
+    for (regions, interval_s, warm_s, due) in cases {
         let notified = notified_around_downtime(regions, rule.clone(), interval_s, std::slice::from_ref(&warm_s));
         let is_right =
             matches!(notified[..], [(at, State::Ringing, None), (_, State::Over, None)] if due.contains(&at));
@@ -162,6 +171,43 @@ fn a_good_line_in_the_backlog_restarts_the_delay_of_a_group() {
     }
     let notified = notified_around_downtime(SINGLE, rule, 1, &[5..20, 55..100]);
     assert!(matches!(notified[..], [(85..90, State::Ringing, None), (_, State::Over, None)]), "{notified:?}");
+}
+
+#[test]
+fn a_good_line_in_the_backlog_of_a_follower_restarts_the_delay_of_a_group() {
+    let rule = Rule { for_ms: 67_000, ..warm_room() };
+    assert_eq!(notified_around_downtime(FLAT, rule.clone(), 1, &[5..20, 68..100]), []);
+    let notified = notified_around_downtime(FLAT, rule, 1, &[0..3, 5..100]);
+    assert!(matches!(notified[..], [(72..77, State::Ringing, None), (_, State::Over, None)]), "{notified:?}");
+}
+
+#[test]
+fn an_excursion_of_a_group_that_goes_on_is_not_merged_with_an_earlier_one_in_the_backlog() {
+    let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 20_000, ..warm_room() });
+    fleet.put("gw-1", 1.0);
+    fleet.states(70);
+    fleet.restart("gw-1");
+    let now = fleet.world.now.wall;
+    fleet.put_batch("gw-1", &[(9.0, 65), (9.0, 45), (1.0, 40), (9.0, 35), (9.0, 12), (9.0, 0)]);
+    fleet.world.pass(SECONDS(15));
+    let mut times: Vec<_> = fleet.world.told.iter().map(|(_, it)| (it.alarm.since, it.alarm.over)).collect();
+    times.sort();
+    assert_eq!(times, [(now - SECONDS(65), Some(now - SECONDS(40))), (now - SECONDS(35), None)]);
+}
+
+#[test]
+fn a_pending_alarm_of_a_group_without_a_backlog_fires_on_the_first_reading_after_a_start() {
+    let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 20_000, ..warm_room() });
+    fleet.put("gw-1", 1.0);
+    fleet.states(30);
+    fleet.put("gw-1", 9.0);
+    fleet.states(5);
+    fleet.world.kill("gw-1");
+    fleet.world.pass(SECONDS(30));
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(2), []);
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(3), [State::Ringing]);
 }
 
 #[test]

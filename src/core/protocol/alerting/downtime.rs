@@ -1,0 +1,96 @@
+//! Follows the pending alarms of groups through the backlog of this gateway's downtime (W11).
+//!
+//! The owner has only the newest reading of each sensor, so it cannot see that a value was good in between.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::episode::{Episode, Series};
+use crate::alarm::judge::{Alarm, Alarms, State};
+use crate::alerting::Inputs;
+use crate::time::Wall;
+
+/// A pending alarm goes on in a backlog that begins within this time after its document.
+const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
+
+/// What a gateway lists about its backlog.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct BacklogReport {
+    /// Whether pending alarms are being checked against it.
+    pub is_checking: bool,
+    /// When it was evaluated, if an episode of a group went on after it.
+    pub checked: Option<Wall>,
+    /// The pending alarms that a good value has ended. `until` is when their delay begins again.
+    pub lapsed: Vec<Episode>,
+}
+
+impl BacklogReport {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Downtime {
+    /// The alarms that were pending before this start, until the first upload is evaluated.
+    interrupted: Vec<Episode>,
+    /// Those that the upload continues, each with the start of its episode in the series.
+    continued: Vec<(Episode, Wall)>,
+    pub report: BacklogReport,
+}
+
+impl Downtime {
+    /// Takes the alarms of groups whose values are beyond a limit in the newest document, but not for long enough yet.
+    pub(super) fn on_start(&mut self, inputs: &Inputs<'_>) {
+        let valid = inputs.taken_at.map(|time| time + INTERRUPTED_VALID);
+        let pending = inputs.committed.alarms.iter().filter(|it| it.state == State::Waiting);
+        let of_groups = pending.filter(|it| it.about.group.is_some() && it.sight.is_beyond_limit());
+        self.interrupted = of_groups.map(|it| Episode { valid, ..Episode::of(it, it.since) }).collect();
+    }
+
+    /// Late readings have arrived. Returns true if that changes the report.
+    pub(super) fn on_upload(&mut self) -> bool {
+        !self.interrupted.is_empty() && !std::mem::replace(&mut self.report.is_checking, true)
+    }
+
+    /// Continues the alarms in a series whose next reading is of this time.
+    pub(super) fn resume_in(&mut self, series: &mut Series, time: Wall) {
+        for alarm in self.interrupted.drain(..).filter(|it| it.since <= time && Some(time) <= it.valid) {
+            series.resume(alarm.clone());
+            self.continued.extend(start_in(series, &alarm).map(|since| (alarm, since)));
+        }
+    }
+
+    /// An upload is evaluated.
+    pub(super) fn on_evaluated(&mut self, series: &Series, is_first: bool, now: Wall) {
+        self.report.is_checking = false;
+        if is_first && series.open.values().any(|episode| episode.about.group.is_some()) {
+            self.report.checked = Some(now);
+        }
+        for (alarm, since) in self.continued.drain(..) {
+            let start = start_in(series, &alarm);
+            if start != Some(since) {
+                self.report.lapsed.push(Episode { until: start.unwrap_or(now), valid: None, ..alarm });
+            }
+        }
+    }
+
+    /// Drops the lapsed alarms that a document no longer has.
+    pub(super) fn on_document(&mut self, committed: &Alarms) {
+        let is_listed = |lapsed: &Episode| committed.alarms.iter().any(|alarm| began_with(alarm, lapsed));
+        self.report.lapsed.retain(is_listed);
+    }
+}
+
+/// The start of the open episode that is like this one.
+fn start_in(series: &Series, episode: &Episode) -> Option<Wall> {
+    series.open.values().find(|open| open.is_like(episode)).map(|open| open.since)
+}
+
+/// Whether an alarm is pending with an episode's rule and subject, and since its start.
+pub(super) fn began_with(alarm: &Alarm, episode: &Episode) -> bool {
+    (alarm.state, alarm.since, &alarm.rule, &alarm.about)
+        == (State::Waiting, episode.since, &episode.rule, &episode.about)
+}
