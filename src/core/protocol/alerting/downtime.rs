@@ -18,8 +18,8 @@ const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct BacklogReport {
-    /// Whether pending alarms are being checked against it.
-    pub is_checking: bool,
+    /// When it began to arrive, while pending alarms are being checked against it.
+    pub checking_since: Option<Wall>,
     /// When it was evaluated, if an episode of a group went on after it.
     pub checked: Option<Wall>,
     /// The pending alarms that a good value has ended. `until` is when their delay begins again.
@@ -51,8 +51,12 @@ impl Downtime {
     }
 
     /// Late readings have arrived. Returns true if that changes the report.
-    pub(super) fn on_upload(&mut self) -> bool {
-        !self.interrupted.is_empty() && !std::mem::replace(&mut self.report.is_checking, true)
+    pub(super) fn on_upload(&mut self, now: Wall) -> bool {
+        let begins = !self.interrupted.is_empty() && self.report.checking_since.is_none();
+        if begins {
+            self.report.checking_since = Some(now);
+        }
+        begins
     }
 
     /// Continues the alarms in a series whose next reading is of this time.
@@ -65,7 +69,7 @@ impl Downtime {
 
     /// An upload is evaluated.
     pub(super) fn on_evaluated(&mut self, series: &Series, is_first: bool, now: Wall) {
-        self.report.is_checking = false;
+        self.report.checking_since = None;
         if is_first && series.open.values().any(|episode| episode.about.group.is_some()) {
             self.report.checked = Some(now);
         }

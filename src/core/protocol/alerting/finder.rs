@@ -173,7 +173,7 @@ impl Finder {
             if for_groups && !is_older && reading.queued_s.is_none() {
                 self.late_members.insert(key.channel.clone(), now.mono + BACKLOG_FOLLOWED);
                 is_followed = true;
-                self.live.has_changed |= self.downtime.on_upload();
+                self.live.has_changed |= self.downtime.on_upload(now.wall);
             }
             let is_current = !is_late(time) && !is_older && reading.queued_s.is_none();
             if is_followed && is_current && self.upload.is_some() && self.after_backlog.len() < READINGS_PER_TICK {

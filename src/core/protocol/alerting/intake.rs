@@ -84,7 +84,7 @@ impl<'a> Intake<'a> {
 
     /// Lets the pending alarms of groups begin where the backlogs of gateways say.
     fn follow_backlogs(&self, alarms: &mut Alarms, now: Wall) {
-        for (node, missed) in &self.listed {
+        for (_, missed) in &self.listed {
             for lapsed in &missed.backlog.lapsed {
                 alarms.alarms.iter_mut().filter(|it| began_with(it, lapsed)).for_each(|it| it.since = lapsed.until);
             }
@@ -92,7 +92,7 @@ impl<'a> Intake<'a> {
                 let Some(alarm) = alarms.alarms.iter_mut().find(|it| is_pending_for(it, episode)) else { continue };
                 if alarm.since <= episode.until || alarm.evidence.is_some_and(|newest| newest <= episode.until) {
                     // Readings that always lag must not shorten the delay. Those of a downtime are late only once.
-                    let is_exact = !episode.is_pending || Some(episode.since) < self.start_of(node);
+                    let is_exact = !episode.is_pending || Some(episode.since) < missed.backlog.checked;
                     let lag = Duration::from_millis(now.millis_after(episode.until).unsigned_abs());
                     alarm.since = alarm.since.min(if is_exact { episode.since } else { episode.since + lag });
                 }
@@ -100,17 +100,15 @@ impl<'a> Intake<'a> {
         }
     }
 
-    fn start_of(&self, node: &NodeId) -> Option<Wall> {
-        Some(self.inputs.info(node)?.start.wall())
-    }
-
     /// Just after a start, pending alarms wait for the readings of the downtime. After this gateway's start, one fires
     /// only on a reading since then, or on its backlog. A group's alarm also waits while any gateway checks its backlog.
     fn await_backlog(&self, alarms: &Alarms, evaluation: &mut Looked) {
-        let is_recent = |start: &Wall| (*start..*start + BACKLOG_GRACE).contains(&evaluation.at);
-        let started = Some(self.inputs.started).filter(is_recent);
-        let checking = self.listed.iter().filter(|(_, missed)| missed.backlog.is_checking);
-        let checking_since = checking.filter_map(|(node, _)| self.start_of(node).filter(is_recent)).max();
+        let now = evaluation.at;
+        let started = Some(self.inputs.started).filter(|start| (*start..*start + BACKLOG_GRACE).contains(&now));
+        // Another gateway's clock may be ahead.
+        let checking = self.listed.iter().filter_map(|(_, missed)| missed.backlog.checking_since);
+        let checking_since =
+            checking.filter(|since| (*since - BACKLOG_GRACE..*since + BACKLOG_GRACE).contains(&now)).max();
         if started.or(checking_since).is_none() {
             return;
         }
