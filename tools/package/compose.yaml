@@ -7,7 +7,7 @@
 name: sensorctl
 
 x-gateway: &gateway
-  image: sensorctl:0.1.3
+  image: sensorctl:0.1.4
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped
