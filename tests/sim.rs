@@ -16,11 +16,6 @@ fn go(scenario: &Scenario, seed: u64) -> RunReport {
     run(&Plan::draw(scenario, seed, &Cut::default()), Trace::default())
 }
 
-/// `full` where long tests run at their full size, as in CI and `tools/check`.
-fn sized<T>(short: T, full: T) -> T {
-    if std::env::var_os("FULL_SIZE").is_some() { full } else { short }
-}
-
 fn stormy() -> Scenario {
     let common = [
         (Fault::Crash, 0.2),
@@ -56,9 +51,6 @@ fn rules_hold_under_a_storm_of_faults() {
     let mut struck = BTreeMap::new();
     let on = stormy().faults;
     for seed in 1..=30 {
-        if seed > sized(10, 30) && struck.len() >= on.len() {
-            break;
-        }
         for voters in [3, 5] {
             let report = go(&Scenario { voters, ..stormy() }, seed);
             assert_eq!(report.violation, None, "seed {seed}, {voters} voters");
@@ -73,7 +65,7 @@ fn rules_hold_under_a_storm_of_faults() {
 fn assert_seeds_pass(name: &str, seeds: &[u64]) {
     let path = format!("{}/configs/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let scenario = Scenario { name: name.into(), ..toml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap() };
-    for seed in sized(&seeds[..1], seeds) {
+    for seed in seeds {
         assert_eq!(go(&scenario, *seed).violation, None, "seed {seed}");
     }
 }
@@ -181,7 +173,7 @@ fn rules_hold_between_regions_under_a_storm_of_faults() {
     let faults = BTreeMap::from(common);
     let scenario = Scenario { regions: 3, wan_ms: (10, 300), duration_s: 10.0, load, faults, ..Scenario::default() };
     let mut struck = BTreeMap::new();
-    for seed in 1..=sized(4, 8) {
+    for seed in 1..=8 {
         let report = go(&scenario, seed);
         assert_eq!(report.violation, None, "seed {seed}");
         for (fault, n) in report.faults.iter().filter(|(_, n)| *n > 0) {
@@ -201,7 +193,7 @@ fn an_oracle_ends_a_run_that_does_not_reach_its_goal() {
     let load = Load { puts_per_s: 0.0, ..Load::default() };
     let late = Scenario { timing, load, duration_s: 8.0, swarm: false, ..Scenario::default() };
     let violation = |seed| go(&late, seed).violation.expect("the goal is not reached");
-    let all: Vec<_> = (1..=sized(8, 24)).map(violation).collect();
+    let all: Vec<_> = (1..=24).map(violation).collect();
     // Without a leader change, nothing is committed in the quorum phase either, so such a run fails one phase earlier.
     assert!(all.iter().all(|violation| ["equal", "liveness"].contains(&violation.oracle)), "{all:?}");
     let late = |violation: &&Violation| violation.oracle == "equal";
@@ -215,7 +207,7 @@ fn an_oracle_ends_a_run_that_does_not_reach_its_goal() {
 fn a_rolling_upgrade_to_another_protocol_version_loses_nothing() {
     let faults = BTreeMap::from([(Fault::Crash, 0.4), (Fault::CrashMidStep, 0.001), (Fault::Reset, 0.2)]);
     let rolling = Scenario { upgrade: true, swarm: false, duration_s: 8.0, faults, ..Scenario::default() };
-    for seed in 1..=sized(2, 6) {
+    for seed in 1..=6 {
         let report = go(&rolling, seed);
         assert_eq!(report.violation, None, "seed {seed}");
         let crashes = report.faults[Fault::Crash] + report.faults[Fault::CrashMidStep];
@@ -307,6 +299,6 @@ fn a_region_replaces_its_voters_and_commits_until_the_last_majority_is_gone() {
 
 #[test]
 #[ignore = "half an hour of virtual time: `cargo test --release --test sim -- --ignored fifty`"]
-fn a_region_of_fifty_outlives_forty_seven_voters() {
+fn opt_in_a_region_of_fifty_outlives_forty_seven_voters() {
     assert_eq!(kill_voters(50), 45 + 2);
 }

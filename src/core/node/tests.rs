@@ -42,7 +42,7 @@ use crate::message::content::Content;
 use crate::message::gossip::SensorUpdate;
 use crate::message::session::Hello;
 use crate::message::{AgreementMessage, ContentMessage, GossipMessage};
-use crate::node::tests::world::{SECONDS, THREE, Tamper, World, is_full_size, key_of, name, params_of};
+use crate::node::tests::world::{SECONDS, Sealing, THREE, Tamper, World, key_of, name, params_of};
 use crate::reading::Reading;
 use crate::roster::{Assignment, Closed, Grant, Line, Newcomer, NotAdmitted, Roster, Welcome};
 use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};

@@ -516,7 +516,7 @@ async fn a_recording_that_is_not_there_is_an_error_in_status() {
 
 #[test]
 #[ignore = "reads the Intel Lab Data in the folder that SENSORCTL_DATA names"]
-fn a_real_recording_is_read() {
+fn opt_in_a_real_recording_is_read() {
     let folder = PathBuf::from(std::env::var_os("SENSORCTL_DATA").expect("SENSORCTL_DATA names a folder"));
     let path = folder.join("intel-lab-2004-03-04-05.csv.gz");
     let (good, bad) = rows(&path, &ReplaySource::default());

@@ -9,8 +9,7 @@ const SPREAD_US: u64 = 1_500_000;
 
 #[test]
 fn rules_that_are_named_by_hash_reach_all_regions_without_a_timeout() {
-    let fleets = if std::env::var_os("FULL_SIZE").is_some() { 3 } else { 2 };
-    for (regions, each, seed) in [(3, 4, 1), (12, 4, 2), (20, 3, 3)].into_iter().take(fleets) {
+    for (regions, each, seed) in [(3, 4, 1), (12, 4, 2), (20, 3, 3)] {
         let nodes = regions * each;
         let mut sim = warmed_up(Plan { regions, seed, ..plan(nodes) });
         for number in 1..=3 {

@@ -233,8 +233,7 @@ fn resume(world: &mut World, paused: &mut Paused, node: &str) {
 #[test]
 fn under_any_order_of_restores_and_outages_no_ledger_forks_and_no_removed_key_stays() {
     const SITES: [&str; 4] = ["a1", "a2", "a3", "b1"];
-    let seeds = if is_full_size() { 12 } else { 3 };
-    for seed in 1..=seeds {
+    for seed in 1..=12 {
         let mut rng = Rng::new(seed);
         let mut world = fleet(&[("a", 3), ("b", 1), ("c", 1)]);
         let roster = world.nodes["hub1"].roster().clone();
@@ -319,6 +318,16 @@ fn a_cluster_with_a_leader_does_not_follow_a_gateway_that_was_restored_beside_it
 
 #[test]
 fn the_hub_keeps_the_history_of_a_site_of_one_gateway_while_the_roster_says_so() {
+    assert_hub_copies_by_the_roster(Sealing::AtOnce);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_hub_keeps_the_hourly_blocks_of_a_site_of_one_gateway_while_the_roster_says_so() {
+    assert_hub_copies_by_the_roster(Sealing::Hourly);
+}
+
+fn assert_hub_copies_by_the_roster(sealing: Sealing) {
     let mut world = World::empty();
     world.pasts = ["hub1", "a1", "b1"].map(|node| (node.to_owned(), MemoryHistory::default())).into();
     world.configure = Box::new(|params| {
@@ -331,11 +340,11 @@ fn the_hub_keeps_the_history_of_a_site_of_one_gateway_while_the_roster_says_so()
         for node in ["a1", "b1"] {
             let readings = vec![(Channel::new("temp").unwrap(), Reading::new(4.0, world.now.wall))];
             world.ask(node, Command::Put { readings, ack: Ack::Memory });
-            if !is_full_size() {
+            if sealing == Sealing::AtOnce {
                 world.seal(node);
             }
         }
-        world.pass(SECONDS(if is_full_size() { 3700 } else { 120 }));
+        world.pass(SECONDS(if sealing == Sealing::Hourly { 3700 } else { 120 }));
         let chains = world.pasts["hub1"].blocks.keys().map(|(chain, _)| chain.node.to_string());
         chains.filter(|node| node != "hub1").collect::<BTreeSet<_>>()
     };

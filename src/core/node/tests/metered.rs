@@ -153,7 +153,7 @@ fn a_site_learns_that_a_hub_gateway_is_dead_although_readings_stay_in_their_regi
 fn readings_wait_for_the_next_batch_and_only_go_up() {
     let mut world = hub_and(&[("a", 3), ("b", 1)]);
     world.said.clear();
-    let rounds = if is_full_size() { 96 } else { 40 };
+    let rounds = 96;
     for _ in 0..rounds {
         for node in ["a3", "b1", "gw-3"] {
             put(&mut world, node, 1.0, Ack::Memory);
@@ -238,6 +238,16 @@ fn an_entry_that_a_batch_has_lost_comes_after_the_next_comparison() {
 
 #[test]
 fn the_hub_keeps_the_history_of_a_site_of_one_gateway() {
+    assert_hub_keeps_history(Sealing::AtOnce);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_hub_keeps_the_hourly_block_of_a_site_of_one_gateway() {
+    assert_hub_keeps_history(Sealing::Hourly);
+}
+
+fn assert_hub_keeps_history(sealing: Sealing) {
     let mut world = hub_and(&[("b", 1)]);
     let chain = world.nodes["b1"].identity().clone();
     put(&mut world, "b1", 1.0, Ack::Memory);
@@ -246,7 +256,7 @@ fn the_hub_keeps_the_history_of_a_site_of_one_gateway() {
     assert!(tail(&world, "b1").len() == 2 && tail(&world, "gw-2") == tail(&world, "b1"));
     let holders =
         |w: &World| THREE.iter().filter(|node| w.pasts[**node].blocks.contains_key(&(chain.clone(), 1))).count();
-    if !is_full_size() {
+    if sealing == Sealing::AtOnce {
         world.seal("b1");
     }
     world.run_until(SECONDS(3800), |w| holders(w) >= 2);

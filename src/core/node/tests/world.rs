@@ -56,9 +56,11 @@ pub(super) struct World {
     pub configure: Box<dyn Fn(&mut Params)>,
 }
 
-/// Whether long tests run at their full size, as in CI and `tools/check`.
-pub(super) fn is_full_size() -> bool {
-    std::env::var_os("FULL_SIZE").is_some()
+/// When a test has readings sealed into a block. Ticking through an hour takes long.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sealing {
+    AtOnce,
+    Hourly,
 }
 
 pub(super) type Tamper = dyn Fn(&str, &str, Message) -> Option<Message>;

@@ -314,7 +314,7 @@ fn heartbeats_of_the_top_leader_and_documents_grow_with_regions_and_not_faster()
 
 #[test]
 #[ignore = "takes half a minute: `cargo test --release -- --ignored --nocapture thousand`"]
-fn heartbeats_and_documents_grow_linearly_up_to_a_thousand_regions() {
+fn opt_in_heartbeats_and_documents_grow_linearly_up_to_a_thousand_regions() {
     grows_with_regions(&[10, 100, 1_000]);
 }
 

@@ -110,9 +110,7 @@ fn skipping_spans_changes_no_excursion() {
         "sensor = '**'\nwhen = 'silent'\nfor = '20m'",
     ];
     let rooms = [ROOM.to_owned(), ROOM.replace("sigma = 0.3", "offset = 0.5"), ROOM.replace("*/temp", "[ab]/temp")];
-    // Every fourth seed still has each room and each step.
-    let stride = if std::env::var_os("FULL_SIZE").is_some() { 1 } else { 4 };
-    for seed in (0..9).step_by(stride) {
+    for seed in 0..9 {
         let text = rooms[seed as usize / 3].clone() + &rules.map(alarm).concat();
         let mut rng = Rng::new(seed);
         let (step, minutes) = [(20_000, 240), (MINUTE, 600), (4 * MINUTE, 1800)][seed as usize % 3];

@@ -53,7 +53,7 @@ struct Recording {
 
 #[test]
 #[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
-fn two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
+fn opt_in_two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
     let mut ratios = Vec::new();
     let mut shares = Vec::new();
     for table in recordings().iter().filter(|table| table.broken.is_none()) {
@@ -81,7 +81,7 @@ fn two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
 
 #[test]
 #[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
-fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
+fn opt_in_records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
     for table in recordings().iter().filter(|table| table.broken.is_none()) {
         let mut fused = Vec::new();
         let mut mean = Vec::new();
@@ -108,7 +108,7 @@ fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
 
 #[test]
 #[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
-fn faults_are_named_and_healthy_sensors_are_not() {
+fn opt_in_faults_are_named_and_healthy_sensors_are_not() {
     let mut hours = BTreeMap::<&str, Vec<Option<f64>>>::new();
     let mut healthy = Vec::new();
     for table in recordings() {
@@ -161,7 +161,7 @@ fn faults_are_named_and_healthy_sensors_are_not() {
 
 #[test]
 #[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
-fn without_records_the_estimate_is_about_as_good_as_the_mean() {
+fn opt_in_without_records_the_estimate_is_about_as_good_as_the_mean() {
     let mut ratios = Vec::new();
     for table in recordings().iter().filter(|table| table.broken.is_none()) {
         let estimates = table.play(&table.sensors, Vec::new(), None);
@@ -180,7 +180,7 @@ fn without_records_the_estimate_is_about_as_good_as_the_mean() {
 /// The truth is the mean of the boxes outside the group.
 #[test]
 #[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
-fn two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
+fn opt_in_two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
     // The absolute and the relative limit of each quantity.
     let limits = [
         ("ispra-temp", 3.0, 0.0),
@@ -223,7 +223,7 @@ fn two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
 
 #[test]
 #[ignore = "reads side-by-side/ in the folder that SENSORCTL_DATA names"]
-fn healthy_vanes_confirm_each_other_and_a_stuck_one_does_not_decide_for_a_pair() {
+fn opt_in_healthy_vanes_confirm_each_other_and_a_stuck_one_does_not_decide_for_a_pair() {
     let Some(table) = recordings().into_iter().find(|table| table.name == "mast-direction") else { return };
     let (begin, broken) = table.broken.unwrap();
     let healthy = &table.sensors[usize::from(broken == 0)];
@@ -242,7 +242,7 @@ fn healthy_vanes_confirm_each_other_and_a_stuck_one_does_not_decide_for_a_pair()
 
 #[test]
 #[ignore = "reads house-temp.csv in the folder that SENSORCTL_DATA names"]
-fn the_rooms_of_a_house_do_not_drift_from_winter_to_spring() {
+fn opt_in_the_rooms_of_a_house_do_not_drift_from_winter_to_spring() {
     let path = data_folder().join("house-temp.csv");
     let text = std::fs::read_to_string(path).unwrap();
     let room = |at: usize| text.lines().skip(1).map(|line| line.split(',').nth(at)?.parse().ok()).collect();

@@ -20,8 +20,7 @@ fn hovering(regions: &[(&str, &[&str])], node: &str, rule: Rule) -> Fleet {
 
 #[test]
 fn a_hovering_value_sends_at_most_ten_messages_an_hour_at_any_pace() {
-    for (warm_minutes, good_minutes) in [(1, 3), (1, 16), (16, 1)].into_iter().take(if is_full_size() { 3 } else { 1 })
-    {
+    for (warm_minutes, good_minutes) in [(1, 3), (1, 16), (16, 1)] {
         let mut fleet = Fleet::retaining(SINGLE, warm());
         let values = [[5.1].repeat(warm_minutes), [4.9].repeat(good_minutes)].concat().repeat(30);
         let count = play(&mut fleet, "gw-1", &values[..60], 60).len();

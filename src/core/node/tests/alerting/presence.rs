@@ -63,7 +63,7 @@ fn a_site_that_was_cut_off_does_not_report_the_others_through_their_receiver() {
 fn a_site_does_not_report_the_hub_through_a_sender_that_it_loses_a_moment_later() {
     let regions: &[(&str, &[&str])] = &[("hub", &THREE), ("shop", &["shop-1"])];
     let cases = lost_rules().into_iter().flat_map(|rule| [1, 3, 6].map(|delay| (rule.clone(), delay)));
-    for (rule, delay) in cases.step_by(if is_full_size() { 1 } else { 4 }) {
+    for (rule, delay) in cases {
         let mut fleet = Fleet::with(regions, rule, |params| params.retain = SECONDS(3600));
         fleet.world.pass(SECONDS(30));
         for (lost, seconds) in [(&THREE[1..], delay), (&THREE[..], 100)] {
