@@ -10,7 +10,8 @@ use serde_json::Value;
 pub(crate) const READING: &str = "node,region,channel,value,unit,sigma,quality,stamp,time,age_ms,liveness,note";
 pub(crate) const GATEWAY: &str = "\
     id,region,liveness,last_heard_ms,clock_offset_ms,voter,addr,api,version,role,leads_top,term,entries,\
-    checkpoint_index,checkpoint_age_ms,lag_ms,pid,neighbours,reasons,faults";
+    checkpoint_index,checkpoint_age_ms,lag_ms,pid,neighbours,reasons,faults,config_note,last_comparison_age_ms,\
+    last_comparison_entries,last_comparison_with,last_repair_age_ms,last_repair_entries,last_repair_with";
 pub(crate) const REGION: &str = "\
     id,leader,term,checkpoint_index,checkpoint_hash,checkpoint_age_ms,alive,voters,voters_alive,observers_alive,\
     lag_ms,label,non_voting,closed,\
@@ -20,7 +21,8 @@ pub(crate) const EVENT: &str = "id,time,level,kind,region,room,gateway,channel,t
 pub(crate) const WATCHED_READING: &str = "time,node,region,channel,value,unit,sigma,quality,note,stamp,age_ms";
 pub(crate) const WATCHED_ESTIMATE: &str = "\
     quantity,group,region,value,unit,sigma,interval,n,used,rejected,stale,tolerates,status,smoothed_value,\
-    smoothed_sigma";
+    smoothed_sigma,approximate,contributions,derived,from_channel,from_node,inflation,kind,label,marked,newest_age_ms,\
+    oldest_age_ms,reference,shared_sigma,smoothed_fits,unnamed,unreachable";
 pub(crate) const SOURCE: &str = "name,kind,ok,error,readings,failures,channels,last_reading_ms";
 
 /// The interval has one column, and each of its bounds has another.
@@ -29,9 +31,18 @@ pub(crate) const ESTIMATE: &str = "\
     oldest_age_ms,newest_age_ms,contributions,interval_low,interval_high,approximate,smoothed_value,smoothed_sigma,\
     smoothed_fits,from_node,from_channel,label";
 
+/// What `fuse` adds to the header of an estimate.
+pub(crate) const LATEST_ESTIMATE: &str = "derived,marked,reference,shared_sigma,unreachable";
+
+/// What `fuse --since` adds to the header of an estimate.
+pub(crate) const PAST_ESTIMATE: &str = "derived,marked,reference,shared_sigma,unreachable,sensors_max,sensors_min";
+
 /// What `fuse --explain` adds to the header of an estimate.
 pub(crate) const SENSOR_OF_ESTIMATE: &str = "\
-    sensor_node,sensor_channel,sensor_value,sensor_sigma,sensor_weight,sensor_residual,sensor_age_ms,sensor_reason";
+    sensor_node,sensor_channel,sensor_value,sensor_sigma,sensor_weight,sensor_residual,sensor_age_ms,sensor_reason,\
+    derived,marked,reference,sensor_diagnosis_baseline_distance,sensor_diagnosis_baseline_learning,\
+    sensor_diagnosis_baseline_levels,sensor_diagnosis_baseline_limit,sensor_diagnosis_baseline_offset,\
+    sensor_diagnosis_channel,sensor_diagnosis_mark,sensor_diagnosis_unit,shared_sigma,unreachable";
 
 /// The columns for rows of type `T`: those of the `released` header, then its other fields.
 pub(crate) fn of<T: JsonSchema>(released: &str) -> Vec<String> {
@@ -122,8 +133,9 @@ mod tests {
     fn fields_that_are_skipped_when_empty_follow_the_released_columns() {
         assert_eq!(of::<RegionStatus>(REGION).join(","), REGION.to_owned() + ",uplink_filtered");
         assert_eq!(
-            of::<EstimateRow>(ESTIMATE).join(","),
-            ESTIMATE.to_owned() + ",derived,marked,reference,shared_sigma,unreachable"
+            of::<EstimateRow>(&[ESTIMATE, LATEST_ESTIMATE].join(",")).join(","),
+            ESTIMATE.to_owned()
+                + ",derived,marked,reference,shared_sigma,unreachable,checkpoint_age_ms,checkpoint_hash,checkpoint_index"
         );
     }
 }

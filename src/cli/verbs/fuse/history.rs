@@ -85,7 +85,7 @@ pub(crate) fn gaps(found: &PastEstimates, since: Since, every: Option<&str>) -> 
 pub async fn run(format: Format, client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<(), CliError> {
     since.warn_if_empty(args.until);
     let found = ask(client, query, since, args).await?;
-    let released = format!("time,{}", fields::ESTIMATE);
+    let released = ["time", fields::ESTIMATE, fields::PAST_ESTIMATE].join(",");
     let rows = &found.estimates;
     if format == Format::Csv {
         let flat = rows.iter().map(|row| {
