@@ -156,7 +156,7 @@ def main(bed: Fleet) -> None:
     for machine in shop[1:]:
         machine.kill()
     for machine in *hubs, shop[0]:
-        shows(machine, "status", "shop has lost its majority: only 1 .*`sensorctl regions recover shop`")
+        shows(machine, "status", "shop has no reachable majority: only 1 .*network first.*`sensorctl regions recover shop`")
     page.run("A site has lost most")
     shop[1].sensorctl("cluster", "restart", shop[1].name)
     shows(shop[1], "checkpoint latest", r"1000000\d{4}")
@@ -173,7 +173,7 @@ def main(bed: Fleet) -> None:
         shows(machine, "get shop/*:door/temp --since 1h -o csv", "shop-2,shop,door/temp,4.25,")
 
     kiosk.kill()
-    shows(hub, "status", "kiosk has lost its majority")
+    shows(hub, "status", "kiosk has no reachable majority")
     page.run("Close a site")
     healthy(hub)
     eventually(lambda: hub.sensorctl("get", "kiosk/*:door/temp", "--since", "1s"))

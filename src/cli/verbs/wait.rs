@@ -1,5 +1,6 @@
 //! `sensorctl wait`: blocks a script until the cluster reaches a state.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -13,7 +14,8 @@ use crate::print::output;
 use crate::values::seconds;
 use crate::verbs::status;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::Status;
+use sensorctl_shell::api::model::{NodeStatus, Status};
+use sensorctl_shell::text::first_few;
 
 #[derive(Args)]
 pub struct WaitArgs {
@@ -38,7 +40,8 @@ enum Condition {
     Leader,
     /// A checkpoint is committed
     Checkpoint,
-    /// All gateways hold the same readings
+    /// All reachable gateways hold the same readings, and they include a majority of this region and a gateway of each
+    /// other region. Stopped gateways and closed regions are ignored
     Converged,
     /// The queried gateway accepts readings, regardless of the others
     Ready,
@@ -52,7 +55,13 @@ struct Waited {
     holds: bool,
     /// The condition that was still unmet when the wait ended.
     missing: Option<String>,
+    /// With `converged`: the gateways that may be running with other readings.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    silent: Vec<String>,
 }
+
+/// Maximum gateways named in a message.
+const LISTED_MAX: usize = 8;
 
 /// Timeout of a readiness request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,13 +72,31 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
     }
     let client = cx.client()?;
     let limit = Duration::from_secs_f64(args.timeout);
+
+    let last_status = RefCell::new(None);
+    let poll = async || {
+        let status = status::ask(&client).await?;
+        let missing = missing(args.what, args.index, &status);
+        last_status.replace(Some(status));
+        Ok(missing)
+    };
     let missing = match args.what {
         Condition::Ready => until_ready(&client, limit).await,
-        what => until_complete(limit, async || Ok(missing(what, args.index, &status::ask(&client).await?))).await,
+        _ => until_complete(limit, poll).await,
     };
+
+    let mut silent = Vec::new();
+    if let (Condition::Converged, Some(status)) = (args.what, last_status.into_inner()) {
+        silent = silent_gateways(&status).map(|node| node.id.clone()).collect();
+    }
+    if !silent.is_empty() {
+        output::print_note(&format!("silent, and not compared: {}", first_few(&silent, LISTED_MAX)));
+    }
+
     if !cx.format.is_for_people() {
         let holds = missing.is_none();
-        let waited = Waited { schema: "sensorctl/wait/v1", condition: args.what, holds, missing: missing.clone() };
+        let schema = "sensorctl/wait/v1";
+        let waited = Waited { schema, condition: args.what, holds, missing: missing.clone(), silent };
         output::print(cx.format, &waited, std::slice::from_ref(&waited), &[])?;
     }
     match missing {
@@ -109,15 +136,60 @@ fn missing(what: Condition, index: u64, status: &Status) -> Option<String> {
             Some(newest) => Some(format!("still no checkpoint {index}: the newest is {newest}")),
             None => Some("still no checkpoint at all".to_owned()),
         },
-        Condition::Converged => match status.converged {
-            Some(1.0) => None,
-            Some(part) => Some(format!(
-                "{:.0}% of the last comparisons between gateways found the same readings, not all",
-                (part * 100.0).floor()
-            )),
-            None => Some("the gateways have not compared their readings yet".to_owned()),
-        },
+        Condition::Converged => partition(status).or_else(|| difference(status)),
     }
+}
+
+fn difference(status: &Status) -> Option<String> {
+    match status.converged {
+        Some(1.0) => None,
+        Some(part) => Some(format!(
+            "{:.0}% of the last comparisons between gateways found the same readings, not all",
+            (part * 100.0).floor()
+        )),
+        None if !has_peers(status) => None,
+        None if status.nodes.iter().filter(|node| node.is_alive()).count() == 1 => {
+            Some(format!("{} reaches no other gateway to compare its readings with", status.answered_by))
+        }
+        None => Some("the gateways have not compared their readings yet".to_owned()),
+    }
+}
+
+/// Whether the answering gateway takes part in comparisons. The only one of a hub does not, if all sites have uplinks.
+fn has_peers(status: &Status) -> bool {
+    let is_behind_uplink = |node: &NodeStatus| {
+        status.regions.iter().any(|region| region.id == node.region && (region.uplink.is_some() || region.closed))
+    };
+    let is_peer = |node: &NodeStatus| node.id != status.answered_by && !node.has_left() && !is_behind_uplink(node);
+
+    // A gateway that knows no members yet, or is at a site, still waits for its first comparison.
+    let own = status.nodes.iter().find(|node| node.id == status.answered_by);
+    own.is_none_or(|own| !own.voter || is_behind_uplink(own)) || status.nodes.iter().any(is_peer)
+}
+
+/// The gateways that may be running with other readings. Those that are stopped, or closed for a season, take none.
+fn silent_gateways(status: &Status) -> impl Iterator<Item = &NodeStatus> {
+    let is_open = |node: &&NodeStatus| status.regions.iter().any(|region| region.id == node.region && !region.closed);
+    status.nodes.iter().filter(|node| node.unreachable).filter(is_open)
+}
+
+/// Why equal readings among the reachable gateways say little about the cluster.
+fn partition(status: &Status) -> Option<String> {
+    let me = &status.answered_by;
+    let home = status.home()?;
+    let alive = || status.nodes.iter().filter(|node| node.is_alive());
+
+    let is_own_voter = |node: &&NodeStatus| node.voter && node.region == *home;
+    let silent_voters = silent_gateways(status).filter(is_own_voter).count();
+    if silent_voters > 0 && alive().filter(is_own_voter).count() <= silent_voters {
+        return Some(format!("{me} reaches no majority of region {home}"));
+    }
+
+    let mut regions: Vec<&String> = silent_gateways(status).map(|node| &node.region).collect();
+    regions.sort();
+    regions.dedup();
+    regions.retain(|region| alive().all(|node| node.region != **region));
+    (!regions.is_empty()).then(|| format!("{me} reaches no gateway of {}", first_few(regions, LISTED_MAX)))
 }
 
 #[cfg(test)]
@@ -152,5 +224,59 @@ mod tests {
         assert_eq!(missing_for(Condition::Checkpoint, 99).unwrap(), "still no checkpoint 99: the newest is 61");
         assert_eq!(missing_for(Condition::Checkpoint, 61), None);
         assert!(missing_for(Condition::Converged, 0).unwrap().starts_with("99% "));
+    }
+
+    /// A status at gw-1 in which all comparisons are equal. Each gateway is `REGION STATE`.
+    fn converged_among(gateways: &[&str]) -> Status {
+        let region = |id| serde_json::json!({"id": id, "term": 1, "alive": 1, "voters": 1, "closed": id == "winter"});
+        let mut status: Status = serde_json::from_value(serde_json::json!({
+            "schema": "", "healthy": false, "reasons": [], "cluster": {"name": "lab"}, "mode": "hierarchical", "term": 1,
+            "regions": [region("eu"), region("us"), region("winter")], "nodes": [], "converged": 1.0, "answered_by": "gw-1",
+        }))
+        .unwrap();
+
+        for (number, gateway) in (1..).zip(gateways) {
+            let (region, state) = gateway.split_once(' ').unwrap();
+            status.nodes.push(NodeStatus {
+                id: format!("gw-{number}"),
+                region: region.to_owned(),
+                liveness: state.replace("silent", "dead"),
+                unreachable: state == "silent",
+                voter: true,
+                ..NodeStatus::default()
+            });
+        }
+        status
+    }
+
+    #[test]
+    fn a_minority_and_a_cluster_with_a_silent_region_have_not_converged() {
+        let why = |gateways| missing(Condition::Converged, 0, &converged_among(gateways));
+
+        assert_eq!(why(&["eu alive", "eu silent", "eu silent"]).unwrap(), "gw-1 reaches no majority of region eu");
+        assert_eq!(why(&["eu alive", "us silent", "us dead"]).unwrap(), "gw-1 reaches no gateway of us");
+    }
+
+    #[test]
+    fn a_silent_minority_is_named_and_stopped_or_closed_gateways_are_ignored() {
+        let status = converged_among(&["eu alive", "eu alive", "eu silent", "us alive", "us silent", "winter silent"]);
+        assert_eq!(missing(Condition::Converged, 0, &status), None);
+        assert_eq!(silent_gateways(&status).map(|node| &node.id).collect::<Vec<_>>(), ["gw-3", "gw-5"]);
+
+        let status = converged_among(&["eu alive", "eu dead", "eu left", "us dead", "removed silent"]);
+        assert_eq!(missing(Condition::Converged, 0, &status), None);
+        assert_eq!(silent_gateways(&status).count(), 0);
+    }
+
+    #[test]
+    fn only_a_gateway_without_peers_needs_no_comparison() {
+        let mut status = Status { converged: None, ..converged_among(&["eu alive", "us alive"]) };
+        assert!(missing(Condition::Converged, 0, &status).unwrap().contains("not compared"));
+
+        status.regions[1].uplink = Some(Default::default());
+        assert_eq!(missing(Condition::Converged, 0, &status), None);
+
+        let status = Status { converged: None, ..converged_among(&["eu alive", "eu dead", "eu dead"]) };
+        assert!(missing(Condition::Converged, 0, &status).unwrap().contains("reaches no other gateway"));
     }
 }

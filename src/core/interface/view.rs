@@ -308,6 +308,9 @@ pub struct MemberView {
     pub key: Option<Hash>,
     /// Its liveness state.
     pub liveness: Liveness,
+    /// Whether its machine has refused a connection since it was last alive.
+    #[doc(hidden)]
+    pub refuses_connections: bool,
     /// Whether it votes by the viewer's accepted document.
     pub voter: bool,
     /// Entries of its origin that the viewer holds.
@@ -320,6 +323,14 @@ pub struct MemberView {
     pub holds: Option<Position>,
     /// What is wrong with it, as it has published it.
     pub ails: Vec<String>,
+}
+
+impl MemberView {
+    /// Whether it does not answer, and may still be running behind a network fault.
+    #[doc(hidden)]
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self.liveness, Liveness::Suspect | Liveness::Dead) && !self.refuses_connections
+    }
 }
 
 /// Something that a node does or receives.

@@ -256,6 +256,7 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
                 version: info.version.clone(),
                 key: info.key,
                 liveness: if own { Liveness::Alive } else { state },
+                refuses_connections: topology.replication.refuses_connections(node),
                 entries: topology.replica().count_of(node),
                 last_heard: topology.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
                 clock_offset_ms: topology.replication.clock_offset_of(now, node),

@@ -66,6 +66,7 @@ fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> 
         wants_filtered: false,
         key: node.roster().keys_of(name).next(),
         liveness: Liveness::Dead,
+        refuses_connections: false,
         voter: voter.is_some(),
         entries: 0,
         last_heard: None,

@@ -19,6 +19,8 @@ use sensorctl_runtime::runner::NodeHandle;
 
 /// The last-resort remedy, if no top-level group is left to help.
 const RECOVER: &str = "stop the gateways, and run `sensorctl cluster recover` on one";
+/// Comes before any remedy for voters that do not answer.
+const CHECK_NETWORK: &str = "Check the network first, since the others may be running. If they are down";
 /// A metered region learns of global checkpoints this much later.
 const METERED_DELAY: Duration = Duration::from_secs(60);
 
@@ -127,7 +129,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
     let region = &params.region;
     let mut problems = Vec::new();
     let own_region = view.regions.iter().find(|it| it.id == *region);
-    if let Some(why) = own_region.and_then(|region| lost_majority(view, region)) {
+    if let Some(why) = own_region.and_then(|region| lost_majority(&params.node, view, region)) {
         problems.push(Problem::of_region(region, why));
     } else if view.group.leader.is_none() {
         problems.push(Problem::of_region(region, format!("region {region} has no leader; a new one is being elected")));
@@ -154,7 +156,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
     match view.group.checkpoint.as_ref().map(|checkpoint| age_of(checkpoint, now)) {
         None => problems.push("no checkpoint has been committed yet".to_owned().into()),
         Some(age) if age > stale_after(params.consensus.checkpoint_interval) => {
-            problems.push(format!("no checkpoint has been committed for {}", duration(age)).into());
+            problems.push(format!("no checkpoint has been committed for {}{}", duration(age), caveat(view)).into());
         }
         Some(_) => {}
     }
@@ -182,7 +184,7 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
                 let advice = last_resort(view, format!("; if it is gone for good: `sensorctl remove {name}`"));
                 of_member(member, format!("{voter}{name} has not been seen{advice}"))
             }
-            Liveness::Dead => offline(format!("{voter}{name} is dead{last_seen}")),
+            Liveness::Dead => offline(format!("{voter}{name} is {}{last_seen}", absence(&params.node, view, member))),
             Liveness::Suspect => offline(format!("{voter}{name} is suspect{last_seen}")),
             Liveness::Left if member.voter => of_member(member, format!("voter {name} has left")),
             Liveness::Left | Liveness::Alive => continue,
@@ -210,6 +212,24 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
         }
     }
     problems
+}
+
+/// What is known of a gateway that counts as dead. Only a refused connection shows that it is not running.
+fn absence(me: &NodeId, view: &View, member: &MemberView) -> String {
+    if member.refuses_connections {
+        return "dead".to_owned();
+    }
+
+    // A site may be behind NAT, where no connection is refused either.
+    let is_at_site =
+        view.top.is_some() && view.regions.iter().any(|it| it.id == member.region && it.top_voters.is_empty());
+    if is_at_site { format!("dead or unreachable from {me}") } else { format!("unreachable from {me}") }
+}
+
+/// Qualifies a statement about checkpoints, which unreachable voters may commit without this gateway.
+fn caveat(view: &View) -> &'static str {
+    let may_be_split = view.members.iter().any(|member| member.voter && member.is_unreachable());
+    if may_be_split { ", as far as is known here" } else { "" }
 }
 
 /// Names the address of a voter that may run, although this gateway cannot dial it.
@@ -242,18 +262,8 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
     }
     let mut problems = Vec::new();
 
-    let voting = view.regions.iter().filter(|region| !region.top_voters.is_empty()).count();
-    let lost: Vec<&RegionView> = view.regions.iter().filter(|region| has_lost_majority(view, region)).collect();
-    if 2 * (voting - lost.len()) <= voting {
-        let names: Vec<&str> = lost.iter().map(|region| region.id.as_str()).collect();
-        problems.push(format!(
-            "the top level is down and stays down: {} of {} regions have lost most of their top voters ({}); start those \
-             gateways again with their data{}",
-            lost.len(),
-            voting,
-            names.join(", "),
-            last_resort(view, format!("; if that is lost for good: {RECOVER}"))
-        ).into());
+    if let Some(why) = top_is_down(&node.params().node, view) {
+        problems.push(why.into());
     } else if top.leader.is_none() {
         problems.push("the regions have no common leader; a new one is being elected".to_owned().into());
     }
@@ -269,13 +279,13 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
         Some(checkpoint) => {
             problems.extend(
                 stale(checkpoint, interval)
-                    .map(|age| format!("no global checkpoint has been committed for {age}").into()),
+                    .map(|age| format!("no global checkpoint has been committed for {age}{}", caveat(view)).into()),
             );
         }
     }
     for region in view.regions.iter().filter(|region| region.id != params.region) {
         let id = &region.id;
-        if let Some(why) = lost_majority(view, region) {
+        if let Some(why) = lost_majority(&params.node, view, region) {
             problems.push(Problem::of_region(id, why));
             continue;
         }
@@ -298,8 +308,39 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
     problems
 }
 
+/// Reports that half or more of the voting regions lack a majority of their top voters, with the remedy.
+fn top_is_down(me: &NodeId, view: &View) -> Option<String> {
+    let voting = view.regions.iter().filter(|region| !region.top_voters.is_empty()).count();
+    let lost: Vec<&RegionView> = view.regions.iter().filter(|region| has_lost_majority(view, region)).collect();
+    if 2 * (voting - lost.len()) > voting {
+        return None;
+    }
+
+    let count = lost.len();
+    let names = lost.iter().map(|region| region.id.as_str()).collect::<Vec<_>>().join(", ");
+    let advice = last_resort(view, format!("; if that is lost for good: {RECOVER}"));
+    if lost.iter().any(|region| is_any_unreachable(view, &region.top_voters)) {
+        return Some(format!(
+            "the top level has no reachable majority: in {count} of {voting} regions ({names}), too few voters are \
+             reachable from {me}. {CHECK_NETWORK}, start them again with their data{advice}"
+        ));
+    }
+    Some(format!(
+        "the top level is down and stays down: {count} of {voting} regions have lost most of their top voters ({names}); \
+         start those gateways again with their data{advice}"
+    ))
+}
+
+/// Whether one of these voters counts as dead, although it may be running.
+fn is_any_unreachable(view: &View, voters: &[Voter]) -> bool {
+    voters.iter().any(|voter| match view.members.iter().find(|member| member.node == voter.node) {
+        Some(member) => member.liveness == Liveness::Dead && member.is_unreachable(),
+        None => true,
+    })
+}
+
 /// Reports that half or more of a region's voters are gone, with the remedy.
-fn lost_majority(view: &View, region: &RegionView) -> Option<String> {
+fn lost_majority(me: &NodeId, view: &View, region: &RegionView) -> Option<String> {
     let id = &region.id;
     let all = region.voters.len();
     let members = || view.members.iter().filter(|member| member.region == *id);
@@ -317,10 +358,18 @@ fn lost_majority(view: &View, region: &RegionView) -> Option<String> {
     } else {
         format!("replace them, or `sensorctl cluster remove-region {id}`")
     };
+    let advice = last_resort(view, format!(". If those are lost for good: {remedy}"));
+
+    // Behind a network fault, the others may be the majority. A recovery would then found a second cluster.
+    if is_any_unreachable(view, &region.voters) {
+        return Some(format!(
+            "region {id} has no reachable majority: only {running} of {all} voters are reachable from {me}. \
+             {CHECK_NETWORK}, start them, and keep their data directories{advice}"
+        ));
+    }
     Some(format!(
         "region {id} has lost its majority: only {running} of {all} voters run, and nothing is checkpointed. Start the others, \
-         and keep their data directories{}",
-        last_resort(view, format!(". If those are lost for good: {remedy}"))
+         and keep their data directories{advice}"
     ))
 }
 
@@ -473,10 +522,35 @@ mod tests {
         let mut view = closed.gateway.node.view().await.unwrap();
         let other = NodeId::new("gw-2").unwrap();
         view.regions[0].voters = vec![Voter { node: other.clone(), store: StoreId(2) }];
-        let advises_recovery = |view: &View| lost_majority(view, &view.regions[0]).unwrap().contains(RECOVER);
+        let me = &closed.gateway.node.params().node;
+        let advises_recovery = |view: &View| lost_majority(me, view, &view.regions[0]).unwrap().contains(RECOVER);
         assert!(advises_recovery(&view));
         view.condition.breaking.push(other);
         assert!(!advises_recovery(&view));
+    }
+
+    #[tokio::test]
+    async fn only_a_gateway_whose_machine_refuses_connections_is_called_dead() {
+        let closed = crate::testing::closed("").await;
+        let node = &closed.gateway.node;
+        let mut view = closed.view_as_member().await;
+        let other = MemberView { node: "gw-2".parse().unwrap(), liveness: Liveness::Dead, ..view.members[0].clone() };
+        view.regions[0].voters = vec![Voter { node: other.node.clone(), store: other.store }];
+        view.members.push(MemberView { entries: 1, voter: true, last_heard: None, ..other });
+        let texts = |view: &View| {
+            let of_region = lost_majority(&node.params().node, view, &view.regions[0]).unwrap();
+            (of_region, of_members(node, view).remove(0).text)
+        };
+
+        let (of_region, of_gateway) = texts(&view);
+        assert_eq!(of_gateway, "voter gw-2 is unreachable from gw-1");
+        assert!(of_region.contains("only 0 of 1 voters are reachable from gw-1"), "{of_region}");
+        assert!(of_region.find("Check the network first").unwrap() < of_region.find(RECOVER).unwrap());
+
+        view.members[1].refuses_connections = true;
+        let (of_region, of_gateway) = texts(&view);
+        assert_eq!(of_gateway, "voter gw-2 is dead");
+        assert!(of_region.contains("has lost its majority") && !of_region.contains("network"), "{of_region}");
     }
 
     #[test]

@@ -29,7 +29,7 @@ fn columns<'a>() -> [Column<Row<'a>>; 17] {
         wide(text("region", |(node, _)| node.region.clone())),
         text("role", |(node, _)| or_dash(node.own.role.clone())),
         wide(number("term", |(node, _)| or_dash(node.own.term))),
-        text("liveness", |(node, _)| node.liveness.clone()),
+        text("liveness", |(node, _)| node.state().to_owned()),
         number("entries", |(node, _)| or_dash(node.own.entries)),
         number("checkpoint", |(node, _)| or_dash(node.own.checkpoint_index)),
         number("age", |(node, _)| or_dash(node.own.checkpoint_age_ms.map(duration_ms))),

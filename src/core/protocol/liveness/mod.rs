@@ -178,6 +178,12 @@ impl Liveness {
         self.members.get(node).map(|member| member.state)
     }
 
+    /// Whether a suspect's machine has refused a connection: the network works, and the process is not running.
+    pub(crate) fn refuses_connections(&self, node: &NodeId) -> bool {
+        let evidence = self.members.get(node).and_then(|member| member.evidence.as_ref());
+        evidence.is_some_and(|evidence| evidence.suspicions.values().any(|suspicion| suspicion.refused))
+    }
+
     /// When a node came into its state.
     pub fn since(&self, node: &NodeId) -> Option<Mono> {
         self.members.get(node).map(|member| member.since)

@@ -172,6 +172,11 @@ impl Replication {
         self.liveness.state_of(node)
     }
 
+    /// Whether a suspect's machine has refused a connection.
+    pub(crate) fn refuses_connections(&self, node: &NodeId) -> bool {
+        self.liveness.refuses_connections(node)
+    }
+
     /// All known nodes, from their `@node` entries.
     pub(crate) fn members(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
         self.replica.members()

@@ -136,6 +136,11 @@ pub struct NodeStatus {
     pub region: String,
     /// `alive`, `suspect`, `dead` or `left`.
     pub liveness: String,
+    /// True if it is `suspect` or `dead` by silence alone, so the fault may be in the network. The machine of a gateway
+    /// that is not running refuses connections instead.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unreachable: bool,
     /// Time since the responding node last received a message directly from it.
     pub last_heard_ms: Option<u64>,
     /// Its wall clock against the answering node's.
@@ -255,6 +260,12 @@ impl Status {
 impl NodeStatus {
     pub fn is_alive(&self) -> bool {
         self.liveness == Liveness::Alive.as_str()
+    }
+
+    /// Its liveness for people, which tells an unreachable gateway from a dead one.
+    #[doc(hidden)]
+    pub fn state(&self) -> &str {
+        if self.unreachable && self.liveness == Liveness::Dead.as_str() { "unreachable" } else { &self.liveness }
     }
 
     pub fn has_left(&self) -> bool {

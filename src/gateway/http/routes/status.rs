@@ -269,6 +269,7 @@ fn member_status(api: &Api, view: &View, member: &MemberView, now: Now) -> NodeS
         id: member.node.to_string(),
         region: member.region.to_string(),
         liveness: member.liveness.as_str().to_owned(),
+        unreachable: member.is_unreachable(),
         last_heard_ms: member.last_heard.map(|last_seen| last_seen.as_millis() as u64),
         clock_offset_ms: member.clock_offset_ms,
         voter: member.voter,
@@ -295,6 +296,7 @@ fn answering(api: &Api, view: &View, now: Now) -> NodeStatus {
         id: params.node.to_string(),
         region: params.region.to_string(),
         liveness: Liveness::Alive.as_str().to_owned(),
+        unreachable: false,
         last_heard_ms: Some(0),
         // For the node itself: its clock against the median of its neighbours.
         clock_offset_ms: Some(view.condition.clock_offset_ms.map_or(0, |neighbours| -neighbours)),
