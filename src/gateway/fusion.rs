@@ -43,6 +43,11 @@ pub struct EstimateView {
 }
 
 impl EstimateView {
+    /// An estimate without its sensors' contributions.
+    pub(crate) fn plain(estimate: &Estimate) -> Self {
+        Self { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None }
+    }
+
     /// The label of its group, if the group's rule sets one.
     pub fn label(&self, rules: &Rules) -> Option<String> {
         let Subject { group, region, .. } = &self.estimate.subject;

@@ -44,7 +44,7 @@ impl From<RequestError> for CliError {
         };
         let kind = match kind.as_str() {
             // A gateway that is shutting down still responds.
-            "timeout" | "stopped" | "unreachable" => Kind::Unreachable,
+            "timeout" | "stopped" | "unreachable" | "incomplete" => Kind::Unreachable,
             "bad_request" => Kind::Usage,
             "no_turn" => Kind::Unhealthy,
             _ => Kind::Failed,

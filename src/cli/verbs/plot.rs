@@ -237,7 +237,7 @@ async fn history(
     let stored = stored_checkpoints(client, args.history).await?;
     for CheckpointRow { index, .. } in stored.iter().rev() {
         // Retention may drop a body between the listing and this request.
-        if let Ok(readings) = client.get(&readings.clone().with("as_of", index), TIMEOUT).await {
+        if let Ok(readings) = client.get(&readings.clone().with("as_of", index).with("here", true), TIMEOUT).await {
             readings.readings.iter().filter(|row| selection.includes_reading(row)).for_each(|row| add(lines, row));
         }
     }

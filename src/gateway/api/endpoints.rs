@@ -17,9 +17,9 @@ use crate::api::events::EventList;
 use crate::api::fleet::{AddRegion, RegionSettings, Reloaded, RosterBackup, RunningConfig};
 use crate::api::import::ImportReply;
 use crate::api::model::{
-    AccessState, BlockChains, BlockHeaders, Checkpoints, DiskUse, Estimates, GatewayKeys, HistoryPage, Invitation,
-    Latest, MadeToken, NodeStatus, Opened, PastEstimates, PutReply, Readings, Sources, Status, Tails, Tokens,
-    WantedAccess, WantedAdmin, WantedToken,
+    AccessState, BlockChains, BlockHeaders, CheckpointInfo, Checkpoints, DiskUse, Estimates, GatewayKeys, HistoryPage,
+    Invitation, Latest, MadeToken, NodeStatus, Opened, PastEstimates, PutReply, Readings, Sources, Status, Tails,
+    Tokens, WantedAccess, WantedAdmin, WantedToken,
 };
 use crate::api::outputs::{OutputList, OutputTest, Resend, ResendRequest};
 use crate::api::overview::Overview;
@@ -98,7 +98,7 @@ endpoints! {
     ACCESS: GET "/v1/access", READER => AccessState as "sensorctl/access/v1";
     /// what the gateway writes to its disk, and how large its ledger will become
     DISK: GET "/v1/disk", READER => DiskUse as "sensorctl/disk/v1";
-    /// the latest readings, or those of a checkpoint
+    /// the latest readings, or those of the checkpoint `as_of`: its index in the region, `top:INDEX`, or its hash
     READINGS: GET "/v1/readings", READER => Readings as "sensorctl/get/v1";
     /// past readings, or their summaries. With `struck=true`, struck readings have their values. Days are counted in
     /// the time zone `tz`, by default UTC. For the next page, pass the answer's `next` as `since`. `format=csv` streams
@@ -122,6 +122,8 @@ endpoints! {
     FUSE: GET "/v1/fuse", READER => Estimates as "sensorctl/fuse/v1";
     /// estimates over time, from the means over each interval of length `every`
     FUSE_HISTORY: GET "/v1/fuse/history", READER => PastEstimates as "sensorctl/fuse-history/v1";
+    /// this region's latest readings of the groups that span regions, in the form of `@summary`; for other gateways
+    FUSE_SUMMARY: GET "/v1/fuse/summary", READER => Raw;
     /// server-sent events: `estimate`, first for every estimate and then for each change; or `unreachable` (with the
     /// region's name)
     FUSE_WATCH: GET "/v1/fuse/watch", READER => Raw;
@@ -131,7 +133,10 @@ endpoints! {
     LATEST_CHECKPOINT: GET "/v1/checkpoints/latest", READER => Latest as "sensorctl/checkpoint-latest/v1";
     /// a checkpoint's document (its metadata), byte for byte as hashed
     CHECKPOINT: GET "/v1/checkpoints/{index}", READER => Raw;
-    /// a checkpoint's body (its readings), byte for byte as hashed
+    /// a checkpoint's ledger, index, hash and time, and for a global one the checkpoints of the regions that it names
+    CHECKPOINT_INFO: GET "/v1/checkpoints/{index}/info", READER => CheckpointInfo;
+    /// a checkpoint's body (its readings), byte for byte as hashed. For a global one, the bodies of its regions in the
+    /// order of their names; the error is of the kind `incomplete` if one is missing
     CHECKPOINT_BODY: GET "/v1/checkpoints/{index}/body", READER => Raw;
     /// the document with this hash, byte for byte
     DOCUMENT: GET "/v1/documents/{hash}", READER => Raw;

@@ -5,29 +5,34 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::Serialize;
 
-use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, number, or_dash, text, value_text};
-use crate::verbs::checkpoint::TIMEOUT;
+use crate::verbs::checkpoint::{TIMEOUT, notes};
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::ReadingRow;
+use sensorctl_shell::api::model::{ReadingRow, Readings};
 
 #[derive(Args)]
 pub(super) struct DiffArgs {
-    /// The older checkpoint: its index or hash
+    /// The older checkpoint: its index in the region, `top:INDEX` for a global one, or its hash
     from: String,
-    /// The newer checkpoint: its index or hash
+    /// The newer checkpoint, of the same ledger
     to: String,
 }
 
 #[derive(Serialize)]
 struct Diff {
     schema: &'static str,
+    /// The ledger of both: `region:NAME` or `top`. An older gateway does not say it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<String>,
     from: u64,
     to: u64,
     differences: Vec<Difference>,
+    /// Regions that are not compared, since one of the checkpoints lacks their readings.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    silent: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -44,19 +49,55 @@ type Named = BTreeMap<(String, String), ReadingRow>;
 
 pub(super) async fn run(cx: &Context, args: DiffArgs) -> Result<(), CliError> {
     let client = cx.client()?;
-    let (from, before) = readings(&client, &args.from).await?;
-    let (to, after) = readings(&client, &args.to).await?;
-    let diff = Diff { schema: "sensorctl/checkpoint-diff/v1", from, to, differences: compare(&before, &after) };
+    let before = client.get(&endpoints::READINGS.with("as_of", &args.from), TIMEOUT).await?;
+    let after = client.get(&endpoints::READINGS.with("as_of", &args.to), TIMEOUT).await?;
+    let group = common_ledger(&before, &after)?;
+
+    // The readings of a region that is missing on one side would look added or gone.
+    let mut missing = BTreeMap::new();
+    for part in before.forwarded.iter().chain(&after.forwarded) {
+        missing.insert(part.region.clone(), part.error.clone().unwrap_or_default());
+    }
+    let silent: Vec<String> = missing.keys().cloned().collect();
+
+    let differences = compare(&by_name(&before, &silent), &by_name(&after, &silent));
+    let schema = "sensorctl/checkpoint-diff/v1";
+    let diff = Diff { schema, group, from: index_of(&before)?, to: index_of(&after)?, differences, silent };
     let rows = &diff.differences;
-    output::print_rows(cx.format, &diff, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide))
+    output::print_rows(cx.format, &diff, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide))?;
+
+    for checkpoint in before.checkpoint.iter().chain(&after.checkpoint) {
+        if cx.format.is_for_people() {
+            notes::print_origin(checkpoint);
+        }
+        notes::print_exceptions(checkpoint);
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let lines: Vec<String> = missing.iter().map(|(region, why)| format!("region {region} is missing: {why}")).collect();
+    Err(CliError::unreachable(lines.join("\n")))
 }
 
-async fn readings(client: &Client, name: &str) -> Result<(u64, Named), CliError> {
-    let readings = client.get(&endpoints::READINGS.with("as_of", name), TIMEOUT).await?;
-    let index =
-        readings.as_of.ok_or_else(|| CliError::failed("the node did not say which checkpoint it answered for"))?;
-    let by_name = readings.readings.into_iter().map(|row| ((row.node.clone(), row.channel.clone()), row));
-    Ok((index, by_name.collect()))
+/// Refuses a global and a regional checkpoint: all readings of the other regions would differ.
+fn common_ledger(before: &Readings, after: &Readings) -> Result<Option<String>, CliError> {
+    let (Some(before), Some(after)) = (&before.checkpoint, &after.checkpoint) else { return Ok(None) };
+
+    // The first document is in both ledgers, and has no readings.
+    if before.group != after.group && before.index > 0 && after.index > 0 {
+        let why = format!("one checkpoint is of {}, and the other of {}", before.group, after.group);
+        return Err(CliError::usage(why).hint("name both as top:N, or both by their index in the region"));
+    }
+    Ok(Some(after.group.clone()))
+}
+
+fn index_of(readings: &Readings) -> Result<u64, CliError> {
+    readings.as_of.ok_or_else(|| CliError::failed("the gateway did not say which checkpoint it answered for"))
+}
+
+fn by_name(readings: &Readings, left_out: &[String]) -> Named {
+    let compared = readings.readings.iter().filter(|row| !left_out.contains(&row.region));
+    compared.map(|row| ((row.node.clone(), row.channel.clone()), row.clone())).collect()
 }
 
 fn compare(before: &Named, after: &Named) -> Vec<Difference> {

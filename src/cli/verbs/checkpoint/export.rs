@@ -1,24 +1,26 @@
-//! `sensorctl checkpoint export`: the document's exact bytes.
+//! `sensorctl checkpoint export`: the exact bytes of a document, or of its readings.
 
 use std::io::Write;
 use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::values;
-use crate::verbs::checkpoint::{Group, TIMEOUT, document};
+use crate::verbs::checkpoint::{Group, TIMEOUT, document, notes};
 use sensorctl_shell::api::endpoints;
 
 #[derive(Args)]
 pub(super) struct ExportArgs {
-    /// Index or hash
+    /// Its index, `top:INDEX` for a global one, or its hash
     checkpoint: String,
     /// Write to this file instead of stdout
     #[arg(long, value_parser = values::path(), value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Export its readings instead, one JSON object per line: their SHA-256 is the document's `body`
+    /// Export its readings instead, one JSON object per line: their SHA-256 is the document's `body`. A global
+    /// checkpoint has those of all regions, one after another; if one is missing, nothing is written
     #[arg(long)]
     body: bool,
     #[command(flatten)]
@@ -28,13 +30,41 @@ pub(super) struct ExportArgs {
 pub(super) async fn run(cx: &Context, args: ExportArgs) -> Result<(), CliError> {
     let client = args.group.client(cx).await?;
     let bytes = if args.body {
-        client.get_bytes(&endpoints::CHECKPOINT_BODY.at(&args.checkpoint), TIMEOUT).await?
+        body(&client, &args).await?
     } else {
         document(&client, &args.checkpoint, &args.group).await?.bytes().as_bytes().to_vec()
     };
+
     match args.out {
         None => Ok(std::io::stdout().write_all(&bytes)?),
         Some(path) => std::fs::write(&path, bytes)
             .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error)),
     }
+}
+
+async fn body(client: &Client, args: &ExportArgs) -> Result<Vec<u8>, CliError> {
+    let call = args.group.select(endpoints::CHECKPOINT_INFO.at(&args.checkpoint));
+    let Some(checkpoint) = client.get_if_known(&call, TIMEOUT).await? else {
+        return body_at_older_gateway(client, args).await;
+    };
+
+    // By index and ledger, since `latest` may be another checkpoint by now.
+    let call = endpoints::CHECKPOINT_BODY.at(checkpoint.index).with("group", &checkpoint.group);
+    let bytes = client.get_bytes(&call, TIMEOUT).await?;
+
+    notes::print_origin(&checkpoint);
+    notes::print_exceptions(&checkpoint);
+    Ok(bytes)
+}
+
+/// Up to 0.1.3, a gateway has only the readings of its own region, and answers with none for a global checkpoint.
+async fn body_at_older_gateway(client: &Client, args: &ExportArgs) -> Result<Vec<u8>, CliError> {
+    // This also reports a checkpoint that does not exist.
+    let document = document(client, &args.checkpoint, &args.group).await?;
+    if !document.header().regions.is_empty() {
+        return Err(CliError::failed("this gateway runs an older version, which cannot read a global checkpoint")
+            .hint("upgrade it, or ask another with --node"));
+    }
+
+    client.get_bytes(&endpoints::CHECKPOINT_BODY.at(document.hash()), TIMEOUT).await
 }

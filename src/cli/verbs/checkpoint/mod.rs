@@ -4,6 +4,7 @@ mod diff;
 mod export;
 mod latest;
 mod ls;
+pub(crate) mod notes;
 mod recompute;
 mod rules;
 mod show;
@@ -102,8 +103,9 @@ fn taken_at(index: u64, time: &str) -> String {
     if index == 0 && time.starts_with("1970-01-01") { NONE.to_owned() } else { time::date_time(time) }
 }
 
-/// Fetches and verifies a checkpoint's document by index or hash, or the latest.
+/// Fetches a checkpoint's document by any of its names.
 async fn document(client: &Client, name: &str, group: &Group) -> Result<Document, CliError> {
+    // The path of `latest` leads to a row of the ledger, and not to the document.
     let latest = match name {
         "latest" => {
             let found = client.get(&group.select(endpoints::LATEST_CHECKPOINT), TIMEOUT).await?;

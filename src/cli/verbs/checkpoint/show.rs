@@ -13,7 +13,7 @@ use sensorctl_shell::api::rfc3339;
 
 #[derive(Args)]
 pub(super) struct ShowArgs {
-    /// Its index or hash, or `latest`
+    /// Its index, `top:INDEX` for a global one, its hash, or `latest`
     checkpoint: String,
     #[command(flatten)]
     group: Group,

@@ -10,16 +10,18 @@ use std::time::Duration;
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
 
+use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, value_text, wide};
 use crate::print::{fields, output, time};
+use crate::verbs::checkpoint::notes;
 use crate::verbs::get::history::PastArgs;
 use crate::verbs::selection::{self, suggestions};
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::ReadingRow;
+use sensorctl_shell::api::model::{ReadingRow, Readings};
 
 /// Maximum other regions listed with their reading counts.
 const REGIONS_LISTED: usize = 3;
@@ -35,7 +37,7 @@ pub struct GetArgs {
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     #[arg(long, value_name = "NODE", hide = true)]
     from: Option<String>,
-    /// Show the readings of this checkpoint: its hash, or its index in the region
+    /// Show the readings of this checkpoint: its index in the region, `top:INDEX` for a global one, or its hash
     #[arg(long = "at", alias = "as-of", value_name = "INDEX", conflicts_with = "since")]
     as_of: Option<String>,
     #[command(flatten)]
@@ -58,34 +60,16 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         }
         return history::run(cx, &client, &selection, &args.past, since.time, args.struck).await;
     }
-    let call = |pattern: &str| endpoints::READINGS.with("pattern", pattern).with_some("as_of", args.as_of.as_ref());
-    let mut readings = client.get(&call(&args.pattern), TIMEOUT).await?;
-    if readings.readings.is_empty() {
-        let selection = selection::resolve(&client, &args.pattern, None).await?;
-        if selection.pattern != args.pattern {
-            readings = client.get(&call(&selection.pattern), TIMEOUT).await?;
-            readings.readings.retain(|row| selection.includes_reading(row));
-        }
-    }
+
+    let readings = fetch(&client, &args).await?;
     let rows = &readings.readings;
     output::print_all_fields(cx.format, &readings, (fields::READING, rows), |wide| {
         let mut rows: Vec<&ReadingRow> = rows.iter().collect();
         rows.sort_by(|a, b| natural(&a.node, &b.node).then_with(|| natural(&a.channel, &b.channel)));
         output::table(COLUMNS, rows, wide)
     })?;
-    // With many regions, only the missing ones are listed.
-    let is_listed = cx.format.is_for_people() && readings.forwarded.len() <= REGIONS_LISTED;
-    for route in readings.forwarded.iter().filter(|route| is_listed || route.node.is_none()) {
-        let age = route.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age))).unwrap_or_default();
-        match (&route.node, &route.error) {
-            (Some(node), _) => {
-                print_note(&format!("{} of region {} from {node}{age}", count_text(route.readings), route.region))
-            }
-            (None, why) => {
-                print_note(&format!("region {} did not answer: {}", route.region, why.as_deref().unwrap_or("?")));
-            }
-        }
-    }
+
+    print_origins(&readings, cx.format.is_for_people());
     if readings.forwarded.iter().any(|route| route.node.is_none()) {
         // The missing region has been reported above.
         return Err(CliError::silent(Kind::Unreachable));
@@ -94,6 +78,49 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         print_note(&format!("no reading matches {}{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
     Ok(())
+}
+
+/// The readings that the argument matches as a pattern, or else those of the room or word that it stands for.
+async fn fetch(client: &Client, args: &GetArgs) -> Result<Readings, CliError> {
+    let call = |pattern: &str| endpoints::READINGS.with("pattern", pattern).with_some("as_of", args.as_of.as_ref());
+    let mut readings = client.get(&call(&args.pattern), TIMEOUT).await?;
+    if !readings.readings.is_empty() {
+        return Ok(readings);
+    }
+
+    let selection = selection::resolve(client, &args.pattern, None).await?;
+    if selection.pattern != args.pattern {
+        readings = client.get(&call(&selection.pattern), TIMEOUT).await?;
+        readings.readings.retain(|row| selection.includes_reading(row));
+    }
+    Ok(readings)
+}
+
+/// Says which checkpoint and which other regions the readings are from, and always which regions are missing.
+fn print_origins(readings: &Readings, is_for_people: bool) {
+    if let Some(checkpoint) = &readings.checkpoint {
+        if is_for_people {
+            notes::print_origin(checkpoint);
+        }
+        notes::print_exceptions(checkpoint);
+    }
+
+    // With many regions, only the missing ones are listed.
+    let lists_all = is_for_people && readings.forwarded.len() <= REGIONS_LISTED;
+    for route in &readings.forwarded {
+        let region = &route.region;
+        let why = route.error.as_deref().unwrap_or("?");
+        match &route.node {
+            Some(node) if lists_all => {
+                let age = route.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age)));
+                let count = count_text(route.readings);
+                print_note(&format!("{count} of region {region} from {node}{}", age.unwrap_or_default()));
+            }
+            Some(_) => {}
+            None if readings.as_of.is_some() => print_note(&format!("region {region} is missing: {why}")),
+            None => print_note(&format!("region {region} did not answer: {why}")),
+        }
+    }
 }
 
 pub use sensorctl_core::spelling::encode;

@@ -67,6 +67,13 @@ impl Roster {
         (last.note()? == RosterNote::Setting(true)).then_some(last.at)
     }
 
+    /// Whether the region was closed for a season at this time, even if it has been opened since.
+    #[doc(hidden)]
+    pub fn was_closed_at(&self, region: &RegionId, time: Wall) -> bool {
+        let in_effect = self.versions(Setting::Closed(region)).filter(|line| line.at <= time).last();
+        in_effect.and_then(Line::note) == Some(RosterNote::Setting(true))
+    }
+
     /// True if the settings give the region a vote at the top. `is_first` if it has founded the cluster.
     pub fn may_vote(&self, region: &RegionId, is_first: bool) -> bool {
         let by_default = || is_first || self.setting(Setting::SitesVote) != Some(false);

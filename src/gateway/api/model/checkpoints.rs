@@ -45,3 +45,49 @@ pub struct Latest {
     /// Null before the first.
     pub checkpoint: Option<CheckpointRow>,
 }
+
+/// The checkpoint that an answer is taken from.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CheckpointInfo {
+    /// `region:NAME` or `top`.
+    pub group: String,
+    /// Index in that ledger.
+    pub index: u64,
+    /// SHA-256 of the document.
+    pub hash: String,
+    /// When the checkpoint was taken.
+    pub taken_at: String,
+    /// Only for a global checkpoint: its regions, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<RegionPart>,
+}
+
+/// A region in a global checkpoint.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RegionPart {
+    /// Its name.
+    pub region: String,
+    /// Index of its checkpoint in its own ledger; null if it had none yet.
+    pub index: Option<u64>,
+    /// Hash of that checkpoint.
+    pub hash: Option<String>,
+    /// Age of that checkpoint when the global one was taken.
+    pub age_ms: Option<u64>,
+    /// True if the region had stopped reporting its checkpoints.
+    pub stale: bool,
+    /// Why the global checkpoint has no readings of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<Omission>,
+}
+
+/// Why a global checkpoint has no readings of a region.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Omission {
+    Removed,
+    Closed,
+    NoCheckpoint,
+}

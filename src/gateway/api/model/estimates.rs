@@ -3,6 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::api::model::checkpoints::CheckpointInfo;
+use crate::api::model::status::CheckpointAge;
+
 /// `GET /v1/fuse`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Estimates {
@@ -11,6 +14,10 @@ pub struct Estimates {
     /// The checkpoint that these estimates were taken from, if one was asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<u64>,
+    /// That checkpoint's ledger, hash and time.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<CheckpointInfo>,
     /// The time of the estimates.
     pub time: String,
     /// By quantity, unit and group.
@@ -129,6 +136,11 @@ pub struct EstimateRow {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreachable: Vec<String>,
+    /// Only among the latest estimates: the global checkpoint that this estimate of several regions is taken from,
+    /// because a region is silent, metered or of an older release.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<CheckpointAge>,
     /// Each sensor's contribution, if requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contributions: Vec<ContributionRow>,

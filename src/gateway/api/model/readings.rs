@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use sensorctl_core::reading::Quality;
 use serde::{Deserialize, Serialize};
 
+use crate::api::model::checkpoints::CheckpointInfo;
+
 /// `GET /v1/readings`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Readings {
@@ -15,9 +17,14 @@ pub struct Readings {
     /// The checkpoint these were taken from, if one was asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<u64>,
+    /// That checkpoint's ledger, hash and time.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<CheckpointInfo>,
     /// By node and channel.
     pub readings: Vec<ReadingRow>,
-    /// Queries forwarded to regions whose readings are not replicated outside them.
+    /// Queries forwarded to regions whose readings are not replicated outside them. For a global checkpoint: the
+    /// regions whose readings are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forwarded: Vec<Forwarded>,
 }

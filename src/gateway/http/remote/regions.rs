@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
+use axum::http::Method;
+use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt as _, stream};
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
@@ -26,6 +28,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const PRESENT: Wall = Wall::from_millis(u64::MAX);
 /// For [`ask`]: closed regions are expected to answer too.
 pub(crate) const ALL_TIME: Wall = Wall::from_millis(0);
+/// When a short query goes to the region's next gateway too. One that hangs counts as alive for some seconds.
+const HEDGE_DELAY: Duration = Duration::from_secs(2);
 /// Gateways of a region that are tried in turn.
 const TRIES: usize = 3;
 /// Interval for polling for new regions while a client watches.
@@ -45,6 +49,8 @@ pub(crate) struct Region {
     /// Whether the region has readings that are not replicated to this gateway.
     pub keeps_readings: bool,
     pub is_metered: bool,
+    /// Whether its uplink is paid by the byte, and not only filtered.
+    pub pays_for_traffic: bool,
     /// Its only gateway, if it is metered: the hub keeps that one's history (M6).
     pub hosted: Option<NodeId>,
 }
@@ -78,11 +84,27 @@ impl Region {
         };
         let has_copy = api.keyring.roster().has_copy_at_hub(&region.id, region.pays_for_traffic());
         let hosted = only.filter(|_| has_copy).map(|member| member.node.clone());
+
+        // Voters come before observers, since they have the bodies of all checkpoints.
         in_region.retain(|member| member.node != params.node);
-        in_region
-            .sort_by_key(|member| (member.liveness != Liveness::Alive, Some(&member.node) != region.leader.as_ref()));
-        let gateways = in_region.iter().take(TRIES).map(|member| member.node.clone()).collect();
-        Self { id: region.id.clone(), gateways, keeps_readings, is_metered: region.metered, hosted }
+        in_region.sort_by_key(|member| {
+            let is_leader = Some(&member.node) == region.leader.as_ref();
+            (member.liveness != Liveness::Alive, !is_leader, !member.voter)
+        });
+
+        Self {
+            id: region.id.clone(),
+            gateways: in_region.iter().take(TRIES).map(|member| member.node.clone()).collect(),
+            keeps_readings,
+            is_metered: region.metered,
+            pays_for_traffic: region.pays_for_traffic(),
+            hosted,
+        }
+    }
+
+    /// The error for a region without a gateway to try.
+    pub(crate) fn unknown(&self) -> RemoteError {
+        RemoteError { why: format!("no gateway of {} is known here", self.id), status: None }
     }
 
     /// The first response from any of the region's gateways, and the responding gateway.
@@ -95,16 +117,51 @@ impl Region {
         call: &Call<T>,
         timeout: Duration,
     ) -> Result<(NodeId, T), RemoteError> {
-        let mut first_error = None;
-        for gateway in &self.gateways {
-            match remote::json(api, gateway, call, timeout).await {
-                Ok(answer) => return Ok((gateway.clone(), answer)),
-                Err(error) => first_error = first_error.or(Some(error)),
+        let is_short_query = call.request.method == Method::GET && timeout <= TIMEOUT;
+        let answer = self.first_answer(is_short_query, |gateway| remote::json(api, gateway, call, timeout)).await;
+        answer.map_err(|errors| errors.into_iter().next().unwrap_or_else(|| self.unknown()))
+    }
+
+    /// The first success of `ask`, and the gateway that gave it. The next gateway is asked when one has failed, or, if
+    /// the request `may_repeat` and costs no paid traffic, has been silent for a while.
+    ///
+    /// # Errors
+    /// Those of all gateways, in the order in which they failed.
+    pub(crate) async fn first_answer<'a, T, E, F: Future<Output = Result<T, E>>>(
+        &'a self,
+        may_repeat: bool,
+        ask: impl Fn(&'a NodeId) -> F,
+    ) -> Result<(NodeId, T), Vec<E>> {
+        let delay = if may_repeat && !self.pays_for_traffic { HEDGE_DELAY } else { Duration::MAX };
+        let mut untried = self.gateways.iter();
+        let mut attempts = FuturesUnordered::new();
+        let mut errors = Vec::new();
+
+        loop {
+            if let Some(gateway) = untried.next() {
+                let (name, answer) = (gateway.clone(), ask(gateway));
+                attempts.push(async move { (name, answer.await) });
+            }
+
+            match tokio::time::timeout(delay, attempts.next()).await {
+                Ok(Some((gateway, Ok(answer)))) => return Ok((gateway, answer)),
+                Ok(Some((_, Err(error)))) => errors.push(error),
+                Ok(None) => return Err(errors),
+                Err(_) => {}
             }
         }
-        let unknown = || RemoteError { why: format!("no gateway of {} is known here", self.id), status: None };
-        Err(first_error.unwrap_or_else(unknown))
     }
+
+    /// Tries this gateway first from now on.
+    pub(crate) fn prefer(&mut self, gateway: &NodeId) {
+        self.gateways.sort_by_key(|other| other != gateway);
+    }
+}
+
+/// All regions. This gateway's own has the other gateways to ask.
+pub(crate) async fn including_own(api: &Api) -> Result<Vec<Region>, Failure> {
+    let view = api.node.view().await?;
+    Ok(view.regions.iter().map(|region| Region::of(api, &view, region)).collect())
 }
 
 /// All regions but this gateway's own.
@@ -134,6 +191,7 @@ pub(crate) async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec
         gateways: Vec::new(),
         keeps_readings: true,
         is_metered: false,
+        pays_for_traffic: false,
         hosted: None,
     });
     Ok(present.chain(absent).collect())
@@ -230,5 +288,42 @@ async fn follow_one(api: Api, id: RegionId, (mut call, again): (Call<Raw>, Call<
         }
         call.clone_from(&again);
         tokio::time::sleep(backoff.next_delay()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The gateways that are asked of a region whose first one answers after the delay of a hedge.
+    async fn asked(may_repeat: bool, pays_for_traffic: bool) -> Vec<String> {
+        let region = Region {
+            id: RegionId::new("shop").unwrap(),
+            gateways: ["slow", "quick", "spare"].map(|name| NodeId::new(name).unwrap()).into(),
+            keeps_readings: true,
+            is_metered: pays_for_traffic,
+            pays_for_traffic,
+            hosted: None,
+        };
+        let asked = std::sync::Mutex::new(Vec::new());
+        let ask = |gateway: &NodeId| {
+            asked.lock().unwrap().push(gateway.to_string());
+            let delay = if gateway.as_str() == "slow" { 2 * HEDGE_DELAY } else { Duration::ZERO };
+            async move {
+                tokio::time::sleep(delay).await;
+                Ok::<(), ()>(())
+            }
+        };
+
+        region.first_answer(may_repeat, ask).await.unwrap();
+        asked.into_inner().unwrap()
+    }
+
+    #[tokio::test]
+    async fn only_a_request_that_is_harmless_and_free_goes_to_a_second_gateway_while_the_first_is_silent() {
+        let (query, write, paid) = tokio::join!(asked(true, false), asked(false, false), asked(true, true));
+
+        assert_eq!(query, ["slow", "quick"]);
+        assert_eq!([write, paid], [["slow"], ["slow"]]);
     }
 }

@@ -10,20 +10,18 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use crate::api::hash_or_index;
-use crate::api::model::{CheckpointRow, Checkpoints, Latest, ReadingRow};
+use crate::api::model::{CheckpointInfo, CheckpointRow, Checkpoints, Latest};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::routes::checkpoint_names::{Checkpoint, resolve};
 use crate::http::routes::rows::checkpoint_row;
+use crate::http::routes::snapshot::{self, Snapshot, corrupt};
 use crate::http::state::Api;
-use crate::status::readings::reading_row;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Hash, Index};
-use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_core::pattern::Pattern;
-use sensorctl_runtime::storage::{ReadError, Storage, hash_prefix};
+use sensorctl_runtime::storage::{ReadError, Storage};
 
 /// Default and maximum number of rows per response.
 const LIMIT: u64 = 20;
@@ -67,13 +65,9 @@ impl Api {
         Ok(checkpoint_row(group, position.index, &document, has_body.unwrap_or(true)))
     }
 
-    fn position(&self, group: &GroupId, index: Index) -> Result<Position, Failure> {
-        let found = self.node.storage().position(group, index)?;
-        found.ok_or_else(|| {
-            let newest = self.node.storage().newest(group).ok().flatten();
-            let newest = newest.map(|newest| format!("; the newest is {}", newest.index.get())).unwrap_or_default();
-            Failure::not_found(format!("there is no checkpoint {}{newest}", index.get()))
-        })
+    /// The checkpoint of this name. An index counts in the ledger of `group`, by default that of the own region.
+    pub(super) async fn checkpoint(&self, name: &str, group: Option<&str>) -> Result<Checkpoint, Failure> {
+        resolve(self, self.group(group)?, name).await
     }
 }
 
@@ -147,9 +141,27 @@ pub(super) async fn document_at(
     Path(index): Path<String>,
     Query(query): Query<GroupQuery>,
 ) -> Result<Response, Failure> {
-    let group = api.group(query.group.as_deref())?;
-    api.hold(&group).await?;
-    Ok(document_bytes(&find(&api, &group, &index)?.1))
+    let checkpoint = api.checkpoint(&index, query.group.as_deref()).await?;
+    Ok(document_bytes(&checkpoint.document))
+}
+
+pub(super) async fn info_at(
+    State(api): State<Api>,
+    Path(index): Path<String>,
+    Query(query): Query<GroupQuery>,
+) -> Result<Json<CheckpointInfo>, Failure> {
+    let checkpoint = api.checkpoint(&index, query.group.as_deref()).await?;
+    Ok(Json(snapshot::describe(&api, &checkpoint, |_| true)))
+}
+
+pub(super) async fn body_at(
+    State(api): State<Api>,
+    Path(index): Path<String>,
+    Query(query): Query<GroupQuery>,
+) -> Result<Response, Failure> {
+    let checkpoint = api.checkpoint(&index, query.group.as_deref()).await?;
+    let text = Snapshot::read(&api, &checkpoint, |_| true).await?.text()?;
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], text).into_response())
 }
 
 pub(super) async fn document(State(api): State<Api>, Path(hash): Path<String>) -> Result<Response, Failure> {
@@ -179,87 +191,6 @@ fn document_bytes(document: &Document) -> Response {
     let headers =
         [(header::CONTENT_TYPE, "application/json".to_owned()), (header::ETAG, format!("\"{}\"", document.hash()))];
     (headers, document.bytes().to_owned()).into_response()
-}
-
-pub(super) async fn body_at(State(api): State<Api>, Path(index): Path<String>) -> Result<Response, Failure> {
-    let found = find(&api, &api.group(None)?, &index);
-    // The hash may be that of the first document of the top-level ledger, which can have readings.
-    if found.is_err() && index.parse::<Hash>().is_ok() {
-        api.hold(&GroupId::Top).await?;
-    }
-    let (index, document) = found?;
-    let body = body(&api, index, &document)?;
-    let text = body.map(|body| body.text()).transpose().map_err(|error| corrupt(&error))?.unwrap_or_default();
-    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], text).into_response())
-}
-
-pub(super) fn corrupt(error: &sensorctl_core::ledger::body::BodyError) -> Failure {
-    ReadError::Corrupt { what: "body".into(), why: error.to_string() }.into()
-}
-
-pub(super) fn find(api: &Api, group: &GroupId, name: &str) -> Result<(Index, Document), Failure> {
-    let storage = api.node.storage();
-    let (index, hash) = match hash_or_index(name) {
-        Ok(Ok(hash)) => (None, hash),
-        Ok(Err(index)) => match api.position(group, index) {
-            Ok(position) => (Some(index), position.hash),
-            // A printed hash may have only decimal digits.
-            Err(unknown) if name.len() == hash_prefix::DIGITS_UNIQUE => {
-                (None, find_by_prefix(storage, group, name)?.map_err(|_| unknown)?)
-            }
-            Err(unknown) => return Err(unknown),
-        },
-        Err(_) => (None, find_by_prefix(storage, group, name)?.map_err(Failure::bad_request)?),
-    };
-    let missing = || Failure::not_found(format!("document {} is not held here", hash.short()));
-    let document = storage.document(&hash)?.ok_or_else(missing)?;
-    let index = index.or_else(|| document.index_in(group)).ok_or_else(missing)?;
-    Ok((index, document))
-}
-
-/// The hash that begins with `prefix` in a group's ledger, or else in the global one.
-fn find_by_prefix(storage: &Storage, group: &GroupId, prefix: &str) -> Result<Result<Hash, String>, ReadError> {
-    let found = match hash_prefix::find(storage, group, prefix)? {
-        Err(why) if *group != GroupId::Top => hash_prefix::find(storage, &GroupId::Top, prefix)?.map_err(|_| why),
-        found => found,
-    };
-    Ok(found.map(|position| position.hash))
-}
-
-/// The readings a document names; `None` if it names none (the genesis).
-pub(super) fn body(api: &Api, index: Index, document: &Document) -> Result<Option<Body>, Failure> {
-    let Some(hash) = document.header().body else { return Ok(None) };
-    let retained = api.node.params().consensus.bodies_kept;
-    let gone = || {
-        let message = format!("the readings of checkpoint {} are no longer kept here", index.get());
-        Failure::gone(message)
-            .hint(format!("the newest {retained} are, and one an hour for a week; see `checkpoint ls`"))
-    };
-    api.node.storage().body(&hash)?.ok_or_else(gone).map(Some)
-}
-
-/// The readings of a committed checkpoint, as rows. Ages are relative to the checkpoint's time.
-pub(super) fn readings_at(api: &Api, name: &str, pattern: &Pattern) -> Result<(Index, Vec<ReadingRow>), Failure> {
-    let (index, document) = find(api, &api.group(None)?, name)?;
-    let region = api.node.params().region.to_string();
-    let header = document.header();
-    if !header.regions.is_empty() {
-        let hint = match header.regions.get(&api.node.params().region) {
-            Some(own) => format!("for region {region}, use `--at {}`", own.index.get()),
-            None => format!("it has none of region {region}; ask a gateway of another region with --node"),
-        };
-        let message = format!("{name} is a global checkpoint; its readings are in the checkpoints of the regions");
-        return Err(Failure::not_found(message).hint(hint));
-    }
-    let taken_at = header.taken_at.time.wall();
-    let Some(body) = body(api, index, &document)? else { return Ok((index, Vec::new())) };
-    let entries = body.entries().map_err(|error| corrupt(&error))?;
-    let rows = entries.into_iter().filter_map(|keyed| {
-        let (key, entry) = keyed.into_parts();
-        let wanted = pattern.matches(&region, key.origin.as_str(), &key.channel.written());
-        wanted.then(|| reading_row(&key, &entry, &region, taken_at)).flatten()
-    });
-    Ok((index, rows.collect()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! `GET /v1/fuse` and `/v1/fuse/watch`: estimates of the newest readings, or those of a committed checkpoint.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -19,18 +19,16 @@ use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::remote::{self, regions};
-use crate::http::routes::checkpoints;
+use crate::http::remote::regions;
+use crate::http::routes::checkpoint_names::Checkpoint;
 use crate::http::routes::watch::Live;
+use crate::http::routes::{fuse_regions, snapshot};
 use crate::http::state::Api;
 use crate::status::members;
-use sensorctl_core::consensus::Group;
 use sensorctl_core::fusion::document::groups_of;
-use sensorctl_core::fusion::estimate::{Contribution, Estimate};
+use sensorctl_core::fusion::estimate::Contribution;
 use sensorctl_core::fusion::partial::Rejected;
-use sensorctl_core::id::{GroupId, Hash, NodeId, RegionId};
-use sensorctl_core::ledger::document::Document;
-use sensorctl_core::node::Node;
+use sensorctl_core::id::{GroupId, RegionId};
 use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::Liveness;
@@ -45,7 +43,7 @@ pub(super) struct FuseQuery {
     quantity: Option<String>,
     region: Option<String>,
     group: Option<String>,
-    /// A committed checkpoint, by index or hash.
+    /// A committed checkpoint: its index in the region, `top:INDEX`, or its hash.
     at: Option<String>,
     #[serde(default)]
     explain: bool,
@@ -54,13 +52,23 @@ pub(super) struct FuseQuery {
 pub(super) async fn fuse(State(api): State<Api>, Query(query): Query<FuseQuery>) -> Result<Json<Estimates>, Failure> {
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
     let Some(at) = &query.at else { return latest(&api, &wanted, query.explain).await.map(Json) };
-    let (index, taken_at, fused) = at_checkpoint(&api, at, &wanted, query.explain)?;
-    let estimates = fused.into_iter().map(|fused| labelled(&api, fused, taken_at)).collect();
+
+    let checkpoint = api.checkpoint(at, None).await?;
+    if checkpoint.group != GroupId::Top
+        && wanted.region.is_some()
+        && let Some(other) = regions::others(&api).await?.iter().find(|other| is_wanted(&wanted, &other.id))
+    {
+        return Err(snapshot::of_other_region(&api, &checkpoint, other.id.as_str()).await);
+    }
+
+    let taken_at = checkpoint.document.header().taken_at.time.wall();
+    let fused = at_checkpoint(&api, &checkpoint, &wanted, query.explain)?;
     Ok(Json(Estimates {
         schema: Estimates::SCHEMA.into(),
-        at: Some(index),
+        at: Some(checkpoint.index.get()),
+        checkpoint: Some(snapshot::describe(&api, &checkpoint, |_| true)),
         time: rfc3339(taken_at),
-        estimates,
+        estimates: fused.into_iter().map(|fused| labelled(&api, fused, taken_at)).collect(),
         silent: Vec::new(),
         unreachable: Vec::new(),
     }))
@@ -68,52 +76,73 @@ pub(super) async fn fuse(State(api): State<Api>, Query(query): Query<FuseQuery>)
 
 /// The estimates from the latest readings of all regions.
 pub(super) async fn latest(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<Estimates, Failure> {
+    let (now, mut answer) = of_held_readings(api, wanted, explain).await?;
+
+    let mut others = regions::with_own_readings(api, None).await?;
+    others.retain(|region| is_wanted(wanted, &region.id));
+    if others.is_empty() {
+        return Ok(answer);
+    }
+
+    let call = |region: &RegionId| of_region(endpoints::FUSE, wanted, region).with("explain", explain);
+    let survey = regions::ask(api, others.clone(), regions::PRESENT, regions::TIMEOUT, call).await;
+    answer.silent = survey.silent_names();
+    for (region, gateway, theirs) in survey.answers {
+        // The request for the summary is not to wait for the same silent gateway.
+        if let Some(other) = others.iter_mut().find(|other| other.id == region) {
+            other.prefer(&gateway);
+        }
+        answer.estimates.retain(|row| row.region.as_deref() != Some(region.as_str()));
+        answer.estimates.extend(theirs.estimates);
+        answer.unreachable.extend(theirs.unreachable);
+    }
+    answer.unreachable.sort();
+    answer.unreachable.dedup();
+
+    // The own estimates across regions lack the readings of `others`.
+    answer.estimates.retain(|row| row.region.is_some());
+    if wanted.region.is_none() {
+        match fuse_regions::spanning(api, others, !answer.silent.is_empty(), wanted, now).await {
+            Ok(spanning) => answer.estimates.extend(spanning.rows(|estimate| labelled(api, estimate, now))),
+            Err(_) => answer.silent.push(GroupId::Top.to_string()),
+        }
+    }
+
+    answer.estimates.sort_by(|a, b| order(a).cmp(&order(b)));
+    Ok(answer)
+}
+
+fn order(row: &EstimateRow) -> (&str, Option<&str>, &str, Option<&str>) {
+    (&row.quantity, row.unit.as_deref(), &row.group, row.region.as_deref())
+}
+
+/// The estimates from the latest readings that this gateway holds, and their time.
+async fn of_held_readings(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<(Wall, Estimates), Failure> {
     let (now, mut gone) = api.node.inspect(|node, now| (now.wall, members::view(node, now).members)).await?;
     gone.retain(|it| matches!(it.liveness, Liveness::Dead | Liveness::Left) && is_wanted(wanted, &it.region));
-    let with_unreachable = |mut fused: EstimateView| {
-        let used = gone.iter().filter(|it| fused.contributions.iter().any(|part| part.sensor.node == it.node));
-        let unreachable = used.map(|it| it.node.to_string()).collect();
+
+    // Only the contributions tell whether an estimate uses a gateway that is gone.
+    let mut estimates = Vec::new();
+    for mut fused in api.fuser.estimates(wanted, explain || !gone.is_empty()).await? {
+        let used = gone.iter().filter(|member| fused.contributions.iter().any(|part| part.sensor.node == member.node));
+        let unreachable = used.map(|member| member.node.to_string()).collect();
         if !explain {
             fused.contributions.clear();
         }
-        EstimateRow { unreachable, ..labelled(api, fused, now) }
-    };
-    let fused = api.fuser.estimates(wanted, explain || !gone.is_empty()).await?;
-    let mut estimates: Vec<_> = fused.into_iter().map(with_unreachable).collect();
-    gone.retain(|it| it.liveness == Liveness::Dead && !regions::was_closed(api, &it.region, regions::PRESENT));
-    let mut unreachable: BTreeSet<String> = gone.iter().map(|it| it.node.to_string()).collect();
-    let mut others = regions::with_own_readings(api, None).await?;
-    others.retain(|region| is_wanted(wanted, &region.id));
-    let mut silent = Vec::new();
-    if !others.is_empty() {
-        let call = |region: &RegionId| of_region(endpoints::FUSE, wanted, region).with("explain", explain);
-        let survey = regions::ask(api, others, regions::PRESENT, regions::TIMEOUT, call).await;
-        silent = survey.silent_names();
-        for (region, _, theirs) in survey.answers {
-            estimates.retain(|row| row.region.as_deref() != Some(region.as_str()));
-            estimates.extend(theirs.estimates);
-            unreachable.extend(theirs.unreachable);
-        }
-        // Estimates across regions need the readings of all, which no gateway has. The global checkpoint has these estimates.
-        estimates.retain(|row| row.region.is_some());
-        if wanted.region.is_none() {
-            match newest_global(api).await? {
-                Ok(newest) => estimates.extend(across_regions(api, newest.as_ref(), wanted, now)),
-                Err(leader) => silent.push(leader.to_string()),
-            }
-        }
-        estimates.sort_by(|a, b| {
-            (&a.quantity, &a.unit, &a.group, &a.region).cmp(&(&b.quantity, &b.unit, &b.group, &b.region))
-        });
+        estimates.push(EstimateRow { unreachable, ..labelled(api, fused, now) });
     }
-    Ok(Estimates {
+
+    gone.retain(|it| it.liveness == Liveness::Dead && !regions::was_closed(api, &it.region, regions::PRESENT));
+    let answer = Estimates {
         schema: Estimates::SCHEMA.into(),
         at: None,
+        checkpoint: None,
         time: rfc3339(now),
         estimates,
-        silent,
-        unreachable: Vec::from_iter(unreachable),
-    })
+        silent: Vec::new(),
+        unreachable: gone.iter().map(|member| member.node.to_string()).collect(),
+    };
+    Ok((now, answer))
 }
 
 pub(super) fn is_wanted(wanted: &EstimateFilter, region: &RegionId) -> bool {
@@ -127,42 +156,16 @@ pub(super) fn of_region<A>(call: Call<A>, wanted: &EstimateFilter, region: &Regi
         .with_some("group", wanted.group.as_ref())
 }
 
-/// The newest global document. A gateway that does not replicate global documents fetches it from the top-level leader
-/// (H16). If that fails, the inner error is the leader's name.
-async fn newest_global(api: &Api) -> Result<Result<Option<Document>, NodeId>, Failure> {
-    let known = |node: &Node, now| {
-        let top = (!node.follows_top()).then(|| node.view(now).top).flatten();
-        (node.top().and_then(Group::committed).cloned(), top.and_then(|top| top.checkpoint.zip(top.leader)))
-    };
-    let (stored, newest) = api.node.inspect(known).await?;
-    let is_newer = |hash: Hash| stored.as_ref().is_none_or(|stored| stored.hash() != hash);
-    let Some((newest, leader)) = newest.filter(|(newest, _)| is_newer(newest.position.hash)) else {
-        return Ok(Ok(stored));
-    };
-    let hash = newest.position.hash;
-    let bytes = remote::bytes(api, &leader, &endpoints::DOCUMENT.at(hash), regions::TIMEOUT).await.ok();
-    let document = bytes.and_then(|bytes| Document::parse_as(str::from_utf8(&bytes).ok()?, hash).ok());
-    Ok(document.map(Some).ok_or(leader))
-}
-
-/// The estimates of groups that span regions, from a global document.
-fn across_regions(api: &Api, newest: Option<&Document>, wanted: &EstimateFilter, now: Wall) -> Vec<EstimateRow> {
-    let all = newest.iter().filter_map(|document| document.header().fused.as_ref()).flat_map(|fused| &fused.estimates);
-    let spanning = all.filter(|estimate| estimate.subject.region.is_none() && wanted.takes(&estimate.subject));
-    spanning.map(|estimate| labelled(api, plain(estimate), now)).collect()
-}
-
 /// The estimates in a checkpoint's document. Its readings are fused again to explain them, and for the estimates that
 /// did not fit into it.
 fn at_checkpoint(
     api: &Api,
-    name: &str,
+    checkpoint: &Checkpoint,
     wanted: &EstimateFilter,
     explain: bool,
-) -> Result<(u64, Wall, Vec<EstimateView>), Failure> {
-    let (index, document) = checkpoints::find(api, &api.group(None)?, name)?;
+) -> Result<Vec<EstimateView>, Failure> {
+    let Checkpoint { index, document, .. } = checkpoint;
     let header = document.header();
-    let index = if header.group == GroupId::Top { header.index } else { index };
     let taken_at = header.taken_at.time.wall();
     let none = || Failure::not_found(format!("checkpoint {} carries no estimates", index.get()));
     let fused = header.fused.as_ref().ok_or_else(none)?;
@@ -171,10 +174,10 @@ fn at_checkpoint(
         GroupId::Region(region) if explain || fused.omitted > 0 => Some(region),
         _ => None,
     };
-    let body = region.map(|_| checkpoints::body(api, index, &document)).transpose();
+    let body = region.map(|_| snapshot::own_body(api, checkpoint)).transpose();
     let body = if explain { body? } else { body.unwrap_or_default() };
     let Some((region, body)) = region.zip(body.flatten()) else {
-        let views: Vec<EstimateView> = selected.map(plain).collect();
+        let views: Vec<EstimateView> = selected.map(EstimateView::plain).collect();
         return match (explain && region.is_some(), views.is_empty() && fused.omitted > 0) {
             (true, _) => Err(none()),
             (false, true) => Err(Failure::not_found(format!(
@@ -184,19 +187,19 @@ fn at_checkpoint(
                 fused.omitted
             ))
             .hint("`sensorctl fuse --since 1d` computes past estimates from the history")),
-            (false, false) => Ok((index.get(), taken_at, views)),
+            (false, false) => Ok(views),
         };
     };
-    let entries = body.entries().map_err(|error| checkpoints::corrupt(&error))?;
+    let entries = body.entries().map_err(|error| snapshot::corrupt(&error))?;
     let entries: Vec<_> = entries.into_iter().map(sensorctl_core::state::entry::KeyedEntry::into_parts).collect();
     let gone = || Failure::gone(format!("the rules of checkpoint {} are not kept here", index.get()));
-    let rules = api.node.storage().fusion_rules(&document, &entries)?.ok_or_else(gone)?;
+    let rules = api.node.storage().fusion_rules(document, &entries)?.ok_or_else(gone)?;
     let groups = groups_of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
     let subjects = groups.subjects();
     let listed = selected.map(|estimate| {
         let of = subjects.iter().find(|(key, of)| explain && key.is_of(of.as_ref(), &estimate.subject));
         let parts = of.map(|(key, of)| groups.explain(key, of.as_ref(), taken_at).1);
-        EstimateView { contributions: parts.unwrap_or_default(), ..plain(estimate) }
+        EstimateView { contributions: parts.unwrap_or_default(), ..EstimateView::plain(estimate) }
     });
     let omitted = subjects.iter().filter(|_| fused.omitted > 0).filter_map(|(key, of)| {
         if fused.estimates.iter().any(|estimate| key.is_of(of.as_ref(), &estimate.subject)) {
@@ -211,12 +214,7 @@ fn at_checkpoint(
             smoothed: None,
         })
     });
-    Ok((index.get(), taken_at, listed.chain(omitted).collect()))
-}
-
-/// An estimate without its sensors' contributions.
-fn plain(estimate: &Estimate) -> EstimateView {
-    EstimateView { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None }
+    Ok(listed.chain(omitted).collect())
 }
 
 /// The row of an estimate, with its group's current label.
@@ -259,6 +257,7 @@ pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
         used: estimate.used,
         rejected: estimate.rejected.into_iter().map(rejected).collect(),
         unreachable: Vec::new(),
+        checkpoint: None,
         marked: estimate.marked.into_iter().map(rejected).collect(),
         unnamed: estimate.unnamed,
         stale: estimate.stale,

@@ -8,6 +8,7 @@ mod backtest;
 mod blocks;
 mod baselines;
 mod calibrations;
+mod checkpoint_names;
 mod checkpoints;
 mod commands;
 mod compat;
@@ -18,6 +19,7 @@ mod effective_rules;
 mod events;
 mod fuse;
 mod fuse_history;
+mod fuse_regions;
 mod history;
 mod import;
 pub(super) mod influx;
@@ -37,6 +39,7 @@ mod rule_changes;
 mod sensor_edits;
 mod rules;
 mod silences;
+mod snapshot;
 mod status;
 mod stream;
 mod tokens;
@@ -79,11 +82,13 @@ pub(super) fn all() -> Routes {
         .streaming(Streaming::Response)
         .route(endpoints::FUSE, fuse::fuse)
         .route(endpoints::FUSE_HISTORY, fuse_history::band)
+        .route(endpoints::FUSE_SUMMARY, fuse_regions::summary)
         .route(endpoints::FUSE_WATCH, fuse::watch)
         .streaming(Streaming::Response)
         .route(endpoints::CHECKPOINTS, checkpoints::list)
         .route(endpoints::LATEST_CHECKPOINT, checkpoints::latest)
         .route(endpoints::CHECKPOINT, checkpoints::document_at)
+        .route(endpoints::CHECKPOINT_INFO, checkpoints::info_at)
         .route(endpoints::CHECKPOINT_BODY, checkpoints::body_at)
         .route(endpoints::DOCUMENT, checkpoints::document)
         .route(endpoints::RULE_SET, checkpoints::rules)

@@ -15,13 +15,14 @@ use crate::http::ask::stamps;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote::regions;
-use crate::http::routes::checkpoints;
+use crate::http::routes::checkpoint_names::Checkpoint;
+use crate::http::routes::snapshot::{self, Snapshot};
 use crate::http::signature::JsonBytes;
 use crate::http::state::Api;
 use crate::status::readings::matching;
 use sensorctl_core::event::Ack;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::id::{GroupId, NodeId, RegionId};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_runtime::runner::{AskError, answer};
 
@@ -33,6 +34,7 @@ const ACK_TIMEOUT_MAX_MS: u64 = 120_000;
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListQuery {
     pattern: Option<String>,
+    /// A committed checkpoint: its index in the region, `top:INDEX`, or its hash.
     as_of: Option<String>,
     /// Only what this node holds, whatever region the pattern names.
     #[serde(default)]
@@ -41,9 +43,75 @@ pub(crate) struct ListQuery {
 
 pub(crate) async fn list(State(api): State<Api>, Query(query): Query<ListQuery>) -> Result<Json<Readings>, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
-    let Some(as_of) = query.as_of else { return latest(&api, pattern, query.here).await.map(Json) };
-    let (index, readings) = checkpoints::readings_at(&api, &as_of, &pattern)?;
-    Ok(Json(Readings { as_of: Some(index.get()), ..answer_with(&api, readings) }))
+    let readings = match &query.as_of {
+        Some(name) => at_checkpoint(&api, name, pattern, query.here).await?,
+        None => latest(&api, pattern, query.here).await?,
+    };
+    Ok(Json(readings))
+}
+
+/// The readings of a committed checkpoint that match. Ages are relative to the checkpoint's time.
+async fn at_checkpoint(api: &Api, name: &str, pattern: Pattern, here: bool) -> Result<Readings, Failure> {
+    let checkpoint = api.checkpoint(name, None).await?;
+    let own = &api.node.params().region;
+    let home = home_of_gateway(api, &checkpoint, &pattern).await?;
+    let is_wanted = |region: &RegionId| {
+        let is_home = home.as_ref().is_none_or(|home| home == region);
+        is_home && pattern.matches_region(region.as_str()) && (!here || region == own)
+    };
+
+    let snapshot = Snapshot::read(api, &checkpoint, is_wanted).await?;
+    let readings = snapshot.rows(&pattern, checkpoint.document.header().taken_at.time.wall())?;
+
+    // An empty answer would say that those sensors had no readings then.
+    let is_regional = checkpoint.group != GroupId::Top;
+    if is_regional
+        && readings.is_empty()
+        && !here
+        && let Some(other) = other_region_meant(api, &pattern, is_wanted(own)).await?
+    {
+        return Err(snapshot::of_other_region(api, &checkpoint, &other).await);
+    }
+
+    Ok(Readings {
+        as_of: Some(checkpoint.index.get()),
+        checkpoint: Some(snapshot::describe(api, &checkpoint, is_wanted)),
+        forwarded: snapshot.missing(),
+        ..answer_with(api, readings)
+    })
+}
+
+/// The region of the one gateway that a pattern names without its region: where it voted then, or else is now.
+async fn home_of_gateway(api: &Api, checkpoint: &Checkpoint, pattern: &Pattern) -> Result<Option<RegionId>, Failure> {
+    let Some(gateway) = pattern.only_node() else { return Ok(None) };
+
+    let view = api.node.view().await?;
+    if view.regions.iter().any(|region| pattern.names_region(region.id.as_str())) {
+        return Ok(None);
+    }
+
+    for (region, voters) in checkpoint.document.header().all_regions() {
+        if voters.iter().any(|voter| voter.node.as_str() == gateway) {
+            return Ok(Some(region.clone()));
+        }
+    }
+    Ok(view.members.into_iter().find(|member| member.node.as_str() == gateway).map(|member| member.region))
+}
+
+/// Another region whose sensors a pattern is for: it excludes the own region, or matches a latest reading there.
+async fn other_region_meant(api: &Api, pattern: &Pattern, includes_own: bool) -> Result<Option<String>, Failure> {
+    let Some(first) = regions::matching(api, Some(pattern)).await?.into_iter().next() else { return Ok(None) };
+    if !includes_own {
+        return Ok(Some(first.id.to_string()));
+    }
+
+    // The own region may have got such a sensor since the checkpoint.
+    let own = api.node.params().region.as_str();
+    let current = latest(api, pattern.clone(), false).await?.readings;
+    if current.iter().any(|row| row.region == own) {
+        return Ok(None);
+    }
+    Ok(current.into_iter().next().map(|row| row.region))
 }
 
 /// The latest readings that match. With `here`, other regions are not asked.
@@ -79,7 +147,14 @@ pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Re
 
 fn answer_with(api: &Api, readings: Vec<ReadingRow>) -> Readings {
     let answered_by = api.node.params().node.to_string();
-    Readings { schema: Readings::SCHEMA.into(), answered_by, as_of: None, readings, forwarded: Vec::new() }
+    Readings {
+        schema: Readings::SCHEMA.into(),
+        answered_by,
+        as_of: None,
+        checkpoint: None,
+        readings,
+        forwarded: Vec::new(),
+    }
 }
 
 pub(crate) fn parse_pattern(text: Option<&str>) -> Result<Pattern, Failure> {
