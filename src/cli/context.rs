@@ -76,13 +76,16 @@ impl Context {
         let is_here = |node: &str| local.as_ref().is_some_and(|cluster| cluster.node(node).is_ok());
         let by_name = node.filter(|node| !node.contains(':') && !is_here(node)).map(str::to_owned);
         let is_selected = node.is_none_or(|node| !node.contains(':')) && (local.is_some() || self.is_saved(&client));
-        let name = if is_selected && self.knows_several() { self.selected_name() } else { None };
+        let name = if is_selected && self.knows_several() { self.selected_name().ok().flatten() } else { None };
         Ok(client.restricted_to(by_name).announcing(name))
     }
 
     /// The cluster that every verb means unless it is told another: that of `--context`, the current or the only one.
-    pub(crate) fn selected_name(&self) -> Option<String> {
-        self.home.selected_cluster(self.context.as_deref()).ok()
+    ///
+    /// # Errors
+    /// If there are several, and none is current.
+    pub(crate) fn selected_name(&self) -> Result<Option<String>, CliError> {
+        self.home.selected_if_any(self.context.as_deref())
     }
 
     /// The value of `--context`, unless it is the default that the environment sets.
@@ -121,6 +124,22 @@ impl Context {
         }
         self.acts_on(&cluster);
         Ok(cluster)
+    }
+
+    /// The local cluster for a command that does harm on purpose. One with real gateways has to be named.
+    #[doc(hidden)]
+    pub fn cluster_to_disturb(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
+        let cluster = self.local_cluster(name)?;
+        let is_named = name.is_some() || self.context_option().is_some();
+        if is_named || !cluster.is_part_of_fleet() {
+            return Ok(cluster);
+        }
+
+        let name = &cluster.name;
+        Err(CliError::usage(format!(
+            "{name} has real gateways, which this command would stop and fill with test readings"
+        ))
+        .hint(format!("start a simulation with `sensorctl cluster start --flat --detach`, or pass --name {name}")))
     }
 
     /// Makes hints name the cluster if it is not the default, and warns if `--context` names another.

@@ -201,21 +201,31 @@ impl Home {
     /// # Errors
     /// If no cluster is selected.
     pub fn selected_cluster(&self, name: Option<&str>) -> Result<String, CliError> {
+        let none = || CliError::failed("there is no local cluster").hint("start one with `sensorctl cluster start`");
+        self.selected_if_any(name)?.ok_or_else(none)
+    }
+
+    /// The cluster of this name, or else the current one, or the only local one. `None` if there is no local cluster.
+    ///
+    /// # Errors
+    /// If there are several, and none is current.
+    pub(crate) fn selected_if_any(&self, name: Option<&str>) -> Result<Option<String>, CliError> {
         if let Some(name) = name {
-            return Ok(name.to_owned());
+            return Ok(Some(name.to_owned()));
         }
         if let Some(current) = self.contexts()?.current {
-            return Ok(current);
+            return Ok(Some(current));
         }
-        match self.clusters().as_slice() {
-            [only] => Ok(only.clone()),
-            [] => Err(CliError::failed("there is no local cluster").hint("start one with `sensorctl cluster start`")),
-            several => {
-                Err(CliError::usage("which cluster is meant?")
-                    .hint(format!("pass --name, one of: {}", several.join(", "))))
-            }
-        }
+
+        let mut local = self.clusters();
+        if local.len() > 1 { Err(which_cluster(&local)) } else { Ok(local.pop()) }
     }
+}
+
+/// The refusal to guess among these clusters.
+pub(super) fn which_cluster(names: &[String]) -> CliError {
+    CliError::usage(format!("which cluster is meant? None of {} is the current one", names.join(", ")))
+        .hint("pass --context NAME, or make one current with `sensorctl context use NAME`")
 }
 
 impl LocalCluster {

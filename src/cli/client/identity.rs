@@ -8,7 +8,7 @@ use std::time::Duration;
 use reqwest::StatusCode;
 use tokio::time::Instant;
 
-use crate::client::{Client, NoAnswer};
+use crate::client::{Client, NoAnswer, gateway_of};
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::access::ClusterIdentity;
 use sensorctl_shell::api::endpoints;
@@ -46,7 +46,7 @@ impl Client {
         let Some(expected) = &self.expected else { return Ok(()) };
         let found_at = || expected.found_at.lock().expect("the lock is not poisoned");
         // A gateway passes requests on within its own cluster only.
-        let addr = addr.split_once('/').map_or(addr, |(proxy, _)| proxy);
+        let addr = gateway_of(addr);
         if found_at().get(addr).is_some_and(|at| at.elapsed() < VALID_FOR) {
             return Ok(());
         }
@@ -58,6 +58,13 @@ impl Client {
                 Ok(())
             }
         }
+    }
+
+    /// Fails unless anything answers at `addr`. This is the check of a client that expects no particular cluster.
+    pub(super) async fn check_alive(&self, addr: &str, timeout: Duration) -> Result<(), NoAnswer> {
+        let livez = endpoints::LIVEZ.request;
+        self.authenticated(|| self.request(gateway_of(addr), &livez).timeout(timeout)).await?;
+        Ok(())
     }
 
     /// Asks the gateway at `addr` for its cluster.

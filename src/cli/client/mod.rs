@@ -2,6 +2,8 @@
 
 pub(crate) mod compat;
 pub mod credentials;
+pub(crate) mod event_stream;
+mod failover;
 pub(crate) mod gateways;
 pub mod home;
 pub(crate) mod identity;
@@ -20,6 +22,7 @@ use tokio::sync::OnceCell;
 use tokio_rustls::TlsConnector;
 
 use crate::client::credentials::{Credentials, owner_proof};
+use crate::client::failover::Unresponsive;
 use crate::client::home::{Home, LocalCluster, LocalNode, SavedToken};
 use crate::client::identity::Expected;
 use crate::client::refusal::{RequestError, checked};
@@ -40,9 +43,6 @@ pub(crate) const DEFAULT_API: &str = "127.0.0.1:7501";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a gateway may take to name its cluster, before a request that has no timeout of its own.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Maximum addresses listed in the error when none responds.
-const FAILURES_LISTED: usize = 5;
 
 /// The gateways to ask.
 #[derive(Clone, Debug)]
@@ -66,16 +66,28 @@ pub struct Client {
     /// The cluster's name, if it is to be printed before the first change.
     announced: Option<Arc<str>>,
     expected: Option<Arc<Expected>>,
+    /// Shared by the copies of this client.
+    unresponsive: Arc<Unresponsive>,
 }
 
 /// Why an address has given no answer to a request.
 #[derive(Debug, thiserror::Error)]
 enum NoAnswer {
+    /// The request was not sent.
     #[error(transparent)]
     Http(#[from] reqwest::Error),
     /// The request was not sent.
     #[error("belongs to another cluster, called {0}")]
     OtherCluster(String),
+    /// The request may have arrived.
+    #[error(transparent)]
+    Unanswered(reqwest::Error),
+}
+
+impl NoAnswer {
+    fn is_timeout(&self) -> bool {
+        matches!(self, Self::Http(error) | Self::Unanswered(error) if error.is_timeout())
+    }
 }
 
 /// Prints which cluster this command acts on, once.
@@ -95,7 +107,7 @@ impl Target {
     /// Gateway names in a remote cluster can be resolved only after a request to that cluster.
     ///
     /// # Errors
-    /// If a name is unknown.
+    /// If a name is unknown, or there are several clusters and none is current.
     pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
         if let Some(addr) = node.filter(|node| node.contains(':')) {
             return Ok(Self { addrs: vec![address::plain(addr).map_err(CliError::usage)?], cluster: None });
@@ -105,7 +117,14 @@ impl Target {
         if let Some(addrs) = name.as_ref().and_then(|name| contexts.remote.get(name)) {
             return Ok(Self { addrs: addrs.clone(), cluster: None });
         }
-        let Ok(name) = home.selected_cluster(name.as_deref()) else {
+
+        // A request may be meant for a remote cluster as well as for a local one.
+        let known: Vec<String> = home.clusters().into_iter().chain(contexts.remote.into_keys()).collect();
+        if name.is_none() && known.len() > 1 {
+            return Err(home::which_cluster(&known));
+        }
+
+        let Some(name) = home.selected_if_any(name.as_deref())? else {
             return Ok(Self { addrs: vec![DEFAULT_API.to_owned()], cluster: None });
         };
         let cluster = home.cluster(&name)?;
@@ -131,7 +150,11 @@ impl LocalCluster {
 impl Client {
     /// A client for these addresses.
     pub fn new(target: Target) -> Self {
-        let http = by_key::client(|_| false, None).connect_timeout(CONNECT_TIMEOUT).build();
+        Self::over(by_key::client(|_| false, None), target)
+    }
+
+    fn over(http: reqwest::ClientBuilder, target: Target) -> Self {
+        let http = http.connect_timeout(CONNECT_TIMEOUT).build();
         Self {
             http: http.expect("TLS is set up already"),
             target,
@@ -139,6 +162,7 @@ impl Client {
             credentials: None,
             announced: None,
             expected: None,
+            unresponsive: Arc::default(),
         }
     }
 
@@ -176,8 +200,8 @@ impl Client {
 
     /// A client that sends its token only to gateways with known keys.
     fn with_credentials(target: Target, credentials: Credentials) -> Self {
-        let http = credentials.http().connect_timeout(CONNECT_TIMEOUT).build().expect("TLS is set up already");
-        Self { http, target, only: None, credentials: Some(Arc::new(credentials)), announced: None, expected: None }
+        let client = Self::over(credentials.http(), target);
+        Self { credentials: Some(Arc::new(credentials)), ..client }
     }
 
     /// The token and the TLS settings, for a caller that makes its own connections to a closed cluster.
@@ -220,13 +244,19 @@ impl Client {
     /// Sends a request if the expected cluster answers at `addr`. Every request passes through here.
     async fn try_at(&self, addr: &str, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, NoAnswer> {
         let request = build(addr).build()?;
-        Box::pin(self.check_cluster(addr, request.timeout().copied().unwrap_or(IDENTIFY_TIMEOUT))).await?;
+        Box::pin(self.check_cluster(addr, check_timeout(&request))).await?;
+
         if let Some(cluster) = &self.announced
             && request.method() != Method::GET
         {
             announce(cluster);
         }
-        Ok(self.authenticated(|| build(addr)).await?)
+
+        match self.authenticated(|| build(addr)).await {
+            Ok(response) => Ok(response),
+            Err(error) if error.is_connect() => Err(NoAnswer::Http(error)),
+            Err(error) => Err(NoAnswer::Unanswered(error)),
+        }
     }
 
     /// Sends a request. If the gateway's key is unknown, first fetches it from the other gateways. If the gateway
@@ -248,46 +278,6 @@ impl Client {
     async fn addrs(&self) -> Result<Vec<String>, CliError> {
         let Some(only) = &self.only else { return Ok(self.target.addrs.clone()) };
         Ok(vec![only.api.get_or_try_init(|| self.look_up(&only.name)).await?.clone()])
-    }
-
-    /// The first response from any address, regardless of its status.
-    async fn reach(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
-        let mut failures = Vec::new();
-        let mut offline = None;
-        let mut is_replaced = false;
-        for addr in &self.addrs().await? {
-            match self.try_at(addr, &build).await {
-                // The gateway behind the proxy is offline. The next address may lead to another.
-                Ok(response) if response.status() == StatusCode::BAD_GATEWAY => offline = Some(response),
-                Ok(response) => return Ok(response),
-                Err(error) => {
-                    is_replaced |= matches!(error, NoAnswer::OtherCluster(_));
-                    failures.push(unreachable(addr, &error));
-                }
-            }
-        }
-        if let Some(response) = offline {
-            return Ok(response);
-        }
-        if failures.is_empty() {
-            return Err(CliError::unreachable("no API address is known for the selected gateways"));
-        }
-        let hint = match &self.target.cluster {
-            Some(name) => format!("if {name} is stopped, `sensorctl cluster start --detach --context {name}` starts it"),
-            None if self.credentials.is_some() => {
-                "is it running? If its key has changed, make a new token there: `sensorctl context add NAME TOKEN` saves it".to_owned()
-            }
-            None if is_replaced => {
-                "if you mean that cluster, `sensorctl context add NAME HOST:PORT` saves it".to_owned()
-            }
-            None => "is it running? Pass --node HOST:PORT to ask another, or `sensorctl cluster start`".to_owned(),
-        };
-        let more = failures.len().saturating_sub(FAILURES_LISTED);
-        failures.truncate(FAILURES_LISTED);
-        if more > 0 {
-            failures.push(format!("and {more} more that do not answer"));
-        }
-        Err(CliError::unreachable(failures.join("\n")).hint(hint))
     }
 
     async fn respond(&self, request: &Request, timeout: Duration) -> Result<Response, CliError> {
@@ -397,8 +387,18 @@ impl Client {
     }
 }
 
+/// How long the check of a gateway may take before this request.
+fn check_timeout(request: &reqwest::Request) -> Duration {
+    request.timeout().copied().unwrap_or(IDENTIFY_TIMEOUT)
+}
+
+/// The address to connect to, without the `/via/NAME` of a request that is passed on.
+fn gateway_of(addr: &str) -> &str {
+    addr.split_once('/').map_or(addr, |(proxy, _)| proxy)
+}
+
 fn unreachable(addr: &str, error: &NoAnswer) -> String {
-    let NoAnswer::Http(error) = error else { return format!("{addr} {error}") };
+    let (NoAnswer::Http(error) | NoAnswer::Unanswered(error)) = error else { return format!("{addr} {error}") };
     if error.is_timeout() {
         return format!("{addr} did not answer in time");
     }

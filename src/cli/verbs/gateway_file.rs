@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use toml::Table;
 
-use crate::client::Client;
+use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use sensorctl_runtime::file;
@@ -23,7 +23,14 @@ pub(super) async fn find_gateway(
     requested: Option<&Path>,
 ) -> Result<(PathBuf, Option<Client>), CliError> {
     // A file identifies its gateway, whichever cluster is the current one.
-    let default_client = if requested.is_some() { cx.client()?.expecting(None) } else { cx.client()? };
+    let default_client = match cx.client() {
+        Ok(client) if requested.is_some() => client.expecting(None),
+        Err(_) if requested.is_some() && cx.node.is_none() && cx.context_option().is_none() => {
+            Client::new(Target { addrs: Vec::new(), cluster: None })
+        }
+        found => found?,
+    };
+
     let addrs: Vec<String> =
         requested.and_then(api_in).into_iter().chain(default_client.target.addrs.clone()).collect();
     let clients = if cx.node.is_some() {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use futures_util::StreamExt;
 
 use crate::client::Client;
+use crate::client::event_stream::{EventStream, name_and_data};
 use crate::client::retry::{Reconnect, is_transient};
 use crate::complete;
 use crate::context::Context;
@@ -23,8 +23,6 @@ use sensorctl_shell::api::model::ReadingRow;
 
 /// Timeout for fetching the current readings.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A live gateway sends something every 5 seconds.
-const SILENT_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Args)]
 pub struct WatchArgs {
@@ -149,17 +147,13 @@ pub enum WatchEvent {
 }
 
 /// A node's changes, read from its event stream.
-pub struct Events {
-    bytes: std::pin::Pin<Box<dyn futures_util::Stream<Item = reqwest::Result<axum::body::Bytes>> + Send>>,
-    buffer: Vec<u8>,
-}
+pub struct Events(EventStream);
 
 impl Events {
     /// Subscribes.
     pub async fn open(client: &Client, pattern: &str, initial: bool) -> Result<Self, CliError> {
         let call = endpoints::WATCH.with("pattern", pattern).with("initial", initial);
-        let response = client.stream(&call).await?;
-        Ok(Self { bytes: Box::pin(response.bytes_stream()), buffer: Vec::new() })
+        EventStream::open(client, &call).await.map(Self)
     }
 
     /// The next event.
@@ -168,31 +162,16 @@ impl Events {
     /// When the node has gone (exit code 4).
     pub async fn next(&mut self) -> Result<WatchEvent, CliError> {
         loop {
-            // An event ends with an empty line.
-            if let Some(end) = self.buffer.windows(2).position(|pair| pair == b"\n\n") {
-                let event: Vec<u8> = self.buffer.drain(..end + 2).collect();
-                match parse(&String::from_utf8_lossy(&event)) {
-                    Some(watched) => return Ok(watched),
-                    None => continue,
-                }
-            }
-            let next = tokio::time::timeout(SILENT_MAX, self.bytes.next()).await;
-            match next.map_err(|_| CliError::unreachable("the gateway has stopped responding"))? {
-                Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
-                // The underlying errors mention chunks and bodies, but all mean a lost connection.
-                Some(Err(_)) => {
-                    return Err(CliError::unreachable("the gateway has stopped, or cannot be reached any more"));
-                }
-                None => return Err(CliError::unreachable("the gateway has ended the stream")),
+            if let Some(event) = parse(&self.0.next().await?) {
+                return Ok(event);
             }
         }
     }
 }
 
 fn parse(event: &str) -> Option<WatchEvent> {
-    let field = |name: &str| event.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
-    let data = field("data")?;
-    match field("event")? {
+    let (name, data) = name_and_data(event)?;
+    match name {
         "reading" => serde_json::from_slice(data.as_bytes()).ok().map(WatchEvent::Reading),
         "unreachable" => Some(WatchEvent::Unreachable(data.to_owned())),
         "missed" => data.parse().ok().map(WatchEvent::Missed),

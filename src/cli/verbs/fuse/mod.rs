@@ -9,18 +9,19 @@ use std::time::Duration;
 
 use clap::Args;
 use clap_complete::engine::ArgValueCompleter;
-use futures_util::StreamExt;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::client::Client;
+use crate::client::event_stream::{EventStream, name_and_data};
 use crate::complete;
 use crate::context::Context;
-use crate::error::{CliError, Kind, chain};
+use crate::error::{CliError, Kind};
 use crate::print::output::{
     Column, Format, duration_ms, json_line, number, or_dash, range_text, text, two_digits, value_text, wide,
 };
 use crate::print::{fields, flat, output};
+use crate::verbs::checkpoint::notes::{print_exceptions, print_origin};
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::{Subject, is_automatic, is_single, replace_rejected};
 use sensorctl_core::fusion::rejection::Rejection;
@@ -46,7 +47,7 @@ pub struct FuseArgs {
     /// List every sensor with its weight and baseline, and why it was rejected
     #[arg(long)]
     explain: bool,
-    /// Show the estimates of this checkpoint: its hash, or its index in the region
+    /// Show the estimates of this checkpoint: its index in the region, `top:INDEX` for a global one, or its hash
     #[arg(long, value_name = "INDEX")]
     at: Option<String>,
     /// Print an estimate whenever it changes
@@ -92,6 +93,12 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         explained(&estimates)?
     } else {
         print(cx, &args, &estimates)?
+    }
+    if let Some(checkpoint) = &estimates.checkpoint {
+        if cx.format.is_for_people() {
+            print_origin(checkpoint);
+        }
+        print_exceptions(checkpoint);
     }
     if !estimates.unreachable.is_empty() && cx.format != Format::Json {
         let gateways = first_few(&estimates.unreachable, LISTED_MAX);
@@ -169,9 +176,9 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
         return output::print(cx.format, estimates, &estimates.estimates, COLUMNS);
     }
     let columns = if args.explain {
-        fields::of::<Flat<'_>>(&format!("{},{}", fields::ESTIMATE, fields::SENSOR_OF_ESTIMATE))
+        fields::of::<Flat<'_>>(&[fields::ESTIMATE, fields::SENSOR_OF_ESTIMATE].join(","))
     } else {
-        fields::of::<EstimateRow>(fields::ESTIMATE)
+        fields::of::<EstimateRow>(&[fields::ESTIMATE, fields::LATEST_ESTIMATE].join(","))
     };
     let columns: Vec<&str> = columns.iter().map(String::as_str).collect();
     output::print_rows(cx.format, estimates, (&columns, &flat(estimates)), |_| unreachable!("CSV has no table"))
@@ -212,36 +219,25 @@ fn query(args: &FuseArgs, subject: &Subject) -> String {
 }
 
 async fn watch(cx: &Context, client: &Client, query: &str) -> Result<(), CliError> {
-    let response = client.stream(&endpoints::FUSE_WATCH.with_encoded(query)).await?;
+    let mut events = EventStream::open(client, &endpoints::FUSE_WATCH.with_encoded(query)).await?;
     let columns = fields::of::<EstimateRow>(fields::WATCHED_ESTIMATE);
     if cx.format == Format::Csv {
         writeln!(stdout(), "{}", columns.join(","))?;
     }
-    let mut bytes = response.bytes_stream();
-    let mut buffer = Vec::new();
+
     loop {
-        while let Some(end) = buffer.windows(2).position(|pair| pair == b"\n\n") {
-            let event: Vec<u8> = buffer.drain(..end + 2).collect();
-            let event = String::from_utf8_lossy(&event);
-            let Some(data) = event.lines().find_map(|line| line.strip_prefix("data: ")) else { continue };
-            if event.starts_with("event: unreachable") {
-                output::print_note(&format!(
-                    "region {data} cannot be reached: its estimates are missing until it is back"
-                ));
-            }
-            let Ok(row) = serde_json::from_slice::<EstimateRow>(data.as_bytes()) else { continue };
-            match cx.format {
-                Format::Table | Format::Wide => writeln!(stdout(), "{}", output::printable(&line(&row)))?,
-                Format::Json | Format::Ndjson => writeln!(stdout(), "{}", json_line("sensorctl/fuse-watch/v1", &row))?,
-                Format::Csv => write!(stdout(), "{}", flat::csv_row(&columns, &row))?,
-            }
+        let event = events.next().await?;
+        let Some((name, data)) = name_and_data(&event) else { continue };
+        if name == "unreachable" {
+            output::print_note(&format!("region {data} cannot be reached: its estimates are missing until it is back"));
+            continue;
         }
-        match bytes.next().await {
-            Some(Ok(more)) => buffer.extend_from_slice(&more),
-            Some(Err(error)) => {
-                return Err(CliError::unreachable(format!("the connection to the gateway broke: {}", chain(&error))));
-            }
-            None => return Err(CliError::unreachable("the gateway ended the connection")),
+
+        let Ok(row) = serde_json::from_slice::<EstimateRow>(data.as_bytes()) else { continue };
+        match cx.format {
+            Format::Table | Format::Wide => writeln!(stdout(), "{}", output::printable(&line(&row)))?,
+            Format::Json | Format::Ndjson => writeln!(stdout(), "{}", json_line("sensorctl/fuse-watch/v1", &row))?,
+            Format::Csv => write!(stdout(), "{}", flat::csv_row(&columns, &row))?,
         }
     }
 }
@@ -290,6 +286,11 @@ pub fn notes(row: &EstimateRow) -> String {
     }
     if row.value.is_some() {
         notes.extend(row.derived.clone());
+    }
+    if let Some(checkpoint) = &row.checkpoint {
+        // Its readings are older than the checkpoint, by up to the interval of their region's checkpoints.
+        let age = duration_ms(row.newest_age_ms.unwrap_or(0).max(checkpoint.age_ms));
+        notes.push(format!("{age} old: from global checkpoint {}", checkpoint.index));
     }
     match &row.from {
         Some(from) if row.reference => notes.push(format!("reference: {}:{}", from.node, from.channel)),

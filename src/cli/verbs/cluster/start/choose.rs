@@ -12,7 +12,8 @@ use sensorctl_shell::config::{ClusterConfig, ConfigError};
 /// The configuration that the options ask for.
 pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
     let is_selected = cx.context_option().is_some() || !args.describes_cluster();
-    let name = args.name.clone().or_else(|| if is_selected { cx.selected_name() } else { None });
+    let name = if args.name.is_none() && is_selected { cx.selected_name()? } else { args.name.clone() };
+
     let mut config = match (&args.config, &name) {
         (Some(path), _) => ClusterConfig::load(path).map_err(|error| config_error(&error))?,
         (None, _) if args.demo => parse(include_str!("../../../configs/demo.toml"), "configs/demo.toml")?,

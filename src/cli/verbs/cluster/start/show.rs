@@ -49,7 +49,7 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
     writeln!(out, "try, in another terminal:")?;
     // Use the name as invoked: a program started by cargo is not on the PATH.
     let mut program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
-    if cx.selected_name().as_ref() != Some(name) || cx.context_option().is_some() {
+    if cx.selected_name()?.as_ref() != Some(name) || cx.context_option().is_some() {
         program += &format!(" --context {name}");
     }
     let kill = format!("cluster kill {leader}");
