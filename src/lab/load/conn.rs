@@ -30,6 +30,8 @@ pub(super) enum RequestError {
     Redirect,
     /// Any other status than 2xx.
     Refused,
+    /// The run ended while the request still waited for a connection.
+    NotSent,
 }
 
 impl RequestError {
@@ -41,6 +43,7 @@ impl RequestError {
             Self::NotReady => "not_ready",
             Self::Redirect => "redirect",
             Self::Refused => "refused",
+            Self::NotSent => "not_sent",
         }
     }
 

@@ -10,7 +10,7 @@ use hyper::Method;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::load::conn::{Conn, Login};
+use crate::load::conn::{Conn, Login, RequestError};
 use crate::load::schedule::{Kind, Op, Plan};
 use crate::load::stats::{Arrivals, Outcome, Stats};
 use crate::pace;
@@ -41,16 +41,50 @@ pub(super) struct Job {
     pub payload: usize,
     /// How safe a reading must be before it is acknowledged.
     pub ack: String,
-    /// Number of connections to each target. Each one carries one request at a time.
-    pub connections: usize,
-    /// How long a request may take.
-    pub timeout: Duration,
+    /// The number of connections to each target, if the user has set it.
+    pub connections: Option<usize>,
+    /// How long a request may take, if the user has set it.
+    pub timeout: Option<Duration>,
     /// Number of the first reading. All other runs use other numbers, so their readings are not mistaken for those of
     /// this run.
     pub base: u64,
 }
 
+/// Most connections to one gateway, which takes 512 from all clients together.
+pub(super) const CONNECTIONS_MAX: usize = 400;
+const CONNECTIONS: usize = 16;
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a write may wait for its checkpoint: the default `consensus.checkpoint_wait`, and time for the commit.
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(5 + 2);
+/// Long enough for a second checkpoint, which a write needs if it just misses one or the leader changes.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(15);
+
 impl Job {
+    /// Number of connections to each target. Each one carries one request at a time.
+    pub(super) fn connections(&self) -> usize {
+        if let Some(connections) = self.connections {
+            return connections;
+        }
+        if !self.waits_for_checkpoints() {
+            return CONNECTIONS;
+        }
+
+        // All requests that are due between two checkpoints are open at once.
+        let Plan { ramp, batch, targets, .. } = &self.plan;
+        let requests_per_second = ramp.from.max(ramp.to) / (batch * targets) as f64;
+        let open = (requests_per_second * CHECKPOINT_WAIT.as_secs_f64()).ceil() as usize;
+        (open + CONNECTIONS).min(CONNECTIONS_MAX)
+    }
+
+    /// How long a request may take.
+    fn timeout(&self) -> Duration {
+        self.timeout.unwrap_or(if self.waits_for_checkpoints() { CHECKPOINT_TIMEOUT } else { TIMEOUT })
+    }
+
+    fn waits_for_checkpoints(&self) -> bool {
+        self.ack == "checkpoint"
+    }
+
     /// The channel of a reading.
     pub(super) fn channel(&self, number: u64) -> u64 {
         number % self.channels
@@ -99,11 +133,12 @@ pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> 
     let (sender, mut received) = mpsc::unbounded_channel();
     let mut queues = Vec::new();
     let mut workers = JoinSet::new();
+    let shared = Arc::new(job.clone());
     for addr in &job.targets {
         let (queue, ops) = async_queue();
         queues.push(queue);
-        for _ in 0..job.connections {
-            workers.spawn(work(Arc::new(job.clone()), addr.clone(), ops.clone(), sender.clone(), begun_us));
+        for _ in 0..job.connections() {
+            workers.spawn(work(shared.clone(), addr.clone(), ops.clone(), sender.clone(), begun_us, stop.clone()));
         }
     }
     drop(sender);
@@ -156,22 +191,33 @@ fn dispatch_on_schedule(
 }
 
 /// Sends operations over one connection, one at a time, until there are no more.
-async fn work(job: Arc<Job>, addr: String, ops: Ops, sender: mpsc::UnboundedSender<Outcome>, begun_us: u64) {
+async fn work(
+    job: Arc<Job>,
+    addr: String,
+    ops: Ops,
+    sender: mpsc::UnboundedSender<Outcome>,
+    begun_us: u64,
+    stop: Arc<AtomicBool>,
+) {
     let mut conn = Conn::new(addr, job.login.clone());
-    let put = format!("/v1/readings?ack={}&timeout_ms={}", job.ack, job.timeout.as_millis());
+    let put = format!("/v1/readings?ack={}&timeout_ms={}", job.ack, job.timeout().as_millis());
     let get = format!("/v1/readings?pattern={CHANNELS}/**");
+    let end = job.plan.duration + job.timeout();
+
     loop {
         let Some(op) = ops.lock().await.recv().await else { return };
         let sent_us = machine_micros().saturating_sub(begun_us);
+
+        // Without this bound, a queue that has grown during the run would be worked off for minutes.
+        let limit = job.timeout().min(end.saturating_sub(Duration::from_micros(sent_us)));
         let result = match op.kind {
-            Kind::Put => conn.ask(Method::POST, &put, body(&job, &op), job.timeout).await,
-            Kind::Get => conn.ask(Method::GET, &get, Vec::new(), job.timeout).await,
-            Kind::Read => {
-                let path = "/v1/checkpoints/latest?linearizable=true";
-                conn.ask(Method::GET, path, Vec::new(), job.timeout).await
-            }
-            Kind::Watch => conn.first_event("/v1/watch?pattern=**&initial=true", job.timeout).await,
+            _ if limit.is_zero() || stop.load(Ordering::Relaxed) => Err(RequestError::NotSent),
+            Kind::Put => conn.ask(Method::POST, &put, body(&job, &op), limit).await,
+            Kind::Get => conn.ask(Method::GET, &get, Vec::new(), limit).await,
+            Kind::Read => conn.ask(Method::GET, "/v1/checkpoints/latest?linearizable=true", Vec::new(), limit).await,
+            Kind::Watch => conn.first_event("/v1/watch?pattern=**&initial=true", limit).await,
         };
+
         let done_us = machine_micros().saturating_sub(begun_us);
         if sender.send(Outcome { op, sent_us, done_us, result }).is_err() {
             return;
@@ -300,5 +346,51 @@ mod tests {
             (42, 1, 7),
             "the reading of an earlier run does not count"
         );
+    }
+
+    fn job(ack: &str, targets: Vec<String>) -> Job {
+        let ramp = crate::load::schedule::Ramp { from: 100.0, to: 100.0 };
+        let duration = Duration::from_millis(500);
+        Job {
+            plan: Plan { ramp, duration, batch: 1, mix: "put".parse().unwrap(), targets: targets.len(), seed: 1 },
+            targets,
+            leader: None,
+            login: None,
+            unwatched: Vec::new(),
+            watched: Vec::new(),
+            channels: 1,
+            is_diagnosed: false,
+            payload: 0,
+            ack: ack.to_owned(),
+            connections: None,
+            timeout: None,
+            base: 0,
+        }
+    }
+
+    #[test]
+    fn only_writes_that_wait_for_checkpoints_get_more_connections_and_time() {
+        let limits = |job: &Job| (job.connections(), job.timeout().as_secs());
+        let three = vec![String::new(); 3];
+
+        assert_eq!(limits(&job("disk", three.clone())), (16, 5));
+        assert_eq!(limits(&job("checkpoint", three.clone())), (250, 15));
+        assert_eq!(limits(&job("checkpoint", vec![String::new()])), (CONNECTIONS_MAX, 15));
+
+        let chosen = Job { connections: Some(2), timeout: Some(Duration::from_secs(1)), ..job("checkpoint", three) };
+        assert_eq!(limits(&chosen), (2, 1));
+    }
+
+    #[tokio::test]
+    async fn requests_that_are_still_queued_at_the_end_are_not_sent_and_count_as_failed() {
+        let never_answers = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let job = job("memory", vec![never_answers.local_addr().unwrap().to_string()]);
+        let job = Job { connections: Some(1), timeout: Some(Duration::from_millis(500)), ..job };
+
+        let stats = run(&job, &Arc::default(), &Arc::default()).await.unwrap().stats;
+
+        assert_eq!((stats.requests, stats.errors.values().sum::<u64>(), stats.ok), (50, 50, 0));
+        assert!(stats.sent <= 3, "one for each timeout of the run: {}", stats.sent);
+        assert_eq!(stats.errors.get("not_sent"), Some(&(50 - stats.sent)));
     }
 }

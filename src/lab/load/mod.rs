@@ -25,6 +25,7 @@ use crate::figure::{Figure, Measured, Threshold, measured, time, verdict};
 use crate::stats::{histogram, record};
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind as ErrorKind};
+use sensorctl_cli::open_files;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text};
 use sensorctl_cli::verbs::forget::forget_matching;
@@ -35,8 +36,9 @@ use sensorctl_runtime::clock::{Clock, machine_micros};
 use sensorctl_runtime::task;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::Status;
+use sensorctl_shell::text::counted;
 
-use drive::{Job, Live, RunResult};
+use drive::{CONNECTIONS_MAX, Job, Live, RunResult};
 use find::Search;
 use schedule::{Mix, Plan, Ramp};
 use stats::{Convergence, Latency};
@@ -72,18 +74,19 @@ pub struct LoadArgs {
     /// Kinds of operations with their shares: put, get, watch, read (linearizable)
     #[arg(long, default_value = "put", value_name = "KIND=SHARE,...")]
     mix: Mix,
-    /// How safe a reading must be before it is acknowledged: memory, disk, peers=K or checkpoint
+    /// How safe a reading must be before it is acknowledged: memory, disk, mirrored, peers=K or checkpoint
     #[arg(long, default_value = "memory")]
     ack: String,
     /// Names of the gateways to send to [default: all that are alive]
     #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
     targets: Vec<String>,
-    /// Maximum concurrent requests to one gateway
-    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=400))]
-    connections: u64,
-    /// Time after which a request without an answer counts as failed
-    #[arg(long, default_value = "5s", value_parser = crate::duration())]
-    timeout: Duration,
+    /// Maximum concurrent requests to one gateway [default: 16; with --ack checkpoint, enough for the rate]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=CONNECTIONS_MAX as u64))]
+    connections: Option<u64>,
+    /// Time after which a request without an answer counts as failed. The run ends at most this long after --duration,
+    /// and requests that were not sent by then count as failed too [default: 5s; with --ack checkpoint, 15s]
+    #[arg(long, value_parser = crate::duration())]
+    timeout: Option<Duration>,
     /// Do not measure when the readings reach each gateway
     #[arg(long)]
     no_watch: bool,
@@ -170,6 +173,8 @@ fn recorded(latency: &Latency) -> Option<&Latency> {
 
 /// Maximum readings of one run. Each one is remembered until the end, to find out when it reached the gateways.
 const READINGS_MAX: f64 = 20e6;
+/// Open files that a run needs besides its connections.
+const OTHER_FILES: u64 = 64;
 /// Maximum API addresses probed concurrently.
 const PROBES_AT_ONCE: usize = 64;
 /// How long a gateway may take to answer with the list of all gateways.
@@ -339,7 +344,7 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
         is_diagnosed: !args.no_diagnosis,
         payload: args.payload,
         ack: encode(&args.ack),
-        connections: args.connections as usize,
+        connections: args.connections.map(|connections| connections as usize),
         timeout: args.timeout,
         base,
     };
@@ -353,6 +358,8 @@ async fn run_once(
     job: &Job,
     stop: &Arc<AtomicBool>,
 ) -> Result<(RunResult, Report), CliError> {
+    open_files::allow((job.connections() * job.targets.len() + job.watched.len()) as u64 + OTHER_FILES)?;
+
     let live = Arc::new(Live::default());
     let scheduled = job.plan.ramp.readings(job.plan.duration);
     let style = ProgressStyle::with_template("{bar:24} {percent}% {eta} to go | {msg}").expect("a good template");
@@ -494,11 +501,15 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
     if !cx.format.is_for_people() {
         return Ok(());
     }
-    let errors: Vec<String> = report.errors.iter().map(|(kind, n)| format!("{n} {kind}")).collect();
+    let errors: Vec<String> = report.errors.iter().map(|(kind, n)| counted(*n, &format!("{kind} error"))).collect();
     let errors = if errors.is_empty() { "no errors".to_owned() } else { errors.join(", ") };
     eprintln!(
-        "\n{} of {} sent at {}, {:.0}/s succeeded; {errors}; {} requests were sent late",
-        report.sent, report.scheduled, report.target_rate, report.rate, report.missed_sends
+        "\n{} of {} sent at {}, {:.0}/s succeeded; {errors}; {} sent late",
+        report.sent,
+        report.scheduled,
+        report.target_rate,
+        report.rate,
+        counted(report.missed_sends, "request")
     );
     if let Some(why) = report.invalid_reason() {
         eprintln!("{why}. The figures are those of a lower rate");

@@ -64,7 +64,7 @@ pub(super) struct Stats {
     pub kinds: VecMap<&'static str, Histogram<u64>>,
     /// Number of failures of each kind.
     pub errors: VecMap<&'static str, u64>,
-    /// Requests sent.
+    /// Requests that were due, whether they were sent or not.
     pub requests: u64,
     /// Readings and other operations that were sent.
     pub sent: u64,
@@ -109,7 +109,9 @@ impl Stats {
         let Outcome { op, sent_us, done_us, result } = outcome;
         let weight = op.batch.max(1) as u64;
         self.requests += 1;
-        self.sent += weight;
+        if *result != Err(RequestError::NotSent) {
+            self.sent += weight;
+        }
         self.missed += u64::from(*sent_us > op.due_us + self.lateness_allowed_us);
         self.last_us = self.last_us.max(*done_us);
         match result {
