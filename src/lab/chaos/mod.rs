@@ -34,7 +34,7 @@ use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
 pub struct ChaosArgs {
-    /// Name of the local cluster [default: the one of the current context]
+    /// Name of the local cluster [default: the current one, unless `init` or `join` has made it]
     #[arg(long)]
     name: Option<String>,
     /// How long faults are caused, for instance 90s or 30m
@@ -94,7 +94,7 @@ pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
         let found = ChaosReport::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());
         return found.report(cx, &history, Some(file));
     }
-    let cluster = cx.local_cluster(args.name.as_deref())?;
+    let cluster = cx.cluster_to_disturb(args.name.as_deref())?;
     if cluster.in_process {
         return Err(CliError::usage(
             "all gateways of this cluster run in one process, so no single one can be stopped",

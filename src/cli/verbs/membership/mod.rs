@@ -128,8 +128,13 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
     Gateway { welcome, host, port, data, uplink: UplinkKind::Unmetered }.install(cx).map(drop)
 }
 
-/// Prints where to configure sensors.
+/// Prints the port to open, and where to configure sensors.
 fn print_location(node: &LocalNode) {
+    // It need not be the default port, which another cluster on this machine may have.
+    if let Some(port) = node.ports().next() {
+        print_note(&format!("it listens for other gateways on port {port}"));
+    }
+
     let file = node.config_file();
     print_note(&format!("its sensors: add them to {}, then `sensorctl reload`", file.display()));
 }

@@ -107,6 +107,6 @@ async fn start(cx: &Context, args: &StartArgs) -> Result<(), CliError> {
     if args.in_process && is_stopped {
         in_process::run(&cluster, &config, report).await
     } else {
-        processes::run(&cluster, &down, detach, report).await
+        processes::run(&cx.home, &cluster, &down, detach, report).await
     }
 }

@@ -108,10 +108,7 @@ async fn resume(
     let original = toml::from_str(&cluster.made_from).unwrap_or_else(|_| config.clone());
     let settings = |config: &ClusterConfig| ClusterConfig { base_port: BASE_PORT, ..config.clone() }.to_toml();
     if ![settings(&config), settings(&original)].contains(&settings(requested)) {
-        return Err(CliError::failed(format!("cluster {name} exists and has another configuration")).hint(format!(
-            "`sensorctl cluster start --name {name}` starts it as it is, `sensorctl cluster destroy --name {name}` \
-             deletes it; or choose another --name"
-        )));
+        return Err(other_configuration(&cluster));
     }
     let root = folder_of(&cluster, &config, args.data_dir.as_deref())?;
     if args.open && !cluster.identity().keys.is_empty() {
@@ -134,6 +131,18 @@ async fn resume(
     cluster.config = config.to_toml();
     cluster.in_process = args.in_process;
     Ok(Prepared { down: cluster.nodes.clone(), cluster, config, is_new: false })
+}
+
+/// The refusal of a cluster file that has been edited. Its gateways have files of their own by now.
+fn other_configuration(cluster: &LocalCluster) -> CliError {
+    let name = &cluster.name;
+    let example = cluster.nodes.first().map(|node| format!(", such as {}", node.config_file().display()));
+
+    CliError::failed(format!("cluster {name} exists and has another configuration")).hint(format!(
+        "to change a gateway, edit its node.toml{}, and run `sensorctl reload`. `sensorctl cluster start --name {name}` \
+         starts the cluster as it is, and `sensorctl cluster destroy --name {name}` deletes it; or choose another --name",
+        example.unwrap_or_default()
+    ))
 }
 
 /// The gateways that do not run. One that a service manager has started has no pid file.

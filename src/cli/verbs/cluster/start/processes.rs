@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::client::home::{LocalCluster, LocalNode};
+use crate::client::home::{Home, LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
 use crate::local::process;
 use crate::print::output::print_note;
@@ -20,6 +20,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Starts the gateways that are `down`, and gives the status after the start to `report`. Unless `detach` is set, it
 /// then shows the cluster until Ctrl-C stops it. Trouble with one gateway never stops another.
 pub(super) async fn run(
+    home: &Home,
     cluster: &LocalCluster,
     down: &[LocalNode],
     detach: bool,
@@ -35,7 +36,7 @@ pub(super) async fn run(
     match started {
         Ok(()) if !detach => show::live(cluster).await,
         Err(error) if !detach && error.kind == Kind::Interrupted => {
-            stop(&nodes).await;
+            stop_all(home, cluster).await;
             return Err(error);
         }
         Err(error) if error.hint.is_none() && !process::running(cluster).is_empty() => {
@@ -44,7 +45,8 @@ pub(super) async fn run(
         }
         outcome => return outcome,
     }
-    stop(&nodes).await;
+
+    stop_all(home, cluster).await;
     print_note(&format!("stopped; `sensorctl cluster start --name {}` continues with the same data", cluster.name));
     Ok(())
 }
@@ -54,6 +56,12 @@ fn first_ended(children: &mut [Child], nodes: &[&LocalNode]) -> Option<String> {
     let mut ended = children.iter_mut().zip(nodes).filter_map(|(child, node)| Some((node, child.try_wait().ok()??)));
     let (node, status) = ended.next()?;
     Some(format!("{} ended with {status}; its log ends:\n{}", node.id, process::tail(&node.log_file(), 5)))
+}
+
+/// Stops the cluster as it is now: another command may have added gateways.
+async fn stop_all(home: &Home, started: &LocalCluster) {
+    let cluster = home.cluster(&started.name).unwrap_or_else(|_| started.clone());
+    stop(&cluster.nodes.iter().collect::<Vec<_>>()).await;
 }
 
 async fn stop(nodes: &[&LocalNode]) {

@@ -17,8 +17,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT_PER_GATEWAY: Duration = Duration::from_millis(200);
 /// How long to wait on trouble that is no part of a start: a failing source, or a fleet whose other machines are down.
 const TROUBLE_WAIT: Duration = Duration::from_secs(10);
-/// Poll interval, and its increment per gateway.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Poll interval, and its increment per gateway. Each poll asks all gateways, which need the processor for their start.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_PER_GATEWAY: Duration = Duration::from_millis(1);
 
 /// Waits for a leader, a first checkpoint, all gateways and a healthy status, showing progress. Returns the last status,
