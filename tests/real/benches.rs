@@ -211,6 +211,18 @@ fn load_reports_corrected_latency_and_convergence() {
 }
 
 #[test]
+fn load_waits_for_checkpoints_with_the_default_settings() {
+    let c = Cluster::prepare();
+    let text = std::fs::read_to_string(c.file()).unwrap();
+    std::fs::write(c.file(), text.replace("checkpoint_interval = \"3s\"\ncheckpoint_wait = \"300ms\"\n", "")).unwrap();
+    let c = c.started();
+
+    let report = c.json(&["load", "--ack", "checkpoint", "--duration", "3s", "--no-watch"]);
+
+    assert!(report["ok"] == 300 && report["errors"] == serde_json::json!({}), "{report}");
+}
+
+#[test]
 fn load_finds_the_maximum_rate_and_fails_an_impossible_threshold() {
     let c = Cluster::start();
     let batches = ["load", "--rate", "100", "--batch", "10", "--duration", "500ms", "--targets", "gw-1"];
@@ -262,7 +274,7 @@ fn fusing_is_measured_on_simulated_sensors_whose_truth_is_known() {
 
 #[test]
 #[ignore = "reads the Intel Lab Data in the folder that SENSORCTL_DATA names"]
-fn a_recorded_office_is_fused_and_sunlit_sensors_are_not_marked_faulty() {
+fn opt_in_a_recorded_office_is_fused_and_sunlit_sensors_are_not_marked_faulty() {
     let data = PathBuf::from(std::env::var_os("SENSORCTL_DATA").expect("SENSORCTL_DATA names a folder"));
     let c = Cluster::prepare();
     let file = |name: &str| data.join(name).display().to_string();

@@ -112,7 +112,12 @@ async fn a_link_can_allow_acknowledging_and_nothing_more() {
     let phone = cluster.open(&cluster.ok(&["web", "--share", "--acknowledge"])).await.1.unwrap();
     cluster.ok(&["cluster", "restart", "gw-1"]);
 
-    let acknowledged = async { while cluster.ask(Method::POST, SEEN, &phone).await != StatusCode::OK {} };
+    let acknowledged = async {
+        let mut attempts = tokio::time::interval(std::time::Duration::from_millis(100));
+        while cluster.ask(Method::POST, SEEN, &phone).await != StatusCode::OK {
+            attempts.tick().await;
+        }
+    };
     tokio::time::timeout(crate::harness::TIMEOUT, acknowledged).await.expect("the alarm rings and is acknowledged");
     assert_eq!(cluster.ask(Method::POST, SEEN, &reader).await, StatusCode::UNAUTHORIZED);
     for path in ["/v1/readings", "/via/gw-1/v1/readings", "/v1/silences", "/v1/invitations"] {

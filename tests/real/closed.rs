@@ -1,14 +1,12 @@
 //! Closed clusters, as people set them up: a first gateway, a token, and the next machine.
 
-#![allow(clippy::disallowed_methods, reason = "real processes are waited for in real time")]
-
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::harness::{TIMEOUT, free, free_row};
+use crate::harness::{free, free_row};
+use crate::poll::until;
 
 /// A machine with gateways of its own.
 pub(crate) struct Machine(pub tempfile::TempDir);
@@ -54,13 +52,6 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         self.run(&["cluster", "destroy", "--name", "greenhouse", "--yes"]);
-    }
-}
-
-pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !done() {
-        assert!(begun.elapsed() < TIMEOUT, "{what}");
     }
 }
 

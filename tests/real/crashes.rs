@@ -4,7 +4,7 @@ use crate::harness::{Cluster, extends};
 
 #[test]
 fn another_leader_commits_after_the_first_is_killed_and_nothing_committed_is_lost() {
-    let c = Cluster::start();
+    let c = Cluster::prepare().busy().started();
     let leader = c.leader();
     let other = ["gw-1", "gw-2", "gw-3"].into_iter().find(|node| *node != leader).unwrap();
     let before = c.ledger(&leader);
@@ -28,7 +28,7 @@ fn another_leader_commits_after_the_first_is_killed_and_nothing_committed_is_los
 
 #[test]
 fn all_three_killed_in_the_middle_of_writing_come_back_with_a_whole_ledger() {
-    let c = Cluster::start();
+    let c = Cluster::prepare().busy().started();
     for round in 0..3u32 {
         let value = f64::from(round);
         c.ok(&["put", "kept/disk", &value.to_string(), "--ack", "disk", "--node", "gw-1"]);

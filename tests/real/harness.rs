@@ -1,17 +1,16 @@
 //! A cluster of real processes on ports of its own, in a directory of its own, gone at the end of the test.
 
-#![allow(clippy::disallowed_methods, reason = "real processes are waited for in real time")]
-
 use std::fmt::Write as _;
 use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::capacity::Permit;
+use crate::poll::until_some;
 
 /// Generous for a slow machine under load; a passing test never waits this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,11 +41,24 @@ pub(crate) fn free_row(count: u16) -> u16 {
 }
 
 impl Cluster {
-    /// Three nodes, healthy, with checkpoints every 300 ms and one simulated temperature each.
+    /// Three healthy gateways, each with a simulated temperature once a second, and a checkpoint every three seconds.
     pub(crate) fn start() -> Self {
-        let cluster = Self::prepare();
-        cluster.ok(&["cluster", "start", "--detach", "--config", &cluster.file()]);
-        cluster
+        Self::prepare().started()
+    }
+
+    /// Starts a cluster whose configuration is written.
+    pub(crate) fn started(self) -> Self {
+        self.ok(&["cluster", "start", "--detach", "--config", &self.file()]);
+        self
+    }
+
+    /// Sets a checkpoint every 300 ms and ten readings a second, for a test whose faults must meet them, or that counts
+    /// them. That takes several times the processor time.
+    pub(crate) fn busy(self) -> Self {
+        let text = std::fs::read_to_string(self.file()).unwrap();
+        let text = text.replace("checkpoint_interval = \"3s\"", "checkpoint_interval = \"300ms\"");
+        std::fs::write(self.file(), text.replace("\ninterval = \"1s\"", "\ninterval = \"100ms\"")).unwrap();
+        self
     }
 
     /// Writes the configuration without starting the cluster.
@@ -62,13 +74,13 @@ impl Cluster {
         // Gateways that are added later take the ports after this one, and those a hundred further on.
         let base_port = free_row(108);
         let mut text = format!(
-            "name = \"test\"\nbase_port = {base_port}\n[defaults.consensus]\ncheckpoint_interval = \"300ms\"\n\
-             voter_replace_after = \"2s\"\n"
+            "name = \"test\"\nbase_port = {base_port}\n[defaults.consensus]\ncheckpoint_interval = \"3s\"\n\
+             checkpoint_wait = \"300ms\"\nvoter_replace_after = \"2s\"\n"
         );
         for i in 0..count {
             let (id, listen, api) = (i + 1, &peers[i], &apis[i]);
             write!(text, "[[nodes]]\nid = \"gw-{id}\"\nlisten = \"{listen}\"\napi = \"{api}\"\n").unwrap();
-            write!(text, "[[nodes.sources]]\nkind = \"simulated\"\ninterval = \"100ms\"\nseed = {id}\n").unwrap();
+            write!(text, "[[nodes.sources]]\nkind = \"simulated\"\ninterval = \"1s\"\nseed = {id}\n").unwrap();
         }
         std::fs::write(home.path().join("test.toml"), text).unwrap();
         Self::at(home, peers, apis)
@@ -146,14 +158,8 @@ impl Cluster {
     }
 
     /// Polls until `done` returns a value.
-    pub(crate) fn until<T>(&self, what: &str, mut done: impl FnMut() -> Option<T>) -> T {
-        let begun = Instant::now();
-        loop {
-            if let Some(found) = done() {
-                return found;
-            }
-            assert!(begun.elapsed() < TIMEOUT, "{what}: not within {} s\n{}", TIMEOUT.as_secs(), self.logs());
-        }
+    pub(crate) fn until<T>(&self, what: &str, done: impl FnMut() -> Option<T>) -> T {
+        until_some(what, || self.logs(), done)
     }
 
     fn logs(&self) -> String {

@@ -160,7 +160,7 @@ fn voters_are_added_and_removed_while_it_runs() {
 /// Two releases in one cluster: the second, a fictitious one, supports one more protocol version.
 #[test]
 fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_refused_with_a_reason() {
-    let c = Cluster::start();
+    let c = Cluster::prepare().busy().started();
     let with_versions = |node: &str, versions: &str| ["cluster", "restart", node, "--set", versions].map(str::to_owned);
     let restart = |node: &str, versions: &str| {
         let args = with_versions(node, &format!("node.protocol={versions}"));

@@ -3,8 +3,9 @@
 use std::fs;
 use std::process::Output;
 
-use crate::closed::{Machine, until};
+use crate::closed::Machine;
 use crate::harness::{Cluster, free_row};
+use crate::poll::until;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -217,4 +218,65 @@ fn an_interrupted_init_is_run_again_and_replaces_no_history() {
     fs::remove_dir(node.join("data/history")).expect("the history has stayed");
     init(&machine, port);
     until("it is healthy", || machine.json(&["status"])["healthy"] == true);
+}
+
+#[test]
+fn no_verb_guesses_among_several_clusters_if_none_is_current() {
+    let c = home();
+    let start = |name: &str| {
+        c.ok(&words(&format!("cluster start --nodes 1 --name {name} --base-port {} --detach", free_row(102))));
+    };
+    for name in ["cellar", "kitchen", "trial"] {
+        start(name);
+    }
+    c.ok(&words("cluster destroy --yes"));
+
+    for verb in ["cluster start --detach", "cluster stop", "status", "put stray 1", "get --node gw-1"] {
+        assert!(c.fails(2, &words(verb)).contains("None of cellar, kitchen is the current one"), "{verb}");
+    }
+    c.ok(&words("put a 1 --context kitchen"));
+    let api = c.json(&words("status --context kitchen"))["nodes"][0]["api"].take();
+    c.ok(&["get", "a", "--node", api.as_str().unwrap()]);
+
+    c.ok(&words("cluster destroy --yes --name cellar"));
+    assert_eq!(c.json(&["status"])["cluster"]["name"], "kitchen", "a sole cluster needs no name");
+}
+
+#[test]
+#[cfg(feature = "lab")]
+fn chaos_leaves_a_real_gateway_alone_unless_its_cluster_is_named() {
+    let machine = Machine::new();
+    let port = free_row(101);
+    let greeting = notes(machine.run(&words(&format!("init greenhouse --address 127.0.0.1 --port {port}"))));
+    assert!(greeting.contains(&format!("on port {port}")), "{greeting}");
+
+    assert!(machine.fails(&["chaos"]).contains("has real gateways"));
+
+    // With the name, it gets as far as checking that the gateways run.
+    machine.ok(&words("cluster stop"));
+    for naming in ["--name", "--context"] {
+        assert!(machine.fails(&["chaos", naming, "greenhouse"]).contains("not all gateways"), "{naming}");
+    }
+}
+
+#[test]
+fn ctrl_c_also_stops_a_gateway_that_was_added_meanwhile() {
+    let c = Cluster::of(1);
+    let greeting = c.file() + ".out";
+    let mut command = c.command(&["cluster", "start", "--config", &c.file()]);
+    let mut foreground = command.stdout(fs::File::create(&greeting).unwrap()).spawn().unwrap();
+    until("it greets", || fs::read_to_string(&greeting).unwrap().contains("is healthy"));
+    c.ok(&words("cluster add-node"));
+    c.until("the newcomer answers", || c.status_of("gw-2"));
+
+    let pid = rustix::process::Pid::from_child(&foreground);
+    rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+
+    assert!(foreground.wait().unwrap().success());
+    assert!(c.fails(4, &words("status --node gw-2")).contains("nobody listens"));
+
+    let edited = fs::read_to_string(c.file()).unwrap().replace("seed = 1", "seed = 2");
+    fs::write(c.file(), edited).unwrap();
+    let refusal = c.fails(1, &["cluster", "start", "--detach", "--config", &c.file()]);
+    assert!(refusal.contains("node.toml") && refusal.contains("reload"), "{refusal}");
 }

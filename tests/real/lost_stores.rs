@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::closed::{Machine, port, until};
+use crate::closed::{Machine, port};
+use crate::poll::until;
 
 const RULES: &str = "[[alarm]]\nname = 'thawing'\nsensor = '*:freezer/temp'\nabove = -10.0\n";
 

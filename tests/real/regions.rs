@@ -7,23 +7,29 @@ use crate::harness::{Cluster, free};
 /// Fusing across regions needs an explicit rule.
 const EVERYWHERE: &str = "[[defaults.fusion.group]]\nname = \"everywhere\"\nchannels = [\"temp\"]\n";
 
-/// Three regions of three, with fast checkpoints.
-fn three_by_three() -> Cluster {
+pub(crate) const FAST_CHECKPOINTS: &str =
+    "[defaults.consensus]\ncheckpoint_interval = \"1s\"\n[defaults.hierarchy]\ncheckpoint_interval = \"1s\"\n";
+
+/// The regions eu, us and ap, of `each` gateways with a simulated temperature. `defaults` are tables of settings.
+pub(crate) fn three_regions(each: usize, defaults: &str) -> Cluster {
     let home = tempfile::tempdir().unwrap();
-    let addrs = free(18);
-    let (peers, apis) = (addrs[..9].to_vec(), addrs[9..].to_vec());
-    let mut text = "name = \"test\"\n[defaults.consensus]\ncheckpoint_interval = \"500ms\"\n[defaults.hierarchy]\n\
-                    checkpoint_interval = \"1s\"\n[defaults.state]\nscope = \"region\"\n"
-        .to_owned();
-    text.push_str(EVERYWHERE);
-    for i in 0..9 {
-        let (id, listen, api, region) = (i + 1, &peers[i], &apis[i], ["eu", "us", "ap"][i / 3]);
+    let (peers, apis) = (free(3 * each), free(3 * each));
+
+    let mut text = format!("name = \"test\"\n{defaults}{EVERYWHERE}");
+    for i in 0..3 * each {
+        let (id, listen, api, region) = (i + 1, &peers[i], &apis[i], ["eu", "us", "ap"][i / each]);
         write!(text, "[[nodes]]\nid = \"gw-{id}\"\nregion = \"{region}\"\nlisten = \"{listen}\"\napi = \"{api}\"\n")
             .unwrap();
-        write!(text, "[[nodes.sources]]\nkind = \"simulated\"\ninterval = \"200ms\"\nseed = {id}\n").unwrap();
+        write!(text, "[[nodes.sources]]\nkind = \"simulated\"\ninterval = \"1s\"\nseed = {id}\n").unwrap();
     }
+
     std::fs::write(home.path().join("test.toml"), text).unwrap();
     Cluster::at(home, peers, apis)
+}
+
+/// Three regions of three that keep their readings, with fast checkpoints.
+fn three_by_three() -> Cluster {
+    three_regions(3, &format!("{FAST_CHECKPOINTS}[defaults.state]\nscope = \"region\"\n"))
 }
 
 /// Returns the notes of `rules apply`. It is repeated if it says so: on a busy machine, a leader can lose its majority.
@@ -78,10 +84,8 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
     assert_eq!(c.json(&["fuse", "--at", printed_hash, "--node", &leader])["at"], global["checkpoint"]["index"]);
     assert!(c.fails(2, &["fuse", "--at", "abcdefabcdef", "--node", &leader]).contains("no checkpoint of region"));
     assert!(c.fails(1, &["fuse", "--at", "123456789012", "--node", &leader]).contains("there is no checkpoint"));
-    let refusal = c.fails(1, &["get", "--at", printed_hash, "--node", &leader]);
-    let regional = refusal.split('`').find_map(|part| part.strip_prefix("--at ")).expect(&refusal);
-    let kept = c.json(&["get", "--at", regional, "--node", &leader]);
-    assert!(!kept["readings"].as_array().unwrap().is_empty(), "{kept}");
+    let kept = c.json(&["get", "--at", printed_hash, "--node", &leader]);
+    assert_eq!(kept["readings"].as_array().unwrap().len(), 9, "{kept}");
     // The estimates can be recomputed from the readings that the regions keep.
     let verified = c.json(&["checkpoint", "verify", "--group", "top"]);
     assert!(verified["ok"] == true && verified["estimates_checked"].as_u64() > Some(0), "{verified}");
@@ -106,7 +110,7 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
 
 #[test]
 fn a_flat_cluster_grows_and_takes_a_region_in() {
-    let c = Cluster::prepare();
+    let c = Cluster::prepare().busy();
     let text = std::fs::read_to_string(c.file()).unwrap();
     std::fs::write(c.file(), text.replacen("[[nodes]]", &format!("{EVERYWHERE}[[nodes]]"), 1)).unwrap();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);

@@ -95,10 +95,10 @@ fn sources_and_receivers_change_at_once_and_other_settings_are_reported() {
     let (c, text) = start();
     let sent = c.dir("gw-1").join("sent");
     let receiver = format!("[[send]]\nname = \"duty\"\ncommand = [\"tee\", \"-a\", {sent:?}]\n");
-    write(&c, &format!("{}{SOURCE}{receiver}", text.replace("\"300ms\"", "\"350ms\"")));
+    write(&c, &format!("{}{SOURCE}{receiver}", text.replace("\"3s\"", "\"4s\"")));
     follow_advice(&c, "is not loaded");
     let running = || c.json(&["config", "show", "--running"])["config"].take();
-    assert_eq!(running()["consensus"]["checkpoint_interval"], "300ms");
+    assert_eq!(running()["consensus"]["checkpoint_interval"], "3s");
 
     let rules = c.dir("gw-1").join("rules.toml");
     fs::write(&rules, "[[alarm]]\nname = \"warm\"\nsensor = \"cellar\"\nabove = 5.0\n").unwrap();
@@ -109,7 +109,7 @@ fn sources_and_receivers_change_at_once_and_other_settings_are_reported() {
     c.until("status shows the alarm", || (c.json(&["status"])["ringing"]["warm"] == 1).then_some(()));
 
     follow_advice(&c, "consensus.checkpoint_interval");
-    assert_eq!(running()["consensus"]["checkpoint_interval"], "350ms");
+    assert_eq!(running()["consensus"]["checkpoint_interval"], "4s");
     write(&c, &text);
     hang_up(&c);
     c.until("the source is gone", || (c.json(&["sensors"])["sources"].as_array()?.len() == 1).then_some(()));

@@ -19,14 +19,14 @@ use crate::harness::{Cluster, TIMEOUT};
 const PACE: Duration = Duration::from_millis(20);
 
 /// A command that prints lines for as long as it runs.
-struct Running {
+pub(crate) struct Running {
     child: Child,
     lines: Receiver<String>,
     errors: fs::File,
 }
 
 impl Running {
-    fn start(c: &Cluster, args: &[&str]) -> Self {
+    pub(crate) fn start(c: &Cluster, args: &[&str]) -> Self {
         let errors = tempfile::tempfile().unwrap();
         let mut command = c.command(args);
         command.stdout(Stdio::piped()).stderr(errors.try_clone().unwrap());
@@ -37,7 +37,7 @@ impl Running {
         Self { child, lines, errors }
     }
 
-    fn next(&mut self) -> Value {
+    pub(crate) fn next(&mut self) -> Value {
         let line = self.lines.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("no line: {}", self.stderr()));
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
     }
@@ -74,7 +74,7 @@ fn restart(c: &Cluster, node: &str, in_order: bool, meanwhile: impl FnOnce()) {
 
 #[test]
 fn watch_reconnects_and_shows_only_new_readings() {
-    let c = Cluster::start();
+    let c = Cluster::prepare().busy().started();
     c.ok(&["put", "still", "1", "--node", "gw-1", "--ack", "disk"]);
     let mut watch = Running::start(&c, &["watch", "gw-1:*", "--node", "gw-1", "-o", "json"]);
     watch.next();

@@ -7,8 +7,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use crate::closed::{Machine, port, texts_in, until};
+use crate::closed::{Machine, port, texts_in};
 use crate::harness::free;
+use crate::poll::until;
 
 /// A machine whose files are in a folder. Its gateway is started by hand.
 struct Image {

@@ -1,13 +1,12 @@
 //! One gateway alone, in the foreground, and plain HTTP requests to it.
 
-#![allow(clippy::disallowed_methods, reason = "real processes take real time")]
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::harness::{TIMEOUT, free};
+use crate::harness::free;
+use crate::poll::until_some;
 
 pub(crate) struct SingleGateway {
     pub home: tempfile::TempDir,
@@ -51,14 +50,8 @@ impl SingleGateway {
     }
 
     /// Polls until `done` returns a value.
-    pub(crate) fn until<T>(&self, what: &str, mut done: impl FnMut() -> Option<T>) -> T {
-        let begun = Instant::now();
-        loop {
-            if let Some(found) = done() {
-                return found;
-            }
-            assert!(begun.elapsed() < TIMEOUT, "{what}: not within {} s\n{}", TIMEOUT.as_secs(), self.log());
-        }
+    pub(crate) fn until<T>(&self, what: &str, done: impl FnMut() -> Option<T>) -> T {
+        until_some(what, || self.log(), done)
     }
 
     /// Sends a request with these headers. No `Host` header is added automatically.

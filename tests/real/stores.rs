@@ -146,7 +146,7 @@ fn a_full_disk_stops_the_node_and_says_so() {
 
 #[test]
 fn a_cluster_whose_majority_of_disks_is_gone_is_rebuilt_under_a_new_id() {
-    let c = Cluster::start();
+    let c = Cluster::prepare().busy().started();
     c.ok(&["put", "kept", "7", "--ack", "checkpoint", "--node", "gw-2"]);
     c.until("gw-1 knows of it", || {
         let got = c.run(&["get", "gw-2:kept", "--as-of", &c.index("gw-1").to_string(), "--from", "gw-1", "-o", "json"]);

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::closed::{Machine, port, texts_in, until};
+use crate::closed::{Machine, port, texts_in};
 use crate::harness::free;
+use crate::poll::until;
 
 /// A gateway with a file of its own, as a container or a service starts it.
 struct Unattended {
