@@ -144,8 +144,11 @@ fn welcome(topology: Topology<'_>, assignment: Assignment, changes: Vec<Change>)
     roster.merge(changes);
     let newcomer = &assignment.node;
     let is_dialed = |info: &NodeInfo| info.metered.is_none() || Some(&info.region) == assignment.region.as_ref();
-    let known =
-        topology.replication.members().filter(|(node, info)| !info.left && *node != newcomer && is_dialed(info));
+    // An uplink that ends at an outpost would carry no reports or queries.
+    let known = topology
+        .replication
+        .members()
+        .filter(|(node, info)| !info.left && *node != newcomer && is_dialed(info) && !topology.is_outpost(node));
     let own = std::iter::once(topology.params.addr.to_string());
     let others = known.map(|(_, info)| info.addr.to_string()).filter(|addr| **addr != *topology.params.addr);
     let peers = own.chain(others).take(WELCOME_PEERS_MAX).collect();

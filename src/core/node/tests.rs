@@ -13,6 +13,7 @@ mod health;
 mod history;
 mod retention;
 mod metered;
+mod outposts;
 mod own;
 mod probes;
 mod queries;

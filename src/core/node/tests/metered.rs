@@ -8,7 +8,7 @@ use crate::message::uplink::UplinkBatch;
 use crate::params::AlarmParams;
 use crate::view::Liveness;
 
-fn first() -> BTreeMap<RegionId, Vec<NodeId>> {
+pub(super) fn first() -> BTreeMap<RegionId, Vec<NodeId>> {
     BTreeMap::from([(region("main"), THREE.map(name).to_vec())])
 }
 
@@ -48,17 +48,17 @@ fn in_world(mut world: World, sites: &[(&str, usize)], rule: &Rule) -> World {
 }
 
 /// The links between a site and other regions, by their ends.
-fn uplinks(world: &World, site: &str) -> Vec<(String, String)> {
+pub(super) fn uplinks(world: &World, site: &str) -> Vec<(String, String)> {
     let crosses = |(from, to, _): &&(String, String, LinkId)| from.starts_with(site) && !to.starts_with(site);
     world.links.values().filter(crosses).map(|(from, to, _)| (from.clone(), to.clone())).collect()
 }
 
-fn put(world: &mut World, node: &str, value: f64, ack: Ack) -> RequestId {
+pub(super) fn put(world: &mut World, node: &str, value: f64, ack: Ack) -> RequestId {
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(value, world.now.wall))];
     world.ask(node, Command::Put { readings, ack })
 }
 
-fn held(world: &World, at: &str, origin: &str) -> Option<f64> {
+pub(super) fn held(world: &World, at: &str, origin: &str) -> Option<f64> {
     world.nodes[at].replica().get(&Key::new(name(origin), Channel::new("temp").unwrap()))?.value.reading()?.value
 }
 
@@ -282,12 +282,13 @@ fn a_region_gives_up_its_vote_when_all_its_gateways_are_metered_and_gets_it_back
 }
 
 /// A hub of three, and sites without a vote. `is_filtered` says which gateways have the setting.
-fn filtered(mut world: World, sites: &[(&str, usize)], is_filtered: fn(&str) -> bool) -> World {
+pub(super) fn filtered(mut world: World, sites: &[(&str, usize)], is_filtered: fn(&str) -> bool) -> World {
     let gateways = sites.iter().flat_map(|(site, size)| names(site, *size)).chain(THREE.map(name));
     let keys = gateways.map(|node| (key_of(node.as_str()), Grant::Gateway(Assignment { node, region: None })));
     let no_votes = world.roster.setting_note(crate::roster::Setting::SitesVote, false);
-    world.roster =
-        keys.chain([no_votes]).map(|(id, grant)| (id, Line::new(grant, &name("gw-1"), Wall::default()))).collect();
+    world
+        .roster
+        .merge(keys.chain([no_votes]).map(|(id, grant)| (id, Line::new(grant, &name("gw-1"), Wall::default()))));
     world.configure = Box::new(move |params| {
         params.uplink.filtered = std::mem::take(&mut params.uplink.metered) && is_filtered(params.node.as_str());
     });

@@ -80,27 +80,24 @@ impl Metering {
     /// True if this gateway is to have the region's uplink (M3).
     pub(crate) fn wants_uplink(&mut self, topology: Topology<'_>, now: Mono) -> bool {
         let me = &topology.me.node;
-        let reports = topology.replica().of_channel(system::UPLINK).filter(|(node, _)| *node != me);
-        let mut others = reports.filter(|(node, entry)| {
-            !topology.replication.is_remote(node) && topology.reported_hub(node, entry).is_some()
-        });
-        let other = others.next().map(|(node, _)| node.clone());
-        drop(others);
-        // An outpost forwards nothing, so it dials the hub only to find its own region.
+
+        // An outpost carries no reports or queries of others. So it dials the hub only while its region has no uplink,
+        // and its link keeps no other gateway from dialing.
         let is_outpost = topology.is_outpost(me);
-        if other.is_some() {
-            self.other_uplink_seen = now;
-        }
-        match other {
-            Some(other) => {
-                topology.own_uplink().is_some() && !is_outpost && (*me < other || topology.is_outpost(&other))
-            }
-            None => {
-                topology.is_leader()
-                    || self.other_uplink_seen == Mono::ZERO
-                    || self.other_uplink_seen + LEADER_FIRST <= now
-            }
-        }
+        let other = topology.replica().of_channel(system::UPLINK).find(|(node, entry)| {
+            *node != me
+                && !topology.replication.is_remote(node)
+                && topology.reported_hub(node, entry).is_some()
+                && (is_outpost || !topology.is_outpost(node))
+        });
+
+        let Some((other, _)) = other else {
+            return topology.is_leader()
+                || self.other_uplink_seen == Mono::ZERO
+                || self.other_uplink_seen + LEADER_FIRST <= now;
+        };
+        self.other_uplink_seen = now;
+        topology.own_uplink().is_some() && !is_outpost && me < other
     }
 
     /// The gateways of metered regions without an uplink, which only the top-level leader can suspect (M7).
