@@ -78,10 +78,9 @@ impl Node {
     fn wanted_host(&self) -> Option<NodeId> {
         let topology = self.topology();
         let is_metered = self.params.uplink.metered;
-        let is_alone = || self.replication.local_members().all(|(node, info)| *node == self.me.node || info.left);
         if !self.access.roster().has_copy_at_hub(&self.params.region, is_metered)
             || (self.params.scope == Scope::Region && !is_metered)
-            || !is_alone()
+            || !topology.is_alone_in(&self.params.region, &self.me.node)
         {
             return None;
         }

@@ -176,6 +176,17 @@ impl<'a> Topology<'a> {
         self.access.roster().outposts().any(|outpost| outpost == node)
     }
 
+    /// Whether a region has no gateway but this one. The roster also knows those that are stopped, or not met yet.
+    pub(crate) fn is_alone_in(&self, region: &RegionId, gateway: &NodeId) -> bool {
+        let mut members = self.replication.members().filter(|(_, info)| info.region == *region);
+        if members.any(|(node, info)| node != gateway && !info.left) {
+            return false;
+        }
+
+        let admitted = self.access.roster().members();
+        !admitted.into_iter().any(|(node, home)| node != gateway && home == Some(region))
+    }
+
     pub(crate) fn sender_on(&self, link: LinkId) -> Option<Voter> {
         self.sessions.peer_on(link).map(|peer| Voter { node: peer.node, store: peer.store })
     }

@@ -342,3 +342,19 @@ fn a_site_with_a_vote_is_unfiltered() {
     world.pass(SECONDS(30));
     assert!(global(&world).header().metered.is_empty() && gets_readings_of_the_hub(&mut world, "a1"));
 }
+
+#[test]
+fn a_gateway_that_has_not_met_the_others_of_its_site_sends_no_history_to_the_hub() {
+    let mut world = World::empty();
+    let unmet = Grant::Gateway(Assignment { node: name("a2"), region: Some(region("a")) });
+    world.roster.merge([(key_of("a2"), Line::new(unmet, &name("gw-1"), Wall::default()))]);
+    let mut world = filtered(world, &[("a", 1)], |_| true);
+    let (token, grant) = world.roster.setting_note(crate::roster::Setting::CopyAtHub(&region("a")), true);
+    world.insist("gw-1", &Command::Grant { token, grant });
+    let has_host = |w: &World| w.nodes["a1"].history().unwrap().host().is_some();
+
+    world.pass(SECONDS(5));
+    assert!(!has_host(&world));
+    world.insist("gw-1", &Command::Revoke { about: vec![key_of("a2")] });
+    world.run_until(SECONDS(5), has_host);
+}
