@@ -22,6 +22,7 @@ mod disk_rollback;
 mod pace;
 mod shared_tree;
 mod signed;
+mod site_delivery;
 mod top;
 mod restart_leases;
 mod upgrade;

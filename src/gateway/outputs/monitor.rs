@@ -22,6 +22,7 @@ pub(super) enum Problem {
     Failing,
     Behind,
     NoSender,
+    DelayedSites,
     Settings,
 }
 
@@ -129,7 +130,7 @@ impl Monitor {
     /// The output has stopped.
     pub(crate) fn clear_all(&self) {
         self.problems.suspend(&self.key(Problem::Failing), self.clock.now().mono);
-        for problem in [Problem::Behind, Problem::NoSender, Problem::Settings] {
+        for problem in [Problem::Behind, Problem::NoSender, Problem::DelayedSites, Problem::Settings] {
             self.clear(problem);
         }
     }

@@ -1,6 +1,6 @@
 //! The task of one output: sends what [`Delivery`] plans, backs off while the target is down, and reports problems.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use crate::outputs::output::{Down, Tally};
 use crate::outputs::transfer::{Recorder, Target, Transfer};
 use crate::text::duration;
 use crate::text::first_few;
-use sensorctl_core::delivery::{Delivery, PLAN_INTERVAL, Plan, Table, differing_settings, unsent};
-use sensorctl_core::id::{Channel, Index};
+use sensorctl_core::delivery::{Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, unsent};
+use sensorctl_core::id::{Channel, Index, NodeId};
 use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::system::{ChainProgress, OutputSettings};
-use sensorctl_core::time::Mono;
+use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
@@ -62,6 +62,8 @@ struct Task {
     can_hand_over: bool,
     /// When this gateway first had readings to send.
     first_task: Option<Mono>,
+    /// The sites' gateways whose readings wait for their next block, each with the time of the oldest.
+    delayed: BTreeMap<NodeId, Wall>,
 }
 
 impl Sender {
@@ -87,6 +89,7 @@ impl Sender {
             behind_since: None,
             can_hand_over: false,
             first_task: None,
+            delayed: BTreeMap::new(),
         };
         // The only error is that the node has stopped.
         let _ = task.run(configured).await;
@@ -171,7 +174,8 @@ impl Task {
         // While the target is down, the lag of the last attempt stays.
         if is_sender || self.next_test == Mono::NEVER {
             let now = node.clock().now();
-            let lag_ms = transfer.oldest().map(|oldest| now.wall.millis_after(oldest).max(0).unsigned_abs());
+            let oldest = transfer.oldest().into_iter().chain(self.delayed.values().copied()).min();
+            let lag_ms = oldest.map(|oldest| now.wall.millis_after(oldest).max(0).unsigned_abs());
             let elapsed = now.mono.since(began);
             let is_slow = elapsed > SLOW_ROUND;
             monitor.update(|status| status.lag_ms = lag_ms.max(is_slow.then_some(elapsed.as_millis() as u64)));
@@ -228,6 +232,8 @@ impl Task {
             return Ok(());
         }
         self.next_comparison = self.now() + COMPARE_INTERVAL;
+        self.track_delayed_sites(table).await?;
+
         let Sender { node, channel, settings, monitor, .. } = self.sender.clone();
         let table = table.clone();
         let compare = move |node: &Node, _| {
@@ -252,6 +258,39 @@ impl Task {
                 monitor.report(Problem::NoSender, &predicate);
             }
             None => monitor.clear(Problem::NoSender),
+        }
+        Ok(())
+    }
+
+    /// Reports sites whose readings arrive at a gateway that does not send them.
+    async fn track_delayed_sites(&mut self, table: &Table) -> Result<(), AskError> {
+        let Sender { node, target, settings, monitor, .. } = self.sender.clone();
+        // Files are made of whole blocks in any case.
+        if settings.sensors.is_empty() || !matches!(target, Target::Points(_)) {
+            return Ok(());
+        }
+        let Ok(wanted) = Pattern::parse(&settings.sensors) else { return Ok(()) };
+        let table = table.clone();
+        let sites = node.inspect(move |node, _| delayed_sites(node, &table, &wanted)).await?;
+
+        let before = std::mem::take(&mut self.delayed);
+        for site in sites {
+            let oldest = match before.get(&site.gateway) {
+                Some(oldest) => site.delivered.unwrap_or_default().max(*oldest),
+                None => site.waiting,
+            };
+            self.delayed.insert(site.gateway, oldest);
+        }
+
+        match list(self.delayed.keys().map(ToString::to_string)) {
+            Some(names) => {
+                let predicate = format!(
+                    "gets the readings of {names} only once an hour, since they arrive at a gateway that does not send \
+                     there; write its [[outputs]] on all gateways of the hub"
+                );
+                monitor.report(Problem::DelayedSites, &predicate);
+            }
+            None => monitor.clear(Problem::DelayedSites),
         }
         Ok(())
     }

@@ -56,6 +56,12 @@ impl History {
         }
     }
 
+    /// True while that gateway sends its tail here, as to its host.
+    pub(crate) fn is_host_of(&self, node: &NodeId) -> bool {
+        self.guests.iter().any(|(guest, until)| guest.node == *node && *until == Mono::NEVER)
+    }
+
+    /// True if we are that gateway's host, or were a short time ago.
     pub(crate) fn is_guest(&self, node: &NodeId) -> bool {
         self.guests.keys().any(|guest| guest.node == *node)
     }

@@ -1,9 +1,11 @@
 //! Which chains of readings a gateway sends. Each gateway sends its own, and a replica of its history does if it cannot.
+//! For the chains of sites, see [`sites`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::delivery::sites::{self, Incarnations};
 use crate::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
 use crate::history::{History, REPLACED_AFTER};
 use crate::hlc::Hlc;
@@ -58,10 +60,11 @@ impl ChainTask {
         })
     }
 
-    fn with_originals(mut self, table: &Table) -> Self {
+    fn with_originals(mut self, table: &Table, of_sites: &Incarnations) -> Self {
         let copies = self.pieces.iter().chain(&self.sealed).filter(|segment| segment.is_copy());
         let stores: VecSet<_> = copies.map(|segment| segment.id(self.progress.store).0).collect();
-        self.originals = table.readings.values().filter(|it| stores.contains(&it.store)).cloned().collect();
+        let known = table.readings.values().chain(of_sites.iter());
+        self.originals = known.filter(|progress| stores.contains(&progress.store)).cloned().collect();
         self
     }
 
@@ -94,7 +97,10 @@ impl ChainTask {
 
 /// What a gateway remembers of the chains that it holds, from one plan to the next.
 #[derive(Debug, Default)]
-pub(super) struct Chains(BTreeMap<Voter, ChainState>);
+pub(super) struct Chains {
+    states: BTreeMap<Voter, ChainState>,
+    incarnations: Incarnations,
+}
 
 #[derive(Debug, Default)]
 struct ChainState {
@@ -112,11 +118,11 @@ impl Chains {
         let Some(history) = node.history() else { return Vec::new() };
         let me = &node.params().node;
         let stored = history.held();
-        self.0.retain(|chain, _| stored.contains(chain));
+        self.states.retain(|chain, _| stored.contains(chain));
         let mut tasks = Vec::new();
         for chain in stored {
             let owner = &chain.node;
-            let state = self.0.entry(chain.clone()).or_default();
+            let state = self.states.entry(chain.clone()).or_default();
             let progress = table.readings.get(chain).cloned().unwrap_or_else(|| begin(history, table, chain));
             state.remember_pieces(history, &progress);
             state.restarting = may_be_restarting(node, table, owner).then(|| state.restarting.unwrap_or(now));
@@ -124,9 +130,17 @@ impl Chains {
             let is_unknown = !table.entries.contains_key(owner) && node.replica().member(owner).is_none();
             let grace = if is_unknown { REPLACED_AFTER } else { RESTART_GRACE };
             let is_reserved = state.restarting.is_some_and(|since| now.since(since) < grace);
-            let mut candidates = [owner].into_iter().chain(history.keepers_of(owner));
-            let is_first = owner == me || candidates.find(|it| table.reaching.contains(*it)) == Some(me);
-            state.claimed = (reaches && is_first && !is_reserved).then(|| state.claimed.unwrap_or(now));
+
+            let is_ours = if sites::is_of_other_region(node, history, owner) {
+                self.incarnations.note(&progress);
+                history.is_host_of(owner) || sites::stands_in(history, table, me, owner, state.claimed.is_some())
+            } else {
+                let mut candidates = [owner].into_iter().chain(history.keepers_of(owner));
+                let is_first = owner == me || candidates.find(|it| table.reaching.contains(*it)) == Some(me);
+                is_first && !is_reserved
+            };
+            state.claimed = (reaches && is_ours).then(|| state.claimed.unwrap_or(now));
+
             let has_waited = state.claimed.is_some_and(|since| owner == me || now.since(since) >= HANDOVER_DELAY);
             // Gateways may disagree on who is first. Duplicates are better than two senders that wait for each other.
             let is_contested = table.other_senders(me).any(|other| other.claims.contains(owner))
@@ -138,15 +152,15 @@ impl Chains {
                     sealed: state.seals.iter().flat_map(|(_, segments)| segments).cloned().collect(),
                     ..ChainTask::after(history, progress)
                 };
-                tasks.push(task.with_originals(table));
+                tasks.push(task);
             }
         }
-        tasks
+        tasks.into_iter().map(|task| task.with_originals(table, &self.incarnations)).collect()
     }
 
     /// The gateways whose chains are claimed.
     pub(super) fn claims(&self) -> BTreeSet<NodeId> {
-        self.0.iter().filter(|(_, state)| state.claimed.is_some()).map(|(chain, _)| chain.node.clone()).collect()
+        self.states.iter().filter(|(_, state)| state.claimed.is_some()).map(|(chain, _)| chain.node.clone()).collect()
     }
 }
 

@@ -9,6 +9,7 @@
 
 mod table;
 mod chains;
+mod sites;
 mod blocks;
 mod batch;
 mod queue;
@@ -26,6 +27,7 @@ pub use batch::Selection;
 pub use blocks::{BlockInfo, BlockStore, PendingBlocks, Unavailable};
 pub use chains::{ChainTask, unsent};
 pub use queue::{ChainQueue, Lane};
+pub use sites::{DelayedSite, delayed_sites};
 pub use table::{Table, channel, differing_settings};
 
 /// Time between two calls of [`Delivery::plan`] while nothing waits.
