@@ -107,7 +107,8 @@ impl Node {
         self.topology().region_of(node)
     }
 
-    /// The regions that only the roster knows, with their gateways: after a restore, the sites that have not joined again.
+    /// The regions that only the roster knows, with their gateways: after a restore, the sites that have not joined again,
+    /// and without a ledger all others.
     #[doc(hidden)]
     pub fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
         self.topology().absent_regions()

@@ -88,7 +88,16 @@ impl<'a> Topology<'a> {
         self.hierarchy.is_some_and(|top| top.regions().is_quiet(top.group().newest().header()))
     }
 
+    /// True while this gateway has no committed document, as after the loss of its store.
+    fn lacks_ledger(&self) -> bool {
+        self.top().is_none() && self.group().and_then(Group::committed).is_none()
+    }
+
     pub(crate) fn count_regions(&self) -> usize {
+        if self.lacks_ledger() {
+            return 1 + self.other_regions_of_roster().len();
+        }
+
         let header = self.top().map(|top| top.newest().header());
         header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
     }
@@ -305,20 +314,31 @@ impl<'a> Topology<'a> {
         self.region_of(&self.access.roster().last_restore().filter(|restore| newest < restore.at)?.by)
     }
 
-    /// The regions that only the roster knows, with their gateways: after a restore, sites that have not joined again.
+    /// The regions that only the roster knows, with their gateways: after a restore, sites that have not joined again,
+    /// and without a ledger all others.
     pub(crate) fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
-        let mut absent: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
-        let Some(header) = self.top().or(self.group()).map(|group| group.newest().header()) else { return absent };
+        let mut absent = self.other_regions_of_roster();
+        if !self.lacks_ledger()
+            && let Some(header) = self.top().or(self.group()).map(|group| group.newest().header())
+        {
+            absent.retain(|region, nodes| {
+                let is_listed = header.has_region(region) || header.regions.contains_key(region);
+                !is_listed && nodes.iter().all(|node| self.replication.info_of(node).is_none())
+            });
+        }
+        absent
+    }
+
+    /// The keys of a removed region are revoked, so it is not among these.
+    fn other_regions_of_roster(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
+        let mut regions: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
         for (node, region) in self.access.roster().members() {
             if let Some(region) = region
                 && *region != self.params.region
-                && !header.has_region(region)
-                && !header.regions.contains_key(region)
             {
-                absent.entry(region.clone()).or_default().push(node.clone());
+                regions.entry(region.clone()).or_default().push(node.clone());
             }
         }
-        absent.retain(|_, nodes| nodes.iter().all(|node| self.replication.info_of(node).is_none()));
-        absent
+        regions
     }
 }

@@ -160,6 +160,49 @@ fn a_region_that_only_the_roster_knows_is_absent_until_one_of_its_gateways_is_he
     world.run_until(SECONDS(10), |w| w.nodes["hub1"].absent_regions().is_empty());
 }
 
+#[test]
+fn a_hub_without_its_store_sends_the_alarms_of_its_sites_and_knows_those_that_were_not_removed() {
+    let mut world = World::empty();
+    for (node, site) in [("a1", "a"), ("b1", "b")] {
+        let grant = Grant::Gateway(Assignment { node: name(node), region: Some(region(site)) });
+        world.roster.merge([(key_of(node), Line::new(grant, &name("hub1"), Wall::default()))]);
+    }
+    world.configure = Box::new(|params| {
+        if params.node.as_str() == "hub1" {
+            params.alarms.sends = ["duty".to_owned()].into();
+        } else {
+            params.alarms.rules =
+                vec![Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() }];
+            params.uplink.filtered = true;
+        }
+    });
+    let mut world = fleet_in(world, &[]);
+    start(&mut world, "a1", 2);
+    world.pass(SECONDS(15));
+    world.insist("hub1", &Command::AddRegion { region: region("a"), voters: names("a", 1) });
+    world.insist("hub1", &Command::Revoke { about: vec![key_of("b1")] });
+    world.pass(SECONDS(30));
+
+    let recovered = Recovered { roster: world.nodes["hub1"].roster().clone(), ..Recovered::default() };
+    let params = world.nodes["hub1"].params().clone();
+    let identity = StoreIdentity { id: StoreId(100), fresh: true };
+    let mut hub = Node::recover(params, identity, recovered, 100, world.now);
+    hub.forbid_founding();
+    world.kill("hub1");
+    world.disks.remove("hub1");
+    world.drain();
+    world.nodes.insert("hub1".to_owned(), hub);
+    world.queue.push_back(("hub1".to_owned(), Event::Wake));
+    world.pass(SECONDS(30));
+    assert_eq!(world.nodes["hub1"].absent_regions(), BTreeMap::from([(region("a"), names("a", 1))]));
+
+    let readings = vec![(Channel::new("temp").unwrap(), Reading::new(9.0, world.now.wall))];
+    world.ask("a1", Command::Put { readings, ack: Ack::Memory });
+    world.pass(SECONDS(30));
+    let sent: Vec<_> = world.told.iter().map(|(by, letter)| (by.as_str(), letter.id.as_str())).collect();
+    assert_eq!(sent, [("hub1", "a:1")]);
+}
+
 /// Starts `hub1` on a store of a new cluster, as `restore` makes it from this roster and checkpoint.
 fn restore(world: &mut World, mut roster: Roster, from: &Document, store: u128) -> Hash {
     let voters = BTreeMap::from([(region("hub"), vec![Voter { node: name("hub1"), store: StoreId(store) }])]);

@@ -101,7 +101,9 @@ impl Dispatcher {
         if !self.is_stopping {
             request_remote(inputs, remote, facts);
         }
-        if !is_current && unconfirmed.is_none() {
+        // A hub that has lost its store gets no document, and its sites still need it as their sender.
+        let lacks_ledger = inputs.index.is_none() && inputs.leadership == Leadership::None;
+        if !is_current && unconfirmed.is_none() && !lacks_ledger {
             // In an idle region, the next document may be a minute away.
             if inputs.leadership == Leadership::Own && !inputs.params.alarms.sends.is_empty() {
                 facts.push(Fact::CheckpointSoon);

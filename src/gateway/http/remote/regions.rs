@@ -102,6 +102,14 @@ impl Region {
         }
     }
 
+    /// A region that only the roster knows. If none of its gateways is known, every response lists it as missing.
+    fn of_roster(view: &View, id: RegionId) -> Self {
+        let mut in_region: Vec<&MemberView> = view.members.iter().filter(|member| member.region == id).collect();
+        in_region.sort_by_key(|member| (member.liveness != Liveness::Alive, member.last_heard.is_none()));
+        let gateways = in_region.iter().take(TRIES).map(|member| member.node.clone()).collect();
+        Self { id, gateways, keeps_readings: true, is_metered: false, pays_for_traffic: false, hosted: None }
+    }
+
     /// The error for a region without a gateway to try.
     pub(crate) fn unknown(&self) -> RemoteError {
         RemoteError { why: format!("no gateway of {} is known here", self.id), status: None }
@@ -185,15 +193,7 @@ pub(crate) async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec
     };
     let present =
         view.regions.iter().filter(|region| is_wanted(&region.id)).map(|region| Region::of(api, &view, region));
-    // No gateway there can be queried, so every response lists these regions as missing.
-    let absent = absent.into_keys().filter(is_wanted).map(|id| Region {
-        id,
-        gateways: Vec::new(),
-        keeps_readings: true,
-        is_metered: false,
-        pays_for_traffic: false,
-        hosted: None,
-    });
+    let absent = absent.into_keys().filter(is_wanted).map(|id| Region::of_roster(&view, id));
     Ok(present.chain(absent).collect())
 }
 
