@@ -194,7 +194,8 @@ impl Fuser {
         // Subscribe first, so that a concurrent change is read twice rather than missed.
         let changes = self.node.watch(|_| true);
         let readings = |node: &Node, _| {
-            let stored = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
+            let stored =
+                node.replica().iter().filter(|(key, _)| !key.channel.is_system() && node.gets_readings_of(key.origin));
             (Regions::known_to(node), stored.map(|(key, entry)| (key.to_key(), entry.clone())).collect::<Vec<_>>())
         };
         let (regions, readings) = self.node.inspect(readings).await?;
@@ -213,7 +214,8 @@ impl Fuser {
     async fn drop_gone(&self, groups: &mut Groups) -> Result<(), AskError> {
         let known_sensors: Vec<Sensor> = groups.known().cloned().collect();
         let is_gone = |node: &Node, sensor: &Sensor| {
-            node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone())).is_none()
+            !node.gets_readings_of(&sensor.node)
+                || node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone())).is_none()
         };
         let gone = self
             .node

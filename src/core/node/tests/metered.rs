@@ -341,6 +341,12 @@ fn a_site_with_a_vote_is_unfiltered() {
     world.ask("gw-1", Command::Grant { token, grant });
     world.pass(SECONDS(30));
     assert!(global(&world).header().metered.is_empty() && gets_readings_of_the_hub(&mut world, "a1"));
+    assert!(world.nodes["a1"].gets_readings_of(&name("gw-1")));
+
+    let (token, grant) = world.nodes["gw-1"].roster().setting_note(crate::roster::Setting::Votes(&region("a")), false);
+    world.ask("gw-1", Command::Grant { token, grant });
+    world.run_until(SECONDS(60), |w| !w.nodes["a1"].gets_readings_of(&name("gw-1")));
+    assert!(world.nodes["a1"].gets_readings_of(&name("a1")));
 }
 
 #[test]

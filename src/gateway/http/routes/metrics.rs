@@ -54,7 +54,7 @@ fn stored_readings(node: &Node, whose: Whose) -> Vec<(Key, Reading)> {
     let replica = node.replica();
     match whose {
         Whose::Own => replica.of_origin(&node.params().node).filter_map(read).collect(),
-        Whose::All => replica.iter().filter_map(read).collect(),
+        Whose::All => replica.iter().filter(|(key, _)| node.gets_readings_of(key.origin)).filter_map(read).collect(),
         Whose::None => Vec::new(),
     }
 }
