@@ -140,6 +140,23 @@ def revocation(hub):
         assert sum(text.startswith("hub-5 joined") for text in trail) == 1, trail
 
 
+def owner_of_outpost(hub: list[fleet.Machine], outpost: fleet.Machine, folder: Path) -> None:
+    outpost.add_receiver(folder / "inbox")
+    outpost.sensorctl("alarms", "test", "duty")
+    outpost.sensorctl("restart", "--in-turn")
+
+    rules = folder / "rules.toml"
+    rules.write_text('[[alarm]]\nname = "open"\nsensor = "*:gate"\nabove = 0.5\n')
+    other = hub[0].name
+    for command in f"rules apply {rules}", "token admin", f"remove {other} --force", f"restart {other}", f"--node {other} reload":
+        refused = outpost.attempt(*command.split())
+        assert refused.returncode != 0 and "is an outpost" in refused.stderr, refused
+
+    expect(outpost, 401, "-X", "POST", f"{API}/v1/reload")
+    expect(outpost, 401, f"{API}/v1/config")
+    expect(outpost, 403, f"{API}/v1/roster/backup")
+
+
 def removal(hub, outpost):
     def is_refused():
         assert "removed" in expect(outpost, 403, "-d", '{"channel":"door","value":1}', f"{API}/v1/readings")
@@ -209,6 +226,8 @@ def main(bed):
     passed("another user and a port forward read and write, and neither administers nor reads the store")
     revocation(hub)
     passed("a removed token loses its watches everywhere, and gateways that were killed have the same audit trail")
+    owner_of_outpost(hub, outpost, bed.folder)
+    passed("the owner of an outpost reloads and restarts it, and changes no rule, token or other gateway")
     removal(hub, outpost)
     passed("an outpost shares readings, and takes none once it is removed, also after kill -9")
     if shutil.which("nginx"):

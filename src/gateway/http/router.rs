@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 
 use crate::api::endpoints;
 use crate::api::request::{self, Endpoint};
-use crate::http::auth::access::Connection;
+use crate::http::auth::access::{Connection, OwnGatewayOnly};
 use crate::http::auth::revocation::Admitted;
 use crate::http::openapi::Route;
 use crate::http::relay::{self, Via};
@@ -44,6 +44,8 @@ struct Guard {
     streams: StreamLimit,
     /// Browser sessions with the acknowledge permission may use this route without its role.
     acknowledges: bool,
+    /// The route changes nothing but this gateway.
+    is_for_own_gateway: bool,
 }
 
 impl Routes {
@@ -77,33 +79,51 @@ impl Routes {
     /// The router of all routes. Other paths get the page for browsers, or an error.
     pub(crate) fn into_router(self, api: Api) -> Router {
         let streams = StreamLimit::default();
-        let guard = |role, streaming, acknowledges| {
+        let guard = |role, streaming, path: &str| {
+            let acknowledges = path == endpoints::ACKNOWLEDGE.request.path;
+            let is_for_own_gateway = is_for_own_gateway(path);
             middleware::from_fn_with_state(
-                Guard { api: api.clone(), role, streaming, streams: streams.clone(), acknowledges },
+                Guard { api: api.clone(), role, streaming, streams: streams.clone(), acknowledges, is_for_own_gateway },
                 guard,
             )
         };
         let router = self.0.into_iter().fold(Router::new(), |router, (route, streaming, handler)| {
-            let acknowledges = route.path == endpoints::ACKNOWLEDGE.request.path;
-            router.route(&route.path, handler.route_layer(guard(route.role, streaming, acknowledges)))
+            router.route(&route.path, handler.route_layer(guard(route.role, streaming, &route.path)))
         });
         router
-            .fallback(page::or_no_such_path.layer(guard(None, Streaming::Neither, false)))
-            .method_not_allowed_fallback(error::no_such_method.layer(guard(None, Streaming::Neither, false)))
+            .fallback(page::or_no_such_path.layer(guard(None, Streaming::Neither, "")))
+            .method_not_allowed_fallback(error::no_such_method.layer(guard(None, Streaming::Neither, "")))
             .with_state(api)
     }
+}
+
+/// Whether an administrator's route changes nothing but the gateway that is asked.
+fn is_for_own_gateway(path: &str) -> bool {
+    let own = [
+        endpoints::CONFIG.request.path,
+        endpoints::RELOAD.request.path,
+        endpoints::RESTART.request.path,
+        endpoints::TAKE_TURN.request.path,
+        endpoints::TEST_RECEIVER.request.path,
+        endpoints::TEST_OUTPUT.request.path,
+        endpoints::RESEND.request.path,
+    ];
+    own.iter().any(|own| *own == path)
 }
 
 /// Checks access, reads the body unless it is a stream, counts streams against their limit, and passes on what another gateway
 /// has to answer.
 async fn guard(
-    State(Guard { api, role, streaming, streams, acknowledges }): State<Guard>,
+    State(Guard { api, role, streaming, streams, acknowledges, is_for_own_gateway }): State<Guard>,
     request: Request,
     next: Next,
 ) -> Response {
     let (mut head, body) = request.into_parts();
     let connection: Connection = head.extensions.get().copied().unwrap_or_default();
     let mut via = head.extensions.remove::<Via>();
+    if is_for_own_gateway && via.is_none() {
+        head.extensions.insert(OwnGatewayOnly);
+    }
     // Forwarding requires at least the read role.
     let role = if via.is_some() { role.or(Some(Role::Read)) } else { role };
     let is_permitted =

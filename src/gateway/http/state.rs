@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
-use crate::http::auth::access::{Access, Caller, Connection};
+use crate::http::auth::access::{Access, Caller, Connection, OwnGatewayOnly};
 use crate::http::auth::origin::OriginCheck;
 use crate::http::auth::session::Links;
 use crate::http::body::discard;
@@ -152,6 +152,7 @@ impl Api {
     ) -> Result<(Caller, Body), Box<Response>> {
         let checked = self.gate.check(head, connection.peer).and_then(|()| {
             let mut caller = Caller::new(&self.access, self.node.clock().now(), connection, &head.headers);
+            caller.is_for_own_gateway = head.extensions.get::<OwnGatewayOnly>().is_some();
             role.map_or(Ok(()), |role| caller.require(&head.headers, role)).map(|()| caller)
         });
         match checked {

@@ -67,6 +67,10 @@ pub(crate) struct Secured {
     pub key: Option<Hash>,
 }
 
+/// Marks a request that concerns only the gateway that it was sent to. The owner of an outpost may make it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OwnGatewayOnly;
+
 /// The connection on which a request came.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Connection {
@@ -93,6 +97,8 @@ pub(crate) struct Caller {
     proof: Proof,
     /// The gateway whose client has sent a request that came over the links.
     pub requester: Option<NodeId>,
+    /// See [`OwnGatewayOnly`].
+    pub is_for_own_gateway: bool,
 }
 
 impl Access {
@@ -147,7 +153,18 @@ impl Caller {
         let access = access.clone();
         let peer = peer.map(|peer| peer.to_canonical());
         let is_proxied = is_proxied(headers);
-        Self { access, at, peer, own, is_proxied, secured, forwarded, proof: Proof::None, requester: None }
+        Self {
+            access,
+            at,
+            peer,
+            own,
+            is_proxied,
+            secured,
+            forwarded,
+            proof: Proof::None,
+            requester: None,
+            is_for_own_gateway: false,
+        }
     }
 
     /// Checks that the caller has this role.
@@ -235,9 +252,8 @@ impl Caller {
         if needs == Role::Read && key.is_some_and(|key| roster.gateway(&key).is_some()) {
             return Ok(Proof::None);
         }
-        // An outpost may be stolen, so local access to it does not grant the admin role.
         if needs == Role::Admin && roster.is_outpost(&self.access.keyring.key()) {
-            return Err(Refusal::NoToken(needs));
+            return self.authenticate_at_outpost(headers);
         }
         if self.is_local() {
             if self.is_owner(headers) {
@@ -253,6 +269,19 @@ impl Caller {
             Ok(Proof::None)
         } else {
             Err(Refusal::NoToken(needs))
+        }
+    }
+
+    /// An outpost may be stolen, so its owner administers only that gateway.
+    fn authenticate_at_outpost(&self, headers: &HeaderMap) -> Result<Proof, Refusal> {
+        if !self.is_for_own_gateway {
+            Err(Refusal::AtOutpost)
+        } else if !self.is_local() {
+            Err(Refusal::NoToken(Role::Admin))
+        } else if self.is_owner(headers) {
+            Ok(Proof::Owner)
+        } else {
+            Err(Refusal::NotOwner)
         }
     }
 

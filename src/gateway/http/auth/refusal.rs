@@ -17,6 +17,8 @@ pub(super) enum Refusal {
     NoToken(Role),
     /// It comes from this machine, and only the gateway's owner may administer without a token.
     NotOwner,
+    /// It has no token, and would change more than this outpost.
+    AtOutpost,
     /// The token was sent unencrypted.
     Unencrypted,
     /// The token is malformed.
@@ -48,6 +50,11 @@ impl Refusal {
                     "{node} takes this only from root, from its own user, or with an admin token: run it with sudo"
                 ),
                 "`sudo sensorctl token admin` makes a token; send it as `Authorization: Bearer sctl_...`",
+            ),
+            Self::AtOutpost => (
+                forbidden,
+                format!("{node} is an outpost, whose owner may change only that gateway"),
+                "run this on a gateway that is no outpost; an admin token does not belong on a machine that may be stolen",
             ),
             Self::Unencrypted => (
                 forbidden,

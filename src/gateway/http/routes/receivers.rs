@@ -30,12 +30,18 @@ pub(super) async fn test(
 ) -> Result<Json<ReceiverTests>, Failure> {
     let announced = api.node.inspect(|node, _| alarm_configs(node)).await?;
     let me = &api.node.params().node;
-    let others = announced
-        .iter()
-        .filter(|(node, announced)| node != me && announced.sends.contains(&name) && caller.requester.is_none());
+    // Other gateways let an outpost only read.
+    let is_outpost = api.keyring.roster().is_outpost(&api.keyring.key());
+    let asks_others = caller.requester.is_none() && !is_outpost;
+    let others =
+        announced.iter().filter(|(node, announced)| asks_others && node != me && announced.sends.contains(&name));
     let others = join_all(others.take(OTHERS_MAX).map(|(node, _)| test_on(&api, node, &name)));
     let (own, others) = tokio::join!(test_here(&api, &name), others);
     let tests: Vec<ReceiverTest> = own.into_iter().chain(others).collect();
+    if tests.is_empty() && is_outpost {
+        let why = format!("{me} has no [[send]] called {name:?}, and an outpost tests only its own");
+        return Err(Failure::not_found(why));
+    }
     if tests.is_empty() {
         let known: Vec<&str> =
             announced.iter().flat_map(|(_, announced)| &announced.sends).map(String::as_str).collect();
