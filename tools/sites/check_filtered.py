@@ -7,6 +7,7 @@ With the packed program of version 0.1.2, it also checks that a site is unfilter
 import json
 import lzma
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -45,13 +46,34 @@ def main(bed: Fleet) -> None:
     kiosk.kill()
     shop[1].says("status", "kiosk-1 is dead", code=3, seconds=30)
     hub.says("get kiosk-1:door/temp --since 10m", "12.5", code=4, seconds=10)
+    hub.sensorctl("regions", "close", "kiosk")
+
+    def misses_nothing() -> None:
+        reasons = shop[1].get("/v1/overview")["reasons"]
+        assert not any("rooms of region" in reason for reason in reasons), reasons
+
+    eventually(misses_nothing, 30)
+    hub.sensorctl("regions", "open", "kiosk")
     start(kiosk, bed.program)
     all_are_filtered(bed)
     print("ok: readings and deaths are known at once, and the hub has its copy of the history")
 
     backup = str(bed.folder / "backup")
     hub.sensorctl("backup", backup, "--all")
+
+    shop[1].sensorctl("put", "door/temp", "14.5", "--ack", "disk")
     hub.kill()
+    with next(hub.home.rglob("store.redb")).open("r+b") as store:
+        store.write(bytes(4096))
+    node = hub.command("node", "--config", str(next(hub.home.rglob("node.toml"))))
+    process = subprocess.Popen(node, stderr=subprocess.DEVNULL)
+    hub.says("get shop-2:door/temp --since 10m", "14.5")
+    with bed.without_uplink("shop"):
+        hub.says("get shop/*:door/temp --since 10m", "", code=4)
+    print("ok: a hub without its store asks its sites, and names one that is missing")
+
+    hub.kill()
+    process.wait()
     shutil.rmtree(hub.home)
     hub.sensorctl("restore", backup)
     start(hub, bed.program)

@@ -10,6 +10,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 sys.dont_write_bytecode = True
 import fleet  # noqa: E402
@@ -45,6 +46,38 @@ def start(machines: list[Machine]) -> None:
         list(pool.map(lambda machine: machine.sensorctl("cluster", "start", "--name", "fleet", "--detach"), machines))
 
 
+def poll_as_page(machine: Machine) -> dict[str, Any]:
+    """Asks what the first screen of the page asks, and returns the alarms."""
+    machine.get("/v1/overview?span=1h")
+    return dict(machine.get("/v1/alarms?cached=true"))
+
+
+def check_polls_are_cheap(viewers: list[Machine], site: Machine) -> None:
+    before = site.traffic()
+    for _ in range(20):
+        for viewer in viewers:
+            assert not poll_as_page(viewer).get("silent")
+
+    # One request across the uplink takes more than 1,000 bytes, and a batch that falls into this time about 3,000.
+    used = site.traffic() - before
+    assert used < 15_000, f"{site.name} has used {used} bytes"
+
+
+def await_on_page(viewer: Machine, region: str, is_unconfirmed: bool, seconds: float) -> None:
+    def is_shown() -> None:
+        alarms = poll_as_page(viewer)["alarms"]
+        assert (region, "ringing", is_unconfirmed) in [(it["region"], it["state"], it["unconfirmed"]) for it in alarms], alarms
+
+    eventually(is_shown, seconds)
+
+
+def await_silent(viewer: Machine, region: str) -> None:
+    def is_named() -> None:
+        assert region in poll_as_page(viewer).get("silent", [])
+
+    eventually(is_named, 10)
+
+
 def main(bed: Fleet) -> None:
     hub, kiosk, shop = bed.hub("hub", 3), bed.site("kiosk", 1), bed.site("shop", 3)
     hub[0].sensorctl("init", "fleet", "--name", hub[0].name, "--region", "hub")
@@ -70,16 +103,30 @@ def main(bed: Fleet) -> None:
     hub[2].says("get kiosk-1:door/temp", "12.5", seconds=55)
     passed("a site reads the hub, another site and the global ledger, and the hub has its readings within a minute")
 
+    viewers = [hub[2], shop[2]]
+    # The first polls fill the caches.
+    eventually(lambda: check_polls_are_cheap(viewers, kiosk[0]))
+    passed("a page at the hub or at another site does not ask a quiet site")
+
     kiosk[0].sensorctl("put", "freezer/temp", "3.25")
+    for viewer in viewers:
+        await_on_page(viewer, "kiosk", is_unconfirmed=False, seconds=10)
     hub[2].says("alarms", "freezer warm", code=UNHEALTHY, seconds=10)
     hub[2].says("get kiosk-1:freezer/temp", "3.25", seconds=10)
     passed("an alarm takes its reading along at once")
+
+    with bed.without_uplink("kiosk"):
+        hub[2].attempt("alarms")
+        await_silent(hub[2], "kiosk")
+    await_on_page(hub[2], "kiosk", is_unconfirmed=False, seconds=90)
+    passed("a site that fails to answer a query is missing on the page too")
 
     holder = uplinks(shop)[0]
     killed = [kiosk[0], holder]
     for machine in killed:
         machine.kill()
     hub[1].says("status", "kiosk-1 is dead", code=UNHEALTHY)
+    await_silent(hub[2], "kiosk")
     hub[1].says("get kiosk-1:door/temp --since 10m", "12.5", code=UNREACHABLE, seconds=10)
     next(machine for machine in shop if machine is not holder).says("get hub-2:door/temp", "11.5")
     start(killed)
@@ -106,6 +153,14 @@ def main(bed: Fleet) -> None:
     assert answer.returncode == UNREACHABLE and "the lost disk of kiosk-1" in answer.stderr, answer
     assert "7.75" in answer.stdout, answer
     passed("after the kiosk has lost its disk, the hub shows what it has and names the loss")
+
+    for machine in shop[1:]:
+        machine.kill()
+    hub[2].says("status", "no majority", code=UNHEALTHY, seconds=120)
+    poll_as_page(hub[2])
+    shop[0].sensorctl("put", "freezer/temp", "4.25")
+    await_on_page(hub[2], "shop", is_unconfirmed=True, seconds=30)
+    passed("the page shows the alarm of a site without a leader")
 
 
 if len(sys.argv) != 2:

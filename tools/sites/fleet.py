@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 COMMAND_TIMEOUT = 90
 
@@ -101,6 +102,10 @@ class Machine:
         """The bytes that its interface has sent and received."""
         counters = json.loads(run(f"ip -n {self.namespace} -s -j link show eth0"))[0]["stats64"]
         return int(counters["rx"]["bytes"] + counters["tx"]["bytes"])
+
+    def get(self, path: str) -> Any:
+        """The JSON that the gateway's API answers."""
+        return json.loads(run(f"ip netns exec {self.namespace} curl -sSf -m 30 http://127.0.0.1:7501{path}"))
 
     def says(self, command: str, text: str, code: int = 0, seconds: float = 60) -> None:
         """Waits until a command prints this text, and ends with this code."""

@@ -19,6 +19,7 @@ mod compress;
 mod error;
 mod extract;
 mod openapi;
+mod region_cache;
 mod relay;
 mod history;
 mod remote;

@@ -11,6 +11,8 @@ use axum::http::request;
 use axum::response::Response;
 use tokio::sync::Semaphore;
 
+use crate::api::alarms::AlarmList;
+use crate::api::overview::Overview;
 use crate::config::AccessConfig;
 use crate::events::{Audit, Events};
 use crate::fusion::Fuser;
@@ -20,6 +22,7 @@ use crate::http::auth::session::Links;
 use crate::http::body::discard;
 use crate::http::budget::Budget;
 use crate::http::chart_cache::ChartCache;
+use crate::http::region_cache::{RegionCache, Throttle};
 use crate::http::shutdown::Shutdown;
 use crate::http::tls::Tls;
 use crate::intake::Intake;
@@ -60,6 +63,10 @@ pub struct Parts {
     pub(super) links: Arc<Links>,
     pub(super) tls: Arc<Tls>,
     pub(super) past: ChartCache,
+    /// What sites have last answered, and when charts may next be computed across a metered uplink.
+    pub(super) site_alarms: RegionCache<AlarmList>,
+    pub(super) site_rooms: RegionCache<Overview>,
+    pub(super) metered_charts: Throttle,
     /// Permits for the history queries in flight. A query of a whole fleet takes one at each gateway that it asks.
     pub(super) history_queries: Arc<Semaphore>,
     pub(super) events: Events,
@@ -120,6 +127,9 @@ impl Api {
             links: Arc::default(),
             tls,
             past: ChartCache::default(),
+            site_alarms: RegionCache::default(),
+            site_rooms: RegionCache::default(),
+            metered_charts: Throttle::default(),
             history_queries: Arc::new(Semaphore::new(HISTORY_QUERIES_MAX)),
             events,
             door,

@@ -12,7 +12,8 @@ use crate::message::{Message, UplinkMessage};
 use crate::system::Chains;
 
 /// Time between the batches of a site. It is just below two keepalive intervals, so a batch saves every other keepalive.
-pub(crate) const BATCH_INTERVAL: Duration = Duration::from_secs(48);
+#[doc(hidden)]
+pub const BATCH_INTERVAL: Duration = Duration::from_secs(48);
 /// The best compression of deflate. Batches are small and rare.
 const LEVEL: i32 = 9;
 /// The preset dictionary of every batch, with the most common strings. Part of the wire format.

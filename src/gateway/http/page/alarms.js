@@ -10,23 +10,26 @@ import { clock, number, span, sure, unit } from './words.js';
 let known = { rules: 0, alarms: [], unavailable: 'Loading the active alarms…' };
 let isAsked = false;
 
-/** What is known by now; at first it is waited for, but no longer than `patience` milliseconds. */
-export async function askAlarms(patience) {
-  const answer = isAsked ? null : fetchAlarms();
+/** What is known by now; at first it is waited for, but no longer than `patience` milliseconds. `isFresh` asks every site. */
+export async function askAlarms(patience, isFresh) {
+  const answer = isAsked ? null : fetchAlarms(isFresh);
   await Promise.race([answer, new Promise(done => setTimeout(done, patience))]);
   return known;
 }
 
-async function fetchAlarms() {
+async function fetchAlarms(isFresh) {
   isAsked = true;
   try {
-    known = await ask('v1/alarms');
+    known = await (isFresh ? ask('v1/alarms') : askCached());
   } catch (error) {
     known = { ...known, unavailable: `The list of active alarms may be out of date: ${error.message}` };
   } finally {
     isAsked = false;
   }
 }
+
+// `sensorctl web` may be asking a gateway of an older version, which lacks the parameter.
+const askCached = () => ask('v1/alarms?cached=true').catch(error => (error.status === 400 ? ask('v1/alarms') : Promise.reject(error)));
 
 export const isRinging = alarm => alarm.state === 'ringing' && !alarm.seen && !alarm.silenced;
 

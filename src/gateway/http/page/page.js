@@ -71,7 +71,7 @@ async function look() {
   try {
     const of = `${place.at} ${place.span}`;
     if (place.at == null || held.of !== of) {
-      const alarms = place.at == null ? askAlarms(held.overview ? 0 : ALARMS_MS) : { rules: 1, alarms: [] };
+      const alarms = place.at == null ? askAlarms(held.overview ? 0 : ALARMS_MS, place.screen === 'alarms') : { rules: 1, alarms: [] };
       const overview = await askOverview(place);
       held.alarms = await alarms;
       if (!isSpanChosen) {
@@ -193,7 +193,7 @@ if (location.pathname.endsWith('/login')) {
   document.addEventListener('input', event => event.target.closest('.try') && draw());
   listenToActions(async () => {
     held.due = 0;
-    await askAlarms(ALARMS_MS);
+    await askAlarms(ALARMS_MS, true);
     look();
   });
   document.addEventListener('submit', event => event.preventDefault());

@@ -6,6 +6,7 @@
 mod links;
 mod compat;
 pub(super) mod regions;
+pub(super) mod polling;
 
 use std::time::Duration;
 

@@ -48,6 +48,8 @@ pub(crate) struct Region {
     pub gateways: Vec<NodeId>,
     /// Whether the region has readings that are not replicated to this gateway.
     pub keeps_readings: bool,
+    /// Whether it has readings that do not reach the hub either.
+    pub is_regional: bool,
     pub is_metered: bool,
     /// Whether its uplink is paid by the byte, and not only filtered.
     pub pays_for_traffic: bool,
@@ -73,7 +75,7 @@ impl Region {
         let params = api.node.params();
         let mut in_region: Vec<&MemberView> = view.members.iter().filter(|member| member.region == region.id).collect();
         let keeps = |member: &&MemberView| compat::is_regional(member, params.scope);
-        let keeps_readings = view.metered || in_region.is_empty() || in_region.iter().any(keeps);
+        let is_regional = in_region.is_empty() || in_region.iter().any(keeps);
         let staying: Vec<_> = in_region.iter().filter(|member| member.liveness != Liveness::Left).collect();
         let only = if staying.len() == 1 {
             staying.first().copied()
@@ -95,7 +97,8 @@ impl Region {
         Self {
             id: region.id.clone(),
             gateways: in_region.iter().take(TRIES).map(|member| member.node.clone()).collect(),
-            keeps_readings,
+            keeps_readings: view.metered || is_regional,
+            is_regional,
             is_metered: region.metered,
             pays_for_traffic: region.pays_for_traffic(),
             hosted,
@@ -107,7 +110,15 @@ impl Region {
         let mut in_region: Vec<&MemberView> = view.members.iter().filter(|member| member.region == id).collect();
         in_region.sort_by_key(|member| (member.liveness != Liveness::Alive, member.last_heard.is_none()));
         let gateways = in_region.iter().take(TRIES).map(|member| member.node.clone()).collect();
-        Self { id, gateways, keeps_readings: true, is_metered: false, pays_for_traffic: false, hosted: None }
+        Self {
+            id,
+            gateways,
+            keeps_readings: true,
+            is_regional: true,
+            is_metered: false,
+            pays_for_traffic: false,
+            hosted: None,
+        }
     }
 
     /// The error for a region without a gateway to try.
@@ -219,7 +230,12 @@ pub(crate) async fn ask<T: DeserializeOwned>(
         match outcome {
             Ok((gateway, answer)) => survey.answers.push((region, gateway, answer)),
             Err(_) if was_closed(api, &region, since) => {}
-            Err(error) => survey.silent.push((region, error)),
+            Err(error) => {
+                // The page must not go on showing what the region said before.
+                api.site_alarms.forget(&region);
+                api.site_rooms.forget(&region);
+                survey.silent.push((region, error));
+            }
         }
     }
     survey

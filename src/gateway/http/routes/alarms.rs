@@ -16,6 +16,8 @@ use crate::api::rules::SilenceRow;
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::remote::polling::{self, Poll};
+use crate::http::remote::regions::{Region, Survey};
 use crate::http::remote::{self, regions};
 use crate::http::routes::commands;
 use crate::http::routes::rule_changes::ActorQuery;
@@ -24,11 +26,16 @@ use sensorctl_core::alarm::judge::{Alarm, Delivery, HANDLE_BIT, State as Ring};
 use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::message::uplink::BATCH_INTERVAL;
 use sensorctl_core::node::Node;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::View;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The hub may have to wait for another region.
+const HUB_TIMEOUT: Duration = Duration::from_secs(7);
+/// A site without alarms is asked again after this time, although gossip shows no change.
+const QUIET_LIFETIME: Duration = Duration::from_secs(600);
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -36,18 +43,48 @@ pub(super) struct AlarmsQuery {
     /// Only the region of this gateway.
     #[serde(default)]
     here: bool,
+    /// For clients that poll: a site is asked only when an alarm there fires, ends or is acknowledged. Its pending alarms
+    /// and current values may be older.
+    #[serde(default)]
+    cached: bool,
 }
 
 pub(super) async fn list(
     State(api): State<Api>,
-    Query(AlarmsQuery { here }): Query<AlarmsQuery>,
+    Query(AlarmsQuery { here, cached }): Query<AlarmsQuery>,
 ) -> Result<Json<AlarmList>, Failure> {
-    current(&api, here).await.map(Json)
+    let view = api.node.view().await?;
+    let mut list = as_known_here(&api, &view).await?;
+
+    if !here {
+        let (of_leader, others) = tokio::join!(from_leader(&api, &view), of_other_regions(&api, &view, cached));
+        if let Some(of_leader) = of_leader {
+            list.alarms = of_leader.alarms;
+            list.omitted = of_leader.omitted;
+        }
+
+        let others = others?;
+        list.alarms.extend(others.alarms);
+        list.omitted = list.omitted.saturating_add(others.omitted);
+        list.rules = list.rules.max(others.rules);
+        list.silent = others.silent;
+    }
+
+    list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));
+    Ok(Json(list))
 }
 
-/// With `here`, only the alarms of this region as this gateway knows them.
-async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
-    let view = api.node.view().await?;
+/// The alarms of the regions besides this gateway's.
+#[derive(Default)]
+struct OtherRegions {
+    alarms: Vec<AlarmRow>,
+    omitted: u64,
+    rules: usize,
+    silent: Vec<String>,
+}
+
+/// The alarms of this region as this gateway knows them.
+async fn as_known_here(api: &Api, view: &View) -> Result<AlarmList, Failure> {
     let region = api.node.params().region.clone();
     let is_alone = view.regions.len() < 2;
     let known = |node: &Node, now: Now| {
@@ -60,7 +97,7 @@ async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
         )
     };
     let (known, rules, silences, unconfirmed) = api.node.inspect(known).await?;
-    let mut list = AlarmList {
+    Ok(AlarmList {
         schema: AlarmList::SCHEMA.into(),
         answered_by: api.node.params().node.to_string(),
         rules,
@@ -68,44 +105,89 @@ async fn current(api: &Api, here: bool) -> Result<AlarmList, Failure> {
         omitted: known.omitted,
         silent: Vec::new(),
         silences,
-    };
-    if !here {
-        // Only the leader has a region's current values. Without one, this gateway's own state is shown.
-        let leader = leader_of(&view, &region).filter(|leader| !unconfirmed && *leader != api.node.params().node);
-        let own = async { remote::json(api, leader.as_ref()?, &of_own_region(), TIMEOUT).await.ok() };
-        let others = regions::others(api).await?;
-        let others = regions::ask(api, others, regions::PRESENT, TIMEOUT, |_| of_own_region());
-        let (own, others) = tokio::join!(own, others);
-        if let Some(own) = own {
-            list.alarms = own.alarms;
-            list.omitted = own.omitted;
-        }
-        list.silent = others.silent_names();
-        for (region, _) in &others.silent {
-            let (rows, omitted) = of_lost_region(api, region).await.unwrap_or_default();
-            list.alarms.extend(rows);
-            list.omitted = list.omitted.saturating_add(omitted);
-        }
-        for (_, _, theirs) in others.answers {
-            list.alarms.extend(theirs.alarms);
-            list.omitted += theirs.omitted;
-            list.rules = list.rules.max(theirs.rules);
+    })
+}
+
+/// Only the leader has a region's current values. `None` if that is this gateway, or there is none that answers.
+async fn from_leader(api: &Api, view: &View) -> Option<AlarmList> {
+    let params = api.node.params();
+    let leader = leader_of(view, &params.region).filter(|leader| *leader != params.node)?;
+    if api.node.inspect(|node, _| node.are_alarms_unconfirmed()).await.ok()? {
+        return None;
+    }
+
+    remote::json(api, &leader, &of_own_region(), TIMEOUT).await.ok()
+}
+
+async fn of_other_regions(api: &Api, view: &View, cached: bool) -> Result<OtherRegions, Failure> {
+    let others = regions::others(api).await?;
+    if !cached {
+        let survey = regions::ask(api, others, regions::PRESENT, TIMEOUT, |_| of_own_region()).await;
+        return Ok(combine(api, survey).await);
+    }
+
+    // The hub hears of a new alarm before a metered site does, and asks each site once for all pages.
+    if let Some(hub) = polling::hub_of(api, view) {
+        match remote::json(api, &hub, &endpoints::ALARMS.with("cached", true), HUB_TIMEOUT).await {
+            Ok(list) => return Ok(without_region(list, &api.node.params().region)),
+            // An older version lacks the parameter.
+            Err(error) if error.status.is_some() => {}
+            Err(_) => {
+                let open = others.iter().filter(|region| !regions::was_closed(api, &region.id, regions::PRESENT));
+                let silent = open.map(|region| region.id.to_string()).collect();
+                return Ok(OtherRegions { silent, ..OtherRegions::default() });
+            }
         }
     }
-    list.alarms.sort_by_key(|alarm| (alarm.state != Ring::Ringing, alarm.since.clone()));
-    Ok(list)
+
+    let poll = Poll { call: of_own_region(), timeout: TIMEOUT, cache: &api.site_alarms, lifetime };
+    Ok(combine(api, poll.ask(api, others).await).await)
+}
+
+/// For how long a site's list is reused. The values in its alarms stay as recent as its readings.
+fn lifetime(region: &Region, list: &AlarmList) -> Duration {
+    if list.alarms.is_empty() {
+        QUIET_LIFETIME
+    } else if region.pays_for_traffic {
+        BATCH_INTERVAL
+    } else {
+        Duration::ZERO
+    }
+}
+
+async fn combine(api: &Api, survey: Survey<AlarmList>) -> OtherRegions {
+    let mut all = OtherRegions { silent: survey.silent_names(), ..OtherRegions::default() };
+    for (region, _) in &survey.silent {
+        let (rows, omitted) = of_lost_region(api, region).await.unwrap_or_default();
+        all.alarms.extend(rows);
+        all.omitted = all.omitted.saturating_add(omitted);
+    }
+
+    for (_, _, theirs) in survey.answers {
+        all.alarms.extend(theirs.alarms);
+        all.omitted = all.omitted.saturating_add(theirs.omitted);
+        all.rules = all.rules.max(theirs.rules);
+    }
+    all
+}
+
+fn without_region(mut list: AlarmList, own: &RegionId) -> OtherRegions {
+    list.alarms.retain(|alarm| alarm.region != own.as_str());
+    list.silent.retain(|region| region != own.as_str());
+    OtherRegions { alarms: list.alarms, omitted: list.omitted, rules: list.rules, silent: list.silent }
 }
 
 /// A region's alarms, from its leader or else from any of its gateways. `None` if none responds.
 pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<AlarmList> {
     let me = &api.node.params();
-    if let Some(leader) = leader_of(&api.node.view().await.ok()?, region).filter(|leader| *leader != me.node)
+    let view = api.node.view().await.ok()?;
+    if let Some(leader) = leader_of(&view, region).filter(|leader| *leader != me.node)
         && let Ok(list) = remote::json(api, &leader, &of_own_region(), TIMEOUT).await
     {
         return Some(list);
     }
     if *region == me.region {
-        return current(api, true).await.ok();
+        return as_known_here(api, &view).await.ok();
     }
     let other = regions::others(api).await.ok()?.into_iter().find(|other| other.id == *region)?;
     Some(other.json(api, &of_own_region(), TIMEOUT).await.ok()?.1)

@@ -2,6 +2,7 @@
 //!
 //! The page polls every two seconds while it is visible.
 
+mod other_regions;
 mod past;
 mod rooms;
 mod then;
@@ -15,7 +16,6 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::endpoints;
 use crate::api::events::Event;
 use crate::api::model::ClusterRef;
 use crate::api::rfc3339;
@@ -34,7 +34,7 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 
-use crate::api::overview::{GatewayRow, Overview, Problem, RegionRow, RoomRow};
+use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
 use crate::http::remote::regions;
 use crate::status;
 use crate::status::regions::{RegionState, region_state, voters_alive};
@@ -44,9 +44,6 @@ use sensorctl_core::id::RegionId;
 /// Default, minimum and maximum time span of the charts.
 const SPAN: Duration = Duration::from_secs(15 * 60);
 const SPANS: RangeInclusive<Duration> = Duration::from_secs(90)..=Duration::from_secs(366 * 24 * 3600);
-
-/// How long another region may take. The page gives up after a few seconds.
-const REGION_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Events that are shown.
 const EVENTS: usize = 12;
@@ -109,7 +106,11 @@ pub(super) async fn overview(
     let window = Window::new(span, until);
     if has_history {
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
-        api.past.prepare(&api, window, &subjects, now.wall).await;
+        if at.is_some() || other_regions::may_compute_charts(&api, &view, &subjects, span, now.mono) {
+            api.past.prepare(&api, window, &subjects, now.wall).await;
+        } else {
+            api.past.extend(window, rooms.iter().map(|room| &room.estimate));
+        }
         missing.extend(api.past.missing(window));
     }
     let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
@@ -141,7 +142,7 @@ pub(super) async fn overview(
         events,
     };
     if !query.here {
-        add_other_regions(&api, &mut overview, others, &alarmed, span, at).await;
+        other_regions::add(&api, &view, &mut overview, others, &alarmed, span, at).await;
     }
     overview.reasons = overview.problems.iter().map(|problem| problem.text.clone()).collect();
     overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
@@ -153,44 +154,6 @@ pub(super) async fn overview(
 fn sensors_of(region: Option<&RegionId>) -> Result<Pattern, Failure> {
     let all = parse_pattern(None)?;
     parse_pattern(region.map(|region| all.for_region(region.as_str())).as_deref())
-}
-
-/// Adds the rooms of the regions whose readings stay there, or a reason for each region that could not be asked.
-async fn add_other_regions(
-    api: &Api,
-    overview: &mut Overview,
-    others: Vec<regions::Region>,
-    alarmed: &BTreeSet<String>,
-    span: Duration,
-    at: Option<Wall>,
-) {
-    let span = format!("{}ms", span.as_millis());
-    let call =
-        |_: &RegionId| endpoints::OVERVIEW.with("here", true).with("span", &span).with_some("at", at.map(rfc3339));
-    let survey = regions::ask(api, others, regions::ALL_TIME, REGION_TIMEOUT, call).await;
-    for (region, why) in &survey.silent {
-        overview.problems.push(Problem::of_region(region, format!("the rooms of region {region} are missing: {why}")));
-    }
-    for (region, _, theirs) in survey.answers {
-        let is_in_region = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
-        overview.rooms.retain(|room| !is_in_region(room));
-        overview.rooms.extend(theirs.rooms.into_iter().filter(is_in_region));
-        overview.more_rooms += theirs.more_rooms;
-        for gateway in theirs.gateways.into_iter().filter(|gateway| gateway.region == region.as_str()) {
-            match overview.gateways.iter_mut().find(|known| known.id == gateway.id) {
-                Some(known) => known.sensors = gateway.sensors,
-                None => overview.gateways.push(GatewayRow { last_heard_ms: None, ..gateway }),
-            }
-        }
-    }
-    if overview.rooms.len() > rooms::ROOMS_MAX {
-        overview.rooms.sort_by_key(|room| {
-            // The alarms of other regions are not known here, but their limits are.
-            let is_alarmed = alarmed.contains(&room.group) || rooms::is_outside_limits(room);
-            (!is_alarmed, room.status != "inconsistent", room.rejected.is_empty() && room.stale == 0)
-        });
-        overview.more_rooms += overview.rooms.split_off(rooms::ROOMS_MAX).len() as u64;
-    }
 }
 
 /// Parses the requested past time, which requires a history.

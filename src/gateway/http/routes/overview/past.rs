@@ -174,6 +174,17 @@ impl ChartCache {
         Ok(task::spawn_blocking(compute).await?)
     }
 
+    /// Continues the charts with the current estimates, until their points are computed again.
+    pub(crate) fn extend<'a>(&self, window: Window, rooms: impl Iterator<Item = &'a Estimate>) {
+        let mut all = self.lines.lock().expect("the lock is not poisoned");
+        let Some(lines) = all.get_mut(&window.step) else { return };
+        for room in rooms.filter(|room| room.newest.is_some_and(|newest| newest >= window.start(window.last))) {
+            if let Some(point) = point(room, None) {
+                lines.rooms.entry(room.subject.clone()).or_default().insert(window.last, point);
+            }
+        }
+    }
+
     /// The gateways and regions whose readings may be missing from the charts.
     pub(crate) fn missing(&self, window: Window) -> BTreeSet<String> {
         self.lines

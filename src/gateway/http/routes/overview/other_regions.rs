@@ -1,0 +1,127 @@
+//! The rooms of regions whose readings this gateway does not hold, with few requests across metered uplinks.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::api::overview::{GatewayRow, Overview, Problem, RoomRow};
+use crate::api::request::Call;
+use crate::api::{endpoints, rfc3339};
+use crate::http::remote;
+use crate::http::remote::polling::{self, Poll};
+use crate::http::remote::regions::{self, Region, Survey};
+use crate::http::routes::overview::rooms;
+use crate::http::state::Api;
+use sensorctl_core::fusion::estimate::Subject;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::time::{Mono, Wall};
+use sensorctl_core::view::{RegionView, View};
+
+/// How long another region may take. The page gives up after a few seconds.
+const TIMEOUT: Duration = Duration::from_millis(1500);
+/// For how long the rooms of a metered site are reused, if its readings stay there.
+const METERED_ROOMS_LIFETIME: Duration = Duration::from_secs(300);
+/// How often charts read a history across a metered uplink.
+const METERED_CHARTS_INTERVAL: Duration = Duration::from_secs(15 * 60);
+
+/// Adds the rooms of these regions, or a reason for each region that could not be asked.
+pub(super) async fn add(
+    api: &Api,
+    view: &View,
+    overview: &mut Overview,
+    others: Vec<Region>,
+    alarmed: &BTreeSet<String>,
+    span: Duration,
+    at: Option<Wall>,
+) {
+    let span = format!("{}ms", span.as_millis());
+    let call = || endpoints::OVERVIEW.with("here", true).with("span", &span).with_some("at", at.map(rfc3339));
+
+    if let Some(at) = at {
+        add_survey(overview, regions::ask(api, others, at, TIMEOUT, |_| call()).await);
+    } else {
+        // The hub holds the readings that sites send, so a site asks no other site for them.
+        let hub = polling::hub_of(api, view);
+        let (at_hub, direct): (Vec<Region>, Vec<Region>) =
+            others.into_iter().partition(|region| hub.is_some() && !region.is_regional);
+        let poll = Poll { call: call(), timeout: TIMEOUT, cache: &api.site_rooms, lifetime };
+        let ((), survey) = tokio::join!(add_from_hub(api, overview, hub, &at_hub, call()), poll.ask(api, direct));
+        add_survey(overview, survey);
+    }
+
+    if overview.rooms.len() > rooms::ROOMS_MAX {
+        overview.rooms.sort_by_key(|room| {
+            // The alarms of other regions are not known here, but their limits are.
+            let is_alarmed = alarmed.contains(&room.group) || rooms::is_outside_limits(room);
+            (!is_alarmed, room.status != "inconsistent", room.rejected.is_empty() && room.stale == 0)
+        });
+        overview.more_rooms += overview.rooms.split_off(rooms::ROOMS_MAX).len() as u64;
+    }
+}
+
+/// Whether the charts of these rooms may be computed now. Those that read across a metered uplink seldom are.
+pub(super) fn may_compute_charts(api: &Api, view: &View, rooms: &[&Subject], span: Duration, now: Mono) -> bool {
+    let own = &api.node.params().region;
+    let pays = |id: &RegionId| view.regions.iter().any(|region| region.id == *id && region.pays_for_traffic());
+
+    // Unless all rooms are of one region, every region is asked.
+    let of_rooms: BTreeSet<Option<&RegionId>> = rooms.iter().map(|room| room.region.as_ref()).collect();
+    let is_metered = match of_rooms.first() {
+        Some(Some(only)) if of_rooms.len() == 1 => *only != own && (pays(only) || pays(own)),
+        _ => view.regions.iter().any(RegionView::pays_for_traffic),
+    };
+    !is_metered || api.metered_charts.admits((span, rooms.len()), METERED_CHARTS_INTERVAL, now)
+}
+
+fn lifetime(region: &Region, _: &Overview) -> Duration {
+    if region.pays_for_traffic { METERED_ROOMS_LIFETIME } else { Duration::ZERO }
+}
+
+async fn add_from_hub(api: &Api, overview: &mut Overview, hub: Option<NodeId>, held: &[Region], call: Call<Overview>) {
+    let Some(hub) = hub else { return };
+    if held.is_empty() {
+        return;
+    }
+
+    match remote::json(api, &hub, &call, TIMEOUT).await {
+        Ok(theirs) => {
+            overview.more_rooms += theirs.more_rooms;
+            for region in held {
+                add_region(overview, &region.id, &theirs);
+            }
+        }
+        Err(error) => {
+            for region in held.iter().filter(|region| !regions::was_closed(api, &region.id, regions::PRESENT)) {
+                overview.problems.push(missing(&region.id, &error.why));
+            }
+        }
+    }
+}
+
+fn add_survey(overview: &mut Overview, survey: Survey<Overview>) {
+    for (region, error) in &survey.silent {
+        overview.problems.push(missing(region, &error.why));
+    }
+
+    for (region, _, theirs) in &survey.answers {
+        overview.more_rooms += theirs.more_rooms;
+        add_region(overview, region, theirs);
+    }
+}
+
+/// Takes the rooms and the numbers of sensors of one region from another gateway's overview.
+fn add_region(overview: &mut Overview, region: &RegionId, theirs: &Overview) {
+    let is_in_region = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
+    overview.rooms.retain(|room| !is_in_region(room));
+    overview.rooms.extend(theirs.rooms.iter().filter(|room| is_in_region(room)).cloned());
+
+    for gateway in theirs.gateways.iter().filter(|gateway| gateway.region == region.as_str()) {
+        match overview.gateways.iter_mut().find(|known| known.id == gateway.id) {
+            Some(known) => known.sensors = gateway.sensors,
+            None => overview.gateways.push(GatewayRow { last_heard_ms: None, ..gateway.clone() }),
+        }
+    }
+}
+
+fn missing(region: &RegionId, why: &str) -> Problem {
+    Problem::of_region(region, format!("the rooms of region {region} are missing: {why}"))
+}
