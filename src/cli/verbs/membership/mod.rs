@@ -27,6 +27,7 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::UplinkKind;
 use sensorctl_core::roster::{Roster, Welcome};
 use sensorctl_shell::api::fleet::RosterBackup;
+use sensorctl_shell::config::Span;
 use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
 use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
 
@@ -193,6 +194,9 @@ fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
     }
 }
 
+/// How often a filtered or metered site reads its own load. At the default, that would be most of its uplink's traffic.
+const SITE_SYSTEM_INTERVAL: Span = Span::secs(60);
+
 fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), uplink: UplinkKind) -> ClusterNode {
     let reached = host.with_port(listen);
     let listen = host.listen(listen);
@@ -201,6 +205,12 @@ fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), uplink:
         node.insert("uplink".to_owned(), uplink.as_str().into());
     }
     let settings = Table::from_iter((!node.is_empty()).then(|| ("node".to_owned(), Value::Table(node))));
+
+    let mut system = SystemSource::default();
+    if uplink != UplinkKind::Unmetered {
+        system.interval = SITE_SYSTEM_INTERVAL;
+    }
+
     ClusterNode {
         id: welcome.node.to_string(),
         region: welcome.region.to_string(),
@@ -209,6 +219,6 @@ fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), uplink:
         api: Some(format!("127.0.0.1:{api}")),
         namespace: None,
         settings,
-        sources: vec![SourceConfig::System(SystemSource::default())],
+        sources: vec![SourceConfig::System(system)],
     }
 }
