@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""measure_hub.py PROGRAM SITES [--filtered]: megabytes a day at a hub of one gateway, by its interface counters.
+"""Measures megabytes a day on the uplinks of sites, and between the gateways of their hub, by interface counters.
 
-Each site has one gateway with ten sensors, which are read every 10 s. Needs root, iproute2 and nftables.
+Each site has one gateway as `join` makes it, and ten sensors that are read every 10 s. Needs root, iproute2 and nftables.
 """
 
+import argparse
 import sys
 import time
 from pathlib import Path
@@ -12,33 +13,53 @@ sys.dont_write_bytecode = True
 import fleet  # noqa: E402
 from fleet import Fleet, Machine, eventually  # noqa: E402
 
-WARM_UP_S, MEASURED_S = 60, 120
-SENSOR = '[[sources]]\nkind = "simulated"\nname = "s{0}"\nchannel = "room-{0}/temp"\nseed = {0}\ninterval = "10s"\n'
+# Whole batches of a metered site.
+WARM_UP_S, MEASURED_S = 60, 144
+SENSOR = '\n[[sources]]\nkind = "simulated"\nname = "s{0}"\nchannel = "room-{0}/temp"\nseed = {0}\ninterval = "10s"\n'
 
 
-def set_sensors(machine: Machine, count: int) -> None:
-    file = next(machine.home.rglob("node.toml"))
-    file.write_text(file.read_text().split("[[sources]]")[0] + "".join(map(SENSOR.format, range(count))))
+def add_sensors(machine: Machine) -> None:
+    with next(machine.home.rglob("node.toml")).open("a") as file:
+        file.write("".join(map(SENSOR.format, range(10))))
     machine.sensorctl("reload")
 
 
-def main(bed: Fleet, count: int, flags: list[str]) -> None:
-    hub = bed.hub("hub", 1)[0]
-    hub.sensorctl("init", "fleet", "--name", hub.name, "--region", "hub")
-    set_sensors(hub, 0)
-    for number in range(count):
-        site = bed.site(f"shop{number}", 1)[0]
-        site.sensorctl("join", hub.token("gateway", "--region", site.region, *flags), "--name", site.name)
-        set_sensors(site, 10)
-    eventually(lambda: hub.sensorctl("status"))
+def traffic(machines: list[Machine]) -> int:
+    return sum(machine.traffic() for machine in machines)
+
+
+def main(bed: Fleet, hub_size: int, count: int, flags: list[str]) -> None:
+    hub = bed.hub("hub", hub_size)
+    hub[0].sensorctl("init", "fleet", "--name", hub[0].name, "--region", "hub")
+    for machine in hub[1:]:
+        machine.sensorctl("join", hub[0].token("gateway"), "--name", machine.name)
+
+    sites = [bed.site(f"shop{number}", 1)[0] for number in range(count)]
+    for site in sites:
+        site.sensorctl("join", hub[0].token("gateway", "--region", site.region, *flags), "--name", site.name)
+        add_sensors(site)
+    eventually(lambda: hub[0].sensorctl("status"))
     time.sleep(WARM_UP_S)
-    before = hub.traffic()
+
+    before = [traffic(machines) for machines in (hub, sites)]
     time.sleep(MEASURED_S)
-    megabytes = (hub.traffic() - before) * 86_400 / MEASURED_S / 1e6
-    print(f"{count} sites: {megabytes:.0f} MB a day at the hub, {megabytes / count:.0f} for each site")
+    after = [traffic(machines) for machines in (hub, sites)]
+    at_hub, at_sites = ((end - start) * 86_400 / MEASURED_S / 1e6 for start, end in zip(before, after))
+
+    # Both ends count what passes between two gateways of the hub.
+    within_hub = (at_hub - at_sites) / 2
+    print(f"MB a day: {at_sites / count:.1f} for each uplink, {at_sites:.0f} for all, {within_hub:.0f} within the hub")
 
 
-if len(sys.argv) < 3 or not fleet.is_possible():
-    sys.exit(__doc__)
-with fleet.start(Path(sys.argv[1])) as started:
-    main(started, int(sys.argv[2]), sys.argv[3:])
+parser = argparse.ArgumentParser(description=__doc__)
+parser.add_argument("program", type=Path)
+parser.add_argument("sites", type=int)
+parser.add_argument("--hub", type=int, default=3, help="the number of the hub's gateways")
+uplink = parser.add_mutually_exclusive_group()
+for flag in "--filtered", "--metered":
+    uplink.add_argument(flag, dest="flags", action="append_const", const=flag)
+arguments = parser.parse_args()
+if not fleet.is_possible():
+    sys.exit("this needs root, iproute2 and nftables")
+with fleet.start(arguments.program) as started:
+    main(started, arguments.hub, arguments.sites, arguments.flags or [])
