@@ -6,6 +6,7 @@ mod hovering;
 mod lost_site;
 mod minority;
 mod pairs;
+mod past;
 mod presence;
 mod queued;
 mod readings;

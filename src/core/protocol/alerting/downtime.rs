@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::alarm::episode::{Episode, Series};
 use crate::alarm::judge::{Alarm, Alarms, State};
 use crate::alerting::Inputs;
+use crate::alerting::members::RECEIVED_WITHIN;
 use crate::time::Wall;
 
 /// A pending alarm goes on in a backlog that begins within this time after its document.
@@ -20,6 +21,9 @@ const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
 pub(super) struct BacklogReport {
     /// When it began to arrive, while pending alarms are being checked against it.
     pub checking_since: Option<Wall>,
+    /// When late readings of groups last arrived, or at most [`RECEIVED_WITHIN`] earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub received: Option<Wall>,
     /// When it was evaluated, if an episode of a group went on after it.
     pub checked: Option<Wall>,
     /// The pending alarms that a good value has ended. `until` is when their delay begins again.
@@ -57,6 +61,13 @@ impl Downtime {
             self.report.checking_since = Some(now);
         }
         begins
+    }
+
+    /// A late reading of a group has arrived, in any order.
+    pub(super) fn on_received(&mut self, now: Wall) {
+        if self.report.received.is_none_or(|time| !(time..time + RECEIVED_WITHIN).contains(&now)) {
+            self.report.received = Some(now);
+        }
     }
 
     /// Continues the alarms in a series whose next reading is of this time.

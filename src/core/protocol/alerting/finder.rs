@@ -15,6 +15,7 @@ use crate::alarm::look::ARCHIVE_AGE;
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
 use crate::alerting::downtime::Downtime;
+use crate::alerting::members::Members;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, Index, NodeId};
 use crate::reading::{Quality, Reading};
@@ -74,6 +75,7 @@ pub(super) struct Finder {
     pub live: Series,
     pub late: Series,
     pub downtime: Downtime,
+    members: Members,
     /// The sensors whose last readings have counted for groups in the second series, and until when their current
     /// readings do. Those wait in `after_backlog` for the end of the upload.
     late_members: BTreeMap<Channel, Mono>,
@@ -99,8 +101,9 @@ impl Finder {
         if self.limits.is_none() {
             // By the first tick these readings are published, and all but the last would seem to be late.
             for (channel, _) in readings {
-                let published = || published_time(replica, &Key::new(me.clone(), channel.clone())).unwrap_or_default();
-                self.newest.entry(channel.clone()).or_insert_with(published);
+                let key = Key::new(me.clone(), channel.clone());
+                self.newest.entry(channel.clone()).or_insert_with(|| published_time(replica, &key).unwrap_or_default());
+                self.members.keep_previous(replica, &key);
             }
             return self.early.extend(readings.iter().take(WAITING_MAX - self.early.len()).cloned());
         }
@@ -115,7 +118,7 @@ impl Finder {
         }
         // This slows down the writer.
         while self.uploaded.len() + self.sorted.len() > WAITING_MAX {
-            self.follow_upload(now, true);
+            self.follow_upload(now, None, true);
         }
     }
 
@@ -169,6 +172,10 @@ impl Finder {
                     let ended = std::mem::take(&mut self.unsorted.ended);
                     ended.into_iter().for_each(|episode| episode.merge_into(&mut self.unsorted.ended));
                 }
+            }
+            if for_groups {
+                self.members.on_late(replica, key, now.wall);
+                self.downtime.on_received(now.wall);
             }
             if for_groups && !is_older && reading.queued_s.is_none() {
                 self.late_members.insert(key.channel.clone(), now.mono + BACKLOG_FOLLOWED);
@@ -227,9 +234,13 @@ impl Finder {
         if self.upload.is_none() && self.late.open.is_empty() {
             self.late_members.clear();
         }
-        self.follow_upload(now, is_final);
+        self.follow_upload(now, Some(inputs), is_final);
         while is_final && self.upload.is_some() {
-            self.follow_upload(now, true);
+            self.follow_upload(now, Some(inputs), true);
+        }
+        if self.upload.is_none() {
+            self.members.forget_previous();
+            self.members.prune(inputs);
         }
         self.live.ended.drain(..).for_each(|episode| episode.merge_into(&mut self.ended));
     }
@@ -302,7 +313,7 @@ impl Finder {
     }
 
     /// Evaluates a part of the second series. After a complete upload, its episodes are to be listed.
-    fn follow_upload(&mut self, now: Now, is_forced: bool) {
+    fn follow_upload(&mut self, now: Now, inputs: Option<&Inputs<'_>>, is_forced: bool) {
         let (Some(limits), Some((first, last))) = (&self.limits, self.upload) else {
             return self.live.report(|it| it.valid <= Some(now.wall));
         };
@@ -313,7 +324,10 @@ impl Finder {
             spread_queued(&mut self.uploaded);
             self.uploaded.sort_by_key(|it| it.reading.time);
             self.sorted = std::mem::take(&mut self.uploaded).into();
-            self.groups = None;
+            let of_groups = || self.sorted.iter().filter(|late| late.for_groups).map(|late| (&late.key, &late.reading));
+            let from = of_groups().next().map(|(_, reading)| reading.time);
+            self.groups = from.map(|from| self.members.groups_at(from, of_groups(), limits, inputs));
+            self.members.forget_previous();
             if let Some(time) = self.sorted.front().map(|it| it.reading.time) {
                 // Between two readings that were merely overtaken lie others, which this series lacks.
                 let is_late = time + LATE_MIN + UPLOAD_PAUSE < now.wall;

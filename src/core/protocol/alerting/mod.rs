@@ -6,6 +6,7 @@
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
 //! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the owner adopts them.
 //! - [`downtime`]: what the backlog of a restart says about the pending alarms of groups.
+//! - [`members`]: the other sensors of the groups that an upload is about.
 //! - [`reread`]: the readings that a source repeats after a restart.
 //! - [`replay`]: the readings that the previous owner may not have seen.
 //! - [`branch`]: the table of a gateway without a leader.
@@ -26,6 +27,7 @@ mod inputs;
 mod intake;
 mod listing;
 mod lost_regions;
+mod members;
 mod presence;
 mod receivers;
 mod replay;
