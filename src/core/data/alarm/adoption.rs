@@ -128,10 +128,12 @@ impl Alarms {
         }
         let receivers = self.receivers_of(report.rule.rule());
         let active = self.alarms.iter().position(|it| it.is_on() && report.is_about(it));
+        // An alarm begins when the owner sees a reading, which may be long after that reading's time.
+        let goes_on = report.episode.valid.is_some_and(|valid| now <= valid);
         if let Some(alarm) = active.map(|at| &mut self.alarms[at])
             && is_single
             && report.is_like(alarm)
-            && alarm.since <= *until
+            && (alarm.since <= *until || goes_on)
         {
             if resolved.is_some() {
                 report.attach(alarm, true, &receivers, now);

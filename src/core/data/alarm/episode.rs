@@ -197,15 +197,22 @@ impl Series {
         current: &[(Key, Reading)],
         now: Wall,
     ) -> Vec<Episode> {
-        self.report(|episode| !episode.is_of_timed_group() || episode.valid < Some(now));
+        self.report(|episode| !episode.is_of_timed_group() || episode.valid.is_none_or(|valid| valid < now));
         let past = std::mem::take(&mut self.ended);
-        self.report(|_| true);
+
         self.check_groups(limits, groups, current);
-        self.report(|_| true);
+        // These keep `valid`, by which the owner sees that they go on.
+        for episode in self.open.values_mut().filter(|episode| episode.is_due()) {
+            self.ended.push(episode.clone());
+            episode.is_reported = true;
+        }
+
         // The owner has the current readings too, and finds the episodes that begin in them.
         let is_new = |episode: &Episode| current.first().is_some_and(|(_, first)| first.time <= episode.since);
         self.ended.retain(|episode| !is_new(episode));
-        self.open.values_mut().filter(|episode| is_new(episode)).for_each(|episode| episode.is_reported = true);
+        for episode in self.open.values_mut().filter(|episode| is_new(episode)) {
+            episode.is_reported = true;
+        }
         std::mem::replace(&mut self.ended, past)
     }
 

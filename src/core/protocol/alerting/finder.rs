@@ -304,7 +304,9 @@ impl Finder {
     fn note_alarms(&mut self, committed: &Alarms) {
         for alarm in committed.alarms.iter().filter(|it| it.rang.is_some() && it.violation().is_beyond_limit()) {
             let Some((number, until)) = alarm.number.zip(alarm.evidence.or(alarm.over)) else { continue };
-            let times = (alarm.rule.clone(), alarm.about.clone(), alarm.violation().cause, alarm.since, until);
+            // If readings lag, the owner begins the alarm of a group after their times.
+            let since = alarm.since.min(until);
+            let times = (alarm.rule.clone(), alarm.about.clone(), alarm.violation().cause, since, until);
             self.alarmed.insert(number, times);
         }
         while self.alarmed.len() > ALARMED_MAX {

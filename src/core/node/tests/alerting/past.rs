@@ -74,3 +74,29 @@ fn backlogs_do_not_outvote_each_other() {
         assert_eq!(fleet.causes(30), PAST, "{probes:?}, {pause_s} s apart");
     }
 }
+
+#[test]
+fn an_excursion_of_a_room_with_a_slow_clock_gives_one_alarm() {
+    for (interval_s, warm_readings) in [(1, 8), (1, 70), (5, 1), (5, 10)] {
+        let mut fleet = Fleet::retaining(SINGLE, warm_room());
+        fleet.put("gw-1", 1.0);
+        fleet.states(30);
+
+        for value in [vec![1.0; 3], vec![9.0; warm_readings], vec![1.0; 3]].concat() {
+            fleet.put_batch("gw-1", &[(value, 20)]);
+            fleet.world.pass(SECONDS(interval_s));
+        }
+        assert_eq!(fleet.causes(20), [(Some(Cause::Above), None), (None, None)], "{interval_s} s, {warm_readings}");
+    }
+}
+
+#[test]
+fn an_excursion_of_a_room_that_outlasts_a_restart_gives_one_alarm() {
+    let mut fleet = Fleet::retaining(SINGLE, warm_room());
+    fleet.put("gw-1", 1.0);
+    fleet.states(70);
+
+    fleet.restart("gw-1");
+    fleet.put_batch("gw-1", &[(1.0, 50), (9.0, 40), (9.0, 20), (9.0, 5), (9.0, 0)]);
+    assert_eq!(fleet.causes(20), [(Some(Cause::Above), None)]);
+}
