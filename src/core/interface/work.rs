@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::alarm::look::{ARCHIVE_AGE, Findings, Scene, add_expired, excursions, look_with_units};
+use crate::alarm::queued;
 use crate::alarm::rule::Checked;
 use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
 use crate::fusion::params::Rules;
@@ -211,7 +212,10 @@ impl Sights {
         let unless_archive =
             |entry: &Entry| entry.value.reading().filter(|it| entry.stamp.wall() - ARCHIVE_AGE <= it.time);
         let read = |entries: &[(Key, Entry)]| -> Vec<_> {
-            entries.iter().filter_map(|(key, entry)| Some((key.clone(), unless_archive(entry)?))).collect()
+            entries
+                .iter()
+                .filter_map(|(key, entry)| Some((key.clone(), queued::as_state(unless_archive(entry)?))))
+                .collect()
         };
         let readings = read(&self.entries);
         let before = read(&self.before);

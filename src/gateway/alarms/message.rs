@@ -192,6 +192,9 @@ impl Message {
         };
         let fields = serde_json::to_value(fields).expect("a message is JSON");
         let when = match alarm.over {
+            Some(over) if observation.is_undated() => {
+                format!("at some time between {} and {}", context.clock(alarm.since), context.clock(over))
+            }
             Some(over) => format!("{} to {}", context.clock(alarm.since), context.clock(over)),
             None => format!("since {}", context.clock(alarm.since)),
         };

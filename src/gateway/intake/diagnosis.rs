@@ -136,7 +136,12 @@ impl Diagnoser {
             if reading.value.is_none() && reading.unit.is_none() {
                 reading.unit = sensors.by_channel.get(channel).and_then(|it| it.diagnosis.unit()).map(str::to_owned);
             }
-            let (Some(value), Quality::Good) = (reading.value, reading.quality) else { continue };
+            // Alarms use a value that is uncertain only because it was queued, so it must not be an impossible one.
+            let is_queued = reading.quality == Quality::Uncertain && reading.queued_s.is_some();
+            let Some(value) = reading.value else { continue };
+            if !reading.quality.is_good() && !is_queued {
+                continue;
+            }
             let verdict = match sensors.by_channel.get_mut(channel) {
                 Some(sensor) if sensor.is_set_up_for(reading) => sensor.observe(channel, reading, value, now),
                 _ if channel.is_system() || rules.excludes(channel) => continue,
@@ -146,6 +151,7 @@ impl Diagnoser {
                     .observe(channel, reading, value, now),
             };
             match verdict {
+                Some(verdict) if is_queued && verdict.fault != Fault::Range => {}
                 Some(verdict) if verdict.fault == Fault::Spike => jumped.push((at, verdict)),
                 Some(verdict) => mark_faulty(reading, &verdict),
                 None => {}

@@ -15,6 +15,8 @@ pub(super) struct Held {
     /// The time of the channel's newest reading.
     pub time: Wall,
     pub is_suspended: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queued_s: Option<u32>,
 }
 
 impl Held {
@@ -23,9 +25,16 @@ impl Held {
         if held.as_ref().is_some_and(|held| held.is_suspended && reading.time < held.time) {
             return;
         }
-        let Reading { value, sigma, quality, time, .. } = *reading;
-        *held =
-            value.map(|value| Self { value, sigma, quality, note: reading.note.clone(), time, is_suspended: false });
+        let Reading { value, sigma, quality, time, queued_s, .. } = *reading;
+        *held = value.map(|value| Self {
+            value,
+            sigma,
+            quality,
+            note: reading.note.clone(),
+            time,
+            is_suspended: false,
+            queued_s,
+        });
     }
 
     /// Only a suspended value is stored with the source. The gateway has the others as its latest readings.
@@ -34,7 +43,7 @@ impl Held {
     }
 
     pub(super) fn reading(&self) -> Reading {
-        let Self { value, sigma, quality, time, .. } = *self;
-        Reading { sigma, quality, note: self.note.clone(), ..Reading::new(value, time) }
+        let Self { value, sigma, quality, time, queued_s, .. } = *self;
+        Reading { sigma, quality, note: self.note.clone(), queued_s, ..Reading::new(value, time) }
     }
 }

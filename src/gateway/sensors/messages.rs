@@ -125,6 +125,12 @@ impl Messages {
         feed.send_inferred(readings).await;
     }
 
+    /// Suspends the queued values of offline devices. Unlike a review, this may run while a queue arrives.
+    pub(super) async fn suspend_queued(&mut self, feed: &Feed) {
+        let readings = self.presence.suspend_queued(&mut feed.tracker(), &feed.announced(), feed.now());
+        feed.send_inferred(readings).await;
+    }
+
     pub(super) async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) {
         let topic = message.topic.as_str();
         let now = feed.now();
@@ -198,18 +204,18 @@ impl Messages {
         if let Err(why) = self.check_cache(&origin, &message.payload, &mut decoded, feed) {
             return feed.skip(topic, why);
         }
+        if self.has_returning_ids(&origin) {
+            mark_uncertain(
+                &mut decoded.values,
+                "shared topic: several devices seem to differ in `id`; name that in `devices_by` of a profile",
+            );
+        }
         if !decoded.has_time && !delivery.waited.is_zero() {
             for value in decoded.values.iter_mut().filter(|value| value.reading.quality.is_good()) {
                 value.reading.queued_s = Some(delivery.waited.as_secs().try_into().unwrap_or(u32::MAX));
             }
             let late = decoded.values.iter_mut().filter(|value| delivery.waited > tolerated_wait(value));
             mark_uncertain(late, "it has waited at the broker, and has the time of its arrival");
-        }
-        if self.has_returning_ids(&origin) {
-            mark_uncertain(
-                &mut decoded.values,
-                "shared topic: several devices seem to differ in `id`; name that in `devices_by` of a profile",
-            );
         }
         if !is_about_presence {
             self.presence.on_message(&decoded);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, sleep_until};
 
 use crate::config::sources::MqttSource;
 use crate::connect::mqtt::{Incoming, Receipt, Subscriber};
@@ -110,6 +110,7 @@ impl Source<'_> {
         let mut reviews = interval_at(opened + REVIEW_INTERVAL, REVIEW_INTERVAL);
         reviews.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut followed = BTreeSet::new();
+        let mut drained_at = opened + QUEUE_GAP;
         loop {
             if self.asks_for_units && followed.len() < self.messages.availability_topics().len() {
                 self.messages
@@ -124,13 +125,16 @@ impl Source<'_> {
                     refused.iter().for_each(|filter| link.subscribe(filter, true));
                     continue;
                 }
-                // A queued message may still change a value.
-                _ = reviews.tick(), if !is_late => {
-                    self.messages.review(self.feed).await;
+                _ = reviews.tick() => {
+                    self.messages.suspend_queued(self.feed).await;
+                    // A queued message may still change a value.
+                    if !is_late {
+                        self.messages.review(self.feed).await;
+                    }
                     continue;
                 }
                 batch = link.next() => batch,
-                () = sleep(QUEUE_GAP), if is_late => {
+                () = sleep_until(drained_at), if is_late => {
                     is_late = false;
                     continue;
                 }
@@ -143,7 +147,8 @@ impl Source<'_> {
             for incoming in batch {
                 match incoming {
                     Incoming::Message(message, receipt) => {
-                        let waited = if is_late && receipt.is_some() { offline } else { Duration::ZERO };
+                        let waited =
+                            if is_late && receipt.is_some() { offline + opened.elapsed() } else { Duration::ZERO };
                         let delivery = Delivery { waited, is_at_most_once: receipt.is_none(), ..Delivery::default() };
                         self.messages.take(&message, delivery, self.feed).await;
                         receipts.extend(receipt);
@@ -170,6 +175,7 @@ impl Source<'_> {
             if !receipts.is_empty() && self.feed.confirm().await {
                 receipts.into_iter().for_each(|receipt| link.acknowledge(receipt));
             }
+            drained_at = Instant::now() + QUEUE_GAP;
         }
         // Some brokers disconnect instead of refusing a subscription. So alternate connections omit the announcement
         // topics, until a connection lasts.

@@ -3,6 +3,7 @@
 //! | state | a sensor's last reading |
 //! |---|---|
 //! | its device is offline for [`DEVICE_GRACE`], its bridge for [`BRIDGE_GRACE`], or its broker for [`BROKER_GRACE`] | is suspended: a bad one takes its place |
+//! | it was queued, and its device or bridge is offline | is suspended at once |
 //! | the broker has retained another state, which does not count | is suspended |
 //! | online again | is resumed with its old time, and so expires when it would have |
 //! | online, and it reports only changes | is repeated with a new time before it expires |
@@ -189,6 +190,21 @@ impl Presence {
         readings
     }
 
+    /// Suspends the values that have just come from a queue, if their devices are offline. Alarms take such a value as
+    /// the present state after a few seconds, so there is no time for a grace.
+    pub(super) fn suspend_queued(&self, tracker: &mut Tracker, announced: &Announced, now: Wall) -> Readings {
+        let mut readings = Readings::new();
+        for (channel, known) in tracker.sensors_mut() {
+            let is_new = |held: &Held| held.queued_s.is_some() && now < held.time + BRIDGE_GRACE;
+            if known.held.as_ref().is_some_and(is_new)
+                && let Some(cause) = self.cause(channel, known, announced)
+            {
+                readings.extend(suspend(known, why(cause), now).map(|reading| (channel.clone(), reading)));
+            }
+        }
+        readings
+    }
+
     /// Clears the value of a sensor that its announced topics have reported offline, since bridges repeat the last one.
     pub(super) fn fail_if_offline(&self, channel: &Channel, reading: &mut Reading, announced: &Announced, now: Mono) {
         let Some(cause) = announced.offline(channel) else { return };
@@ -245,6 +261,7 @@ impl Presence {
         held.time = now;
         held.quality = Quality::Good;
         held.note = None;
+        held.queued_s = None;
         let reading = held.reading();
         Some(known.label(reading))
     }

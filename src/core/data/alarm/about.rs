@@ -12,7 +12,9 @@ use crate::state::entry::Key;
 const NO_VALUE: &str = "when last known; there is no reliable value now";
 /// The detail of an observation that stands for several excursions.
 pub(crate) const SEVERAL_TIMES: &str = "several times";
-/// The detail of an excursion in queued readings.
+/// The detail of an excursion of which only the earliest start and the latest end are known.
+pub(crate) const DURATION_UNKNOWN: &str = "duration unknown, since the readings have waited at the broker";
+/// The detail by which released versions mark an excursion whose times they have estimated.
 pub(crate) const TIME_UNCERTAIN: &str = "the time is uncertain, since the readings have waited at the broker";
 /// The length to which a detail is cut.
 pub(crate) const DETAIL_CHARS_MAX: usize = 200;
@@ -154,6 +156,12 @@ impl Sight {
     #[doc(hidden)]
     pub fn is_outdated(&self) -> bool {
         self.detail.as_ref().is_some_and(|detail| detail.starts_with(NO_VALUE))
+    }
+
+    /// Whether the times of its alarm are only bounds.
+    #[doc(hidden)]
+    pub fn is_undated(&self) -> bool {
+        self.detail.as_deref() == Some(DURATION_UNKNOWN)
     }
 
     /// Whether a measured value is beyond a limit.

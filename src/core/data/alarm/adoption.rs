@@ -3,7 +3,7 @@
 //! An alarm remembers the id of its episode. Times are compared only where two finders can see the same condition: for
 //! a device with several readers, for late readings, and for an alarm that the owner has raised itself.
 
-use crate::alarm::about::{About, SEVERAL_TIMES, Sight, TIME_UNCERTAIN};
+use crate::alarm::about::{About, SEVERAL_TIMES, Sight};
 use crate::alarm::episode::Episode;
 use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State, end, fire, resolve};
 use crate::alarm::look::is_still_beyond;
@@ -141,13 +141,9 @@ impl Alarms {
             }
             return;
         }
-        let fired = (*since + report.rule.delay()).min(*until);
+        let is_undated = report.episode.earliest.is_some();
+        let fired = if is_undated { *until } else { (*since + report.rule.delay()).min(*until) };
         let mut alarm = report.alarm();
-        if peak.detail.as_deref() == Some(TIME_UNCERTAIN)
-            && active.is_some_and(|at| self.alarms[at].sight.cause == peak.cause)
-        {
-            alarm.sight.detail = Some(format!("it is still beyond the limit; {TIME_UNCERTAIN}"));
-        }
         fire(&mut alarm, fired, &mut self.last);
         alarm = Alarm { state: State::Over, over: Some(*until), news_at: Some(now), ..alarm };
         match resolved.clone().filter(|_| active.is_none_or(|at| self.alarms[at].state == State::Waiting)) {
@@ -157,7 +153,7 @@ impl Alarms {
             }
             None => alarm.ended = Some(Ending::Past),
         }
-        alarm.silenced = is_silenced(&alarm, fired) && is_silenced(&alarm, *until);
+        alarm.silenced = is_silenced(&alarm, if is_undated { *since } else { fired }) && is_silenced(&alarm, *until);
         if !alarm.silenced {
             alarm.told = receivers.into_iter().map(|to| (to, Delivery::default())).collect();
         }

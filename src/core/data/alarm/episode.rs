@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, SEVERAL_TIMES, Sight, TIME_UNCERTAIN};
+use crate::alarm::about::{About, DURATION_UNKNOWN, SEVERAL_TIMES, Sight, TIME_UNCERTAIN};
 use crate::alarm::judge::{Alarm, State, is_zero, next_state};
-use crate::alarm::look::{Finding, Findings, Scene, Verdict, of_groups_with, of_reading};
+use crate::alarm::look::{Finding, Findings, Scene, Verdict, look, of_groups_with, of_reading};
+use crate::alarm::queued;
 use crate::alarm::rule::{Checked, group_names};
 use crate::fusion::groups::Groups;
 use crate::fusion::params::Rules;
@@ -43,6 +44,9 @@ pub(crate) struct Episode {
     /// The age of that reading when it arrived, in milliseconds. The next one may be under way for as long.
     #[serde(skip_serializing_if = "is_zero")]
     pub lag_ms: u64,
+    /// Set if it has queued readings, and has not fired: the earliest time at which it can have begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earliest: Option<Wall>,
     /// Whether it has not lasted for its rule's delay yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_pending: bool,
@@ -91,9 +95,9 @@ impl Episode {
                 last.until = last.until.max(self.until);
                 last.resolved = None;
                 last.raise_peak(self.peak);
-                if last.peak.detail.as_deref() != Some(TIME_UNCERTAIN) {
-                    last.peak.detail = Some(SEVERAL_TIMES.to_owned());
-                }
+                last.earliest = last.earliest.or(self.earliest);
+                let detail = if last.earliest.is_some() { DURATION_UNKNOWN } else { SEVERAL_TIMES };
+                last.peak.detail = Some(detail.to_owned());
             }
             None => episodes.push(self),
         }
@@ -105,11 +109,24 @@ impl Episode {
         }
     }
 
+    /// Whether a finding shows that its condition no longer holds.
+    fn is_ended_by(&self, finding: &Finding) -> bool {
+        match finding.verdict {
+            Verdict::Right => true,
+            Verdict::Between => self.is_pending,
+            Verdict::Wrong => finding.sight.is_beyond_limit() && finding.sight.cause != self.peak.cause,
+            Verdict::Unknown => false,
+        }
+    }
+
     /// Applies a verdict. Returns the next state, or `None` if the episode lapses.
     fn advance(&mut self, rule: &Checked, verdict: Verdict, time: Wall) -> Option<State> {
         let state = if self.is_pending { State::Waiting } else { State::Ringing };
         let next = next_state(state, verdict, self.since + rule.delay(), time)?;
         self.is_pending = next == State::Waiting;
+        if !self.is_pending {
+            self.earliest = None;
+        }
         Some(next)
     }
 
@@ -219,8 +236,22 @@ impl Series {
     /// Lets time pass for the selected episodes whose last reading is current.
     pub(crate) fn tick(&mut self, limits: &Limits, now: Wall, is_selected: impl Fn(&Episode) -> bool) {
         for episode in self.open.values_mut().filter(|it| it.is_pending && Some(now) <= it.valid && is_selected(it)) {
-            if let Some(rule) = limits.rule(&episode.rule) {
+            let is_settling = episode.earliest.is_some() && now < episode.until + queued::SETTLED_AFTER;
+            if !is_settling && let Some(rule) = limits.rule(&episode.rule) {
                 episode.hold(rule, now - Duration::from_millis(episode.lag_ms));
+            }
+        }
+    }
+
+    /// Ends the episodes in queued readings whose subjects are no longer beyond their limits in the `newest` readings.
+    pub(crate) fn check_newest(&mut self, limits: &Limits, newest: &[(Key, Reading)], now: Wall) {
+        for ((at, about), finding) in look(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }) {
+            let rule = &limits.rules[at];
+            let subject = (rule.rule().name.clone(), about);
+            if self.open.get(&subject).is_some_and(|episode| episode.is_ended_by(&finding))
+                && let Some(episode) = self.open.remove(&subject)
+            {
+                self.close_undated(rule, episode, now);
             }
         }
     }
@@ -251,12 +282,29 @@ impl Series {
     }
 
     fn apply(&mut self, limits: &Limits, found: Findings, key: &Key, reading: &Reading, lag_ms: u64) {
-        for ((at, about), mut finding) in found {
-            if reading.queued_s.is_some() {
-                finding.sight.detail = Some(TIME_UNCERTAIN.to_owned());
+        let is_queued = reading.queued_s.is_some();
+        for ((at, about), finding) in found {
+            if self.open.is_empty() && !finding.sight.is_beyond_limit() {
+                continue;
             }
-            if finding.sight.is_beyond_limit() || !self.open.is_empty() {
-                self.step(&limits.rules[at], about, finding, reading.time, limits.expiry(key, reading), lag_ms);
+            let rule = &limits.rules[at];
+            let subject = (rule.rule().name.clone(), about);
+            let open = self.open.get(&subject);
+            if open.is_some_and(|episode| reading.time < episode.until) {
+                continue;
+            }
+
+            if open.is_some_and(|episode| (is_queued || episode.earliest.is_some()) && episode.is_ended_by(&finding))
+                && let Some(episode) = self.open.remove(&subject)
+            {
+                self.close_undated(rule, episode, reading.time);
+            }
+
+            let expiry = limits.expiry(key, reading);
+            if is_queued {
+                self.step_queued(rule, subject.1, finding, reading, expiry);
+            } else {
+                self.step(rule, subject.1, finding, reading.time, expiry, lag_ms);
             }
         }
     }
@@ -264,9 +312,6 @@ impl Series {
     fn step(&mut self, rule: &Checked, about: About, finding: Finding, time: Wall, expiry: Wall, lag_ms: u64) {
         let subject = (rule.rule().name.clone(), about);
         let Finding { verdict, sight, .. } = finding;
-        if self.open.get(&subject).is_some_and(|episode| time < episode.until) {
-            return;
-        }
         if let Some(mut episode) = self.open.remove(&subject) {
             // A source may repeat a reading until its device has the next one.
             let lag_ms = if time == episode.until { episode.lag_ms } else { lag_ms };
@@ -299,6 +344,41 @@ impl Series {
             self.resume(Episode { valid: Some(expiry), lag_ms, ..episode });
             self.has_changed = true;
         }
+    }
+
+    /// Takes a queued reading. It fires nothing and gives no all-clear, since a newer one may follow at once.
+    fn step_queued(&mut self, rule: &Checked, about: About, finding: Finding, reading: &Reading, expiry: Wall) {
+        let subject = (rule.rule().name.clone(), about);
+        let time = reading.time;
+        if !self.open.contains_key(&subject) && finding.sight.is_beyond_limit() {
+            let (rule, about) = subject.clone();
+            let peak = finding.sight.clone();
+            let earliest = queued::earliest(reading);
+            self.resume(Episode { rule, about, since: time, peak, earliest, is_pending: true, ..Episode::default() });
+            self.has_changed = true;
+        }
+
+        let Some(episode) = self.open.get_mut(&subject) else { return };
+        if episode.is_pending {
+            episode.earliest.get_or_insert(episode.since);
+        }
+        episode.lag_ms = 0;
+        episode.valid = Some(if finding.sight.value.is_some() { expiry } else { time });
+        if finding.sight.is_beyond_limit() {
+            episode.until = time;
+            episode.raise_peak(finding.sight);
+        }
+    }
+
+    /// Ends an episode at an unknown time up to `latest`. A pending one counts if it may have lasted for the delay.
+    fn close_undated(&mut self, rule: &Checked, mut episode: Episode, latest: Wall) {
+        if episode.is_pending {
+            episode.since = *episode.earliest.get_or_insert(episode.since);
+            episode.until = latest;
+            episode.is_pending = latest < episode.since + rule.delay();
+            episode.peak.detail = Some(DURATION_UNKNOWN.to_owned());
+        }
+        self.close(episode);
     }
 
     fn close(&mut self, episode: Episode) {

@@ -18,16 +18,6 @@ pub(crate) fn grace(retry_s: Option<u32>) -> Duration {
     GRACE_MIN.max(Duration::from_secs(retry_s.unwrap_or_default().into()) + POLL_MAX)
 }
 
-/// The grace of a sensor whose queued value is within the limit. Only the gateway was away, so the sensor has as long
-/// for its next report as after any other. Zero for other readings.
-pub(super) fn after_queue(key: &Key, reading: &Reading, scene: &Scene<'_>) -> Duration {
-    let is_queued = reading.queued_s.is_some() && reading.quality == Quality::Uncertain;
-    if !is_queued || !scene.is_current(key, reading) {
-        return Duration::ZERO;
-    }
-    Duration::from_millis(scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s))
-}
-
 /// What a sensor shows, and what is wrong with that.
 pub(super) fn describe(key: &Key, reading: &Reading, scene: &Scene<'_>) -> String {
     let value = match (scene.value(key, reading), reading.quality) {

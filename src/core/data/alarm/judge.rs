@@ -174,6 +174,10 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub new_fault: Option<Wall>,
+    /// Set if queued values were good, and have given no all-clear: from when on a crossed limit is a new excursion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub interrupted: Option<Wall>,
     /// Whether it has stayed near its limit, and follows another such alarm.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
@@ -617,7 +621,12 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     let awaits_member = rule.delay().is_zero() && finding.failed_member.is_some_and(|grace| now < new_fault + grace);
     // A clock that was ahead must not keep the alarm from resolving.
     alarm.evidence = alarm.evidence.min(Some(now));
-    let is_outdated = finding.verdict != Verdict::Wrong && (awaits_member || alarm.is_newer_than(&finding));
+    let awaits_report = is_ringing && finding.may_be_outdated;
+    if awaits_report && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
+        alarm.sight.mark_outdated(Some("a good value has waited at the broker, and may be too old"));
+    }
+    let is_outdated =
+        finding.verdict != Verdict::Wrong && (awaits_member || awaits_report || alarm.is_newer_than(&finding));
     let lacked_value = alarm.sight.cause == Some(Cause::CannotTell);
     let verdict = match finding.verdict {
         _ if is_outdated => Verdict::Unknown,
@@ -650,6 +659,12 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             }
         }
         Verdict::Wrong => {
+            if let Some(since) = alarm.interrupted.take_if(|since| finding.evidence.is_some_and(|time| *since <= time))
+            {
+                alarm.since = since.min(now);
+                alarm.seen = None;
+                alarm.notify(now);
+            }
             if alarm.is_unverified && !alarm.is_newer_than(&finding) {
                 alarm.is_unverified = false;
                 if alarm.seen.is_none() && alarm.told.values().any(Delivery::is_known) {

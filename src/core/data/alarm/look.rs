@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::contradiction::Contradiction;
 use crate::alarm::rule::{Checked, Of, Wrong};
-use crate::alarm::{gap, hovering, limit_units, readers};
+use crate::alarm::{gap, hovering, limit_units, queued, readers};
 use crate::fusion::derived::Operation;
 use crate::fusion::estimate::{Contribution, Estimate, Status};
 use crate::fusion::groups::{GroupKey, Groups};
@@ -82,6 +82,8 @@ pub struct Finding {
     pub(crate) failed_member: Option<Duration>,
     /// Whether a small change of a value could change the verdict.
     pub(crate) is_marginal: bool,
+    /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
+    pub(crate) may_be_outdated: bool,
     /// Whether the sensor's own gateway decides if the excursion has lasted.
     pub(crate) has_finder: bool,
 }
@@ -101,6 +103,7 @@ impl Finding {
             grace: Duration::ZERO,
             failed_member: None,
             is_marginal: false,
+            may_be_outdated: false,
             has_finder: false,
         }
     }
@@ -135,6 +138,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     if rules.iter().any(Checked::watches_groups) {
         let groups = scene.groups();
         let newest = newest_readings(&groups);
+        let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some());
         let readings =
             LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
         for (key, _) in groups.subjects().into_iter().filter(|(_, region)| region.is_some()) {
@@ -168,25 +172,20 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                 if finding.sight.value.is_none() {
                     finding.contradiction =
                         is_contradiction(&estimate).then(|| Contradiction::among(current.iter().map(|it| &it.1)));
-                    let mut doubted =
-                        current.iter().filter(|(_, it)| it.usable_value().is_none() && it.queued_s.is_none());
+                    let mut doubted = current.iter().filter(|(_, it)| it.usable_value().is_none());
                     finding.grace = if estimate.status == Status::Inconsistent || doubted.any(is_beyond) {
                         Duration::ZERO
-                    } else if current.iter().any(is_beyond) {
-                        grace()
                     } else {
-                        current.iter().map(|(key, it)| gap::after_queue(key, it, scene)).fold(grace(), Duration::max)
+                        grace()
                     };
                 }
                 if is_partial && finding.verdict == Verdict::Right {
                     finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
                 }
-                // A queued reading takes its sensor out of the estimate, which is no all-clear.
-                if finding.verdict == Verdict::Right
-                    && !estimate.rejected.is_empty()
-                    && current.iter().filter(|(_, reading)| is_too_late(reading)).any(is_beyond)
-                {
-                    finding.verdict = Verdict::Unknown;
+                if has_queued {
+                    let members = current.iter().map(|(key, reading)| (key, reading));
+                    let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm;
+                    queued::qualify(&mut finding, members, needs_all, scene);
                 }
                 // A failed sensor reports no unit, so it is grouped apart from the others.
                 if key.measures.is_none() && estimate.status == Status::Insufficient {
@@ -205,7 +204,9 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                 let is_watched = |key: &Key| pattern.matches(region, key.origin.as_str(), &key.channel.written());
                 let watched = scene.readings.iter().filter(|(key, _)| is_watched(key));
                 for readers::Sensor { key, reading, aliases } in readers::sensors(watched) {
-                    add(at, About::of_sensor(key), Finding { aliases, ..of_sensor(rule, key, reading, scene) });
+                    let mut finding = Finding { aliases, ..of_sensor(rule, key, reading, scene) };
+                    queued::qualify(&mut finding, [(key, reading)].into_iter(), true, scene);
+                    add(at, About::of_sensor(key), finding);
                 }
             }
             Of::Gateways(names) => {
@@ -343,6 +344,10 @@ pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Readin
             estimates += usize::from(!of_groups.is_empty());
             findings.extend(of_groups);
         }
+        // The sensor's gateway reports what was queued, since the times of those changes are unknown.
+        if reading.queued_s.is_some() {
+            continue;
+        }
         for (subject, finding) in findings.into_iter().filter(|(_, finding)| finding.sight.is_beyond_limit()) {
             found.entry(subject).or_insert(finding.measured_at(reading.time, false));
         }
@@ -470,11 +475,10 @@ fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], bla
 
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let speaks = reading.value.is_some() && reading.quality != Quality::Bad;
-    let is_queued = is_too_late(reading);
     let observation = Sight { unit: reading.unit.clone(), ..Sight::default() };
     let known = || Sight { value: scene.value(key, reading), sigma: reading.sigma, ..observation.clone() };
     let unknown = || Sight { detail: Some(gap::describe(key, reading, scene)), ..observation.clone() };
-    let heard = || Finding::new(if is_queued { Verdict::Unknown } else { Verdict::Right }, known());
+    let heard = || Finding::new(Verdict::Right, known());
     let is_current = || scene.is_current(key, reading);
     let measured = |rule, observation| measured(rule, observation, units::names_difference(key.channel.as_str()));
     let grace = gap::grace(reading.retry_s);
@@ -486,16 +490,11 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
         Wrong::Silent => blamed(known(), Cause::Silent, Some(reading.time)),
         _ if reading.usable_value().is_some() && is_current() => measured(rule, known()),
         _ if is_current() && shows_excursion(rule, key, reading, scene) => {
-            Finding { grace: if is_queued { grace } else { Duration::ZERO }, ..measured(rule, unknown()) }
+            Finding { grace: Duration::ZERO, ..measured(rule, unknown()) }
         }
-        _ => Finding { grace: grace.max(gap::after_queue(key, reading, scene)), ..measured(rule, unknown()) },
+        _ => Finding { grace, ..measured(rule, unknown()) },
     };
     finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
-}
-
-/// Whether a value was queued for too long to count as current.
-fn is_too_late(reading: &Reading) -> bool {
-    reading.queued_s.is_some() && reading.usable_value().is_none()
 }
 
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.

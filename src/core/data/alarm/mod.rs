@@ -18,6 +18,7 @@
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
 //! - `gap`: why a value is missing, and how long it may be.
 //! - `hovering`: holds back the messages about a value at its limit.
+//! - `queued`: values that have waited at a broker.
 //! - `readers`: gateways that read the same device.
 //! - [`silence`]: times in which nobody is notified.
 
@@ -38,6 +39,7 @@ mod limit_units;
 mod contradiction;
 pub(crate) mod gap;
 pub(crate) mod hovering;
+pub(crate) mod queued;
 mod readers;
 #[doc(hidden)]
 pub mod silence;

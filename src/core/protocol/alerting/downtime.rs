@@ -26,7 +26,8 @@ pub(super) struct BacklogReport {
     pub received: Option<Wall>,
     /// When it was evaluated, if an episode of a group went on after it.
     pub checked: Option<Wall>,
-    /// The pending alarms that a good value has ended. `until` is when their delay begins again.
+    /// The alarms that a good value has ended. `until` is when a pending one's delay begins again, and from when on a
+    /// firing one is sent again.
     pub lapsed: Vec<Episode>,
 }
 
@@ -94,7 +95,7 @@ impl Downtime {
 
     /// Drops the lapsed alarms that a document no longer has.
     pub(super) fn on_document(&mut self, committed: &Alarms) {
-        let is_listed = |lapsed: &Episode| committed.alarms.iter().any(|alarm| began_with(alarm, lapsed));
+        let is_listed = |lapsed: &Episode| committed.alarms.iter().any(|alarm| has_lapsed(alarm, lapsed));
         self.report.lapsed.retain(is_listed);
     }
 }
@@ -102,6 +103,12 @@ impl Downtime {
 /// The start of the open episode that is like this one.
 fn start_in(series: &Series, episode: &Episode) -> Option<Wall> {
     series.open.values().find(|open| open.is_like(episode)).map(|open| open.since)
+}
+
+/// Whether an alarm is still as it was when a backlog has ended it.
+pub(super) fn has_lapsed(alarm: &Alarm, lapsed: &Episode) -> bool {
+    let state = if lapsed.is_pending { State::Waiting } else { State::Ringing };
+    (alarm.state, alarm.since, &alarm.rule, &alarm.about) == (state, lapsed.since, &lapsed.rule, &lapsed.about)
 }
 
 /// Whether an alarm is pending with an episode's rule and subject, and since its start.

@@ -1,24 +1,26 @@
 //! Checks this gateway's own readings against the limits, one by one (W11).
 //!
-//! A sensor's readings form one series, whatever their age. Those older than its newest reading, queued ones, and late
-//! readings of groups form a second series, which gives alarms about the past. If a group's excursion goes on after a
-//! backlog, that series also tells the owner when it began.
+//! A sensor's readings form one series, whatever their age. Those older than its newest reading, and late readings
+//! of groups, form a second series, which gives alarms about the past. If a group's excursion goes on after a backlog,
+//! that series also tells the owner when it began. Queued readings have no times, so `queue` takes its place for them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, SEVERAL_TIMES, TIME_UNCERTAIN};
+use crate::alarm::about::{About, Cause, SEVERAL_TIMES};
 use crate::alarm::episode::{Episode, Limits, Series};
 use crate::alarm::judge::Alarms;
 use crate::alarm::look::ARCHIVE_AGE;
+use crate::alarm::queued;
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
 use crate::alerting::downtime::Downtime;
 use crate::alerting::members::Members;
+use crate::alerting::queue::Queue;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, Index, NodeId};
-use crate::reading::{Quality, Reading};
+use crate::reading::Reading;
 use crate::replica::Replica;
 use crate::state::entry::Key;
 use crate::time::{Mono, Now, Wall};
@@ -76,6 +78,7 @@ pub(super) struct Finder {
     pub late: Series,
     pub downtime: Downtime,
     members: Members,
+    queue: Queue,
     /// The sensors whose last readings have counted for groups in the second series, and until when their current
     /// readings do. Those wait in `after_backlog` for the end of the upload.
     late_members: BTreeMap<Channel, Mono>,
@@ -117,7 +120,7 @@ impl Finder {
             self.check_channel(now, replica, &Key::new(me.clone(), of_channel[0].0.clone()), of_channel);
         }
         // This slows down the writer.
-        while self.uploaded.len() + self.sorted.len() > WAITING_MAX {
+        while self.uploaded.len() + self.sorted.len() + self.queue.readings.len() > WAITING_MAX {
             self.follow_upload(now, None, true);
         }
     }
@@ -142,14 +145,19 @@ impl Finder {
         // After the clock was set back, no reading would be newer.
         let newest = self.newest.get(&key.channel).copied().or_else(published).filter(|time| *time <= now.wall);
         for (_, reading) in readings.iter().filter(|(_, reading)| reading.check().is_ok()) {
-            let reading = Reading { time: reading.time.min(now.wall), ..reading.clone() };
+            let reading = queued::as_state(Reading { time: reading.time.min(now.wall), ..reading.clone() });
             let time = reading.time;
-            let is_older = Some(time) < newest;
+            let is_older = newest.is_some_and(|newest| time < newest);
+            let is_queued = reading.queued_s.is_some();
+            let mut is_upload = is_older || is_late(time) || is_queued;
+
             if has_limit && !is_older {
                 self.live.check_sensor(limits, key, &reading, now.wall);
                 self.newest.insert(key.channel.clone(), time);
                 for episode in self.live.ended.drain(..) {
-                    if !is_late(time) || episode.start.is_some() {
+                    let is_undated = episode.earliest.is_some();
+                    is_upload |= is_undated;
+                    if !is_undated && (!is_late(time) || episode.start.is_some()) {
                         episode.merge_into(&mut self.ended);
                     } else if self.past.len() < UNMERGED_MAX {
                         self.past.push(Episode { resolved: None, ..episode });
@@ -158,11 +166,22 @@ impl Finder {
                     }
                 }
             }
-            // A queued value counts for the past, even if it is too old for the present.
-            let is_queued = reading.queued_s.is_some() && reading.quality != Quality::Bad;
-            let reading = if is_queued { Reading { quality: Quality::Good, note: None, ..reading } } else { reading };
-            let for_sensor = has_limit && (is_older || is_queued);
+
+            if is_upload {
+                self.upload = Some((self.upload.map_or(now.mono, |(first, _)| first), now.mono));
+            }
             let for_groups = has_group && (came_late(&reading, now.wall) || is_queued);
+            if for_groups {
+                self.members.on_late(replica, key, now.wall);
+                self.downtime.on_received(now.wall);
+            }
+            if is_queued {
+                self.live.has_changed |= for_groups && self.downtime.on_upload(now.wall);
+                self.queue.readings.push((key.clone(), reading));
+                continue;
+            }
+
+            let for_sensor = has_limit && is_older;
             if for_sensor {
                 self.unsorted.check_sensor(limits, key, &reading, now.wall);
                 self.live.has_changed |= std::mem::take(&mut self.unsorted.has_changed);
@@ -173,24 +192,18 @@ impl Finder {
                     ended.into_iter().for_each(|episode| episode.merge_into(&mut self.unsorted.ended));
                 }
             }
-            if for_groups {
-                self.members.on_late(replica, key, now.wall);
-                self.downtime.on_received(now.wall);
-            }
-            if for_groups && !is_older && reading.queued_s.is_none() {
+
+            if for_groups && !is_older {
                 self.late_members.insert(key.channel.clone(), now.mono + BACKLOG_FOLLOWED);
                 is_followed = true;
                 self.live.has_changed |= self.downtime.on_upload(now.wall);
             }
-            let is_current = !is_late(time) && !is_older && reading.queued_s.is_none();
+            let is_current = !is_late(time) && !is_older;
             if is_followed && is_current && self.upload.is_some() && self.after_backlog.len() < READINGS_PER_TICK {
                 self.after_backlog.push((key.clone(), reading.clone()));
             }
             if for_sensor || for_groups {
                 self.uploaded.push(Late { key: key.clone(), reading, for_sensor, for_groups });
-            }
-            if is_older || is_late(time) || is_queued {
-                self.upload = Some((self.upload.map_or(now.mono, |(first, _)| first), now.mono));
             }
         }
         if self.has_forgotten && newest < Some(self.started) && !self.live.open.is_empty() {
@@ -242,7 +255,22 @@ impl Finder {
             self.members.forget_previous();
             self.members.prune(inputs);
         }
+        self.follow_queue(now.wall, inputs);
         self.live.ended.drain(..).for_each(|episode| episode.merge_into(&mut self.ended));
+    }
+
+    /// Lists the ended excursions of groups in queued readings, in one record for each subject.
+    fn follow_queue(&mut self, now: Wall, inputs: &Inputs<'_>) {
+        let Some(limits) = &self.limits else { return };
+        self.queue.follow(limits, inputs, now);
+
+        let mut merged = Vec::new();
+        for episode in self.queue.take_ended() {
+            if !was_raised(&self.alarmed, &episode) {
+                episode.merge_into(&mut merged);
+            }
+        }
+        self.ended.append(&mut merged);
     }
 
     /// Takes the rules as the leader applies them. If they have changed, the newest readings are checked again.
@@ -271,7 +299,7 @@ impl Finder {
         self.newest.retain(|channel, _| limits.watch(&Key::new(inputs.me().clone(), channel.clone()), false));
         let followed: VecSet<Key> = self.live.open.values().filter_map(|it| it.about.sensor_key()).collect();
         for (key, entry) in inputs.replica.of_origin(inputs.me()).map(|(key, entry)| (key.to_key(), entry)) {
-            let reading = limits.watch(&key, false).then(|| entry.value.reading()).flatten();
+            let reading = limits.watch(&key, false).then(|| entry.value.reading()).flatten().map(queued::as_state);
             // A peer may have returned an earlier reading whose alarm was sent. Otherwise the owner raises it.
             let reading = reading.filter(|it| inputs.started <= it.time || followed.contains(&key));
             if let Some(reading) = reading.filter(|it| it.time <= now.wall && now.wall < limits.expiry(&key, it)) {
@@ -323,7 +351,7 @@ impl Finder {
             if !is_forced && now.mono < (last + UPLOAD_PAUSE).min(first + UPLOAD_MAX) {
                 return;
             }
-            spread_queued(&mut self.uploaded);
+            self.downtime.report.lapsed.extend(self.queue.evaluate(limits, &self.members, inputs));
             self.uploaded.sort_by_key(|it| it.reading.time);
             self.sorted = std::mem::take(&mut self.uploaded).into();
             let of_groups = || self.sorted.iter().filter(|late| late.for_groups).map(|late| (&late.key, &late.reading));
@@ -359,10 +387,7 @@ impl Finder {
             self.live.report(|it| it.valid <= Some(now.wall));
         }
         for episode in self.late.ended.drain(..).chain(self.live.ended.extract_if(.., |it| it.start.is_none())) {
-            // Queued values that are good may have raised an alarm at their arrival.
-            let is_queued = episode.peak.detail.as_deref() == Some(TIME_UNCERTAIN);
-            let until = if is_queued { now.wall - now.mono.since(last) } else { episode.until };
-            if !is_alarmed(&self.alarmed, &Episode { until, ..episode.clone() }) {
+            if !is_alarmed(&self.alarmed, &episode) {
                 Episode { resolved: None, ..episode }.merge_into(&mut self.past);
             }
         }
@@ -373,7 +398,8 @@ impl Finder {
             // These are not merged with earlier ones, since the owner drops those that it fires for.
             ongoing.retain(|it| !is_alarmed(&self.alarmed, it) && !was_raised(&self.alarmed, it));
             self.ended.extend(ongoing.into_iter().map(|episode| Episode { resolved: None, ..episode }));
-            self.upload = (!self.uploaded.is_empty()).then_some((now.mono, last));
+            let has_more = !self.uploaded.is_empty() || !self.queue.readings.is_empty();
+            self.upload = has_more.then_some((now.mono, last));
             self.unsorted = Series::default();
             for late in self.uploaded.iter().filter(|late| late.for_sensor) {
                 self.unsorted.check_sensor(limits, &late.key, &late.reading, now.wall);
@@ -385,19 +411,6 @@ impl Finder {
     pub(super) fn unevaluated(&self) -> impl Iterator<Item = &Episode> {
         let found = self.unsorted.ended.iter().chain(self.unsorted.open.values().filter(|it| it.is_due()));
         found.filter(|episode| !is_alarmed(&self.alarmed, episode))
-    }
-}
-
-/// Estimates the times of queued readings: those of each sensor are spread evenly over the time that they may have waited.
-fn spread_queued(upload: &mut [Late]) {
-    let mut queued: Vec<&mut Late> = upload.iter_mut().filter(|late| late.reading.queued_s.is_some()).collect();
-    queued.sort_by(|a, b| a.key.cmp(&b.key));
-    for of_sensor in queued.chunk_by_mut(|a, b| a.key == b.key) {
-        let waited = Duration::from_secs(of_sensor[0].reading.queued_s.unwrap_or_default().into()).min(ARCHIVE_AGE);
-        let step = waited / of_sensor.len() as u32;
-        for (newer, late) in (0..).zip(of_sensor.iter_mut().rev()) {
-            late.reading.time = late.reading.time - (step * newer + step / 2);
-        }
     }
 }
 

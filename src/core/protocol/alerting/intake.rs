@@ -13,7 +13,7 @@ use crate::alarm::judge::{Alarm, Alarms, State};
 use crate::alarm::look::{Finding, Verdict};
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
-use crate::alerting::downtime::began_with;
+use crate::alerting::downtime::{began_with, has_lapsed};
 use crate::alerting::finder::BACKLOG_GRACE;
 use crate::alerting::listing::Missed;
 use crate::id::NodeId;
@@ -82,11 +82,15 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Lets the pending alarms of groups begin where the backlogs of gateways say.
+    /// Lets alarms begin where the backlogs of gateways say.
     fn follow_backlogs(&self, alarms: &mut Alarms, now: Wall) {
         for (_, missed) in &self.listed {
             for lapsed in &missed.backlog.lapsed {
-                alarms.alarms.iter_mut().filter(|it| began_with(it, lapsed)).for_each(|it| it.since = lapsed.until);
+                match alarms.alarms.iter_mut().find(|alarm| has_lapsed(alarm, lapsed)) {
+                    Some(alarm) if lapsed.is_pending => alarm.since = lapsed.until,
+                    Some(alarm) => alarm.interrupted = Some(lapsed.until),
+                    None => {}
+                }
             }
             for episode in missed.late.iter().filter(|it| it.is_of_timed_group() && it.until <= now) {
                 let Some(alarm) = alarms.alarms.iter_mut().find(|it| is_pending_for(it, episode)) else { continue };

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::episode::Limits;
+use crate::alarm::queued;
 use crate::alerting::Inputs;
 use crate::alerting::listing::Missed;
 use crate::fusion::groups::Groups;
@@ -32,7 +33,9 @@ pub(super) struct Members {
 impl Members {
     /// Remembers a sensor's reading before another one replaces it.
     pub(super) fn keep_previous(&mut self, replica: &Replica, key: &Key) {
-        self.previous.entry(key.channel.clone()).or_insert_with(|| replica.get(key)?.value.reading());
+        self.previous
+            .entry(key.channel.clone())
+            .or_insert_with(|| replica.get(key)?.value.reading().map(queued::as_state));
     }
 
     /// A late reading of a group's sensor is about to be published.
@@ -89,8 +92,10 @@ impl Members {
             previous.time <= first.time && from <= limits.expiry(key, previous) && previous.usable_value().is_some()
         };
         match self.previous.get(&key.channel).and_then(Option::as_ref).filter(is_valid) {
+            // Queued readings are evaluated at their arrival, when the previous one may have expired.
+            Some(previous) if first.queued_s.is_some() => Some(Reading { time: first.time, ..previous.clone() }),
             Some(previous) => Some(previous.clone()),
-            None if is_within_ttl(key, first, from, limits) => Some(first.clone()),
+            None if first.queued_s.is_some() || is_within_ttl(key, first, from, limits) => Some(first.clone()),
             None => None,
         }
     }
@@ -124,7 +129,7 @@ pub(super) fn newest(limits: &Limits, inputs: &Inputs<'_>) -> Vec<(Key, Reading)
     for (key, entry) in inputs.replica.iter() {
         let key = key.to_key();
         if !inputs.cluster.is_remote(&key.origin) && limits.watch(&key, true) {
-            readings.extend(entry.value.reading().map(|reading| (key, reading)));
+            readings.extend(entry.value.reading().map(|reading| (key, queued::as_state(reading))));
         }
     }
     readings

@@ -6,6 +6,7 @@
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
 //! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the owner adopts them.
 //! - [`downtime`]: what the backlog of a restart says about the pending alarms of groups.
+//! - [`queue`]: what the readings that a broker has queued say about the past.
 //! - [`members`]: the other sensors of the groups that an upload is about.
 //! - [`reread`]: the readings that a source repeats after a restart.
 //! - [`replay`]: the readings that the previous owner may not have seen.
@@ -29,6 +30,7 @@ mod listing;
 mod lost_regions;
 mod members;
 mod presence;
+mod queue;
 mod receivers;
 mod replay;
 mod reread;

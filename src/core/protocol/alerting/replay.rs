@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::alarm::episode::{Episode, Limits, Series};
 use crate::alarm::judge::Alarms;
+use crate::alarm::queued;
 use crate::alerting::Inputs;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, NodeId};
@@ -43,7 +44,7 @@ impl Recent {
         }
     }
 
-    /// Takes own readings from before the first tick, such as those that a broker has queued during a restart.
+    /// Takes own readings from before the first tick, such as those that a broker has kept during a short restart.
     pub(super) fn on_early(&mut self, now: Mono, me: &NodeId, readings: &[(Channel, Reading)]) {
         for (channel, reading) in readings.iter().take(KEPT_MAX - self.readings.len()) {
             self.readings.push_back((now, Key::new(me.clone(), channel.clone()), Value::of(reading)));
@@ -69,7 +70,7 @@ impl Recent {
         let (Some(limits), Some(taken_at)) = (&self.limits, inputs.taken_at) else { return Default::default() };
         let decoded = |key: Key, value: &Value| {
             let is_watched = !inputs.cluster.is_remote(&key.origin) && limits.watch(&key, true);
-            Some((key, is_watched.then(|| value.reading())??))
+            Some((key, queued::as_state(is_watched.then(|| value.reading())??)))
         };
         let recent: Vec<_> = self.readings.iter().filter_map(|(_, key, value)| decoded(key.clone(), value)).collect();
         // Each sensor begins with the oldest reading that is known of it.
@@ -79,7 +80,9 @@ impl Recent {
         // A reading that is only published again may be much older than its arrival.
         let first = self.readings.front().map_or(now.wall, |(arrived, ..)| now.wall - now.mono.since(*arrived));
         let from = (taken_at - EVALUATION_LAG).max(first - PENDING_VALID);
-        let (older, mut newer): (Vec<_>, Vec<_>) = recent.into_iter().partition(|(_, reading)| reading.time < from);
+        // The excursions in queued readings are reported by their own gateway.
+        let (older, mut newer): (Vec<_>, Vec<_>) =
+            recent.into_iter().partition(|(_, reading)| reading.time < from || reading.queued_s.is_some());
         newer.sort_by_key(|(_, reading)| reading.time);
         before.extend(older.into_iter().chain(newer.drain(..newer.len().saturating_sub(EVALUATED_MAX))));
         let mut groups = Groups::new((*limits.fusion).clone());

@@ -159,6 +159,26 @@ async fn a_slow_sensor_is_good_after_a_reboot_and_uncertain_after_a_long_outage(
 }
 
 #[tokio::test]
+async fn a_queued_value_is_suspended_at_once_if_its_bridge_is_offline_and_resumed_with_its_mark() {
+    let mut reader = Reader::new();
+    reader.expect(&[("zigbee2mqtt/live", r#"{"t":4}"#, "live/t 4")]).await;
+    reader.delivery.waited = Duration::from_secs(900);
+    reader.expect(&[("zigbee2mqtt/queued", r#"{"t":9}"#, "queued/t uncertain")]).await;
+    reader.messages.suspend_queued(&reader.feed).await;
+    assert!(reader.sensed.is_empty());
+
+    reader.expect(&[("zigbee2mqtt/bridge/state", "offline", "")]).await;
+    reader.messages.suspend_queued(&reader.feed).await;
+    let suspended = reader.sensed.try_recv().unwrap().readings;
+    assert!(
+        matches!(&suspended[..], [(channel, reading)] if channel.as_str() == "queued/t" && reading.value.is_none())
+    );
+
+    let (_, resumed) = reader.readings("zigbee2mqtt/bridge/state", "online").await.remove(0);
+    assert_eq!((resumed.quality, resumed.queued_s), (Quality::Uncertain, Some(900)));
+}
+
+#[tokio::test]
 async fn colliding_names_get_distinct_channels() {
     let mut reader = Reader::new();
     let mut channels = Vec::new();

@@ -1,74 +1,184 @@
 //! Values that have waited at a broker, and have the time of their arrival.
 
+use super::past::{ONE_GATEWAY, THREE_GATEWAYS, celsius, room};
 use super::*;
-use crate::alarm::about::TIME_UNCERTAIN;
 use crate::reading::Quality;
+use State::{Over, Ringing};
 
-fn deliver(fleet: &mut Fleet, values: &[f64], queued_s: u32) {
+/// Longer than the default `ttl`.
+const LONG_S: u32 = 400;
+
+fn deliver_to(fleet: &mut Fleet, (node, channel): (&str, &str), values: &[f64], queued_s: u32) {
     for value in values {
-        let reading = Reading::new(*value, fleet.world.now.wall);
-        fleet.put_reading("gw-1", "temp", Reading { quality: Quality::Uncertain, queued_s: Some(queued_s), ..reading });
+        let reading = Reading { quality: Quality::Uncertain, queued_s: Some(queued_s), ..celsius(fleet, *value, 0) };
+        fleet.put_reading(node, channel, reading);
         fleet.world.pass(Duration::from_millis(1));
     }
 }
 
+fn deliver(fleet: &mut Fleet, values: &[f64], queued_s: u32) {
+    deliver_to(fleet, ("gw-1", "temp"), values, queued_s);
+}
+
+fn report(fleet: &mut Fleet, value: f64) {
+    fleet.put_reading("gw-1", "temp", celsius(fleet, value, 0));
+}
+
+/// A gateway that has just restarted. Its sensor has shown `value` before, and any alarm is acknowledged.
+fn restarted(rule: Rule, value: f64) -> Fleet {
+    let mut fleet = Fleet::retaining(SINGLE, rule);
+    report(&mut fleet, 1.0);
+    fleet.states(2);
+    report(&mut fleet, value);
+    fleet.states(5);
+    fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
+    fleet.states(5);
+
+    fleet.world.kill("gw-1");
+    fleet.world.pass(SECONDS(70));
+    fleet.restart("gw-1");
+    fleet
+}
+
+fn is_unacknowledged(fleet: &Fleet) -> bool {
+    fleet.world.nodes["gw-1"]
+        .alarms()
+        .unwrap()
+        .alarms
+        .iter()
+        .any(|alarm| alarm.state == Ringing && alarm.seen.is_none())
+}
+
 #[test]
-fn a_queued_excursion_is_reported_as_past_if_it_can_have_lasted() {
+fn a_queued_excursion_is_sent_without_a_duration_if_it_may_have_lasted() {
     for (for_ms, queued_s, peak, messages) in
-        [(0, 70, 14.0, 1), (600_000, 3600, 14.0, 1), (600_000, 70, 14.0, 0), (0, 70, 4.0, 0)]
+        [(0, 70, 14.0, 1), (600_000, 601, 14.0, 1), (600_000, 70, 14.0, 0), (0, 70, 4.0, 0)]
     {
         for rule in [warm(), warm_room()] {
-            let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms, ..rule });
-            fleet.put("gw-1", 1.0);
-            fleet.states(70);
+            let mut fleet = restarted(Rule { for_ms, ..rule }, 1.0);
             deliver(&mut fleet, &[1.0, peak - 2.0, peak, peak - 1.0, 1.0, peak - 3.0, 1.0], queued_s);
-            fleet.world.pass(SECONDS(30));
+            let arrival = fleet.world.now.wall;
+            fleet.world.pass(SECONDS(50));
+
             assert_eq!(fleet.world.told.len(), messages, "{for_ms} {queued_s} {peak}");
             for (_, Notification { alarm, .. }) in &fleet.world.told {
                 assert_eq!((alarm.ended, alarm.sight.value), (Some(Ending::Past), Some(peak)));
-                assert_eq!(alarm.sight.detail.as_deref(), Some(TIME_UNCERTAIN));
+                assert!(alarm.sight.is_undated());
+                let outage = [arrival - SECONDS(queued_s.into()), arrival];
+                for (stated, bound) in [alarm.since, alarm.over.unwrap()].into_iter().zip(outage) {
+                    assert!(stated.millis_after(bound).abs() < 2000, "{stated} is not {bound}");
+                }
             }
         }
     }
 }
 
 #[test]
-fn a_sensor_has_its_usual_time_after_a_queued_value_unless_that_is_beyond_the_limit() {
+fn a_queued_excursion_that_goes_on_rings_once_and_its_delay_counts_from_the_arrival() {
     for rule in [warm(), warm_room()] {
-        let after_queued = |value| {
-            let mut fleet = Fleet::retaining(SINGLE, rule.clone());
-            let reading = Reading { interval_s: Some(120), ..Reading::new(value, fleet.world.now.wall) };
-            fleet.put_reading("gw-1", "temp", Reading { quality: Quality::Uncertain, queued_s: Some(130), ..reading });
-            fleet
-        };
-        let mut cold = after_queued(1.0);
-        assert_eq!(cold.states(200), []);
-        assert_eq!(cold.causes(120), [(Some(Cause::CannotTell), None)], "the sensor has not reported again");
-        assert!(after_queued(9.0).states(60).contains(&State::Ringing));
+        for (for_s, queued_s) in [(0, 70), (60, 70), (60, LONG_S)] {
+            let mut fleet = restarted(Rule { for_ms: for_s * 1000, ..rule.clone() }, 1.0);
+            deliver(&mut fleet, &[1.0, 8.0, 9.0], queued_s);
+            assert_eq!(fleet.states(for_s.saturating_sub(2)), []);
+            assert_eq!(fleet.causes(12), [(Some(Cause::Above), None)], "{rule:?} {for_s}");
+            assert_eq!(fleet.states(100), []);
+        }
     }
 }
 
 #[test]
-fn a_queued_value_ends_no_alarm() {
-    for rule in [warm(), warm_room(), silent(60)] {
-        let mut fleet = Fleet::retaining(SINGLE, rule);
-        fleet.put("gw-1", 9.0);
-        assert_eq!(fleet.states(70), [State::Ringing]);
+fn a_queued_excursion_that_the_next_report_ends_is_sent_if_it_may_have_lasted() {
+    for rule in [warm(), warm_room()] {
+        for (for_s, report_after_s, messages) in [(0, 1, 1), (100, 40, 1), (100, 10, 0)] {
+            let mut fleet = restarted(Rule { for_ms: for_s * 1000, ..rule.clone() }, 1.0);
+            deliver(&mut fleet, &[9.0], 70);
+            fleet.world.pass(SECONDS(report_after_s));
+            report(&mut fleet, 1.0);
+            let expected = vec![(Some(Cause::Above), Some(Ending::Past)); messages];
+            assert_eq!(fleet.causes(30), expected, "{rule:?} {for_s} {report_after_s}");
+        }
+    }
+}
+
+#[test]
+fn a_queued_good_value_ends_an_alarm_and_the_next_crossing_rings() {
+    for rule in [warm(), warm_room()] {
+        let mut fleet = restarted(rule, 9.0);
         deliver(&mut fleet, &[9.0, 1.0], 70);
-        assert_eq!(fleet.states(20), []);
-        fleet.put("gw-1", 1.0);
-        assert_eq!(fleet.states(5), [State::Over]);
+        assert_eq!(fleet.causes(20), [(None, None)]);
+        report(&mut fleet, 9.0);
+        assert_eq!(fleet.states(5), [Ringing]);
     }
 }
 
 #[test]
-fn a_queued_excursion_that_goes_on_says_so() {
-    let mut fleet = Fleet::retaining(SINGLE, warm());
-    deliver(&mut fleet, &[1.0, 9.0], 70);
-    fleet.world.pass(SECONDS(1));
-    fleet.put("gw-1", 9.0);
-    fleet.world.pass(SECONDS(15));
-    assert!(fleet.world.told[1].1.alarm.sight.detail.as_ref().unwrap().starts_with("it is still beyond the limit"));
+fn a_queued_good_value_that_may_be_outdated_gives_no_all_clear_and_hides_no_crossing() {
+    for rule in [warm(), warm_room()] {
+        for (queued_s, is_offline, next) in [(LONG_S, false, 9.0), (70, true, 9.0), (LONG_S, false, 1.0)] {
+            let mut fleet = restarted(rule.clone(), 9.0);
+            deliver(&mut fleet, &[1.0], queued_s);
+            if is_offline {
+                let bad = Reading { value: None, quality: Quality::Bad, ..celsius(&fleet, 0.0, 0) };
+                fleet.put_reading("gw-1", "temp", bad);
+            }
+            assert_eq!(fleet.states(20), [], "{rule:?} {queued_s}");
+
+            report(&mut fleet, next);
+            assert_eq!(fleet.states(20), [if next > 5.0 { Ringing } else { Over }], "{rule:?} {queued_s}");
+            assert_eq!(is_unacknowledged(&fleet), next > 5.0);
+        }
+    }
+}
+
+#[test]
+fn an_acknowledged_alarm_rings_again_only_if_the_queue_has_interrupted_it() {
+    for rule in [warm(), warm_room()] {
+        for (values, messages) in [([9.0, 9.5], 0), ([1.0, 9.0], 1)] {
+            let mut fleet = restarted(rule.clone(), 9.0);
+            deliver(&mut fleet, &values, 70);
+            assert_eq!(fleet.states(60), vec![Ringing; messages], "{rule:?} {values:?}");
+            assert_eq!(is_unacknowledged(&fleet), messages == 1);
+        }
+    }
+}
+
+#[test]
+fn a_queued_good_value_restarts_the_delay() {
+    for rule in [warm(), warm_room()] {
+        for (values, due_s) in [([9.0, 9.5], 20), ([1.0, 9.0], 100)] {
+            let mut fleet = restarted(Rule { for_ms: 100_000, ..rule.clone() }, 9.0);
+            deliver(&mut fleet, &values, 70);
+            assert_eq!(fleet.states(due_s - 4), [], "{rule:?} {values:?}");
+            assert_eq!(fleet.states(10), [Ringing], "{rule:?} {values:?}");
+        }
+    }
+}
+
+#[test]
+fn a_sensor_has_its_ttl_to_report_again_after_a_queued_value() {
+    for rule in [warm(), warm_room(), silent(0)] {
+        let mut fleet = restarted(rule, 1.0);
+        deliver(&mut fleet, &[1.0], 70);
+        assert_eq!(fleet.states(290), []);
+        assert_eq!(fleet.states(60), [Ringing]);
+    }
+}
+
+#[test]
+fn queued_readings_of_a_room_are_judged_with_all_its_probes() {
+    for probes in [ONE_GATEWAY, THREE_GATEWAYS] {
+        let mut fleet = room(probes, [3.0, 3.1, 8.0]);
+        deliver_to(&mut fleet, probes[2], &[8.2, 3.0, 8.3], 66);
+        assert_eq!(fleet.states(30), [], "{probes:?}");
+
+        let mut fleet = room(probes, [3.0, 3.1, 3.0]);
+        for value in [9.0, 3.0] {
+            for probe in probes {
+                deliver_to(&mut fleet, probe, &[value], 66);
+            }
+        }
+        assert_eq!(fleet.causes(30), [(Some(Cause::Above), Some(Ending::Past))], "{probes:?}");
+    }
 }
 
 #[test]
@@ -83,19 +193,6 @@ fn an_excursion_of_a_group_that_arrives_at_a_start_is_sent() {
             fleet.world.queue.push_back(("gw-1".into(), Event::Sensed { readings }));
         }
         assert_eq!(fleet.states(20).contains(&State::Ringing), is_sent);
-    }
-}
-
-#[test]
-fn the_queued_excursion_of_a_slow_sensor_is_sent_once_although_its_values_stay_good() {
-    for (for_ms, expected) in [(0, &[State::Ringing, State::Over][..]), (60_000, &[State::Over]), (600_000, &[])] {
-        let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms, ..warm() });
-        for value in [9.0, 9.0, 1.0] {
-            let reading = Reading { queued_s: Some(180), ..Reading::new(value, fleet.world.now.wall) };
-            fleet.put_reading("gw-1", "temp", reading);
-            fleet.world.pass(Duration::from_millis(1));
-        }
-        assert_eq!(fleet.states(30), expected);
     }
 }
 
