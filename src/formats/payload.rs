@@ -55,6 +55,8 @@ pub struct Decoded {
     pub client: Option<String>,
     /// Whether it was sent with QoS 0, so that nobody keeps such messages while a connection is down.
     pub is_at_most_once: bool,
+    /// Whether an announced topic reports its device as offline.
+    pub is_offline: bool,
     /// Whether the user has named the channels.
     pub is_picked: bool,
     pub values: Vec<Measured>,

@@ -1,4 +1,4 @@
-"""The alarms that the manual prints, with a shorter `for`, and copies of them for other places."""
+"""The alarms that the manual prints, with a shorter `for` for limits, and copies of them for other places."""
 
 import json
 import re
@@ -13,7 +13,7 @@ PAGE = Path(__file__).resolve().parents[2] / "src/docs/alarms.md"
 def read() -> list[Json]:
     blocks = re.findall(r"```toml\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)
     rules = [rule for block in blocks for rule in tomllib.loads(block).get("alarm", [])]
-    return [rule | {"for": f"{FOR}s"} if "for" in rule else rule for rule in rules]
+    return [rule | {"for": f"{FOR}s"} if "for" in rule and "gateway" not in rule else rule for rule in rules]
 
 
 COLD_STORE, FREEZER, *OF_GATEWAYS = read()

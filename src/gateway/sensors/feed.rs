@@ -181,7 +181,7 @@ impl Feed {
             self.defaults.apply(reading);
             reading.interval_s = self.interval.map_or(reading.interval_s, stated_interval);
             if reading.usable_value().is_none() {
-                reading.retry_s = self.retry_s;
+                reading.retry_s = self.retry_s.or(reading.retry_s);
             }
         }
     }
@@ -196,7 +196,7 @@ impl Feed {
 
     /// Sends a device message's readings, and records its skipped and refused fields. `now` is the arrival time.
     pub(super) async fn send_message(&self, mut message: Decoded, now: Wall) {
-        let readings = self.tracker().take(&mut message, now);
+        let readings = self.tracker().take(&mut message, self.interval, now);
         message.skipped.iter().for_each(|(what, why)| self.skip(what, why));
         let ahead = readings.iter().map(|(_, reading)| reading.time.millis_after(now)).max().unwrap_or(0);
         if ahead >= AHEAD_MAX_MS {

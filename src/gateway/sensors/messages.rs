@@ -281,6 +281,7 @@ impl Messages {
             let own_unit = if origin.profile.is_builtin { None } else { value.reading.unit.clone() };
             announced.complete_one(&value.channel, &mut value.reading);
             value.reading.unit = own_unit.or(value.reading.unit.take());
+            decoded.is_offline |= announced.offline(&value.channel).is_some();
             self.presence.fail_if_offline(&value.channel, &mut value.reading, &announced, feed.clocks().mono);
             for topic in announced.availability_topics(&value.channel) {
                 if self.matched(topic).is_none() {

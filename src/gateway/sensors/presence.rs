@@ -288,7 +288,7 @@ fn why(cause: Offline) -> &'static str {
 
 fn suspend(known: &mut TrackedSensor, why: &str, now: Wall) -> Option<Reading> {
     let Some(held) = &mut known.held else {
-        return (!known.is_bad).then(|| known.fail(why, now));
+        return (!known.is_bad || known.awaits_retry).then(|| known.fail(why, now));
     };
     if held.is_suspended {
         return None;

@@ -13,6 +13,7 @@ mod naming;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -23,6 +24,7 @@ use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::held::Held;
 use crate::sensors::owners::Claims;
 use crate::sensors::timestamps::Timestamps;
+use sensorctl_core::alarm::RETRY_MAX;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::{Meaning, Reading};
 use sensorctl_core::time::Wall;
@@ -95,6 +97,9 @@ pub(super) struct TrackedSensor {
     pub is_fed: bool,
     #[serde(skip)]
     pub is_bad: bool,
+    /// Whether its last reading has failed, and says when the next one is due.
+    #[serde(skip)]
+    pub awaits_retry: bool,
     #[serde(skip)]
     machine: bool,
     #[serde(skip)]
@@ -127,9 +132,29 @@ impl TrackedSensor {
     /// A reading without a value. The last value is not resumed after it.
     pub(super) fn fail(&mut self, why: &str, now: Wall) -> Reading {
         self.is_bad = true;
+        self.awaits_retry = false;
         self.held = None;
         let time = self.times.next_time(now);
         self.label(bad(why, time))
+    }
+
+    /// The time until the report after one that arrives `now`, in seconds, if alarms are to wait for it. Without a
+    /// stated interval, it is as long as the last pause.
+    fn retry_s(&self, interval: Option<Duration>, now: Wall) -> Option<u32> {
+        if self.on_change {
+            return None;
+        }
+        let stated = self.interval_s.map(|seconds| Duration::from_secs(seconds.into()));
+        // The pauses of a door or a leak sensor say nothing about its next report.
+        let last = match &self.held {
+            _ if self.meaning.is_some() => None,
+            Some(held) => Some(held.time),
+            None => self.is_fed.then_some(self.times.heard),
+        };
+        let pause = last.map(|last| Duration::from_millis(now.millis_after(last).unsigned_abs()));
+
+        let next = interval.or(stated).or(pause)?;
+        (next <= RETRY_MAX).then_some(next.as_secs() as u32)
     }
 
     fn is_position_in(&self, lists: &[Channel]) -> bool {
@@ -226,6 +251,7 @@ impl Tracker {
         known.interval_s = reading.interval_s;
         known.machine = reading.machine;
         known.is_bad = reading.value.is_none();
+        known.awaits_retry = known.is_bad && reading.retry_s.is_some();
         known.is_fed = true;
         Held::update(&mut known.held, reading);
     }
@@ -241,8 +267,8 @@ impl Tracker {
         gone.map(|(channel, known)| (channel.clone(), known.fail(why, now))).collect()
     }
 
-    /// The readings of a message that has arrived `now`, and bad ones for what it lacks.
-    pub(super) fn take(&mut self, message: &mut Decoded, now: Wall) -> Readings {
+    /// The readings of a message that has arrived `now`, and bad ones for what it lacks. `interval` is the source's setting.
+    pub(super) fn take(&mut self, message: &mut Decoded, interval: Option<Duration>, now: Wall) -> Readings {
         if message.is_copy && !message.is_picked {
             let is_read = |value: &Measured| self.fed().any(|(_, known)| known.reading_device == value.reading.device);
             message.skip("another topic has it too", |value| self.get(&value.channel).is_none() && is_read(value));
@@ -253,7 +279,7 @@ impl Tracker {
         let unlisted = unlisted.fold(0, |hash, value| hash ^ xxh3_64(value.channel.as_str().as_bytes()));
         let count = values.len();
         let mut readings: Readings =
-            values.into_iter().filter_map(|value| self.admit(value, message, unlisted, now)).collect();
+            values.into_iter().filter_map(|value| self.admit(value, message, unlisted, interval, now)).collect();
         if readings.len() < count {
             let why = format!("feeds {CHANNELS_MAX} channels, and has no room for those of {}", message.device);
             message.refused.push(format!("{why}; select fewer, or use several sources"));
@@ -276,13 +302,21 @@ impl Tracker {
             } else {
                 continue;
             };
-            readings.push((channel.clone(), known.fail(why, now)));
+            let retry_s = known.retry_s(interval, now);
+            readings.push((channel.clone(), Reading { retry_s, ..known.fail(why, now) }));
         }
         readings
     }
 
     /// Gives a value its channel and its time. `None` if there is no room for another channel.
-    fn admit(&mut self, value: Measured, message: &Decoded, unlisted: u64, now: Wall) -> Option<(Channel, Reading)> {
+    fn admit(
+        &mut self,
+        value: Measured,
+        message: &Decoded,
+        unlisted: u64,
+        interval: Option<Duration>,
+        now: Wall,
+    ) -> Option<(Channel, Reading)> {
         let channel = if message.is_picked { value.channel.clone() } else { self.channel_for(&value, message) };
         if !self.known.contains_key(&channel) && self.make_room(now).is_none() {
             self.claims.release(&channel);
@@ -319,6 +353,10 @@ impl Tracker {
             reading.unit.clone_from(&known.unit);
         }
         known.keep_valve_quantity(&mut reading);
+        if reading.value.is_none() && !message.is_offline {
+            let stated = reading.interval_s.map(|seconds| Duration::from_secs(seconds.into()));
+            reading.retry_s = known.retry_s(interval.or(stated), now);
+        }
         reading.time = if message.has_time || has_time {
             known.times.stated_time(&reading, now)
         } else {

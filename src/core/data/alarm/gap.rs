@@ -1,9 +1,10 @@
-//! A missing value: why there is none, and how long a rule without `for` waits for the next.
+//! A missing value: why there is none, and how long a rule waits for the next.
 
 use std::time::Duration;
 
 use crate::alarm::about::DETAIL_CHARS_MAX;
 use crate::alarm::look::Scene;
+use crate::alarm::rule::Checked;
 use crate::reading::{Quality, Reading};
 use crate::spelling::written;
 use crate::state::entry::Key;
@@ -12,10 +13,27 @@ use crate::state::entry::Key;
 const GRACE_MIN: Duration = Duration::from_secs(45);
 /// The time that a poll may take.
 const POLL_MAX: Duration = Duration::from_secs(30);
+/// A sensor whose next report is due later than this is not waited for.
+pub const RETRY_MAX: Duration = Duration::from_secs(600);
+/// A shorter `for` asks for an alarm sooner than the grace would allow.
+const DELAY_WITH_GRACE_MIN: Duration = Duration::from_secs(30);
 
-/// How long a fault may last without an alarm, if the next poll comes after `retry_s` seconds.
+/// How long a fault may last without an alarm, if the next poll or report comes after `retry_s` seconds.
 pub(crate) fn grace(retry_s: Option<u32>) -> Duration {
-    GRACE_MIN.max(Duration::from_secs(retry_s.unwrap_or_default().into()) + POLL_MAX)
+    match retry_s {
+        Some(seconds) if is_soon(seconds) => GRACE_MIN.max(Duration::from_secs(seconds.into()) + POLL_MAX),
+        _ => GRACE_MIN,
+    }
+}
+
+/// Whether a report that is due after this time is waited for.
+pub(crate) fn is_soon(retry_s: u32) -> bool {
+    Duration::from_secs(retry_s.into()) <= RETRY_MAX
+}
+
+/// Whether a rule waits for the report after a failed one.
+pub(super) fn awaits_retries(rule: &Checked) -> bool {
+    rule.delay().is_zero() || rule.delay() >= DELAY_WITH_GRACE_MIN
 }
 
 /// What a sensor shows, and what is wrong with that.

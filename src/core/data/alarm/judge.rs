@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::gap;
 use crate::alarm::hovering::{Hover, Subject};
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::AlarmConfig;
@@ -128,7 +129,7 @@ pub struct Alarm {
     /// The severity that its rule had when it fired. Alertmanager identifies an alert by it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
-    /// Set while a firing alarm has no value: its cause, and the time when the value was lost.
+    /// Set while an alarm has lost its value: its cause, and the time when the value was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsure: Option<(Cause, Wall)>,
     /// Whether its receivers have been notified that it lost its value.
@@ -496,7 +497,11 @@ impl Alarms {
                 Sight { value: Some(graces.len() as f64), cause: Some(Cause::Overflow), ..Sight::default() };
             let finding = match graces.iter().min() {
                 None => Finding::new(Verdict::Right, Sight::default()),
-                Some(&grace) => Finding { grace, ..Finding::new(Verdict::Wrong, observation) },
+                Some(&grace) => Finding {
+                    grace,
+                    awaits_retry: grace > gap::grace(None),
+                    ..Finding::new(Verdict::Wrong, observation)
+                },
             };
             let at = match existing {
                 Some(at) => at,
@@ -621,12 +626,12 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     let awaits_member = rule.delay().is_zero() && finding.failed_member.is_some_and(|grace| now < new_fault + grace);
     // A clock that was ahead must not keep the alarm from resolving.
     alarm.evidence = alarm.evidence.min(Some(now));
-    let awaits_report = is_ringing && finding.may_be_outdated;
-    if awaits_report && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
+    let is_too_old = is_ringing && finding.may_be_outdated;
+    if is_too_old && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
         alarm.sight.mark_outdated(Some("a good value has waited at the broker, and may be too old"));
     }
     let is_outdated =
-        finding.verdict != Verdict::Wrong && (awaits_member || awaits_report || alarm.is_newer_than(&finding));
+        finding.verdict != Verdict::Wrong && (awaits_member || is_too_old || alarm.is_newer_than(&finding));
     let lacked_value = alarm.sight.cause == Some(Cause::CannotTell);
     let verdict = match finding.verdict {
         _ if is_outdated => Verdict::Unknown,
@@ -635,7 +640,10 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         verdict => verdict,
     };
     let grace = if finding.has_finder { FINDER_GRACE } else { Duration::ZERO };
-    let due = due(alarm.since, rule, &finding, now) + grace;
+    let mut due = due(alarm.since, rule, &finding, now) + grace;
+    if !is_ringing && let Some(lost) = value_lost_at(alarm, &finding, now) {
+        due = due.max(lost + retry_grace(rule, &finding));
+    }
     let Some(next) = next_state(alarm.state, verdict, due, now) else { return false };
     match verdict {
         Verdict::Unknown => {}
@@ -672,8 +680,10 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
                 }
             }
             alarm.was_beyond_limit |= alarm.sight.is_beyond_limit() && !finding.sight.is_beyond_limit();
+            if is_ringing || next == State::Ringing || finding.sight.is_beyond_limit() {
+                alarm.unsure = None;
+            }
             alarm.sight = finding.sight;
-            alarm.unsure = None;
             note_problems(alarm, rule, finding.problems, new_fault, now);
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
             if alarm.is_provisional() {
@@ -705,14 +715,34 @@ pub(crate) fn repeat(alarm: &mut Alarm, rule: &Checked, now: Wall) {
     }
 }
 
-/// When a condition will have lasted for the rule's delay, or else for its grace. Never, while it is a contradiction
-/// that one reading explains.
+/// Notes when a pending alarm lost the value that was beyond its limit, and returns that time while there is none.
+fn value_lost_at(alarm: &mut Alarm, finding: &Finding, now: Wall) -> Option<Wall> {
+    if finding.sight.cause != Some(Cause::CannotTell) || finding.verdict != Verdict::Wrong {
+        return None;
+    }
+    if alarm.sight.is_beyond_limit() {
+        alarm.unsure = alarm.sight.cause.map(|cause| (cause, now));
+    }
+
+    let (_, lost) = alarm.unsure.as_mut()?;
+    // It may have been lost by a clock that was ahead.
+    *lost = now.min(*lost);
+    Some(*lost)
+}
+
+/// How long a rule waits for the report after a failed one. Zero if it does not, or none has failed.
+fn retry_grace(rule: &Checked, finding: &Finding) -> Duration {
+    if finding.awaits_retry && gap::awaits_retries(rule) { finding.grace } else { Duration::ZERO }
+}
+
+/// When a condition will have lasted for the rule's delay and its grace. Never, while it is a contradiction that one
+/// reading explains.
 #[doc(hidden)]
 pub fn due(since: Wall, rule: &Checked, finding: &Finding, now: Wall) -> Wall {
     if finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.may_be_spike(since, now)) {
         return Wall::from_millis(u64::MAX);
     }
-    since + if rule.delay().is_zero() { finding.grace } else { rule.delay() }
+    since + if rule.delay().is_zero() { finding.grace } else { rule.delay().max(retry_grace(rule, finding)) }
 }
 
 pub(super) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
@@ -743,7 +773,7 @@ fn note_problems(alarm: &mut Alarm, rule: &Checked, mut problems: BTreeMap<u32, 
     }
     problems.retain(|kind, _| alarm.problems.len() < PROBLEMS_MAX && !alarm.problems.contains(kind));
     let Some(grace) = problems.values().min() else { return };
-    if rule.delay().is_zero() && now < since + *grace {
+    if gap::awaits_retries(rule) && now < since + *grace {
         alarm.new_fault = Some(since);
     } else {
         alarm.problems.extend(problems.into_keys());

@@ -78,6 +78,8 @@ pub struct Finding {
     pub(crate) problems: BTreeMap<u32, Duration>,
     /// How long the violation has to last if its rule has no `for`.
     pub(crate) grace: Duration,
+    /// Whether that grace is the wait for the report after a failed one, which a rule with `for` has too.
+    pub(crate) awaits_retry: bool,
     /// Set if a sensor of the group has failed: how long it has to come back.
     pub(crate) failed_member: Option<Duration>,
     /// Whether a small change of a value could change the verdict.
@@ -101,6 +103,7 @@ impl Finding {
             aliases: Vec::new(),
             problems: BTreeMap::new(),
             grace: Duration::ZERO,
+            awaits_retry: false,
             failed_member: None,
             is_marginal: false,
             may_be_outdated: false,
@@ -153,7 +156,10 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                 selected.filter_map(|sensor| readings.get(&Key::new(sensor.node, sensor.channel)).copied()).collect()
             };
             let current = LazyCell::new(|| sensors(|part| !is_stale(part)));
-            let grace = || gap::grace(sensors(|_| true).iter().filter_map(|(_, reading)| reading.retry_s).max());
+            let retry_s = LazyCell::new(|| {
+                sensors(|_| true).iter().filter_map(|(_, reading)| reading.retry_s).filter(|it| gap::is_soon(*it)).max()
+            });
+            let grace = || gap::grace(*retry_s);
             let has_failed = !estimate.rejected.is_empty() && current.iter().any(|(_, it)| it.quality == Quality::Bad);
             for at in naming {
                 let rule = &rules[at];
@@ -178,6 +184,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                     } else {
                         grace()
                     };
+                    finding.awaits_retry = retry_s.is_some();
                 }
                 if is_partial && finding.verdict == Verdict::Right {
                     finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
@@ -494,7 +501,8 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
         }
         _ => Finding { grace, ..measured(rule, unknown()) },
     };
-    finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
+    let awaits_retry = reading.retry_s.is_some_and(gap::is_soon);
+    Finding { awaits_retry, ..finding }.measured_at(reading.time, rule.wrong == Wrong::Silent)
 }
 
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.

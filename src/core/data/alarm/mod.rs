@@ -46,3 +46,5 @@ pub mod silence;
 
 #[doc(hidden)]
 pub use contradiction::SEEN_WITHIN;
+#[doc(hidden)]
+pub use gap::RETRY_MAX;

@@ -38,6 +38,8 @@ const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
 const FAILING_AFTER: Duration = Duration::from_secs(60);
 /// A gateway withdraws a problem within this time after a poll has succeeded.
 const WITHDRAWN_WITHIN: Duration = Duration::from_secs(15);
+/// The grace of a problem that may yet be withdrawn. It outlasts that of any other problem.
+const UNCONFIRMED_GRACE: Duration = Duration::from_secs(u32::MAX as u64);
 /// A gateway counts as healthy again after this time without a problem.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 /// The same for a gateway that has restarted since its alarm began. It reports an outage again only after a request
@@ -465,11 +467,16 @@ impl Survey<'_> {
                 let (kind, retry_s) = (kind_of(problem), retry_s(problem));
                 let is_confirmed =
                     retry_s.is_some() || self.has_lasted(Timer::Problem(node.clone(), kind), WITHDRAWN_WITHIN);
-                (kind, gap::grace(if is_confirmed { retry_s } else { Some(u32::MAX) }))
+                (kind, if is_confirmed { gap::grace(retry_s) } else { UNCONFIRMED_GRACE })
             };
             let problems: BTreeMap<_, _> = problems.iter().map(with_grace).collect();
             let grace = problems.values().copied().min().unwrap_or_default();
-            Finding { problems, grace, ..Finding::new(Verdict::Wrong, observation) }
+            Finding {
+                problems,
+                grace,
+                awaits_retry: grace > gap::grace(None),
+                ..Finding::new(Verdict::Wrong, observation)
+            }
         } else if !is_failing && self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), delay) {
             Finding::new(Verdict::Right, Sight::default())
         } else {

@@ -90,6 +90,29 @@ async fn a_value_that_becomes_null_or_a_text_is_bad_once() {
 }
 
 #[tokio::test]
+async fn a_failed_report_says_when_the_next_is_due_and_an_offline_device_does_not() {
+    let mut reader = Reader::new();
+    reader.readings("tele/h/SENSOR", r#"{"A":{"T":5}}"#).await;
+    assert_eq!(reader.readings("tele/h/SENSOR", r#"{"A":{"T":null}}"#).await[0].1.retry_s, Some(300));
+    let (_, offline) = reader.readings("tele/h/LWT", "Offline").await.remove(0);
+    assert_eq!((offline.quality, offline.retry_s), (Quality::Bad, None));
+
+    reader.readings("s/status/temperature:100", r#"{"tC":4}"#).await;
+    let (_, on_change) = reader.readings("s/status/temperature:100", r#"{"tC":null}"#).await.remove(0);
+    assert_eq!((on_change.quality, on_change.retry_s), (Quality::Bad, None));
+}
+
+#[tokio::test]
+async fn without_a_stated_interval_the_next_report_is_due_after_the_last_pause() {
+    let Reader { feed, mut sensed, .. } = Reader::new();
+    for (second, value, retry_s) in [(1000, "4", None), (1060, "\"nan\"", Some(60))] {
+        let now = Wall::from_millis(second * 1000);
+        feed.send_message(payload::all(&Origin::named("m"), &value.parse().unwrap(), now), now).await;
+        assert_eq!(sensed.recv().await.unwrap().readings[0].1.retry_s, retry_s);
+    }
+}
+
+#[tokio::test]
 async fn a_probe_that_drops_out_is_bad_and_its_neighbour_keeps_its_channel() {
     let both = r#"{"DS18B20-1":{"Id":"A","Temperature":55},"DS18B20-2":{"Id":"B","Temperature":12}}"#;
     let steps = [

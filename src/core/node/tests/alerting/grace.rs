@@ -1,4 +1,4 @@
-//! Rules without `for`: a fault of seconds wakes nobody, and a lasting one or a crossed limit does.
+//! A fault of seconds wakes nobody, and a lasting one or a crossed limit does.
 
 use super::*;
 use crate::reading::Quality;
@@ -48,11 +48,52 @@ fn a_fault_is_sent_with_its_reason_only_if_it_outlasts_the_next_poll() {
 }
 
 #[test]
-fn a_rule_with_a_delay_has_no_grace() {
+fn a_rule_with_a_short_delay_has_no_grace() {
     for rule in rules() {
         let mut fleet = cold(Rule { for_ms: 6000, ..rule });
         fail(&mut fleet, Some(600));
         assert_eq!(fleet.states(10), [State::Ringing]);
+    }
+}
+
+#[test]
+fn a_delay_of_a_minute_waits_for_the_next_report_too() {
+    for rule in rules() {
+        let mut fleet = cold(Rule { for_ms: 60_000, ..rule.clone() });
+        fail(&mut fleet, Some(120));
+        assert_eq!(fleet.states(140), [], "{rule:?}");
+        assert_eq!(fleet.states(20), [State::Ringing], "{rule:?}");
+    }
+}
+
+#[test]
+fn a_report_that_is_not_due_within_ten_minutes_is_not_waited_for() {
+    for rule in [warm(), warm_room()] {
+        for (for_ms, retry_s, due_s) in [(0, Some(601), 45), (0, None, 45), (30_000, Some(601), 30), (30_000, None, 30)]
+        {
+            let mut fleet = cold(Rule { for_ms, ..rule.clone() });
+            fail(&mut fleet, retry_s);
+            assert_eq!(fleet.states(due_s - 3), []);
+            assert_eq!(fleet.states(7), [State::Ringing], "{rule:?} {for_ms} {retry_s:?}");
+        }
+    }
+}
+
+#[test]
+fn a_poll_that_fails_as_the_delay_ends_gives_one_alarm() {
+    for rule in [warm(), warm_room()] {
+        for (next, cause) in [(Some(9.0), Cause::Above), (None, Cause::CannotTell)] {
+            let mut fleet = cold(Rule { for_ms: 200_000, ..rule.clone() });
+            fleet.put("gw-1", 9.0);
+            fleet.states(195);
+            fail(&mut fleet, Some(60));
+            assert_eq!(fleet.states(60), []);
+            match next {
+                Some(value) => fleet.put("gw-1", value),
+                None => fail(&mut fleet, Some(60)),
+            }
+            assert_eq!(fleet.causes(35), [(Some(cause), None)], "{rule:?}");
+        }
     }
 }
 
