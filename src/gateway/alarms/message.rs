@@ -290,7 +290,10 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
         (State::Over, Some(Ending::Gone | Ending::Unknown)) => Some("its subject is gone"),
         _ => alarm.sight.detail.as_deref(),
     };
-    let why = why.map(|why| format!("; {}", plain(why))).unwrap_or_default();
+    // An all-clear that was held back until another alarm followed says what was not sent meanwhile.
+    let was_held = alarm.ended == Some(Ending::Replaced) && alarm.sight.cause.is_none();
+    let unsent = if was_held { alarm.sight.detail.as_deref() } else { None };
+    let why: String = unsent.into_iter().chain(why).map(|why| format!("; {}", plain(why))).collect();
     one_line(&format!("{}{why}; {}", headline(id, region, alarm, names), format!("{severity} alarm {id}").trim()))
 }
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::flapping::{Flapping, Subject};
 use crate::alarm::gap;
-use crate::alarm::hovering::{Hover, Subject};
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::AlarmConfig;
 use crate::alarm::rule::{Checked, Severity};
@@ -78,10 +78,10 @@ pub struct Alarms {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub resumed: BTreeMap<NodeId, u64>,
-    /// The subjects that have recently had an alarm near their limit.
+    /// The subjects that have recently had alarms about a limit.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[doc(hidden)]
-    pub hovering: Vec<(Subject, Hover)>,
+    pub flapping: Vec<(Subject, Flapping)>,
 }
 
 pub(crate) fn is_zero(value: &u64) -> bool {
@@ -179,11 +179,11 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub interrupted: Option<Wall>,
-    /// Whether it has stayed near its limit, and follows another such alarm.
+    /// Whether its end waits, since its subject is flapping.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub hovers: bool,
-    /// The receivers for which its latest notification waits while the value hovers.
+    /// The receivers for which its latest notification waits while its subject is flapping.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[doc(hidden)]
     pub held: BTreeSet<String>,

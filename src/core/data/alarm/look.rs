@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::contradiction::Contradiction;
 use crate::alarm::rule::{Checked, Of, Wrong};
-use crate::alarm::{gap, hovering, limit_units, queued, readers};
+use crate::alarm::{gap, limit_units, queued, readers};
 use crate::fusion::derived::Operation;
 use crate::fusion::estimate::{Contribution, Estimate, Status};
 use crate::fusion::groups::{GroupKey, Groups};
@@ -82,8 +82,8 @@ pub struct Finding {
     pub(crate) awaits_retry: bool,
     /// Set if a sensor of the group has failed: how long it has to come back.
     pub(crate) failed_member: Option<Duration>,
-    /// Whether a small change of a value could change the verdict.
-    pub(crate) is_marginal: bool,
+    /// If the sensors of a group contradict each other: how far the worst of them is beyond the limit.
+    pub(crate) worst_excess: Option<f64>,
     /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
     pub(crate) may_be_outdated: bool,
     /// Whether the sensor's own gateway decides if the excursion has lasted.
@@ -105,7 +105,7 @@ impl Finding {
             grace: Duration::ZERO,
             awaits_retry: false,
             failed_member: None,
-            is_marginal: false,
+            worst_excess: None,
             may_be_outdated: false,
             has_finder: false,
         }
@@ -467,8 +467,7 @@ fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], bla
     // A group that is too large to list its sensors has only its interval, whose ends nobody has measured.
     let [low, high] =
         [values.first().or(Some(&interval.lo)), values.last().or(Some(&interval.hi))].map(|it| of(it.copied()));
-    let is_clear = |end: &Finding| end.verdict == Verdict::Wrong && !end.is_marginal;
-    let is_marginal = (low.is_marginal || high.is_marginal) && !is_clear(&low) && !is_clear(&high);
+    let worst_excess = [&low, &high].into_iter().filter_map(|end| end.sight.excess()).reduce(f64::max);
     let finding = match low.sight.cause {
         cause if cause != high.sight.cause => of(None),
         _ if values.is_empty() => of(estimate.value),
@@ -477,7 +476,7 @@ fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], bla
         Some(_) => high,
         None => [low, high].into_iter().find(|end| end.verdict != Verdict::Right).unwrap_or_else(|| of(estimate.value)),
     };
-    Finding { is_marginal, ..finding }
+    Finding { worst_excess, ..finding }
 }
 
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
@@ -529,15 +528,13 @@ fn measured(rule: &Checked, observation: Sight, is_difference: bool) -> Finding 
     let observation = limit_units::convert(rule, observation, is_difference);
     let Some(value) = observation.value else { return blamed(observation, Cause::CannotTell, None) };
     let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
-    let finding = if above.is_some_and(|limit| value > limit) {
+    if above.is_some_and(|limit| value > limit) {
         blamed(Sight { limit: above, ..observation }, Cause::Above, None)
     } else if below.is_some_and(|limit| value < limit) {
         blamed(Sight { limit: below, ..observation }, Cause::Below, None)
     } else {
         Finding::new(if is_back { Verdict::Right } else { Verdict::Between }, observation)
-    };
-    let is_marginal = [above, below].into_iter().any(|limit| hovering::is_near(&finding.sight, limit));
-    Finding { is_marginal, ..finding }
+    }
 }
 
 fn blamed(observation: Sight, cause: Cause, since: Option<Wall>) -> Finding {

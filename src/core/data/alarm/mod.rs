@@ -17,7 +17,7 @@
 //! - `limit_units`: the unit in which a limit counts.
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
 //! - `gap`: why a value is missing, and how long it may be.
-//! - `hovering`: holds back the messages about a value at its limit.
+//! - `flapping`: holds back the messages about a value that crosses its limit again and again.
 //! - `queued`: values that have waited at a broker.
 //! - `readers`: gateways that read the same device.
 //! - [`silence`]: times in which nobody is notified.
@@ -38,7 +38,7 @@ pub mod carried;
 mod limit_units;
 mod contradiction;
 pub(crate) mod gap;
-pub(crate) mod hovering;
+pub(crate) mod flapping;
 pub(crate) mod queued;
 mod readers;
 #[doc(hidden)]

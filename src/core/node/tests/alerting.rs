@@ -1,8 +1,8 @@
 //! Alarms through outages, restarts and expiry: none is missed, and none is cleared without evidence.
 
 mod delivery;
+mod flapping;
 mod grace;
-mod hovering;
 mod lost_site;
 mod minority;
 mod pairs;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::alarm::carried;
 use crate::alarm::episode::Episode;
+use crate::alarm::flapping;
 use crate::alarm::judge::{Alarm, Alarms, Ending};
 use crate::alarm::post::{Mark, Marks};
 use crate::alarm::rule::{Checked, When};
@@ -305,11 +306,10 @@ fn apply(
 ) {
     let rules = evaluation.rules.clone();
     intake.prepare(alarms, &mut evaluation);
-    let near = alarms.near_limits(&rules, &evaluation.found);
-    let last = alarms.last;
+    let before = flapping::Before::new(alarms, &rules, &evaluation.found);
     step(alarms, inputs, presence, evaluation);
     intake.adopt(alarms, &rules, replayed, now);
-    alarms.hold_hovering(&near, last, now);
+    alarms.hold_flapping(&rules, &before, now);
     route(alarms, inputs, presence, 0, now);
 }
 

@@ -1,0 +1,286 @@
+//! Holds back the messages about a value that crosses its limit again and again. Alarms still begin and end with every
+//! crossing.
+//!
+//! A subject's fourth all-clear in an hour waits, and so do the alarms that follow it. When it is sent, it says how many
+//! of those have ended meanwhile. Messages about the past are counted apart, and merged in the same way.
+//!
+//! Invariant: an alarm is never held back from a receiver whose last message about its subject was an all-clear.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::about::{About, SEVERAL_TIMES, Sight};
+use crate::alarm::judge::{ALARMS_MAX, Alarm, Alarms, Ending, State};
+use crate::alarm::look::Findings;
+use crate::alarm::rule::Checked;
+use crate::time::Wall;
+
+/// Messages wait from this many ends within the window on.
+const ENDS_MAX: usize = 4;
+const WINDOW: Duration = Duration::from_secs(3600);
+/// A message waits until its state has lasted for this long.
+const HOLD: Duration = Duration::from_secs(15 * 60);
+/// A value is clearly worse than another if it is more than this many times as far beyond the limit.
+const WORSE_FACTOR: f64 = 2.0;
+
+/// A rule and its subject.
+pub(crate) type Subject = (String, About);
+
+/// The recent messages about one subject.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Flapping {
+    /// The times of its last all-clears, and of its messages about the past since the last of those.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    all_clears: Vec<Wall>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    past: Vec<Wall>,
+    /// How far the last value that was sent is beyond the limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sent_excess: Option<f64>,
+    /// The alarms that have ended while they were held.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unsent: Option<Unsent>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Unsent {
+    count: u64,
+    worst: Sight,
+}
+
+/// What is noted before an evaluation is applied, to see afterwards what has changed.
+pub(crate) struct Before {
+    last: u64,
+    firing: BTreeSet<u64>,
+    /// For groups whose sensors contradict each other: how far the worst of them is beyond the limit.
+    excesses: BTreeMap<Subject, f64>,
+}
+
+impl Before {
+    pub(crate) fn new(alarms: &Alarms, rules: &[Checked], found: &Findings) -> Self {
+        let firing = alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+        let mut excesses = BTreeMap::new();
+        for ((at, about), finding) in found {
+            if let Some(excess) = finding.worst_excess {
+                excesses.insert((rules[*at].rule().name.clone(), about.clone()), excess);
+            }
+        }
+        Self { last: alarms.last, firing: firing.filter_map(|alarm| alarm.number).collect(), excesses }
+    }
+
+    fn has_just_fired(&self, alarm: &Alarm) -> bool {
+        alarm.number.is_some_and(|number| number > self.last)
+    }
+
+    fn has_just_ended(&self, alarm: &Alarm) -> bool {
+        let was_firing = alarm.number.is_some_and(|number| self.firing.contains(&number));
+        alarm.state == State::Over && (was_firing || self.has_just_fired(alarm))
+    }
+
+    fn excess(&self, alarm: &Alarm) -> Option<f64> {
+        let of_contradiction = || self.excesses.get(&(alarm.rule.clone(), alarm.about.clone())).copied();
+        alarm.violation().excess().or_else(of_contradiction)
+    }
+}
+
+impl Alarms {
+    /// Decides which messages wait, after an evaluation was applied.
+    pub(crate) fn hold_flapping(&mut self, rules: &[Checked], before: &Before, now: Wall) {
+        let mut subjects: BTreeMap<Subject, Flapping> = self.flapping.drain(..).collect();
+        let mut by_subject = BTreeMap::<Subject, Vec<&mut Alarm>>::new();
+        for alarm in &mut self.alarms {
+            by_subject.entry((alarm.rule.clone(), alarm.about.clone())).or_default().push(alarm);
+        }
+
+        for (subject, alarms) in by_subject {
+            let has_limit = rules.iter().any(|rule| rule.rule().name == subject.0 && rule.has_limit());
+            let (mut past, mut present): (Vec<_>, Vec<_>) =
+                alarms.into_iter().partition(|alarm| alarm.ended == Some(Ending::Past));
+            let flapping = subjects.entry(subject).or_default();
+            if has_limit {
+                flapping.count_all_clears(&mut present, before, now);
+            }
+            flapping.hold_present(&mut present, before, now);
+            flapping.hold_past(&mut past, before, now);
+        }
+
+        subjects.retain(|_, flapping| flapping.is_recent(now));
+        self.flapping = subjects.into_iter().take(ALARMS_MAX).collect();
+    }
+}
+
+impl Flapping {
+    fn is_recent(&self, now: Wall) -> bool {
+        self.all_clears.iter().chain(&self.past).any(|time| is_within(*time, WINDOW, now))
+    }
+
+    fn is_clearly_worse(&self, excess: Option<f64>) -> bool {
+        excess.zip(self.sent_excess).is_some_and(|(excess, sent)| excess > WORSE_FACTOR * sent)
+    }
+
+    /// Marks the all-clears that are to wait.
+    fn count_all_clears(&mut self, alarms: &mut [&mut Alarm], before: &Before, now: Wall) {
+        for alarm in alarms {
+            if before.has_just_ended(alarm) && alarm.ended.is_none() && !is_switch(alarm) {
+                alarm.hovers = count(&mut self.all_clears, now);
+                self.past.clear();
+            }
+        }
+    }
+
+    /// Holds or releases the messages of a subject's alarms, which are in the order of their starts.
+    fn hold_present(&mut self, alarms: &mut [&mut Alarm], before: &Before, now: Wall) {
+        let waiting = alarms.iter().position(|alarm| alarm.hovers && alarm.state == State::Over);
+        let (earlier, rest) = alarms.split_at_mut(waiting.unwrap_or(alarms.len()));
+        for alarm in earlier {
+            self.release(alarm, before);
+        }
+        let [first, later @ ..] = rest else { return };
+        if before.has_just_fired(first) {
+            self.sent_excess = before.excess(first);
+        }
+        let owed = first.told.iter().filter(|(_, delivery)| delivery.news < first.news);
+        first.held = owed.map(|(to, _)| to.clone()).collect();
+
+        let urgent = later.iter().position(|alarm| self.is_urgent(alarm, first, before, now));
+        let (unsent, released) = later.split_at_mut(urgent.unwrap_or(later.len()));
+        for alarm in unsent.iter_mut() {
+            self.hold_behind(first, alarm, before);
+        }
+
+        let is_settled =
+            !unsent.iter().any(|alarm| alarm.is_on()) && first.over.is_none_or(|over| !is_within(over, HOLD, now));
+        if urgent.is_some() {
+            first.ended = Some(Ending::Replaced);
+        } else if !is_settled {
+            return;
+        }
+        first.hovers = false;
+        first.held.clear();
+        if let Some(unsent) = self.unsent.take() {
+            first.sight.detail = Some(unsent.describe());
+        }
+        for alarm in released {
+            // Only a value that has flapped was acknowledged.
+            if !alarm.held.is_empty() && self.is_clearly_worse(before.excess(alarm)) {
+                alarm.seen = None;
+            }
+            self.release(alarm, before);
+        }
+    }
+
+    /// Lets an alarm be sent, and notes its value if receivers get that now.
+    fn release(&mut self, alarm: &mut Alarm, before: &Before) {
+        if before.has_just_fired(alarm) || (alarm.state == State::Ringing && !alarm.held.is_empty()) {
+            self.sent_excess = before.excess(alarm);
+        }
+        alarm.held.clear();
+    }
+
+    /// Whether an alarm must not wait behind the all-clear of `first`.
+    fn is_urgent(&self, alarm: &Alarm, first: &Alarm, before: &Before, now: Wall) -> bool {
+        let is_other =
+            alarm.violation().cause != first.violation().cause || self.is_clearly_worse(before.excess(alarm));
+        match alarm.state {
+            State::Waiting => false,
+            State::Ringing => is_other || alarm.news > 1 || alarm.rang.is_none_or(|rang| !is_within(rang, HOLD, now)),
+            State::Over | State::Unknown => before.has_just_ended(alarm) && (is_other || alarm.ended.is_some()),
+        }
+    }
+
+    /// Holds an alarm for the receivers that wait for the all-clear of `first`. Its end becomes part of that all-clear.
+    fn hold_behind(&mut self, first: &mut Alarm, alarm: &mut Alarm, before: &Before) {
+        alarm.held.clone_from(&first.held);
+        if alarm.is_on() {
+            return;
+        }
+        alarm.hovers = false;
+        alarm.held.clear();
+        alarm.told.retain(|to, delivery| delivery.is_known() || !first.held.contains(to));
+
+        if before.has_just_ended(alarm) {
+            first.over = first.over.max(alarm.over);
+            first.sight = alarm.sight.clone();
+            let unsent = self.unsent.get_or_insert_default();
+            unsent.count += 1;
+            if is_worse(alarm.violation(), &unsent.worst) {
+                unsent.worst = alarm.violation().clone();
+            }
+        }
+    }
+
+    /// From the fourth message about the past on, one waits for a while, and takes in those like it that follow.
+    fn hold_past(&mut self, alarms: &mut [&mut Alarm], before: &Before, now: Wall) {
+        for alarm in alarms.iter_mut().filter(|alarm| alarm.hovers) {
+            if self.past.is_empty() || alarm.news_at.is_none_or(|due| !is_within(due, HOLD, now)) {
+                alarm.hovers = false;
+                alarm.held.clear();
+            }
+        }
+
+        for at in 0..alarms.len() {
+            let (earlier, [alarm, ..]) = alarms.split_at_mut(at) else { continue };
+            if !before.has_just_fired(alarm) || !alarm.sight.is_beyond_limit() || is_switch(alarm) {
+                continue;
+            }
+            let waiting = earlier.iter_mut().find(|it| it.hovers && it.sight.cause == alarm.sight.cause);
+            if !count(&mut self.past, now) || self.is_clearly_worse(alarm.sight.excess()) {
+                self.sent_excess = alarm.sight.excess();
+            } else if let Some(waiting) = waiting {
+                merge_past(waiting, alarm);
+            } else {
+                alarm.held = alarm.told.keys().cloned().collect();
+                alarm.hovers = !alarm.held.is_empty();
+            }
+        }
+    }
+}
+
+impl Unsent {
+    fn describe(&self) -> String {
+        let alarms = if self.count == 1 {
+            "1 further alarm was".to_owned()
+        } else {
+            format!("{} further alarms were", self.count)
+        };
+        let Some(value) = self.worst.value else { return format!("{alarms} held back") };
+        // Single precision hides the rounding errors of a calibration.
+        let worst = format!("{} {}", value as f32, self.worst.unit.as_deref().unwrap_or_default());
+        format!("{alarms} held back, the worst with {}", worst.trim_end())
+    }
+}
+
+fn merge_past(waiting: &mut Alarm, alarm: &mut Alarm) {
+    waiting.since = waiting.since.min(alarm.since);
+    waiting.over = waiting.over.max(alarm.over);
+    if is_worse(&alarm.sight, &waiting.sight) {
+        waiting.sight = alarm.sight.clone();
+    }
+    waiting.sight.detail = Some(SEVERAL_TIMES.to_owned());
+    alarm.told.retain(|to, _| !waiting.held.contains(to));
+}
+
+/// Adds an end to the recent ones. Returns true if they are too many.
+fn count(times: &mut Vec<Wall>, now: Wall) -> bool {
+    times.retain(|time| is_within(*time, WINDOW, now));
+    times.push(now);
+    times.drain(..times.len().saturating_sub(ENDS_MAX));
+    times.len() == ENDS_MAX
+}
+
+/// Whether a time is near `now`. One far ahead is from a wrong clock, and must not hold anything.
+fn is_within(time: Wall, length: Duration, now: Wall) -> bool {
+    Duration::from_millis(now.millis_after(time).unsigned_abs()) < length
+}
+
+fn is_worse(observation: &Sight, other: &Sight) -> bool {
+    observation.excess().is_some_and(|excess| other.excess().is_none_or(|other| excess > other))
+}
+
+/// Whether an ended alarm is about a door, a leak or another sensor that shows only 0 and 1.
+fn is_switch(alarm: &Alarm) -> bool {
+    [&alarm.sight, alarm.violation()].iter().all(|sight| sight.value.is_none_or(|value| value == 0.0 || value == 1.0))
+}
