@@ -16,7 +16,7 @@ use crate::reading::Reading;
 use crate::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
 use crate::series::{Sample, Sealed};
 use crate::state::entry::Key;
-use crate::system::{Addr, OutputProgress};
+use crate::system::{Addr, OutputProgress, Problem};
 use crate::work::Done;
 
 /// Something that happened.
@@ -57,6 +57,9 @@ pub enum Event {
     Sensed { readings: Vec<(Channel, Reading)> },
     /// This node's problems as the driver sees them, such as sources and disk. Empty if healthy.
     Ailing { reasons: Vec<String> },
+    /// Like `Ailing`, with a key for each problem.
+    #[doc(hidden)]
+    Problems { problems: Vec<Problem> },
     /// This node's progress for an output target; `channel` is the target's.
     Serving { channel: Channel, serving: OutputProgress },
     /// A command of a local client.

@@ -107,6 +107,9 @@ pub struct Condition {
     pub refused_entries: Vec<(&'static str, u64, NodeId)>,
     /// Peers that it refused lately, and why.
     pub refusals: Vec<String>,
+    /// The names of those peers, in the same order.
+    #[doc(hidden)]
+    pub refused_peers: Vec<NodeId>,
     /// Peers with flapping links.
     pub breaking: Vec<NodeId>,
     /// Histories of its region and of the top that contradict what it holds.

@@ -53,6 +53,7 @@ impl Node {
             disk_wait: self.writes.oldest_wait(now.mono),
             refused_entries: self.replication.refusals(),
             refusals: self.sessions.refusals(now.mono),
+            refused_peers: self.sessions.refused_peers(now.mono),
             // A refusal also closes links, and is reported with its own reason.
             breaking: if self.sessions.refused().is_some() { Vec::new() } else { self.sessions.breaking(now.mono) },
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
@@ -261,7 +262,7 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
                 last_heard: topology.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
                 clock_offset_ms: topology.replication.clock_offset_of(now, node),
                 holds: topology.group().and_then(|group| group.holds(node)),
-                ails: topology.replica().problems_of(node),
+                ails: topology.replica().health_of(node).reasons,
             }
         })
         .collect()

@@ -11,6 +11,7 @@ use crate::preflight::FREE_BYTES_MIN;
 use crate::status::lost_store;
 use crate::status::problems::Problems;
 use crate::text::duration;
+use sensorctl_core::system::Problem;
 use sensorctl_core::time::{Mono, Now};
 use sensorctl_core::view::Condition;
 use sensorctl_runtime::runner::NodeHandle;
@@ -63,7 +64,7 @@ impl Health {
         loop {
             ticks.tick().await;
             let Ok((condition, now)) = self.node.inspect(|node, now| (node.condition(now), now)).await else { return };
-            self.node.ailing(self.reasons(&condition, now)).await;
+            self.node.report_problems(self.problems(&condition, now)).await;
         }
     }
 
@@ -98,89 +99,129 @@ impl Health {
 
     /// What is wrong with this gateway.
     pub fn reasons(&self, condition: &Condition, now: Now) -> Vec<String> {
-        let mut reasons = Vec::new();
+        self.problems(condition, now).into_iter().map(|problem| problem.text).collect()
+    }
+
+    fn problems(&self, condition: &Condition, now: Now) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        problems.extend(self.wrong_clock(condition).map(|text| Problem::new("clock", "", text)));
+        problems.extend(peer_problems(condition));
+        problems.extend(self.storage_problems(condition, now));
+
+        let delay = self.intake.delay();
+        if delay > INTAKE_DELAY_MAX {
+            let delay = duration(delay);
+            let text = format!(
+                "readings of its sources come {delay} late: they arrive faster than this gateway can process them"
+            );
+            problems.push(Problem::new("intake", "", text));
+        }
+        problems.extend(self.future_readings(condition, now));
+
+        for source in (self.sources)().iter().filter(|source| !source.ok) {
+            let error = source.error.as_deref().unwrap_or("no reading yet");
+            problems.push(Problem::new("source", &source.name, format!("source {} fails: {error}", source.name)));
+        }
+        for (name, text) in self.outputs.named_reasons(now.mono) {
+            problems.push(Problem::new("task", &name, text));
+        }
+        problems
+    }
+
+    fn wrong_clock(&self, condition: &Condition) -> Option<String> {
         if self.node.clock().is_estimate() {
-            reasons.push(
+            return Some(
                 "the wall clock is behind the time at which this gateway last ran, and is not used. Readings are dated as if \
                  it had never been off, and get a note: set the system time"
                     .to_owned(),
             );
-        } else if let (true, Some(offset)) = (condition.clock_unused, condition.clock_offset_ms) {
-            let params = self.node.params();
-            let reference = if params.initial_voters.contains_key(&params.region) {
-                "the neighbours' median"
-            } else {
-                "the fleet's time"
-            };
-            reasons.push(format!(
-                "the wall clock is {} {} {reference} and is not used: correct the system time",
-                duration(Duration::from_millis(offset.unsigned_abs())),
-                if offset > 0 { "behind" } else { "ahead of" }
-            ));
         }
-        reasons.extend(condition.forks.iter().map(|(group, fork)| {
-            format!(
-                "checkpoint {} ({}) of {group} was committed and is held here, and the other gateways have lost it: most \
-                 of them run on older copies of their data. This gateway no longer takes part in their consensus. \
-                 To keep their history, stop it, delete its data directory and start it again; to keep this one, \
-                 `sensorctl checkpoint export {}` here, and `sensorctl cluster recover` with that file",
-                fork.ours.index,
-                fork.ours.hash.short(),
-                fork.ours.index
-            )
-        }));
-        reasons.extend(condition.refusals.iter().cloned());
-        reasons.extend(condition.breaking.iter().map(|peer| {
-            format!(
-                "its links to {peer} break again and again: if small packets arrive and large ones do not, lower the MTU \
-                 of the interface; if {peer} restarts again and again, read its log"
-            )
-        }));
+        let (true, Some(offset)) = (condition.clock_unused, condition.clock_offset_ms) else { return None };
+
+        let params = self.node.params();
+        let reference = if params.initial_voters.contains_key(&params.region) {
+            "the neighbours' median"
+        } else {
+            "the fleet's time"
+        };
+        Some(format!(
+            "the wall clock is {} {} {reference} and is not used: correct the system time",
+            duration(Duration::from_millis(offset.unsigned_abs())),
+            if offset > 0 { "behind" } else { "ahead of" }
+        ))
+    }
+
+    fn storage_problems(&self, condition: &Condition, now: Now) -> Vec<Problem> {
+        let mut problems = Vec::new();
         if condition.disk_wait > DISK_WAIT_MAX {
-            reasons.push(format!("the disk has not answered for {}", duration(condition.disk_wait)));
+            let text = format!("the disk has not answered for {}", duration(condition.disk_wait));
+            problems.push(Problem::new("disk slow", "", text));
         }
         let storage = self.node.storage();
         if let Some((dir, _)) = storage.dir().zip(storage.free_bytes().filter(|free| *free < FREE_BYTES_MIN)) {
             let dir = dir.display();
-            reasons
-                .push(format!("its disk is full, and it will stop at the next write: free space on the disk of {dir}"));
+            let text = format!("its disk is full, and it will stop at the next write: free space on the disk of {dir}");
+            problems.push(Problem::new("disk full", "", text));
         }
+
         if let Some(why) = &condition.history {
-            reasons.push(format!("its history is paused, and resumes once it can be written: {why}"));
+            let text = format!("its history is paused, and resumes once it can be written: {why}");
+            problems.push(Problem::new("history paused", "", text));
         }
         if condition.history_refuses {
-            reasons
-                .push("it refuses writes until its history has stored the queued readings: check its disk".to_owned());
+            let text = "it refuses writes until its history has stored the queued readings: check its disk";
+            problems.push(Problem::new("history refuses", "", text));
         }
         if condition.history_dropped > 0 {
             let count = condition.history_dropped;
-            reasons.push(format!("{count} readings of its sources are not in the history, which could not store them"));
+            let text = format!("{count} readings of its sources are not in the history, which could not store them");
+            problems.push(Problem::new("history dropped", "", text));
         }
-        reasons.extend(self.damage());
-        reasons.extend(self.gap());
-        reasons.extend(self.retained_deleted(now));
-        let delay = self.intake.delay();
-        if delay > INTAKE_DELAY_MAX {
-            let delay = duration(delay);
-            reasons.push(format!(
-                "readings of its sources come {delay} late: they arrive faster than this gateway can process them"
-            ));
-        }
-        if let Some((_, count, origin)) = condition.refused_entries.iter().find(|(why, ..)| *why == "future") {
-            let mut known = self.future_refusals.lock().expect("the lock is not poisoned");
-            if known.0 != *count {
-                *known = (*count, now.mono);
-            }
-            if now.mono.since(known.1) < FUTURE_REFUSAL_REPORTED_FOR {
-                reasons
-                    .push(format!("refuses readings of {origin} from the future ({count} so far): its clock is fast"));
-            }
-        }
-        for source in (self.sources)().iter().filter(|source| !source.ok) {
-            let error = source.error.as_deref().unwrap_or("no reading yet");
-            reasons.push(format!("source {} fails: {error}", source.name));
-        }
-        reasons.extend(self.outputs.reasons(now.mono));
-        reasons
+
+        problems.extend(self.damage().map(|text| Problem::new("history damaged", "", text)));
+        problems.extend(self.gap().map(|text| Problem::new("history gap", "", text)));
+        problems.extend(self.retained_deleted(now).map(|text| Problem::new("history full", "", text)));
+        problems
     }
+
+    /// Its subject is left out: the refusals are counted together, and name only the last origin.
+    fn future_readings(&self, condition: &Condition, now: Now) -> Option<Problem> {
+        let (_, count, origin) = condition.refused_entries.iter().find(|(why, ..)| *why == "future")?;
+        let mut known = self.future_refusals.lock().expect("the lock is not poisoned");
+        if known.0 != *count {
+            *known = (*count, now.mono);
+        }
+
+        let text = format!("refuses readings of {origin} from the future ({count} so far): its clock is fast");
+        (now.mono.since(known.1) < FUTURE_REFUSAL_REPORTED_FOR).then(|| Problem::new("future readings", "", text))
+    }
+}
+
+/// The problems with other gateways.
+fn peer_problems(condition: &Condition) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for (group, fork) in &condition.forks {
+        let text = format!(
+            "checkpoint {} ({}) of {group} was committed and is held here, and the other gateways have lost it: most \
+             of them run on older copies of their data. This gateway no longer takes part in their consensus. \
+             To keep their history, stop it, delete its data directory and start it again; to keep this one, \
+             `sensorctl checkpoint export {}` here, and `sensorctl cluster recover` with that file",
+            fork.ours.index,
+            fork.ours.hash.short(),
+            fork.ours.index
+        );
+        problems.push(Problem::new("fork", &group.to_string(), text));
+    }
+
+    for (peer, why) in condition.refused_peers.iter().zip(&condition.refusals) {
+        problems.push(Problem::new("refusal", peer.as_str(), why));
+    }
+    for peer in &condition.breaking {
+        let text = format!(
+            "its links to {peer} break again and again: if small packets arrive and large ones do not, lower the MTU \
+             of the interface; if {peer} restarts again and again, read its log"
+        );
+        problems.push(Problem::new("breaking links", peer.as_str(), text));
+    }
+    problems
 }

@@ -71,9 +71,15 @@ impl Problems {
 
     /// Like `reasons`, for the problems whose names begin with `prefix`.
     pub(crate) fn reasons_below(&self, prefix: &str, now: Mono) -> Vec<String> {
+        let named = self.named_reasons(now).into_iter();
+        named.filter(|(name, _)| name.starts_with(prefix)).map(|(_, sentence)| sentence).collect()
+    }
+
+    /// Like `reasons`, each with the name of its problem.
+    pub(crate) fn named_reasons(&self, now: Mono) -> Vec<(String, String)> {
         let problems = self.lock();
-        let active = problems.iter().filter(|(name, (period, _))| name.starts_with(prefix) && period.contains(&now));
-        active.map(|(_, (_, sentence))| sentence.clone()).collect()
+        let active = problems.iter().filter(|(_, (period, _))| period.contains(&now));
+        active.map(|(name, (_, sentence))| (name.clone(), sentence.clone())).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, VecMap<String, Problem>> {

@@ -118,6 +118,12 @@ impl NodeHandle {
         let _ = self.inputs.send(Input::Event(Event::Ailing { reasons })).await;
     }
 
+    /// Like `ailing`, with a key for each problem.
+    #[doc(hidden)]
+    pub async fn report_problems(&self, problems: Vec<sensorctl_core::system::Problem>) {
+        let _ = self.inputs.send(Input::Event(Event::Problems { problems })).await;
+    }
+
     /// Publishes this gateway's progress on an output.
     pub async fn serving(&self, channel: Channel, output_progress: OutputProgress) -> Result<(), AskError> {
         let event = Input::Event(Event::Serving { channel, serving: output_progress });

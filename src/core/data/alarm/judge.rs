@@ -34,8 +34,6 @@ const FINDER_GRACE: Duration = Duration::from_secs(10);
 /// Set in each [`Alarm::handle`], and in no number.
 #[doc(hidden)]
 pub const HANDLE_BIT: u64 = 1 << 63;
-/// Maximum number of kinds of problems that an alarm remembers.
-const PROBLEMS_MAX: usize = 32;
 /// Minimum retention of an alarm that ended without a good value, so that every gateway's events show how it ended.
 const ENDING_LISTED_FOR: Duration = Duration::from_secs(10);
 
@@ -155,10 +153,14 @@ pub struct Alarm {
     /// The time since which nothing is known about the alarm's subject.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<Wall>,
-    /// For an unhealthy gateway: hashes of the kinds of problems that it has had during this alarm.
+    /// For an unhealthy gateway: hashes of the texts of the problems that it has had during this alarm.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     #[doc(hidden)]
     pub problems: BTreeSet<u32>,
+    /// The keys of those problems, each with such a hash.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[doc(hidden)]
+    pub problem_keys: BTreeSet<(u32, u32)>,
     /// When it escalates unless it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalates: Option<Wall>,
@@ -684,7 +686,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
                 alarm.unsure = None;
             }
             alarm.sight = finding.sight;
-            note_problems(alarm, rule, finding.problems, new_fault, now);
+            alarm.note_problems(rule, finding.problems, new_fault, now);
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
             if alarm.is_provisional() {
                 alarm.since = finding.since.unwrap_or(now).min(now);
@@ -761,23 +763,6 @@ fn note_lost_value(alarm: &mut Alarm, rule: &Checked, finding: &Finding, now: Wa
     alarm.sight.mark_outdated(finding.sight.detail.as_deref());
     if !alarm.has_reported_gap && due(since, rule, finding, now) <= now {
         alarm.has_reported_gap = true;
-        alarm.notify(now);
-    }
-}
-
-/// A further problem of an unhealthy gateway has to be acknowledged too, once it has outlasted its grace.
-fn note_problems(alarm: &mut Alarm, rule: &Checked, mut problems: BTreeMap<u32, Duration>, since: Wall, now: Wall) {
-    if alarm.state == State::Waiting || alarm.problems.is_empty() {
-        alarm.problems = problems.into_keys().take(PROBLEMS_MAX).collect();
-        return;
-    }
-    problems.retain(|kind, _| alarm.problems.len() < PROBLEMS_MAX && !alarm.problems.contains(kind));
-    let Some(grace) = problems.values().min() else { return };
-    if gap::awaits_retries(rule) && now < since + *grace {
-        alarm.new_fault = Some(since);
-    } else {
-        alarm.problems.extend(problems.into_keys());
-        alarm.seen = None;
         alarm.notify(now);
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::contradiction::Contradiction;
+use crate::alarm::problems::ProblemId;
 use crate::alarm::rule::{Checked, Of, Wrong};
 use crate::alarm::{gap, limit_units, queued, readers};
 use crate::fusion::derived::Operation;
@@ -74,8 +75,8 @@ pub struct Finding {
     pub(crate) contradiction: Option<Contradiction>,
     /// The same sensor as other gateways read it.
     pub(crate) aliases: Vec<About>,
-    /// Hashes of the kinds of problems that an unhealthy gateway has, each with its grace.
-    pub(crate) problems: BTreeMap<u32, Duration>,
+    /// The problems that an unhealthy gateway has, each with its grace.
+    pub(crate) problems: BTreeMap<ProblemId, Duration>,
     /// How long the violation has to last if its rule has no `for`.
     pub(crate) grace: Duration,
     /// Whether that grace is the wait for the report after a failed one, which a rule with `for` has too.

@@ -113,7 +113,7 @@ impl Alarm {
             Some((theirs, ours)) => theirs == ours,
             None => Some(ours.since) <= self.seen || now < ours.since + HANDOVER,
         };
-        is_same && self.sight.cause == ours.sight.cause && ours.problems.is_subset(&self.problems)
+        is_same && self.sight.cause == ours.sight.cause && self.has_problems_of(ours)
     }
 
     /// Whether this ended alarm will close `theirs` at its receivers. An end that they already have may have come first,

@@ -18,6 +18,7 @@
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
 //! - `gap`: why a value is missing, and how long it may be.
 //! - `flapping`: holds back the messages about a value that crosses its limit again and again.
+//! - `problems`: which problems of an unhealthy gateway were sent.
 //! - `queued`: values that have waited at a broker.
 //! - `readers`: gateways that read the same device.
 //! - [`silence`]: times in which nobody is notified.
@@ -39,6 +40,7 @@ mod limit_units;
 mod contradiction;
 pub(crate) mod gap;
 pub(crate) mod flapping;
+pub(crate) mod problems;
 pub(crate) mod queued;
 mod readers;
 #[doc(hidden)]

@@ -59,3 +59,12 @@ impl NodeInfo {
         self.level >= level || is_announced
     }
 }
+
+/// What stands for a problem's key up to version 0.1.3: a hash of its words before the first number or explanation.
+///
+/// Alarms store it beside the key, so that no problem is sent again when gateways of those versions lead or report.
+pub(crate) fn text_hash(problem: &str) -> u32 {
+    let words = problem.split([':', '(']).next().unwrap_or_default().split(' ');
+    let stable: String = words.take_while(|word| !word.starts_with(|c: char| c.is_ascii_digit())).collect();
+    xxhash_rust::xxh3::xxh3_64(stable.as_bytes()) as u32
+}

@@ -24,7 +24,7 @@ use crate::time::Wall;
 
 #[doc(hidden)]
 pub use compat::Feature;
-pub(crate) use compat::LEVEL;
+pub(crate) use compat::{LEVEL, text_hash};
 pub use output::{ChainProgress, OutputProgress};
 #[doc(hidden)]
 pub use output::{OutputSettings, ProgressStep, SenderState};
@@ -285,6 +285,27 @@ pub struct ForgetChannel {
 pub struct Health {
     /// One sentence for each thing that is wrong.
     pub reasons: Vec<String>,
+    /// The key of each reason, in the same order. Released versions have none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub keys: Vec<u32>,
+}
+
+/// Something that is wrong with a gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Problem {
+    /// A hash of its kind and subject. It stays the same while the problem lasts, whatever the text says.
+    pub key: u32,
+    pub text: String,
+}
+
+impl Problem {
+    /// `subject` tells problems of one kind apart, as the name of a source does. It may be empty.
+    pub fn new(kind: &str, subject: &str, text: impl Into<String>) -> Self {
+        let key = xxh3_64_with_seed(subject.as_bytes(), xxh3_64_with_seed(kind.as_bytes(), 0)) as u32;
+        Self { key, text: text.into() }
+    }
 }
 
 /// `@history`: the chains of sealed readings that the writer stores, above all its own.

@@ -11,11 +11,12 @@ use crate::alarm::gap;
 use crate::alarm::judge::{Alarm, Alarms};
 use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::ReceiverStates;
+use crate::alarm::problems::ProblemId;
 use crate::alarm::rule::{Checked, When};
 use crate::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::id::{NodeId, RegionId};
 use crate::ledger::rules_report::RulesReport;
-use crate::system::UplinkReport;
+use crate::system::{Health, Problem, UplinkReport, text_hash};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::{VecMap, VecSet};
 use crate::view::Liveness;
@@ -81,7 +82,7 @@ pub(super) struct Presence {
 /// A condition that takes effect only after a delay.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// A kind of problem that is no failed poll.
+    /// A problem that is no failed poll.
     Problem(NodeId, u32),
     Missing(NodeId),
     Unheard(NodeId),
@@ -190,13 +191,6 @@ fn gateway_of(about: &About) -> Option<NodeId> {
 
 fn is_remote(inputs: &Inputs<'_>, about: &About) -> bool {
     about.other_region.is_some() || gateway_of(about).is_some_and(|node| inputs.cluster.is_remote(&node))
-}
-
-/// A hash of a problem's words up to its first number or its explanation, which change while it lasts.
-fn kind_of(problem: &str) -> u32 {
-    let words = problem.split([':', '(']).next().unwrap_or_default().split(' ');
-    let stable: String = words.take_while(|word| !word.starts_with(|c: char| c.is_ascii_digit())).collect();
-    xxhash_rust::xxh3::xxh3_64(stable.as_bytes()) as u32
 }
 
 struct Survey<'a> {
@@ -445,44 +439,53 @@ impl Survey<'_> {
         let (Some((Status::Present, _)), Some(info)) = (self.result.gateways.get(node), inputs.info(node)) else {
             return;
         };
-        let mut problems = inputs.replica.problems_of(node);
+
+        let Health { reasons, keys } = inputs.replica.health_of(node);
+        let keys = keys.into_iter().map(Some).chain(std::iter::repeat(None));
+        let mut problems: Vec<(Option<u32>, String)> = keys.zip(reasons).collect();
+
         let receivers = inputs.replica.system::<ReceiverStates>(node).unwrap_or_default();
-        let mut failing = receivers.unreachable().peekable();
-        let is_failing = failing.peek().is_some();
+        let is_failing = receivers.unreachable().next().is_some();
         if is_failing && self.has_lasted(Timer::Failing(node.clone()), FAILING_AFTER) {
-            problems.extend(failing.map(|(name, why)| format!("it cannot send alarms to {name:?}: {why}")));
+            for (name, why) in receivers.unreachable() {
+                let problem = Problem::new("receiver", name, format!("it cannot send alarms to {name:?}: {why}"));
+                problems.push((Some(problem.key), problem.text));
+            }
         }
+
         let has_restarted = alarm_since.is_some_and(|since| since < info.start.wall());
         let delay = if has_restarted { HEALTHY_AFTER_RESTART } else { HEALTHY_AFTER };
         let finding = if !problems.is_empty() {
-            let detail = Some(listed(&problems));
-            let observation = Sight { cause: Some(Cause::Unhealthy), detail, ..Sight::default() };
-            let entries = inputs.replica.of_origin(node).filter(|(_, entry)| entry.value.as_str().contains("retry_s"));
-            let failed_polls: VecSet<_> =
-                entries.filter_map(|(_, it)| it.value.reading()).filter_map(|it| it.note.zip(it.retry_s)).collect();
-            // A source gives the same error as its problem and as the note of its readings.
-            let retry_s =
-                |problem: &str| failed_polls.iter().filter(|(error, _)| problem.contains(error)).map(|it| it.1).max();
-            let with_grace = |problem: &String| {
-                let (kind, retry_s) = (kind_of(problem), retry_s(problem));
-                let is_confirmed =
-                    retry_s.is_some() || self.has_lasted(Timer::Problem(node.clone(), kind), WITHDRAWN_WITHIN);
-                (kind, if is_confirmed { gap::grace(retry_s) } else { UNCONFIRMED_GRACE })
-            };
-            let problems: BTreeMap<_, _> = problems.iter().map(with_grace).collect();
-            let grace = problems.values().copied().min().unwrap_or_default();
-            Finding {
-                problems,
-                grace,
-                awaits_retry: grace > gap::grace(None),
-                ..Finding::new(Verdict::Wrong, observation)
-            }
+            self.unhealthy(node, problems)
         } else if !is_failing && self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), delay) {
             Finding::new(Verdict::Right, Sight::default())
         } else {
             Finding::new(Verdict::Between, Sight::default())
         };
         self.result.health.insert(node.clone(), finding);
+    }
+
+    /// The finding about a gateway with these problems, each with its key unless a released version reports it.
+    fn unhealthy(&mut self, node: &NodeId, problems: Vec<(Option<u32>, String)>) -> Finding {
+        let entries = self.inputs.replica.of_origin(node).filter(|(_, entry)| entry.value.as_str().contains("retry_s"));
+        let failed_polls: VecSet<_> =
+            entries.filter_map(|(_, it)| it.value.reading()).filter_map(|it| it.note.zip(it.retry_s)).collect();
+
+        let mut graces = BTreeMap::new();
+        for (key, text) in &problems {
+            let id = ProblemId { key: *key, text_hash: text_hash(text) };
+            // A source gives the same error as its problem and as the note of its readings.
+            let retry_s = failed_polls.iter().filter(|(error, _)| text.contains(error)).map(|it| it.1).max();
+            let timer = Timer::Problem(node.clone(), key.unwrap_or(id.text_hash));
+            let is_confirmed = retry_s.is_some() || self.has_lasted(timer, WITHDRAWN_WITHIN);
+            graces.insert(id, if is_confirmed { gap::grace(retry_s) } else { UNCONFIRMED_GRACE });
+        }
+
+        let texts: Vec<String> = problems.into_iter().map(|(_, text)| text).collect();
+        let observation = Sight { cause: Some(Cause::Unhealthy), detail: Some(listed(&texts)), ..Sight::default() };
+        let grace = graces.values().copied().min().unwrap_or_default();
+        let awaits_retry = grace > gap::grace(None);
+        Finding { problems: graces, grace, awaits_retry, ..Finding::new(Verdict::Wrong, observation) }
     }
 }
 

@@ -18,30 +18,34 @@ const NUMBERS_REFRESH: Duration = Duration::from_secs(60);
 
 impl Replica {
     /// The problems that a node has reported since its last start.
-    pub(crate) fn problems_of(&self, node: &NodeId) -> Vec<String> {
+    pub(crate) fn health_of(&self, node: &NodeId) -> Health {
         let start = self.member(node).map(|info| info.start);
         let entry = self.get(&Key::new(node.clone(), system::channel(system::HEALTH)));
         let current = entry.filter(|entry| Some(entry.stamp) >= start);
-        current.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default().reasons
+        current.and_then(|entry| entry.value.read().ok()).unwrap_or_default()
     }
 }
 
 impl Replication {
     /// Publishes this node's problems, if they have changed.
-    pub(crate) fn publish_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>) {
+    pub(crate) fn publish_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>, mut keys: Vec<u32>) {
         let short = |reason: String| reason.chars().take(REASON_LENGTH_MAX).collect();
         let reasons: Vec<String> = reasons.into_iter().take(REASONS_MAX).map(short).collect();
+        keys.truncate(REASONS_MAX);
+
         // Peers may have sent back the entry of an earlier incarnation.
         let key = Key::new(self.me.node.clone(), system::channel(system::HEALTH));
         let stored = self.replica.get(&key);
-        let published = stored.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default().reasons;
+        let published = stored.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default();
         let is_fresh =
             stored.is_some_and(|entry| cx.now.wall.millis_after(entry.stamp.wall()) < as_millis(NUMBERS_REFRESH));
-        let is_same = published == reasons || (is_fresh && without_numbers(&published) == without_numbers(&reasons));
-        if is_same && self.replica.problems_of(&self.me.node) == published {
+        let has_same_text = published.reasons == reasons
+            || (is_fresh && without_numbers(&published.reasons) == without_numbers(&reasons));
+        if has_same_text && published.keys == keys && self.replica.health_of(&self.me.node) == published {
             return;
         }
-        self.publish(cx, key.channel, Value::of(&Health { reasons }));
+
+        self.publish(cx, key.channel, Value::of(&Health { reasons, keys }));
     }
 }
 

@@ -207,7 +207,12 @@ impl Sessions {
 
     /// Peers that were refused lately, and why.
     pub fn refusals(&self, now: Mono) -> Vec<String> {
-        self.refusals.recent(now)
+        self.refusals.recent(now).into_iter().map(|(_, why)| why.to_owned()).collect()
+    }
+
+    /// The names of those peers, in the same order.
+    pub(crate) fn refused_peers(&self, now: Mono) -> Vec<NodeId> {
+        self.refusals.recent(now).into_iter().map(|(peer, _)| peer.clone()).collect()
     }
 
     /// Peers with flapping links.

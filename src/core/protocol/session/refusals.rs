@@ -50,9 +50,9 @@ impl Refusals {
     }
 
     /// What was refused lately, and why.
-    pub(super) fn recent(&self, now: Mono) -> Vec<String> {
-        let fresh = self.recent.values().filter(|it| it.counts_from <= it.last && now.since(it.last) < REPORTED_FOR);
-        fresh.map(|it| it.why.clone()).collect()
+    pub(super) fn recent(&self, now: Mono) -> Vec<(&NodeId, &str)> {
+        let fresh = self.recent.iter().filter(|(_, it)| it.counts_from <= it.last && now.since(it.last) < REPORTED_FOR);
+        fresh.map(|(peer, it)| (peer, it.why.as_str())).collect()
     }
 
     /// This store now belongs to another cluster, so all refusals must be re-evaluated.

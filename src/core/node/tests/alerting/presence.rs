@@ -118,6 +118,23 @@ fn a_further_problem_of_a_gateway_has_to_be_acknowledged_too() {
 }
 
 #[test]
+fn problems_are_told_apart_by_their_keys_and_not_by_their_texts() {
+    let mut fleet = Fleet::new(SINGLE, gateways(When::Unhealthy));
+    let steps = [
+        ("freezer 1", "source freezer 1 fails: 3 times", 1),
+        ("freezer 1", "source freezer 1 fails: 4 times", 0),
+        ("freezer 2", "source freezer 2 fails: 4 times", 1),
+        ("freezer 2", "other words", 0),
+    ];
+    for (source, text, messages) in steps {
+        let problems = vec![system::Problem::new("source", source, text)];
+        fleet.world.queue.push_back(("gw-1".into(), Event::Problems { problems }));
+        assert_eq!(fleet.states(50).len(), messages, "{text}");
+        fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
+    }
+}
+
+#[test]
 fn the_sensors_of_a_dead_site_do_not_become_those_of_the_hub() {
     let mut fleet = Fleet::new(&SITES[..2], warm());
     fleet.put("shop-1", 1.0);

@@ -1,0 +1,117 @@
+//! The problems of an unhealthy gateway that its alarm has sent. Each further one is sent, and has to be acknowledged.
+//!
+//! A released leader keeps only `Alarm::problems`, and a released gateway reports no keys. So a problem also counts as
+//! sent if the hash of its text is stored, and belongs to no other key.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::alarm::gap;
+use crate::alarm::judge::{Alarm, State};
+use crate::alarm::rule::Checked;
+use crate::time::Wall;
+
+/// Maximum number of problems that an alarm remembers.
+const PROBLEMS_MAX: usize = 32;
+
+/// What tells a problem from others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ProblemId {
+    pub key: Option<u32>,
+    /// See `system::text_hash`.
+    pub text_hash: u32,
+}
+
+impl Alarm {
+    /// Takes the present problems, each with its grace. If one is new, it has been there `since` that time.
+    pub(super) fn note_problems(
+        &mut self,
+        rule: &Checked,
+        problems: BTreeMap<ProblemId, Duration>,
+        since: Wall,
+        now: Wall,
+    ) {
+        if self.state == State::Waiting || self.problems.is_empty() {
+            self.problems.clear();
+            self.problem_keys.clear();
+            return self.remember(problems);
+        }
+
+        let (known, new): (BTreeMap<_, _>, BTreeMap<_, _>) = problems.into_iter().partition(|(id, _)| self.knows(id));
+        self.remember(known);
+        let Some(grace) = new.values().min() else { return };
+
+        if gap::awaits_retries(rule) && now < since + *grace {
+            self.new_fault = Some(since);
+        } else {
+            self.remember(new);
+            self.seen = None;
+            self.notify(now);
+        }
+    }
+
+    /// Whether it has sent all problems that `other` has.
+    pub(super) fn has_problems_of(&self, other: &Self) -> bool {
+        other.problems.is_subset(&self.problems)
+            && other
+                .problem_keys
+                .iter()
+                .all(|(key, text_hash)| self.knows(&ProblemId { key: Some(*key), text_hash: *text_hash }))
+    }
+
+    fn knows(&self, id: &ProblemId) -> bool {
+        let has_key = self.problem_keys.iter().any(|(key, _)| id.key == Some(*key));
+        let is_of_other_key = id.key.is_some() && self.problem_keys.iter().any(|(_, hash)| *hash == id.text_hash);
+        has_key || (self.problems.contains(&id.text_hash) && !is_of_other_key) || self.is_full()
+    }
+
+    fn remember(&mut self, problems: BTreeMap<ProblemId, Duration>) {
+        for id in problems.into_keys() {
+            if self.is_full() {
+                return;
+            }
+            self.problems.insert(id.text_hash);
+            self.problem_keys.extend(id.key.map(|key| (key, id.text_hash)));
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.problems.len().max(self.problem_keys.len()) >= PROBLEMS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alarm::rule::{Rule, When};
+    use crate::system::{Problem, text_hash};
+
+    /// Whether a firing alarm is sent again when these sources fail. A released gateway reports no keys.
+    fn is_sent(alarm: &mut Alarm, sources: &[&str], has_keys: bool) -> bool {
+        let rule = Rule { name: "n".into(), gateway: Some("*".into()), when: Some(When::Unhealthy), ..Rule::default() };
+        let id = |name: &&str| {
+            let problem = Problem::new("source", name, format!("source {name} fails: no answer"));
+            ProblemId { key: has_keys.then_some(problem.key), text_hash: text_hash(&problem.text) }
+        };
+        let problems = sources.iter().map(|name| (id(name), Duration::ZERO)).collect();
+
+        let before = alarm.news;
+        alarm.note_problems(&rule.check().unwrap(), problems, Wall::default(), Wall::default());
+        alarm.news > before
+    }
+
+    #[test]
+    fn released_gateways_and_leaders_in_turn_send_nothing_again() {
+        let mut alarm = Alarm { state: State::Ringing, ..Alarm::default() };
+        is_sent(&mut alarm, &["freezer 1"], false);
+        assert!(!is_sent(&mut alarm, &["freezer 1"], true));
+        assert!(is_sent(&mut alarm, &["freezer 1", "freezer 2"], true));
+        assert!(!is_sent(&mut alarm, &["freezer 1", "freezer 2"], false));
+
+        // A released leader finds its hash, and drops the keys.
+        assert_eq!(alarm.problems, [xxhash_rust::xxh3::xxh3_64(b"sourcefreezer") as u32].into());
+        alarm.problem_keys.clear();
+        assert!(!is_sent(&mut alarm, &["freezer 1", "freezer 2"], true));
+        assert!(is_sent(&mut alarm, &["freezer 3"], true));
+    }
+}
