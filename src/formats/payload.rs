@@ -17,7 +17,7 @@ use crate::profile::{Format, Origin, Profile};
 use crate::value::ParsedValue;
 use crate::{columns, path, value};
 use sensorctl_values::id::Channel;
-use sensorctl_values::reading::{Reading, UNIT_BYTES_MAX};
+use sensorctl_values::reading::{Quality, Reading, UNIT_BYTES_MAX};
 use sensorctl_values::time::Wall;
 
 use walk::Walk;
@@ -115,6 +115,14 @@ impl Decoded {
     pub fn skip(&mut self, why: &str, is_skipped: impl Fn(&Measured) -> bool) {
         let skipped = self.values.extract_if(.., |value| is_skipped(value));
         self.skipped.extend(skipped.map(|value| (value.channel.to_string(), why.to_owned())));
+    }
+}
+
+/// Marks the good ones of these values as uncertain.
+pub fn mark_uncertain<'a>(values: impl IntoIterator<Item = &'a mut Measured>, why: &str) {
+    for value in values.into_iter().filter(|value| value.reading.quality.is_good()) {
+        value.reading.quality = Quality::Uncertain;
+        value.reading.note = Some(why.to_owned());
     }
 }
 

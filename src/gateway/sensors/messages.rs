@@ -12,25 +12,20 @@ use serde_json::Value;
 use crate::config::sources::without_share;
 use crate::connect::mqtt::{IncomingMessage, MESSAGE_BYTES_MAX};
 use crate::formats::description::{Identity, stated_interval};
-use crate::formats::payload::{Decoded, Measured};
+use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
 use crate::formats::topics::Pick;
 use crate::formats::{payload, topics};
+use crate::sensors::bridge_cache::BridgeCache;
 use crate::sensors::feed::Feed;
 use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::tracker::CHANNELS_MAX;
-use crate::sensors::{retained, valves};
-use sensorctl_core::id::Hash;
-use sensorctl_core::reading::Quality;
+use crate::sensors::{bridge_cache, retained, valves};
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_core::vec_map::VecSet;
 
-/// For how long after its start zigbee2mqtt may be sending its cache.
-const CACHE_MS: i64 = 30_000;
 /// Base topics of zigbee2mqtt that are remembered.
 const BASES_MAX: usize = 100;
-/// Topics that are remembered of a Zigbee device, which may have one for each value.
-const TOPICS_MAX: usize = 64;
 /// Recent ids remembered per topic: fewer than a message counter needs to wrap around.
 const RECENT_IDS: usize = 32;
 
@@ -38,7 +33,6 @@ const RECENT_IDS: usize = 32;
 pub(super) const TOLERATED_WAIT_MIN: Duration = Duration::from_secs(60);
 const TOLERATED_WAIT_MAX: Duration = Duration::from_secs(600);
 const RETAINED: &str = "the broker has kept it from before, and nobody knows how old it is";
-const REPEATED: &str = "the bridge has started, and repeats it from its cache";
 
 /// How a message has come.
 #[derive(Clone, Copy, Default)]
@@ -64,19 +58,10 @@ pub(super) struct Messages {
     availability_topics: BTreeSet<String>,
     /// Base topics of zigbee2mqtt besides the usual one.
     bases: BTreeSet<String>,
-    /// When each zigbee2mqtt was seen to start.
-    started: BTreeMap<String, Wall>,
-    zigbee: BTreeMap<String, ZigbeeDevice>,
+    cache: BridgeCache,
     /// By topic: recent values of an id that may identify messages rather than devices.
     recent_ids: BTreeMap<String, VecDeque<String>>,
     valves_reviewed: Mono,
-}
-
-#[derive(Default)]
-struct ZigbeeDevice {
-    is_offline: bool,
-    /// By topic: the digest of its last message, which the cache repeats, and when that came.
-    last: BTreeMap<String, (Hash, Wall)>,
 }
 
 impl Messages {
@@ -90,8 +75,7 @@ impl Messages {
             presence: Presence::default(),
             availability_topics: BTreeSet::new(),
             bases: BTreeSet::new(),
-            started: BTreeMap::new(),
-            zigbee: BTreeMap::new(),
+            cache: BridgeCache::default(),
             recent_ids: BTreeMap::new(),
             valves_reviewed: Mono::ZERO,
         }
@@ -182,6 +166,9 @@ impl Messages {
         if message.is_retained && (parsed.is_err() || !origin.on_change && origin.bridge.is_none()) {
             return feed.skip(topic, RETAINED);
         }
+        let is_offline = origin.bridge.is_some() && self.presence.is_offline(&origin.device);
+        let is_after_start = !message.is_retained && self.cache.is_first_since_start(&origin, now);
+        let parsed = if is_after_start || is_offline { parsed.map(bridge_cache::without_nulls) } else { parsed };
         let mut decoded = match parsed {
             Ok(json) if self.picks.is_empty() => payload::measurements(&origin, &json, now, feed),
             Ok(json) => payload::pick(&self.picks, &open, &origin, topic, &json, now),
@@ -201,9 +188,11 @@ impl Messages {
             }
             return self.presence.on_retained(decoded);
         }
-        if let Err(why) = self.check_cache(&origin, &message.payload, &mut decoded, feed) {
-            return feed.skip(topic, why);
-        }
+        let is_sign_of_life = if is_after_start || is_offline {
+            bridge_cache::drop_repeats(&mut decoded, is_after_start, is_offline, feed)
+        } else {
+            true
+        };
         if self.has_returning_ids(&origin) {
             mark_uncertain(
                 &mut decoded.values,
@@ -217,7 +206,8 @@ impl Messages {
             let late = decoded.values.iter_mut().filter(|value| delivery.waited > tolerated_wait(value));
             mark_uncertain(late, "it has waited at the broker, and has the time of its arrival");
         }
-        if !is_about_presence {
+        // Even a repeat shows that its bridge is online.
+        if !is_about_presence && (is_sign_of_life || !is_offline) {
             self.presence.on_message(&decoded);
         }
         feed.send_message(decoded, now).await;
@@ -297,67 +287,15 @@ impl Messages {
         let state = if is_online { State::Online } else { State::Offline { except } };
         if is_bridge {
             if is_online && !message.is_retained {
-                self.started.insert(name.clone(), now);
+                self.cache.on_start(&name, now);
             }
             self.presence.set(Subject::Bridge(name), state);
         } else {
             if !message.is_retained {
                 self.presence.drop_retained(&name);
             }
-            if let Some(known) = self.zigbee_device(&name) {
-                known.is_offline = !is_online;
-            }
             self.presence.set(Subject::Device(name), state);
         }
-    }
-
-    /// zigbee2mqtt sends the last state of every device again when it starts, word for word.
-    ///
-    /// # Errors
-    /// Why the message is a cached repeat. If that is only suspected, its readings become uncertain.
-    fn check_cache(
-        &mut self,
-        origin: &Origin<'_>,
-        payload: &[u8],
-        decoded: &mut Decoded,
-        feed: &Feed,
-    ) -> Result<(), &'static str> {
-        let now = feed.now();
-        let Some(bridge) = &origin.bridge else { return Ok(()) };
-        let started = self.started.get(bridge).copied().filter(|started| now.millis_after(*started) < CACHE_MS);
-        let Some(device) = self.zigbee_device(&origin.device) else { return Ok(()) };
-        let digest = Hash::of(payload);
-        if device.last.len() >= TOPICS_MAX {
-            device.last.pop_first();
-        }
-        let last = device.last.insert(origin.topic.clone(), (digest, now));
-        let is_new = if decoded.has_time
-            && let Some(value) = decoded.values.first()
-        {
-            Some(now.millis_after(value.reading.time) < CACHE_MS)
-        } else {
-            last.map(|(before, _)| before != digest)
-        };
-        device.is_offline &= is_new != Some(true);
-        let is_first_since_start = started.is_some_and(|started| last.is_none_or(|(_, at)| at <= started));
-        match is_new {
-            _ if device.is_offline => return Err("the device is offline, so this is from the bridge's cache"),
-            _ if decoded.has_time || !is_first_since_start => {}
-            Some(true) => {}
-            Some(false) => return Err(REPEATED),
-            None => {
-                let tracker = feed.tracker();
-                let held = |value: &Measured| Some(tracker.get(&value.channel)?.held.as_ref()?.value);
-                decoded.skip(REPEATED, |value| value.reading.value.is_some() && held(value) == value.reading.value);
-                mark_uncertain(&mut decoded.values, "its bridge has just started, and may have it from its cache");
-            }
-        }
-        Ok(())
-    }
-
-    fn zigbee_device(&mut self, name: &str) -> Option<&mut ZigbeeDevice> {
-        let has_room = self.zigbee.len() < CHANNELS_MAX || self.zigbee.contains_key(name);
-        has_room.then(|| self.zigbee.entry(name.to_owned()).or_default())
     }
 }
 
@@ -379,13 +317,6 @@ fn allow_for_sleep(origin: &Origin<'_>, decoded: &mut Decoded, feed: &Feed) {
 /// interval, and a reboot must not leave it without a usable value until its next report.
 fn tolerated_wait(value: &Measured) -> Duration {
     Duration::from_secs(value.reading.interval_s.map_or(0, u64::from)).clamp(TOLERATED_WAIT_MIN, TOLERATED_WAIT_MAX)
-}
-
-fn mark_uncertain<'a>(values: impl IntoIterator<Item = &'a mut Measured>, why: &str) {
-    for value in values.into_iter().filter(|value| value.reading.quality.is_good()) {
-        value.reading.quality = Quality::Uncertain;
-        value.reading.note = Some(why.to_owned());
-    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! and tries again; it never stops the node.
 
 mod exec;
+mod bridge_cache;
 mod feed;
 mod file;
 mod held;

@@ -89,6 +89,10 @@ impl Presence {
         self.states.insert(subject, state);
     }
 
+    pub(super) fn is_offline(&self, device: &str) -> bool {
+        matches!(self.states.get(&Subject::Device(device.to_owned())), Some(State::Offline { .. }))
+    }
+
     /// Nothing is known of a subject any more.
     pub(super) fn forget(&mut self, subject: &Subject) {
         self.states.remove(subject);

@@ -220,6 +220,13 @@ impl Tracker {
         self.known.iter_mut().find(|(_, known)| known.key.as_ref() == Some(&value.key))
     }
 
+    /// The last value of the sensor that a value is of.
+    pub(super) fn held_of(&self, value: &Measured) -> Option<&Held> {
+        let is_its = |known: &&TrackedSensor| known.key.as_ref() == Some(&value.key);
+        let named = self.known.get(&value.channel);
+        named.filter(is_its).or_else(|| self.known.values().find(is_its))?.held.as_ref()
+    }
+
     /// The channels that repeat the measurement of an earlier one.
     pub(super) fn copies(&self) -> impl Iterator<Item = &Channel> {
         let mut seen = BTreeSet::new();

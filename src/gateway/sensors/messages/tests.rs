@@ -9,6 +9,7 @@ use crate::intake::Sensed;
 use crate::sensors::mocks::shown;
 use crate::sensors::owners::{Claims, Owners};
 use crate::sensors::tracker::Tracker;
+use sensorctl_core::reading::Quality;
 use sensorctl_core::time::Now;
 use sensorctl_runtime::clock::Clock;
 
@@ -138,12 +139,35 @@ async fn the_cache_of_a_bridge_gives_no_new_good_reading() {
         (hall, r#"{"t":20}"#, ""),
         ("zigbee2mqtt/attic", r#"{"t":9}"#, "attic/t uncertain"),
         ("zigbee2mqtt/fridge/availability", "offline", ""),
-        (fridge, r#"{"t":4}"#, ""),
+        (fridge, r#"{"t":4}"#, "fridge/t uncertain, fridge/t bad"),
         (fridge, r#"{"t":4}"#, ""),
         (fridge, r#"{"t":5}"#, "fridge/t 5"),
         (hall, r#"{"t":21}"#, "hall/t 21"),
     ];
     Reader::new().expect(&steps).await;
+}
+
+#[tokio::test]
+async fn after_the_start_of_a_bridge_only_changed_values_of_a_first_message_count() {
+    let (freezer, sink, bridge) = ("zigbee2mqtt/freezer", "zigbee2mqtt/sink", "zigbee2mqtt/bridge/state");
+    let steps = [
+        (freezer, r#"{"linkquality":9,"t":-19}"#, "freezer/linkquality 9, freezer/t -19"),
+        (sink, r#"{"battery":90,"water_leak":false}"#, "sink/battery 90%, sink/water_leak 0"),
+        (bridge, "online", ""),
+        (freezer, r#"{"t":-19}"#, ""),
+        (sink, r#"{"battery":90,"water_leak":true}"#, "sink/water_leak 1"),
+        (bridge, "online", ""),
+        (freezer, r#"{"linkquality":null,"t":-19}"#, ""),
+        (freezer, r#"{"linkquality":9,"t":-19}"#, "freezer/linkquality 9, freezer/t -19"),
+    ];
+    let mut reader = Reader::new();
+    reader.expect(&steps).await;
+    assert!(reader.feed.status().ok);
+
+    reader.expect(&[(bridge, "online", "")]).await;
+    let seen = reader.feed.now();
+    let readings = reader.readings(freezer, &format!(r#"{{"t":-19,"last_seen":{}}}"#, seen.as_millis())).await;
+    assert_eq!((readings[0].1.usable_value(), readings[0].1.time), (Some(-19.0), seen));
 }
 
 #[tokio::test]

@@ -1,0 +1,76 @@
+//! Tells the reports of Zigbee devices from the cache of zigbee2mqtt, which sends each device's last state when it starts.
+//!
+//! The cache is no copy of the last message: it lacks `linkquality`, and may have nulls. So values are compared.
+//!
+//! Invariant: a value that may be from the cache never becomes a good reading with a new time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::formats::payload::{Decoded, Measured, mark_uncertain};
+use crate::formats::profile::Origin;
+use crate::sensors::feed::Feed;
+use crate::sensors::tracker::CHANNELS_MAX;
+use sensorctl_core::time::Wall;
+
+/// For how long after its start a bridge may be sending its cache.
+const SENDING: Duration = Duration::from_secs(30);
+/// Topics that are remembered of a start. A device may have one for each value.
+const TOPICS_MAX: usize = 10 * CHANNELS_MAX;
+
+/// When each bridge has started, and the topics that it has sent since.
+#[derive(Default)]
+pub(super) struct BridgeCache(BTreeMap<String, (Wall, BTreeSet<String>)>);
+
+impl BridgeCache {
+    pub(super) fn on_start(&mut self, bridge: &str, now: Wall) {
+        self.0.retain(|_, (started, _)| now < *started + SENDING);
+        self.0.insert(bridge.to_owned(), (now, BTreeSet::new()));
+    }
+
+    /// Notes a message, and returns whether it is the first on its topic since its bridge has just started.
+    pub(super) fn is_first_since_start(&mut self, origin: &Origin<'_>, now: Wall) -> bool {
+        let Some((started, topics)) = origin.bridge.as_ref().and_then(|bridge| self.0.get_mut(bridge)) else {
+            return false;
+        };
+        now < *started + SENDING && (topics.len() >= TOPICS_MAX || topics.insert(origin.topic.clone()))
+    }
+}
+
+/// In the cache, a null stands for a value that the bridge has not kept, and not for a failed sensor.
+pub(super) fn without_nulls(mut message: Value) -> Value {
+    if let Value::Object(fields) = &mut message {
+        fields.retain(|_, value| !value.is_null());
+    }
+    message
+}
+
+/// Takes the known values out of a message that may be from the cache: the first after a start, or one of an offline
+/// device. Returns whether the message shows that its device is alive.
+pub(super) fn drop_repeats(message: &mut Decoded, is_after_start: bool, is_offline: bool, feed: &Feed) -> bool {
+    if message.has_time {
+        let is_recent = message.values.first().is_some_and(|value| feed.now() < value.reading.time + SENDING);
+        // A value keeps its own time, but must not take the place of an offline device's bad reading.
+        if !is_recent && is_offline {
+            message.skip("the device is offline, so this is from the bridge's cache", |_| true);
+        }
+        return is_recent;
+    }
+
+    let tracker = feed.tracker();
+    let held = |value: &Measured| Some(tracker.held_of(value)?.value);
+    let has_changed =
+        message.values.iter().any(|value| held(value).is_some_and(|held| Some(held) != value.reading.value));
+    if has_changed && !is_after_start {
+        return true;
+    }
+
+    message.skip("its bridge repeats it from its cache", |value| {
+        held(value).is_some() && held(value) == value.reading.value
+    });
+    let unknown = message.values.iter_mut().filter(|value| held(value).is_none());
+    mark_uncertain(unknown, "its bridge may have it from its cache");
+    has_changed
+}
