@@ -299,7 +299,8 @@ impl Messages {
     }
 }
 
-/// Gives the values of a device that sleeps its interval. They are not repeated, since it may never wake again.
+/// Gives the values of a device that sleeps its interval. They stay valid while it is offline, and are not repeated,
+/// since it may never wake again.
 fn allow_for_sleep(origin: &Origin<'_>, decoded: &mut Decoded, feed: &Feed) {
     let mut announced = feed.announced();
     announced.record_sleeper(origin);
@@ -309,6 +310,7 @@ fn allow_for_sleep(origin: &Origin<'_>, decoded: &mut Decoded, feed: &Feed) {
         if let Some(interval) = announced.sleep_interval(&origin.device).or(without_will) {
             value.reading.interval_s = value.reading.interval_s.max(stated_interval(interval));
             value.on_change = false;
+            decoded.sleeps = true;
         }
     }
 }

@@ -355,6 +355,7 @@ impl Tracker {
         known.device.clone_from(&message.device);
         known.bridge.clone_from(&message.bridge);
         known.client.clone_from(&message.client);
+        self.is_changed |= known.sleeps != message.sleeps;
         known.sleeps = message.sleeps;
         if reading.value.is_none() && reading.unit.is_none() {
             reading.unit.clone_from(&known.unit);

@@ -524,6 +524,19 @@ async fn each_make_says_in_its_own_way_that_a_device_is_offline_or_sleeps() {
 }
 
 #[tokio::test]
+async fn the_shutdown_message_of_an_esphome_counts_only_if_it_is_announced() {
+    for (availability, expected) in [("", ""), (r#","avty_t":"shed/status""#, "shed/t bad")] {
+        let config = format!(r#"{{"stat_t":"shed/sensor/t/state","unit_of_meas":"K"{availability}}}"#);
+        let steps = [
+            ("homeassistant/sensor/shed/t/config", config.as_str(), ""),
+            ("shed/sensor/t/state", "8", "shed/t 8K"),
+            ("shed/status", "offline", expected),
+        ];
+        Reader::new().expect(&steps).await;
+    }
+}
+
+#[tokio::test]
 async fn only_what_a_bridge_lists_as_a_measurement_becomes_a_channel() {
     let devices = r#"[{"friendly_name":"a","definition":{"exposes":[
         {"property":"contact"},{"property":"temperature_calibration","unit":"°C","category":"config"}]}}]"#;
