@@ -6,6 +6,7 @@
 
 mod subscriber;
 
+use std::io;
 use std::time::Duration;
 
 use rumqttc::{
@@ -17,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::config::credentials::{SecretError, SecretFormat};
 use crate::config::mqtt::Broker;
-use crate::text::chain;
+use crate::text::{cause, chain};
 use crate::tls::ca_file::{TrustError, explain};
 use crate::tls::verifier::client_config;
 use sensorctl_runtime::task;
@@ -138,6 +139,15 @@ pub(crate) enum ConnectError {
     Timeout,
     #[error("{}", explain(.0.as_ref()))]
     Connection(Box<rumqttc::ConnectionError>),
+}
+
+impl ConnectError {
+    /// Whether nothing listens at the broker's address, as while it restarts.
+    pub(crate) fn is_broker_down(&self) -> bool {
+        let Self::Connection(error) = self else { return false };
+        let kind = cause::<io::Error>(error.as_ref()).map(io::Error::kind);
+        matches!(kind, Some(io::ErrorKind::ConnectionRefused | io::ErrorKind::HostUnreachable))
+    }
 }
 
 /// The options of a connection with a clean session.

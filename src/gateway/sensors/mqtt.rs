@@ -53,7 +53,7 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
     let mut connected_until = positions.last_read(&[]);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
-        let why = match Subscriber::open(&broker, &id, is_persistent).await.map_err(|error| error.to_string()) {
+        let why = match Subscriber::open(&broker, &id, is_persistent).await {
             Ok(mut link) => {
                 feed.find();
                 feed.tracker().on_connected(None, link.is_resumed);
@@ -76,7 +76,14 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
                 }
                 link.why().await
             }
-            Err(why) => why,
+            Err(error) => {
+                // A device that reports changes sends its whole state only when it connects, so this source has to be
+                // back before it.
+                if error.is_broker_down() {
+                    backoff.reset();
+                }
+                error.to_string()
+            }
         };
         feed.lose(&format!("the MQTT broker {}:{}: {why}", broker.host, broker.port));
         source.messages.presence.on_broker_lost(feed.clocks().mono);

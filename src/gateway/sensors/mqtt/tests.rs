@@ -2,6 +2,8 @@ use rumqttc::mqttbytes::QoS;
 use rumqttc::mqttbytes::v4::{Packet, PubAck};
 use tempfile::tempdir;
 
+use crate::config::mqtt::Broker;
+use crate::connect::mqtt::Subscriber;
 use crate::sensors::mocks::{MqttPeer, Running, port};
 
 fn settings(addr: &str, topics: &[&str]) -> String {
@@ -46,4 +48,18 @@ async fn discovery_topics_are_omitted_if_the_broker_disconnects_on_them() {
         let (mut broker, _) = MqttPeer::accept(&listener, false).await;
         assert!(matches!(broker.next().await, Some(Packet::Subscribe(asked)) if asked.filters[0].path == expected));
     }
+}
+
+#[tokio::test]
+async fn only_a_broker_that_does_not_listen_is_retried_without_growing_pauses() {
+    let (listener, _) = port().await;
+    let port = listener.local_addr().unwrap().port();
+    let broker = Broker { host: "127.0.0.1".into(), port, tls: false, user: None, password_file: None, ca_file: None };
+
+    let hang_up = async { drop(listener.accept().await) };
+    let (closed, ()) = tokio::join!(Subscriber::open(&broker, "a", false), hang_up);
+    assert!(!closed.err().unwrap().is_broker_down());
+
+    drop(listener);
+    assert!(Subscriber::open(&broker, "a", false).await.err().unwrap().is_broker_down());
 }
