@@ -63,11 +63,28 @@ pub fn trusting(authorities: RootCertStore) -> ClientConfig {
     config.expect("the provider has suites for each version").with_root_certificates(authorities).with_no_client_auth()
 }
 
-/// The error of a connection in words, with a hint if no trusted authority has signed the server's certificate.
+/// How to make a certificate that all clients accept.
+const MAKE_ONE: &str = "`openssl req -x509 -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST …` makes one for \
+                        ca_file; write IP:ADDRESS for an address";
+
+/// The error of a connection in words, with the way out if the server's certificate is refused.
 pub fn explain(error: &(dyn Error + 'static)) -> String {
-    match cause(error) {
-        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-            format!("{}; {UNKNOWN_ISSUER_HINT}", chain(error))
+    let Some(rustls::Error::InvalidCertificate(fault)) = cause(error) else { return chain(error) };
+    // rustls passes these errors of its verifier on without a type that could be matched.
+    let is_named = |name: &str| format!("{fault:?}").contains(name);
+
+    match fault {
+        CertificateError::UnknownIssuer => format!("{}; {UNKNOWN_ISSUER_HINT}", chain(error)),
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            format!("{}; use a name from its subjectAltName, or another certificate: {MAKE_ONE}", chain(error))
+        }
+        CertificateError::Other(_) if is_named("UnsupportedCertVersion") => {
+            format!("its certificate is of X.509 version 1, which cannot name a server: {MAKE_ONE}")
+        }
+        CertificateError::Other(_) if is_named("CaUsedAsEndEntity") => {
+            format!(
+                "its certificate is not the one in ca_file, or this is mail, which takes none with CA:TRUE: {MAKE_ONE}"
+            )
         }
         _ => chain(error),
     }

@@ -70,7 +70,7 @@ pub(super) async fn submit(send: &SendConfig, to: &str, mail: &Mail) -> Result<(
     let send = send.clone();
     let sending = task::spawn_blocking(move || {
         let Err(error) = transport(&send)?.send(&message) else { return Ok(()) };
-        let why = one_line(&format!("the mail server {}: {error}", send.server));
+        let why = one_line(&format!("the mail server {}: {}", send.server, ca_file::explain(&error)));
         if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
             return Err(Failure::Server(Refusal { is_permanent: error.is_permanent(), ..why.into() }));
         }
