@@ -252,7 +252,11 @@ impl Announced {
 
     /// The announced sensors on the source's topics that have a quantity, whether they have reported or not.
     pub fn quantities(&self) -> impl Iterator<Item = (&Channel, &str)> {
-        let is_read = |topic: &str| self.filters.iter().any(|filter| topics::matched(filter, topic).is_some());
+        // Gateways announce what they publish themselves, and no source reads that.
+        let is_read = |topic: &str| {
+            !topic.starts_with("sensorctl/")
+                && self.filters.iter().any(|filter| topics::matched(filter, topic).is_some())
+        };
         let read = self.sensors.iter().filter(move |(_, details)| is_read(&details.topic));
         read.filter_map(|(channel, details)| Some((channel, details.quantity.as_deref()?)))
     }

@@ -99,6 +99,11 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
             tried
         }
     };
+    if is_mqtt && tried.sources.iter().flat_map(|source| &source.readings).any(|row| is_zigbee_switch(&row.channel)) {
+        print_note(
+            "give doors and leak sensors `qos: 1` in zigbee2mqtt, or a change during a restart of the gateway is lost",
+        );
+    }
     if let Some(room) = room {
         room.add(&edit.source, &tried.sources[0], if args.force { &[] } else { &elsewhere }).await?;
     }
@@ -119,6 +124,11 @@ async fn readings_elsewhere(client: &Client) -> Result<Vec<ReadingRow>, CliError
 
 fn delivers(tried: &TrialReport) -> bool {
     tried.sources.iter().flat_map(|source| &source.readings).any(|row| row.value.is_some())
+}
+
+/// Whether a channel has zigbee2mqtt's name for a door or a leak.
+fn is_zigbee_switch(channel: &str) -> bool {
+    channel.ends_with("/contact") || channel.ends_with("/water_leak")
 }
 
 fn check_free(port: &str) -> Result<(), CliError> {

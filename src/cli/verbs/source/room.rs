@@ -122,7 +122,7 @@ impl Room {
         } else {
             let error = CliError::new(Kind::Unhealthy, format!("{name} takes {stored}, which matches no channel yet"));
             return Err(
-                error.hint("a sensor joins once it reports; a whole device is 'NAME/**', as its channels spell it")
+                error.hint(format!("{}; a whole device is 'NAME/**', as its channels spell it", when_it_joins(config)))
             );
         }
         Ok(())
@@ -216,6 +216,18 @@ fn channels_of(source: &Source) -> BTreeMap<&str, Option<&str>> {
     announced.chain(source.readings.iter().map(|row| (row.channel.as_str(), row.quantity.as_deref()))).collect()
 }
 
+/// An existing source is used again, and may not read the topics of the device that is meant.
+fn when_it_joins(config: &SourceConfig) -> String {
+    match config {
+        SourceConfig::Mqtt(source) if source.topics.iter().all(|topic| topic != "#") => format!(
+            "the source {} reads only {}, so give --topic for a device with other topics",
+            config.name(),
+            source.topics.join(", ")
+        ),
+        _ => "a sensor joins once it reports".to_owned(),
+    }
+}
+
 fn ends_in_name(pattern: &str) -> bool {
     !pattern.rsplit('/').next().unwrap_or_default().contains(['*', '?', '[', '{'])
 }
@@ -223,4 +235,17 @@ fn ends_in_name(pattern: &str) -> bool {
 fn no_sensor() -> CliError {
     CliError::failed("the source runs, but has no temperature, humidity or CO2 for the room")
         .hint("run this again with --channels CHANNEL, whose last part has no wildcard, to take another channel")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_with_some_topics_promises_no_sensor_of_other_topics() {
+        let hint =
+            |topic: &str| when_it_joins(&toml::from_str(&format!("kind = 'mqtt'\ntopics = ['{topic}']")).unwrap());
+        assert!(hint("zigbee2mqtt/#").contains("reads only zigbee2mqtt/#"));
+        assert_eq!(hint("#"), "a sensor joins once it reports");
+    }
 }

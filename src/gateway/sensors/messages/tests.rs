@@ -567,6 +567,16 @@ async fn an_announced_class_is_the_quantity_whatever_the_name() {
 }
 
 #[tokio::test]
+async fn the_entities_of_gateways_are_not_offered_as_sensors() {
+    let mut reader = Reader::new();
+    for topic in ["sensorctl/home/attic/temperature", "attic/temperature"] {
+        let config = format!(r#"{{"dev_cla":"temperature","stat_t":"{topic}"}}"#);
+        reader.readings("homeassistant/sensor/a/b/config", &config).await;
+    }
+    assert_eq!(Vec::from_iter(reader.feed.status().quantities.into_keys()), ["attic/temperature"]);
+}
+
+#[tokio::test]
 async fn the_first_shelly_thermometer_has_the_unit_of_its_info() {
     let mut reader = Reader::new();
     reader.readings("shellies/ht/info", r#"{"tmp":{"units":"F"},"bat":{}}"#).await;
