@@ -131,7 +131,8 @@ impl<'a> Walk<'a> {
         let named: Vec<_> = fields.keys().map(|key| name_and_unit(key, fields, profile.unit_suffixes)).collect();
         let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
         named.iter().for_each(|(name, _)| *uses.entry(name).or_default() += 1);
-        let probe_id = if at.names.is_empty() { profile.probe_id.as_deref() } else { None };
+        let probe_id =
+            if at.names.is_empty() && !self.origin.keeps_probe_keys { profile.probe_id.as_deref() } else { None };
         for ((key, found), (name, unit)) in fields.iter().zip(&named) {
             // `temp_C` and `temp_F` keep their suffixes.
             let name = spelled(if keeps_keys || uses[name.as_str()] > 1 { key } else { name });

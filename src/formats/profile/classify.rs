@@ -83,6 +83,8 @@ pub struct Origin<'a> {
     pub sleeper: Option<String>,
     /// Whether it sleeps if it announces no availability topic.
     pub sleeps_without_will: bool,
+    /// Whether its probes are named by their keys, although the profile has a `probe_id`.
+    pub keeps_probe_keys: bool,
     /// Whether it reports a value only when that changes.
     pub on_change: bool,
     /// Whether a receiver passes its messages on.
@@ -112,6 +114,7 @@ impl Origin<'_> {
             sleeps: false,
             sleeper: None,
             sleeps_without_will: false,
+            keeps_probe_keys: false,
             on_change: false,
             is_relayed: false,
             is_copy: false,
@@ -212,6 +215,7 @@ impl<'a> Match<'a, '_> {
             sleeps: rule.sleeps || rule.sleeper.is_some(),
             sleeper: self.fill(rule.sleeper.as_ref()),
             sleeps_without_will: rule.sleeps_without_will,
+            keeps_probe_keys: rule.keeps_probe_keys,
             on_change: rule.on_change,
             is_relayed: rule.bridge.is_some() || rule.scope == Scope::Worldwide,
             is_copy: rule.same_as.is_some(),

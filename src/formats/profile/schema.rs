@@ -121,6 +121,7 @@ pub(super) struct MessageRule {
     pub sleeps: bool,
     pub sleeper: Option<Template>,
     pub sleeps_without_will: bool,
+    pub keeps_probe_keys: bool,
     pub on_change: bool,
     pub secret: bool,
     pub interval: Option<Interval>,
