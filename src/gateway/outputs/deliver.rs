@@ -42,6 +42,8 @@ pub(super) struct Deliverer {
     failures: u32,
     /// The newest accepted time of each series, if the target needs order.
     newest: HashMap<Labels, Wall>,
+    /// The time of each series' last bad reading that was too old for the target.
+    suspended: HashMap<Labels, Wall>,
 }
 
 /// One attempt to deliver a prefix of the points.
@@ -115,6 +117,7 @@ impl Deliverer {
             control: None,
             failures: 0,
             newest: HashMap::new(),
+            suspended: HashMap::new(),
         }
     }
 
@@ -201,7 +204,7 @@ impl Deliverer {
             Refusal::TooOld if !attempt.has_searched => {
                 attempt.has_searched = true;
                 let expired = self.count_expired(&attempt.points[attempt.done..]).await?;
-                attempt.tally.skip(expired, &why);
+                self.skip_expired(&attempt.points[attempt.done..][..expired], &why, &mut attempt.tally);
                 attempt.done += expired;
                 return Ok(Next::Repeat);
             }
@@ -228,7 +231,7 @@ impl Deliverer {
             // Checkpoints share a millisecond while the leader's stamps are ahead of its clock. The target keeps the
             // first one's estimate, and the others count as duplicates.
             Refusal::Conflict if part[0].what == PointKind::Estimate => attempt.tally.repeated += 1,
-            Refusal::TooOld => attempt.tally.skip(1, &why),
+            Refusal::TooOld => self.skip_expired(part, &why, &mut attempt.tally),
             Refusal::OutOfOrder | Refusal::Conflict => drop(attempt.settled.insert(indexes[0], Some(why))),
             Refusal::Invalid | Refusal::TooLarge => self.confirm_invalid(part, 1, &why, &mut attempt.tally).await?,
             Refusal::ServerError => self.confirm_invalid(part, REPEATS, &why, &mut attempt.tally).await?,
@@ -256,6 +259,24 @@ impl Deliverer {
                 attempt.settled.insert(*index, Some(why.to_owned()));
             }
         }
+    }
+
+    /// Counts the points that are too old for the target as skipped, unless they hold no measurement. When a device goes
+    /// offline and returns, its bad reading and the resumed value follow its last report by a millisecond each.
+    fn skip_expired(&mut self, points: &[Point], why: &str, tally: &mut Tally) {
+        if self.suspended.len() > SERIES_MAX {
+            self.suspended.clear();
+        }
+
+        let mut lost = 0;
+        for point in points {
+            if point.what == PointKind::Reading && point.value.number().is_none() {
+                self.suspended.insert(point.labels.clone(), point.at);
+            } else if self.suspended.remove(&point.labels).is_none_or(|time| point.at.millis_after(time) != 1) {
+                lost += 1;
+            }
+        }
+        tally.skip(lost, why);
     }
 
     /// The number of points before the boundary of the target's retention, by binary search.

@@ -3,6 +3,7 @@ use std::sync::Mutex;
 use futures_util::future::BoxFuture;
 
 use super::*;
+use crate::outputs::points::Field;
 
 /// A database that may be down, and refuses some points.
 #[derive(Default)]
@@ -146,4 +147,17 @@ async fn a_query_distinguishes_duplicates_from_late_points() {
 async fn requests_shrink_after_a_timeout() {
     let (state, ..) = deliver_all(State { size_max: Some(300), ..State::default() }, 0..2000, 0..0).await;
     assert_eq!(state.estimates, (0..2000).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+async fn the_backdated_readings_of_a_device_that_was_offline_are_no_loss() {
+    let database = Arc::new(Database(Mutex::new(State { retention_from: 1000, ..State::default() })));
+    let mut deliverer = Deliverer::new(database, Clock::default());
+
+    for (at_ms, value, skipped) in [(11, Field::Ended, 0), (12, Field::Is(4.0), 0), (13, Field::Is(5.0), 1)] {
+        let points = [Point { what: PointKind::Reading, value, ..Point::example(at_ms) }];
+        let mut attempt = Attempt::new(&points, Wall::default()..Wall::default());
+        assert!(deliverer.deliver(&mut attempt).await.is_ok());
+        assert_eq!((attempt.done, attempt.tally.skipped), (1, skipped), "{at_ms}");
+    }
 }
