@@ -61,6 +61,14 @@ pub(super) fn describe(routes: &[Route]) -> Value {
             },
             "security": route.role.map_or_else(|| json!([{}]), |_| json!([{}, { "token": [] }])),
         });
+        if let Some(media_type) = raw_media_type(&route.path) {
+            let schema = if media_type == "application/json" { json!({}) } else { json!({ "type": "string" }) };
+            // A page reports its errors as a page too.
+            if media_type == "text/html" {
+                operation["responses"]["default"]["content"][media_type] = json!({ "schema": schema });
+            }
+            operation["responses"]["2XX"]["content"][media_type] = json!({ "schema": schema });
+        }
         if let Some(role) = route.role {
             operation["description"] = json!(format!("Needs the role {}.", json!(role)));
         }
@@ -84,6 +92,17 @@ pub(super) fn describe(routes: &[Route]) -> Value {
             } },
         },
     })
+}
+
+/// The media type of a route whose handler writes its answer itself.
+fn raw_media_type(path: &str) -> Option<&'static str> {
+    match path {
+        "/metrics" => Some("application/openmetrics-text"),
+        "/v1/checkpoints/{index}" | "/v1/documents/{hash}" => Some("application/json"),
+        "/v1/checkpoints/{index}/body" => Some("application/x-ndjson"),
+        "/ack/{gateway}/{token}" => Some("text/html"),
+        _ => None,
+    }
 }
 
 /// The schema of the errors of a route that answers as InfluxDB does.
@@ -138,6 +157,15 @@ mod tests {
                 .iter()
                 .any(|one| one["name"] == "pattern" && one["required"] == false)
         );
+        for (name, status, media_type) in [
+            ("get /metrics", "2XX", "application/openmetrics-text"),
+            ("get /v1/checkpoints/{index}", "2XX", "application/json"),
+            ("get /v1/checkpoints/{index}/body", "2XX", "application/x-ndjson"),
+            ("get /v1/documents/{hash}", "2XX", "application/json"),
+            ("post /ack/{gateway}/{token}", "default", "text/html"),
+        ] {
+            assert!(operations[name]["responses"][status]["content"][media_type].is_object(), "{name}");
+        }
         let written = &operations["post /v1/readings"]["requestBody"]["content"]["application/json"]["schema"];
         assert_eq!(written["$ref"], "#/components/schemas/Written");
         assert!(described["components"]["schemas"]["Written"].to_string().contains("PushReading"));
