@@ -30,6 +30,7 @@ from truth import (
     GATEWAYS,
     OUTAGE,
     SLACK,
+    SLOW_PERIOD,
     UPLOAD_AGE,
     UPLOAD_EVERY,
     WARM_UP,
@@ -64,6 +65,9 @@ class Site:
         icebox = place("icebox", -19, manual.immediate("icebox", "shelly*/**/temperature_100/tC"), "")
         chest = place("chest", -21, manual.immediate("chest", "shelly*/**/temperature_101/tC"), "excursion")
         crate = place("crate", -20, manual.immediate("crate", "crate/temp"), "", OUTAGE)
+        pantry = place("pantry", -20, manual.immediate("pantry", "pantry/temp") | {"for": "1m"}, "")
+        larder = place("larder", -20, manual.immediate("larder", "larder/temp"), "")
+        vat = place("vat", -20, manual.immediate("vat", "vat/temp"), "")
         self.sensors = [
             sensor
             for sensor in [
@@ -79,6 +83,9 @@ class Site:
                 Sensor("probe", "back", "back/temp", store, 2, 0, -1),
                 Sensor("probe", "front", "front/temp", store, 2, 0, 1),
                 Sensor("queue", "crate", "crate/temp", crate, 5),
+                Sensor("slow", "pantry", "pantry/temp", pantry, SLOW_PERIOD, fails_from=self.rng.uniform(30, 200)),
+                Sensor("slow", "larder", "larder/temp", larder, SLOW_PERIOD),
+                Sensor("slow", "vat", "vat/temp", vat, SLOW_PERIOD),
                 Sensor("logger", "van", "van/temp", van, 5),
             ]
             if self.has(sensor.make)
@@ -247,16 +254,31 @@ class Site:
                 self.happen(kind, gateway, make, seconds)
                 self.events[-1].end = self.now()
             at += self.rng.uniform(25, 35)
-        time.sleep(max(self.length - self.now(), 0) + SLACK / 2)
-        if self.has("queue"):
+        time.sleep(max(self.length - self.now(), 0))
+        if self.has("queue") or self.has("slow"):
             self.thaw_during_outage()
-        time.sleep(SLACK / 2)
+        time.sleep(SLACK / 2 if self.events[-1:] and "long" in self.events[-1].kind else SLACK)
+
+    def report_slow_sensors(self, at: float) -> None:
+        time.sleep(max(at - self.now(), 0))
+        for sensor in self.sensors:
+            sensor.is_owed |= sensor.make == "slow"
 
     def thaw_during_outage(self) -> None:
-        """The crate thaws and freezes again while the broker queues its messages, which have no times."""
+        """The broker queues messages without times. The crate thaws and freezes again, the vat freezes, the larder thaws."""
+        begin = self.now() + SLACK / 2
+        end = begin + OUTAGE
+        for name, spell in ("vat", (begin - 30, begin + 35)), ("crate", (begin + 5, end - 10)), ("larder", (begin + 5, end + 35)):
+            if name in self.places:
+                self.places[name].spells.append(Spell("excursion", *spell))
+        self.report_slow_sensors(begin - 15)
+
+        time.sleep(max(begin - self.now(), 0))
         self.events.append(outage := Spell("long reboot of gw-1", self.now(), math.inf))
         self.stop("gw-1")
-        self.places["crate"].spells.append(Spell("excursion", self.now() + 5, self.now() + OUTAGE - 10))
-        time.sleep(OUTAGE)
+        self.report_slow_sensors(begin + 45)
+        time.sleep(max(end - self.now(), 0))
         self.start("gw-1")
         outage.end = self.now()
+
+        self.report_slow_sensors(end + 36)

@@ -17,6 +17,7 @@ from truth import (
     Series,
 )
 
+ALL_CLEARS_SENT = 3  # in an hour; the next one waits for longer than a run lasts
 MEASUREMENT = re.compile(
     r"(?!.*(^sensorctl/|discovery|config|/id$|ts$)).*(temp|/t[cf]$|humid|batter|linkquality|energy|online|cpu|memory)", re.I
 )
@@ -116,8 +117,10 @@ def judge_alarms(site: Site) -> None:
             if not place or not spells:
                 is_lost = (message["cause"], message.get("gateway")) == ("lost", "gw-1") and site.during("long", at - 10, at)
                 why = "" if is_lost else "no cause for"
-            elif place.name == "crate" and not (is_past and "uncertain" in message["text"]):
+            elif place.name == "crate" and not (is_past and "duration unknown" in message["text"]):
                 why = "a queued value has a certain time"
+            elif place.name in ("larder", "vat") and is_past:
+                why = "an excursion that rings is called past"
             elif is_named and not was_measured(site, place, message["value"]):
                 why = "a value that no sensor has shown"
             elif (
@@ -139,9 +142,38 @@ def judge_alarms(site: Site) -> None:
             elif (
                 first
                 and first["state"] == "ringing"
+                and sum(at < spell.end for at in clears) < ALL_CLEARS_SENT
                 and not any(first["at"] < at < spell.end + place.lateness + SLACK for at in clears)
             ):
                 site.faults.append(("missed", spell.end, f"{what}, and no all-clear follows"))
+
+
+def judge_backtest(site: Site) -> None:
+    """For readings that have their own times, the excursions sent are those that `alarms try` lists."""
+
+    def seconds(stamp: str | None) -> float:
+        return datetime.fromisoformat(stamp.replace("Z", "+00:00")).timestamp() - site.zero if stamp else site.now()
+
+    def overlaps(period: tuple[float, float], others: list[tuple[float, float]]) -> bool:
+        return any(begin <= period[1] and period[0] <= end for begin, end in others)
+
+    rows = site.ask("gw-1", "alarms", "try", "--since", site.stamp(0))
+    for name, place in site.places.items():
+        if any(sensor.place is place and sensor.make not in ("zigbee", "logger") for sensor in site.sensors):
+            continue
+        listed = [(seconds(r["start"]), seconds(r["until"])) for r in rows if (r["alarm"], r["cause"]) == (name, place.cause)]
+        sent = [
+            (seconds(m["since"]), seconds(m["over"]) if m["over"] else m["at"])
+            for m in site.messages()
+            if (m["name"], m["cause"]) == (name, place.cause)
+        ]
+
+        for period in listed:
+            if not overlaps(period, sent):
+                site.faults.append(("missed", period[0], f"`alarms try` lists an excursion of {name} that was not sent"))
+        for period in sent:
+            if not overlaps(period, listed):
+                site.faults.append(("false", period[0], f"`alarms try` lacks an excursion of {name} that was sent"))
 
 
 def was_measured(site: Site, place: Place, value: float) -> bool:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 WILLS = {
     "queue": ("crate/status", "online", "offline"),
+    "slow": ("pantry/status", "online", "offline"),
     "zigbee": ("zigbee2mqtt/bridge/state", '{"state":"online"}', '{"state":"offline"}'),
     "esphome": ("desk/status", "online", "offline"),
     "tasmota": ("tele/bench/LWT", "Online", "Offline"),
@@ -50,7 +51,7 @@ class Device:
     def say(self, topic: str, payload: Any, retain: bool = False) -> None:
         text, qos = (
             payload if isinstance(payload, str) else json.dumps(payload, ensure_ascii=False),
-            self.make in ("zigbee", "shelly", "queue"),
+            self.make in ("zigbee", "shelly", "queue", "slow"),
         )
         self.send(0x30 | qos << 1 | retain, topic, b"\0\1" * qos, text.encode())
 
@@ -109,7 +110,13 @@ class Device:
         self.say("shellyplus1pm-0011/events/rpc", {"src": "shellyplus1pm-0011", "method": "NotifyStatus", "params": params})
 
     def report(self, sensor: Sensor, at: float) -> None:
-        sensor.is_owed, value = True, sensor.measure(at)
+        sensor.is_owed, sensor.reported = True, at
+        if at >= sensor.fails_from:
+            self.say(sensor.pattern, "nan")
+            sensor.is_owed, sensor.fails_from = False, math.inf
+            return
+
+        value = sensor.measure(at)
         if self.make == "zigbee":
             self.cache[sensor.name] = {
                 "battery": 90,
@@ -126,7 +133,7 @@ class Device:
             )
         elif self.make == "esphome":
             self.say("desk/sensor/bme280_temperature/state", str(value), True)
-        elif self.make == "queue":
+        elif self.make in ("queue", "slow"):
             self.say(sensor.pattern, str(value))
         else:
             self.notify(sensor.name, {"tC": value, "tF": round(value * 1.8 + 32, 1)})
@@ -140,7 +147,7 @@ class Device:
                     for s in self.sensors:
                         if (
                             s.is_owed
-                            or at - s.sent[-1][0] >= s.period
+                            or at - s.reported >= s.period
                             and abs(s.place.temperature(at, s.corner) - s.sent[-1][1]) >= s.change
                         ):
                             self.report(s, at)

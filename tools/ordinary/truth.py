@@ -14,12 +14,14 @@ EVENTS = "broker-restart bridge-restart device-restart reboot reboot reload rule
 EVENTS += "acknowledge backup failed-polls failed-polls".split()
 # What a temperature does, and for how many seconds. `hover` crosses the limit after 50 s beyond it, `wobble` from its start.
 SPELLS = {"excursion": 110, "hover": 95, "wobble": 110, "door": 10, "spread": 90}
+# `slow` are sensors that report every few minutes, without times.
 # `chatter` is what devices send besides measurements: Tasmota's discovery, and a Shelly's ids.
-PARTS = "zigbee tasmota esphome shelly probe logger second-reader steady chatter mqtt-output queue".split()
+PARTS = "zigbee tasmota esphome shelly probe logger second-reader steady chatter mqtt-output queue slow".split()
 COUNTS = ["missed", "false", "flood", "heartbeat", "unhealthy", "answers", "junk"]
 GATEWAYS = ["gw-1", "gw-2", "gw-3"]
 # In seconds. Times count from the end of the warm-up.
 FOR, SLACK, HEARTBEAT_GAP, WARM_UP, UPLOAD_EVERY, UPLOAD_AGE, OUTAGE = 30, 60, 45, 25, 45, 15, 70
+SLOW_PERIOD = 120  # of the sensors that report every few minutes
 Json = dict[str, Any]
 Series = list[tuple[float, float]]  # times and values
 
@@ -74,6 +76,8 @@ class Sensor:
     corner: int = 0  # of its room
     sent: Series = field(default_factory=list)
     is_owed: bool = True
+    reported: float = -math.inf  # when it last did, with or without a value
+    fails_from: float = math.inf  # its first report after this time has no value
 
     def measure(self, at: float) -> float:
         self.sent.append((at, value := round(self.place.temperature(at, self.corner), 1)))
