@@ -38,6 +38,8 @@ pub struct Alarms {
     told: BTreeSet<(Number, String)>,
     /// Rules with subjects, and the receivers whose last message about them was an unconfirmed firing alarm.
     unconfirmed: BTreeSet<(RegionId, (String, About), String)>,
+    /// The unconfirmed firing alarms that receivers have got, each with its start.
+    unconfirmed_starts: BTreeSet<(RegionId, (String, About), String, Wall)>,
     /// The agreed rules, which change while alarms fire.
     pub rules: AgreedRules,
     pub(crate) truth: AlarmTruth,
@@ -111,6 +113,7 @@ impl Alarms {
             self.told.insert(((region.clone(), number), to.clone()));
         }
         if notification.unconfirmed && alarm.state == State::Ringing {
+            self.unconfirmed_starts.insert((key.0.clone(), key.1.clone(), key.2.clone(), alarm.since));
             self.unconfirmed.insert(key);
         } else if alarm.ended == Some(Ending::Past) {
             self.summaries.push((region.clone(), to.clone(), alarm.clone()));
@@ -132,7 +135,10 @@ impl Alarms {
     /// Whether an alarm only assigns a number to an unconfirmed alarm that its receiver already got (W13).
     fn is_resumed(&self, due: &(Number, String)) -> bool {
         let (number, to) = due;
-        self.done[due].1 == 1 && self.unconfirmed.contains(&(number.0.clone(), self.named[number].clone(), to.clone()))
+        let key = (number.0.clone(), self.named[number].clone(), to.clone());
+        let is_open = self.done[due].1 == 1 && self.unconfirmed.contains(&key);
+        // Its end may have come unconfirmed too.
+        is_open || self.unconfirmed_starts.contains(&(key.0, key.1, key.2, self.since[number]))
     }
 
     /// A receiver that was never notified of an alarm, although a committed document requires it.
@@ -188,6 +194,22 @@ mod tests {
         assert_eq!(alarms.committed(&saying(1, alarm("warm", 1))), Ok(()));
         assert!(alarms.committed(&saying(2, alarm("cold", 1))).unwrap_err().contains("7) was"));
         assert!(alarms.committed(&saying(2, alarm("warm", 0))).unwrap_err().contains("forgotten"));
+    }
+
+    #[test]
+    fn an_unconfirmed_alarm_and_its_end_count_only_for_the_alarm_with_that_start() {
+        for (since, is_told) in [(Wall::default(), true), (Wall::from_millis(1), false)] {
+            let mut alarms = Alarms::default();
+            assert_eq!(alarms.committed(&saying(1, alarm("warm", 2))), Ok(()));
+            for state in [State::Ringing, State::Over] {
+                let alarm = Alarm { state, since, ..alarm("warm", 0) };
+                let by = NodeId::new("a").unwrap();
+                let notification =
+                    Notification { by, region: None, id: String::new(), to: "duty".into(), unconfirmed: true, alarm };
+                alarms.on_received(&notification, &RegionId::new("main").unwrap());
+            }
+            assert_eq!(alarms.untold().is_none(), is_told);
+        }
     }
 
     #[test]
