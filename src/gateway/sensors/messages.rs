@@ -30,7 +30,7 @@ const BASES_MAX: usize = 100;
 const RECENT_IDS: usize = 32;
 
 /// Bounds of [`tolerated_wait`].
-pub(super) const TOLERATED_WAIT_MIN: Duration = Duration::from_secs(60);
+const TOLERATED_WAIT_MIN: Duration = Duration::from_secs(60);
 const TOLERATED_WAIT_MAX: Duration = Duration::from_secs(600);
 const RETAINED: &str = "the broker has kept it from before, and nobody knows how old it is";
 

@@ -14,7 +14,7 @@ use crate::formats::announced;
 use crate::formats::description::Identity;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::Positions;
-use crate::sensors::messages::{Delivery, Messages, TOLERATED_WAIT_MIN};
+use crate::sensors::messages::{Delivery, Messages};
 use crate::sensors::presence::REVIEW_INTERVAL;
 use crate::sensors::state_file::StateFile;
 use sensorctl_core::id::NodeId;
@@ -26,6 +26,8 @@ const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A connection that lasts this long counts as stable.
 const STABLE: Duration = Duration::from_secs(10);
+/// After a shorter outage, the arrival of a message is close enough to its time.
+const OUTAGE_MIN: Duration = Duration::from_secs(15);
 /// The queue counts as drained after this long without a message, or at the latest after the second duration.
 const QUEUE_GAP: Duration = Duration::from_millis(500);
 const QUEUE_MAX: Duration = Duration::from_secs(30);
@@ -104,7 +106,9 @@ struct Source<'a> {
 impl Source<'_> {
     /// Subscribes, and reads until the connection ends. The broker may have queued messages while we were `offline`.
     async fn listen(&mut self, link: &mut Subscriber, offline: Duration) {
-        let mut is_late = link.is_resumed && offline > TOLERATED_WAIT_MIN;
+        let mut is_late = link.is_resumed && offline > OUTAGE_MIN;
+        // On a busy broker there is no pause that shows the end of the queue, but a short outage leaves a short one.
+        let queue_max = (offline / 2).min(QUEUE_MAX);
         // Subscribe to announcements first, so that the first readings have their units.
         let is_extra = |filter: &&str| self.asks_for_units && !self.topics.iter().any(|own| own == filter);
         let mut unanswered: BTreeSet<&str> =
@@ -149,7 +153,7 @@ impl Source<'_> {
             if batch.is_empty() {
                 break;
             }
-            is_late &= opened.elapsed() < QUEUE_MAX;
+            is_late &= opened.elapsed() < queue_max;
             let mut receipts: Vec<Receipt> = Vec::new();
             for incoming in batch {
                 match incoming {
