@@ -180,6 +180,17 @@ impl Record for (Wall, Detail) {
         )
     }
 
+    /// The interval and the kind are in the extension.
+    #[inline]
+    fn declared(&self) -> Declared {
+        Declared { quantity: self.1.declared.quantity, ..Declared::default() }
+    }
+
+    #[inline]
+    fn declare(&mut self, declared: Declared) {
+        self.1.declared.quantity = declared.quantity;
+    }
+
     fn put_numbers(all: &[Self], bits: &mut Writer) {
         // Most rows have no time without a value, and so a column of zeros.
         let times: [fn(&Detail) -> u64; 3] = [

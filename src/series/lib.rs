@@ -12,6 +12,7 @@ pub mod rows;
 mod sample;
 mod versions;
 mod seal;
+mod quantity;
 mod profile;
 mod summarizer;
 mod tally;
@@ -40,6 +41,7 @@ pub use {
     detail::{Detail, has_details, has_tallies},
     due::all_due,
     profile::{KindOrigin, Profile},
+    quantity::Quantity,
     rows::{coarser_by, rows_by},
     seal::seal,
     summarizer::{Summarizer, is_fall, is_jump},

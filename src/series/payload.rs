@@ -5,7 +5,7 @@
 //! directory           texts, labels, and the length of all that follows: see `directory`
 //! columns of times    one for all channels that were read together
 //! channels            for each a column of labels, then its numbers
-//! trailer             only if a sensor has an interval or a kind: see `declared`
+//! trailer             only if a sensor has an interval, a kind or a quantity: see `declared`
 //! zeros               only where records take less than a quarter of a byte: see `records_max`
 //! ```
 
@@ -143,7 +143,7 @@ pub(super) fn channels<R: Record>(
         times.push(TimesRead { records: *records, bytes: split(&mut rest, *length)?, read: None });
     }
     let data_bytes = contents.channels.iter().map(|entry| entry.bytes).fold(0, usize::saturating_add);
-    let trailer = rest.get(data_bytes..).and_then(Trailer::read).unwrap_or_default();
+    let trailer = rest.get(data_bytes..).map(Trailer::read).unwrap_or_default();
     let mut records = 0usize;
     let mut last = None;
     let all = 0..contents.channels.len();

@@ -24,7 +24,7 @@ pub struct Sample {
     pub quality: Quality,
     /// Why the quality is not good.
     pub note: Option<SmolStr>,
-    /// The interval and the kind of its sensor at that time.
+    /// The interval, the kind and the quantity of its sensor at that time.
     pub declared: Declared,
 }
 

@@ -193,6 +193,10 @@ impl Summarizer {
         self.span.first_at = Some(self.span.first_at.map_or(first_at, |known| known.min(first_at)));
         self.span.missing = self.span.missing.saturating_add(row.missing);
         self.span.is_approximate |= detail.is_approximate;
+        // A sensor that has failed still says what it measures.
+        if row.values.is_none() && self.declared.quantity.is_none() {
+            self.declared.quantity = detail.declared.quantity;
+        }
         if let Some(values) = &row.values {
             if !is_late && detail.declared != self.declared {
                 self.declared = detail.declared;

@@ -65,22 +65,28 @@ proptest! {
     }
 
     #[test]
-    fn intervals_and_kinds_come_back_and_follow_the_bytes_that_released_versions_read(
+    fn declarations_come_back_and_follow_the_bytes_that_released_versions_read(
         plain in series(),
-        choices in prop::collection::vec(0usize..4, 1..9),
+        choices in prop::collection::vec(0usize..6, 1..9),
     ) {
         let declared = [
             Declared::default(),
-            Declared { interval_s: Some(900), kind: None },
-            Declared { interval_s: None, kind: Some(SeriesKind::Counter) },
-            Declared { interval_s: Some(u32::MAX), kind: Some(SeriesKind::Sum) },
+            Declared { interval_s: Some(900), ..Declared::default() },
+            Declared { kind: Some(SeriesKind::Counter), ..Declared::default() },
+            Declared { interval_s: Some(u32::MAX), kind: Some(SeriesKind::Sum), quantity: None },
+            Declared { quantity: Quantity::new("temperature"), ..Declared::default() },
+            Declared { interval_s: Some(900), kind: None, quantity: Quantity::new("device_temperature") },
         ];
         let mut series = plain.clone();
         for (at, sample) in series.values_mut().flatten().enumerate() {
             sample.declared = declared[choices[at / 7 % choices.len()]];
         }
         let bytes = pack(&series);
-        prop_assert!(bytes.starts_with(&pack(&plain)));
+        let mut without_quantities = series.clone();
+        for sample in without_quantities.values_mut().flatten() {
+            sample.declared.quantity = None;
+        }
+        prop_assert!(bytes.starts_with(&pack(&plain)) && bytes.starts_with(&pack(&without_quantities)));
         prop_assert_eq!(&unpack(&[&bytes[..], b"an identity"].concat(), |_, _| true).unwrap(), &series);
         for span in [Span::Minute, Span::Hour] {
             let table: Table = series.iter().map(|(source, samples)| (source.clone(), rows(samples, span))).collect();

@@ -123,7 +123,7 @@ mod tests {
         assert!(current(&[Sample::struck_for_good(time), of(2.5)]).is_struck());
         let struck = current(&[of(1.5), of(14.2), Sample::struck(time)]);
         assert_eq!((struck.is_struck(), struck.value, struck.usable_value()), (true, Some(14.2), None));
-        let hourly = Sample { declared: Declared { interval_s: Some(3600), kind: None }, ..of(1.5) };
+        let hourly = Sample { declared: Declared { interval_s: Some(3600), ..Declared::default() }, ..of(1.5) };
         assert_eq!(current(&[of(1.5), hourly.clone(), of(1.5)]), hourly);
         let noted = Sample { note: Some("door open".into()), ..of(1.5) };
         assert_eq!(current(&[noted.clone(), of(1.5)]), noted);

@@ -22,7 +22,7 @@ pub struct Correction {
     /// Readings to write at their own times. The latest values stay as they are.
     #[serde(default)]
     pub write: Vec<PushReading>,
-    /// For each reading in `write`, its sensor's `interval_s` and `kind`.
+    /// For each reading in `write`, its sensor's `interval_s`, `kind` and `quantity`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<Map<String, Value>>")]
     pub declared: Vec<Declared>,

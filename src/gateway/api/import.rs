@@ -196,7 +196,7 @@ mod tests {
     fn every_batch_declares_its_channels_and_is_checked_as_a_whole() {
         let channel: Channel = "a".parse().unwrap();
         let mut declarations = Lookup::default();
-        declarations.insert(channel.clone(), Declared { interval_s: Some(900), kind: None });
+        declarations.insert(channel.clone(), Declared { interval_s: Some(900), ..Declared::default() });
         let mut batch = ImportBatch::new(declarations);
         let mut read = |count, time| {
             (0..count).for_each(|_| batch.add(&channel, time, &Reading::new(1.0, Wall::default())));

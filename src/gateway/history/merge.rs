@@ -77,10 +77,13 @@ fn is_same_reading(a: &PageRow, b: &PageRow) -> bool {
 
 /// Sorts the rows, and keeps one for each time, channel and `class`: that of the gateway that knows the most.
 fn keep_best<T: Ord>(rows: &mut Rows, class: impl Fn(&HistoryRow) -> T) {
-    fn knowledge(row: &HistoryRow) -> Option<impl Ord> {
+    fn knowledge(row: &HistoryRow) -> impl Ord {
         let struck = row.struck.unwrap_or(0);
         let coverage = row.coverage.map(f64::to_bits);
-        row.count.map(|count| (count.saturating_add(struck), struck, row.excluded, &row.valid_until, coverage))
+        let summed_up =
+            row.count.map(|count| (count.saturating_add(struck), struck, row.excluded, &row.valid_until, coverage));
+        // Released gateways answer without the quantity.
+        (summed_up, row.quantity.is_some())
     }
     rows.sort_by(|a, b| {
         let by_rank = |a, b| (class(a), Reverse(knowledge(a))).cmp(&(class(b), Reverse(knowledge(b))));

@@ -71,6 +71,7 @@ fn reading_template(source: &Source, region: &str, sample: &Sample) -> HistoryRo
         struck: sample.is_struck().then_some(1),
         interval_s: sample.declared.interval_s,
         kind: sample.declared.kind,
+        quantity: sample.declared.quantity,
         ..blank(source, region)
     }
 }
@@ -149,6 +150,7 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
         excluded: Some(row.missing),
         struck: (tally.struck > 0).then_some(tally.struck),
         interval_s: detail.declared.interval_s,
+        quantity: detail.declared.quantity,
         ..blank(source, region)
     };
     if let Some(values) = &row.values {

@@ -222,14 +222,14 @@ impl Corrector<'_> {
         let mut part = Correction::default();
         let mut bytes = 0;
         for (left, row) in (0..rows.len()).rev().zip(rows) {
-            let HistoryRow { time, value, unit, sigma, quality, note, interval_s, kind, .. } = row.clone();
+            let HistoryRow { time, value, unit, sigma, quality, note, interval_s, kind, quantity, .. } = row.clone();
             let channel = channel.to_owned();
             let value = value.map(Into::into);
             let time = Some(time);
             let quality = Some(quality);
             let reading =
                 PushReading { channel, value, unit, sigma, quality, note, time, device: None, recorded: false };
-            let declared = Declared { interval_s, kind };
+            let declared = Declared { interval_s, kind, quantity };
             bytes += serde_json::to_vec(&(&reading, declared)).map_or(0, |json| json.len());
             part.write.push(reading);
             part.declared.push(declared);

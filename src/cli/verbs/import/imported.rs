@@ -102,7 +102,7 @@ impl Imported {
         match column.position(time_ms) {
             Some(index) if entries[index].value == bits(value) && !has_other_unit(&entries[index]) => {
                 let is_identical = row.count.is_none()
-                    && *declared == Declared { interval_s: row.interval_s, kind: row.kind }
+                    && (declared.interval_s, declared.kind) == (row.interval_s, row.kind)
                     && entries[index].details == details(value, row.unit.as_deref(), row.sigma, arrived_usable(row));
                 Comparison::Same { index, is_identical }
             }

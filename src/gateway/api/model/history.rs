@@ -11,7 +11,7 @@ use crate::formats::parse_quality;
 use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::reading::{Quality, SeriesKind};
-use sensorctl_core::series::Header;
+use sensorctl_core::series::{Header, Quantity};
 
 /// Response to `GET /v1/history`: the readings of a time range, in time order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -134,6 +134,11 @@ pub struct HistoryRow {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inferred_interval_s: Option<u32>,
+    /// What is measured, if the sensor's source has stated it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub quantity: Option<Quantity>,
 }
 
 /// Answer to `GET /v1/history/blocks`: the chains of sealed readings of a region.

@@ -140,7 +140,7 @@ fn readings_share_a_template_only_while_all_but_time_and_value_is_equal() {
     assert!(!shares(Sample { unit: None, ..second() }));
     assert!(!shares(Sample { quality: Quality::Bad, ..second() }));
     assert!(!shares(Sample { note: Some("door open".into()), ..second() }));
-    assert!(!shares(Sample { declared: Declared { interval_s: Some(60), kind: None }, ..second() }));
+    assert!(!shares(Sample { declared: Declared { interval_s: Some(60), ..Declared::default() }, ..second() }));
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn a_marked_excursion_is_the_maximum_and_an_uncertain_one_is_noted() {
 }
 
 fn declared(mut series: Series, interval_s: Option<u32>, kind: Option<SeriesKind>) -> Series {
-    series.values_mut().flatten().for_each(|sample| sample.declared = Declared { interval_s, kind });
+    series.values_mut().flatten().for_each(|sample| sample.declared = Declared { interval_s, kind, quantity: None });
     series
 }
 
