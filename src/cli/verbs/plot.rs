@@ -25,7 +25,7 @@ use crate::verbs::fuse::history;
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::Subject;
 use crate::verbs::get::history::PastArgs;
-use crate::verbs::get::view::{View, gap_notes};
+use crate::verbs::get::view::View;
 use crate::verbs::selection::{self, Selection, suggestions};
 use crate::verbs::watch::{Events, WatchEvent};
 use sensorctl_core::fusion::units::Conversion;
@@ -34,7 +34,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_shell::api::backtest::Gap;
 use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{CheckpointRow, HistoryPage, PastEstimate, ReadingRow};
+use sensorctl_shell::api::model::{CheckpointRow, HistoryPage, Outage, PastEstimate, ReadingRow};
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::parse_quality;
 
@@ -176,7 +176,10 @@ async fn past(
         }
     }
     let (gaps, notes) = view.omissions().await;
-    add_gaps(lines, &gaps, "");
+    for Gap { sensor, from, until } in &gaps {
+        let (node, channel) = sensor.rsplit_once(':').unwrap_or_default();
+        add_gap(lines, node, channel, from, until);
+    }
     if args.past.begin.is_some() {
         notes.iter().for_each(|note| print_note(note));
     }
@@ -220,9 +223,21 @@ async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut
             add_point(lines, &estimate.group, &format!("{}{name}", estimate.quantity), &sample);
         }
     }
-    let gaps = history::gaps(&found, since, args.past.every.as_deref());
-    gap_notes(&gaps).iter().for_each(|note| print_note(note));
-    FUSED_LINES.iter().for_each(|(name, _)| add_gaps(lines, &gaps, name));
+
+    for Outage { quantity, group, region, from, until } in &found.outages {
+        // Of a group with estimates for several regions, the first is drawn.
+        let mut rows = found.estimates.iter().map(|past| &past.estimate);
+        let drawn = rows.find(|row| row.group == *group && row.quantity == *quantity);
+        if drawn.is_some_and(|row| row.region == *region) {
+            for (name, _) in FUSED_LINES {
+                add_gap(lines, group, &format!("{quantity}{name}"), from, until);
+            }
+        }
+    }
+
+    for note in history::omissions(&found) {
+        print_note(&note);
+    }
     Ok(found.silent)
 }
 
@@ -356,13 +371,10 @@ fn add_point(lines: &mut Lines, node: &str, channel: &str, sample: &Sample<'_>) 
     }
 }
 
-/// Breaks lines at both ends of their gaps. `suffix` follows the channel in their names.
-fn add_gaps(lines: &mut Lines, gaps: &[Gap], suffix: &str) {
-    for gap in gaps {
-        let (node, channel) = gap.sensor.rsplit_once(':').unwrap_or_default();
-        if let Some(line) = lines.get_mut(&(node.to_owned(), format!("{channel}{suffix}"))) {
-            line.breaks.extend(millis(&gap.from).into_iter().chain(millis(&gap.until).map(|end| end - 1)));
-        }
+/// Breaks a line at both ends of a gap.
+fn add_gap(lines: &mut Lines, node: &str, channel: &str, from: &str, until: &str) {
+    if let Some(line) = lines.get_mut(&(node.to_owned(), channel.to_owned())) {
+        line.breaks.extend(millis(from).into_iter().chain(millis(until).map(|end| end - 1)));
     }
 }
 

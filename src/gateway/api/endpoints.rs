@@ -120,7 +120,7 @@ endpoints! {
     WATCH: GET "/v1/watch", READER => Raw;
     /// estimates from the latest readings, or from a checkpoint's
     FUSE: GET "/v1/fuse", READER => Estimates as "sensorctl/fuse/v1";
-    /// estimates over time, from the means over each interval of length `every`
+    /// estimates over time, from the means over each interval of length `every`, with the `gaps` of their sensors
     FUSE_HISTORY: GET "/v1/fuse/history", READER => PastEstimates as "sensorctl/fuse-history/v1";
     /// this region's latest readings of the groups that span regions, in the form of `@summary`; for other gateways
     FUSE_SUMMARY: GET "/v1/fuse/summary", READER => Raw;

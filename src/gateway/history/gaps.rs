@@ -1,6 +1,6 @@
 //! Finds the times for which the rows of a query have no usable value of a sensor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -8,7 +8,9 @@ use crate::api::backtest::Gap;
 use crate::api::history_page::PageRow;
 use crate::api::rfc3339;
 use crate::history::parse_time;
+use crate::history::spacing::IN_A_ROW;
 use crate::spans::Spans;
+use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::time::Wall;
 
 /// Single readings do not say how long they hold, so only a longer pause between them is a gap.
@@ -28,6 +30,8 @@ struct Progress {
     /// The time by which the next one begins unless readings are missing.
     due: Wall,
     gaps: Vec<Range<Wall>>,
+    /// Whether the last usable row had an interval.
+    has_interval: bool,
 }
 
 impl Gaps {
@@ -42,7 +46,8 @@ impl Gaps {
     }
 
     /// Adds a sensor's next row.
-    pub fn add(&mut self, PageRow { time, template: row, .. }: &PageRow) {
+    pub fn add(&mut self, page_row: &PageRow) {
+        let PageRow { time, template: row, .. } = page_row;
         if !row.is_usable() {
             return self.expect(&row.node, &row.channel);
         }
@@ -57,20 +62,40 @@ impl Gaps {
         {
             self.progress(&row.node, &row.channel).gaps.push(start..end);
         }
-        let interval = Duration::from_secs(row.interval_s.or(row.inferred_interval_s).unwrap_or(0).into());
-        self.add_value(&row.node, &row.channel, *time, interval, row.valid_until.as_deref().and_then(parse_time));
+
+        let span_end = self.spans.as_ref().map(|spans| spans.around(*time).1);
+        self.add_usable(page_row, span_end);
     }
 
-    /// Adds the next usable value of a sensor or an estimate, which comes at this interval.
-    pub fn add_value(&mut self, node: &str, channel: &str, time: Wall, interval: Duration, valid_until: Option<Wall>) {
-        let (end, pause) = match &self.spans {
-            Some(spans) => (spans.around(time).1, interval.saturating_sub(Duration::from_millis(1))),
-            None => (time, PAUSE_MAX.max(2 * interval)),
-        };
-        let progress = self.progress(node, channel);
-        if time > progress.due.max(progress.end + pause) {
-            progress.gaps.push(progress.end..time);
+    /// Adds a sensor's next row, which is a summary of one of these spans and hides no gap.
+    pub(super) fn add_covered(&mut self, row: &PageRow, spans: &Spans) {
+        if row.template.is_usable() {
+            self.add_usable(row, Some(spans.around(row.time).1));
+        } else {
+            self.expect(&row.template.node, &row.template.channel);
         }
+    }
+
+    /// Adds a summary of the time until `span_end`, or a reading.
+    fn add_usable(&mut self, PageRow { time, template: row, .. }: &PageRow, span_end: Option<Wall>) {
+        let interval = Duration::from_secs(row.interval_s.or(row.inferred_interval_s).unwrap_or(0).into());
+        let (end, pause) = match span_end {
+            Some(end) => (end, interval.saturating_sub(Duration::from_millis(1))),
+            None => (*time, PAUSE_MAX.max(2 * interval)),
+        };
+        let progress = self.progress(&row.node, &row.channel);
+
+        // The pauses from which an interval was inferred have turned out to be no gaps.
+        if row.inferred_interval_s.is_some() && !progress.has_interval {
+            let recent = progress.gaps.split_off(progress.gaps.len().saturating_sub(IN_A_ROW));
+            progress.gaps.extend(recent.into_iter().filter(|gap| gap.end > gap.start + pause));
+        }
+        progress.has_interval = !interval.is_zero();
+
+        if *time > progress.due.max(progress.end + pause) {
+            progress.gaps.push(progress.end..*time);
+        }
+        let valid_until = row.valid_until.as_deref().and_then(parse_time);
         progress.end = progress.end.max(end);
         progress.due = valid_until.unwrap_or_default().max(end + pause);
     }
@@ -84,25 +109,54 @@ impl Gaps {
     pub fn list(&self) -> Vec<Gap> {
         let mut all = Vec::new();
         for (node, channels) in &self.sensors {
-            for (channel, Progress { end, due, gaps }) in channels {
-                let last = (*due.max(end) < self.period.end).then_some(*end..self.period.end);
-                let sensor = format!("{node}:{channel}");
-                all.extend(gaps.iter().chain(&last).map(|it| Gap {
-                    sensor: sensor.clone(),
-                    from: rfc3339(it.start),
-                    until: rfc3339(it.end),
+            for (channel, progress) in channels {
+                all.extend(self.times(progress).map(|time| Gap {
+                    sensor: format!("{node}:{channel}"),
+                    from: rfc3339(time.start),
+                    until: rfc3339(time.end),
                 }));
             }
         }
         all
     }
 
+    /// The times in which each of these sensors has a gap, once all rows are added.
+    pub(super) fn shared_by(&self, sensors: &BTreeSet<Sensor>) -> Vec<Range<Wall>> {
+        let mut shared = vec![self.period.clone()];
+        for Sensor { node, channel } in sensors {
+            let channels = self.sensors.get(node.as_str());
+            let Some(progress) = channels.and_then(|channels| channels.get(&*channel.written())) else { continue };
+            shared = intersection(&shared, self.times(progress));
+        }
+        shared.retain(|time| !time.is_empty());
+        shared
+    }
+
+    /// The gaps of a sensor, with the one at the end of the period.
+    fn times(&self, Progress { end, due, gaps, .. }: &Progress) -> impl Iterator<Item = Range<Wall>> {
+        let last = (*due.max(end) < self.period.end).then_some(*end..self.period.end);
+        gaps.iter().cloned().chain(last)
+    }
+
     /// Allocates only for a new sensor, since an export has millions of rows.
     fn progress(&mut self, node: &str, channel: &str) -> &mut Progress {
         if !self.sensors.get(node).is_some_and(|channels| channels.contains_key(channel)) {
-            let new = Progress { end: self.period.start, due: self.period.start, gaps: Vec::new() };
+            let new =
+                Progress { end: self.period.start, due: self.period.start, gaps: Vec::new(), has_interval: false };
             self.sensors.entry(node.to_owned()).or_default().insert(channel.to_owned(), new);
         }
         self.sensors.get_mut(node).and_then(|channels| channels.get_mut(channel)).expect("it was inserted")
     }
+}
+
+/// The times that two ascending lists have in common.
+fn intersection(one: &[Range<Wall>], other: impl Iterator<Item = Range<Wall>>) -> Vec<Range<Wall>> {
+    let mut common = Vec::new();
+    for time in other {
+        let later = &one[one.partition_point(|own| own.end <= time.start)..];
+        for own in later.iter().take_while(|own| own.start < time.end) {
+            common.push(own.start.max(time.start)..own.end.min(time.end));
+        }
+    }
+    common
 }

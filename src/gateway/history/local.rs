@@ -34,7 +34,7 @@ pub(crate) struct HistoryRequest {
     pub until: Wall,
     pub every: Option<Spans>,
     pub limit: usize,
-    /// The present. No value holds in a span that begins later.
+    /// The present. No value holds in a span that begins later, so a page that does reads nothing before its start.
     pub now: Wall,
     /// Whether the rows of struck readings have their values.
     pub has_struck_values: bool,

@@ -1,7 +1,5 @@
 //! A row of the history in the types of the core. This is the one place that turns rows back into readings.
 
-use std::collections::BTreeMap;
-
 use jiff::Timestamp;
 
 use crate::api::history_page::PageRow;
@@ -12,6 +10,7 @@ use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::fault::Fault;
 use sensorctl_core::reading::note::Note;
 use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::series::Quantity;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 
@@ -31,7 +30,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// `None` if it has no readings, or a name cannot be read.
-    pub(crate) fn of(PageRow { time, value, template: row }: &PageRow) -> Option<Self> {
+    pub(super) fn of(PageRow { time, value, template: row }: &PageRow) -> Option<Self> {
         if !row.has_readings() {
             return None;
         }
@@ -56,6 +55,7 @@ impl Record {
                 quality,
                 note,
                 interval_s: row.interval_s,
+                quantity: row.quantity.map(Quantity::name),
                 ..Reading::new(0.0, *time)
             },
             extremes: [row.min, row.max],
@@ -65,14 +65,16 @@ impl Record {
     }
 
     /// Adds the sensor metadata that the history omits, from the sensor's newest reading.
-    pub(crate) fn complete(&mut self, newest: &BTreeMap<Sensor, Reading>) {
-        let Some(newest) = newest.get(&self.sensor) else { return };
+    pub(super) fn complete(&mut self, newest: &Reading) {
         let reading = &mut self.reading;
         reading.interval_s = reading.interval_s.or(newest.interval_s);
         reading.step = newest.step;
         reading.device.clone_from(&newest.device);
         reading.machine = newest.machine;
-        reading.quantity.clone_from(&newest.quantity);
+        // Imports and released gateways store no quantity.
+        if reading.quantity.is_none() {
+            reading.quantity.clone_from(&newest.quantity);
+        }
         // A span without a value has no unit. Fill it in, or the record would form a separate group.
         if reading.value.is_none() && reading.unit.is_none() {
             reading.unit.clone_from(&newest.unit);

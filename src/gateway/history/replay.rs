@@ -30,11 +30,9 @@ impl Replay {
         Self { rules, pending: VecDeque::new(), current: BTreeMap::new() }
     }
 
-    /// Queues records of later spans. `newest` supplies the sensor metadata that the history omits.
-    pub(crate) fn extend(&mut self, mut records: Vec<Record>, newest: &BTreeMap<Sensor, Reading>) {
-        records.sort_by_key(|record| record.reading.time);
-        records.iter_mut().for_each(|record| record.complete(newest));
-        self.pending.extend(records);
+    /// Queues a record that is not earlier than the previous one.
+    pub(crate) fn push(&mut self, record: Record) {
+        self.pending.push_back(record);
     }
 
     /// The first time at or after `from` at which a sensor may have a value.

@@ -9,7 +9,7 @@ use sensorctl_core::series::{Profile, Row};
 use sensorctl_core::time::Wall;
 
 /// So many equal pauses in a row establish an interval, and as many others end it.
-const IN_A_ROW: usize = 3;
+pub(super) const IN_A_ROW: usize = 3;
 /// The longest interval, as in a device profile.
 const INTERVAL_MAX_MS: u64 = 86_400_000;
 

@@ -1,6 +1,5 @@
 //! `fuse --since`: estimates over time.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
@@ -15,12 +14,8 @@ use crate::print::time::Since;
 use crate::print::{fields, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
 use crate::verbs::get::view::{gap_notes, print_notes};
-use sensorctl_shell::api::backtest::Gap;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::model::{EstimateRow, PastEstimate, PastEstimates};
-use sensorctl_shell::history::gaps::Gaps;
-use sensorctl_shell::history::parse_time;
-use sensorctl_shell::spans::Spans;
 
 /// Request timeout. Long periods are read from disk.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -54,31 +49,13 @@ pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) ->
     client.get(&call.with_encoded(&every).with_encoded(query), TIMEOUT).await
 }
 
-/// The spans in which the sensors of an estimate have no usable reading. Each is named `GROUP:QUANTITY`, or
-/// `REGION/GROUP:QUANTITY` for one region of a group that several have.
-pub(crate) fn gaps(found: &PastEstimates, since: Since, every: Option<&str>) -> Vec<Gap> {
-    let wall = |time: &str| parse_time(time).unwrap_or_default();
-    let spans = every.and_then(|every| since.parse_spans(every)).unwrap_or(Spans::fixed(found.every_ms));
-    let mut gaps =
-        Gaps::new(wall(&found.since)..wall(&found.until).min(wall(&Timestamp::now().to_string())), Some(spans));
-    let mut regions = BTreeMap::<_, BTreeSet<&String>>::new();
-    for PastEstimate { estimate, .. } in &found.estimates {
-        regions.entry((&estimate.group, &estimate.quantity)).or_default().extend(&estimate.region);
-    }
-    for row in found
-        .estimates
-        .iter()
-        .filter(|row| row.estimate.n > row.estimate.rejected.len() as u64 || row.sensors_min.is_some())
-    {
-        let EstimateRow { group, quantity, region, .. } = &row.estimate;
-        gaps.add_value(group, quantity, wall(&row.time), Duration::ZERO, None);
-        if let Some(region) = region
-            && regions[&(group, quantity)].len() > 1
-        {
-            gaps.add_value(&format!("{region}/{group}"), quantity, wall(&row.time), Duration::ZERO, None);
-        }
-    }
-    gaps.list()
+/// What a reader must know besides the estimates, as `alarms try` says it.
+pub(crate) fn omissions(found: &PastEstimates) -> Vec<String> {
+    let of_gaps = match &found.gaps {
+        Some(gaps) => gap_notes(gaps),
+        None => vec!["this gateway runs an older version, which names no gaps: `get --since` does".to_owned()],
+    };
+    [found.notes.clone(), of_gaps].concat()
 }
 
 /// Prints the estimates since a time.
@@ -103,7 +80,7 @@ pub async fn run(format: Format, client: &Client, query: &str, since: Since, arg
     if found.estimates.is_empty() && format.is_for_people() {
         eprintln!("the history has nothing in that time that could be fused");
     }
-    print_notes(format, &gap_notes(&gaps(&found, since, args.every.as_deref())));
+    print_notes(format, &omissions(&found));
     if found.silent.is_empty() {
         return Ok(());
     }
@@ -124,42 +101,3 @@ const COLUMNS: &[Column<PastEstimate>] = &[
     text("used", |row| format!("{} of {}", row.estimate.used, row.estimate.n)),
     text("notes", |row| notes(&row.estimate)),
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_readings_of_one_region_hide_no_gap_of_another() {
-        let day = |day: u8| format!("2024-01-0{day}T00:00:00.000Z");
-        let row = |&(number, region): &(u8, &str)| PastEstimate {
-            time: day(number),
-            estimate: EstimateRow {
-                group: "store".into(),
-                quantity: "temp".into(),
-                region: Some(region.into()),
-                n: 1,
-                ..EstimateRow::default()
-            },
-            sensors_min: None,
-            sensors_max: None,
-        };
-        let named = |rows: &[(u8, &str)]| {
-            let found = PastEstimates {
-                schema: String::new(),
-                since: day(1),
-                until: day(4),
-                every_ms: 86_400_000,
-                estimates: rows.iter().map(row).collect(),
-                silent: Vec::new(),
-            };
-            let gaps = gaps(&found, Since::parse(&day(1)).unwrap(), None);
-            Vec::from_iter(gaps.into_iter().map(|gap| (gap.sensor, gap.from, gap.until)))
-        };
-        let second_day = |name: &str| vec![(name.to_owned(), day(2), day(3))];
-
-        assert_eq!(named(&[(1, "eu"), (1, "us"), (2, "eu"), (3, "eu"), (3, "us")]), second_day("us/store:temp"));
-        assert!(named(&[(1, "eu"), (1, "us"), (2, "eu"), (2, "us"), (3, "eu"), (3, "us")]).is_empty());
-        assert_eq!(named(&[(1, "eu"), (3, "eu")]), second_day("store:temp"));
-    }
-}

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::api::backtest::Gap;
 use crate::api::model::checkpoints::CheckpointInfo;
 use crate::api::model::status::CheckpointAge;
 
@@ -46,6 +47,31 @@ pub struct PastEstimates {
     pub estimates: Vec<PastEstimate>,
     /// Gateways and regions whose readings are missing, since none of their history replicas responds.
     pub silent: Vec<String>,
+    /// The whole hours, or shorter intervals, in which a sensor of the estimates has no usable reading. Empty if
+    /// readings are missing, and absent in the answers of older versions.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gaps: Option<Vec<Gap>>,
+    /// The times in which all sensors of an estimate have a gap.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
+    /// Remarks for people.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// A time in which no sensor of an estimate has a usable reading.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Outage {
+    pub quantity: String,
+    pub group: String,
+    /// Null for an estimate across regions.
+    pub region: Option<String>,
+    pub from: String,
+    pub until: String,
 }
 
 /// The estimate for one interval.

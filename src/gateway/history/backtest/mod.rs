@@ -4,7 +4,6 @@
 //!
 //! Invariant: skipping a span changes no excursion.
 
-mod cursor;
 mod trial;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,22 +13,22 @@ use std::time::Duration;
 use crate::api::backtest::{BacktestReport, Gap};
 use crate::api::history_page::PageRow;
 use crate::history::Record;
+use crate::history::cursor::{Cursor, PageSource};
+use crate::history::gap_search::{LOOKBACK, earlier_rows};
 use crate::history::gaps::Gaps;
-use crate::history::local::HistoryRequest;
 use crate::history::rows::stored_length;
+use crate::history::sensors::Sensors;
 use crate::spans::Spans;
 use crate::text::first_few;
-use cursor::Cursor;
-pub(crate) use cursor::PageSource;
 use sensorctl_core::alarm::about::About;
 use sensorctl_core::alarm::rule::Checked;
 use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::id::RegionId;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::Reading;
-use sensorctl_core::series::Span;
+use sensorctl_core::series::{Quantity, Span};
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
@@ -41,8 +40,6 @@ const DENSE_COUNT: u64 = 120;
 const PART: Duration = Duration::from_secs(300);
 /// The replay begins this long before the period, and the rules' `for`, to know the alarms that ring at its start.
 const WARM_UP: Duration = Duration::from_secs(24 * 3600);
-/// A sensor that has had a reading within this time before is expected to have more.
-const LOOKBACK: Duration = Duration::from_secs(62 * 24 * 3600);
 /// Rows per page of summaries, and of readings.
 const PAGE_SUMMARIES: usize = 1000;
 const PAGE_READINGS: usize = 10_000;
@@ -59,19 +56,16 @@ pub(crate) struct Backtest {
     /// The fusion rules to evaluate with, and those by which the history makes its summaries.
     pub fusion: Rules,
     pub in_use: Rules,
-    /// The latest readings, for the sensor metadata that the history omits.
-    pub newest: BTreeMap<Sensor, Reading>,
-    /// The region of each gateway.
-    pub regions: BTreeMap<NodeId, RegionId>,
+    pub sensors: Sensors,
 }
 
 impl Backtest {
-    /// Adds to the report what these rules find. `pattern` matches all their sensors. Stops early once the report has
+    /// Adds to the report what these rules find. `patterns` match all their sensors. Stops early once the report has
     /// more than [`EXCURSIONS_MAX`].
     pub(crate) async fn run<S: PageSource>(
         &self,
         source: &mut S,
-        pattern: &Pattern,
+        patterns: &[Pattern],
         rules: &[ScopedRule],
         report: &mut BacktestReport,
     ) -> Result<(), S::Error> {
@@ -79,11 +73,7 @@ impl Backtest {
         let since = Span::Hour.start(self.period.start - WARM_UP - delay);
         let until = self.period.end;
         let spans = |length: Duration| Some(Spans::fixed(length.as_millis() as u64));
-        let request = |every, limit| {
-            let pattern = pattern.clone();
-            HistoryRequest { pattern, since, until, every, limit, now: until, has_struck_values: false }
-        };
-        let cursor = |every, limit| Cursor::new(request(every, limit));
+        let cursor = |every, limit| Cursor::new(patterns, since..until, every, limit);
         let mut hours = cursor(spans(HOUR), PAGE_SUMMARIES);
         let mut parts = cursor(spans(PART), PAGE_SUMMARIES);
         let mut run = Run {
@@ -99,10 +89,10 @@ impl Backtest {
             struck: BTreeSet::new(),
             expiring: BTreeSet::new(),
         };
-        // Spans are counted from 1970, so this gives one row for each sensor.
-        let earlier = request(Some(Spans::fixed(since.as_millis())), PAGE_READINGS);
-        let (earlier, _) = source.page(HistoryRequest { since: since - LOOKBACK, until: since, ..earlier }).await?;
+
+        let earlier = earlier_rows(source, patterns, self.period.start, since).await?;
         run.begin_with(&earlier, since);
+
         while let rows @ [first, ..] = &hours.next(source, &(since..until)).await?[..] {
             let hour = first.time..until.min(first.time + HOUR);
             let all = run.register(rows);
@@ -121,15 +111,10 @@ impl Backtest {
                 break;
             }
         }
+
         run.expect_known_sensors();
         run.finish(report);
         Ok(())
-    }
-
-    fn record(&self, row: &PageRow) -> Option<Record> {
-        let mut record = Record::of(row)?;
-        record.complete(&self.newest);
-        Some(record)
     }
 
     /// How long a value holds in summaries.
@@ -145,7 +130,7 @@ impl Backtest {
             && summary.excluded == Some(0)
             && (summary.marked.is_none() || summary.marked == summary.count)
             && matches!(summary.summary.as_deref(), Some("mean" | "increase" | "sum"));
-        let record = self.record(row)?;
+        let record = self.sensors.record(row)?;
         let pause_max = self.ttl(&record);
         let last = record.last_at(record.valid_until? - pause_max);
         let extremes = [summary.min?, summary.max?];
@@ -166,8 +151,8 @@ struct Run<'a> {
     regional: BTreeMap<(usize, RegionId), Checked>,
     trials: Vec<Trial>,
     indices: BTreeMap<(usize, RegionId, Subject), usize>,
-    /// The trials of each sensor, by gateway and channel.
-    sensors: BTreeMap<String, BTreeMap<String, Vec<usize>>>,
+    /// By gateway and channel.
+    sensors: BTreeMap<String, BTreeMap<String, Registered>>,
     /// Whether stored minutes or hours had to stand in for readings.
     has_rollups: bool,
     /// The sensors with struck readings, and those whose regular readings expire before the next.
@@ -175,20 +160,34 @@ struct Run<'a> {
     expiring: BTreeSet<String>,
 }
 
+/// A sensor whose rows have been seen.
+#[derive(Default)]
+struct Registered {
+    trials: Vec<usize>,
+    /// What it measured when its trials were last chosen.
+    quantity: Option<Quantity>,
+}
+
 impl Run<'_> {
-    fn known(&self, row: &PageRow) -> Option<&Vec<usize>> {
+    fn known(&self, row: &PageRow) -> Option<&Registered> {
         self.sensors.get(&row.template.node)?.get(&row.template.channel)
     }
 
     fn trials_of(&self, row: &PageRow) -> Vec<usize> {
-        self.known(row).cloned().unwrap_or_default()
+        self.known(row).map(|known| known.trials.clone()).unwrap_or_default()
+    }
+
+    /// Whether a row may put its sensor into further trials: it is the first, or states another quantity.
+    fn is_new(&self, row: &PageRow) -> bool {
+        let stated = row.template.quantity;
+        self.known(row).is_none_or(|known| stated.is_some() && stated != known.quantity)
     }
 
     /// Takes the last reading of each sensor from its summary of the time before `since`.
     fn begin_with(&mut self, rows: &[PageRow], since: Wall) {
         self.register(rows);
         for row in rows {
-            let Some(record) = self.backtest.record(row) else { continue };
+            let Some(record) = self.backtest.sensors.record(row) else { continue };
             let time = record.valid_until.map_or(since - LOOKBACK, |end| end - self.backtest.ttl(&record));
             for index in self.trials_of(row) {
                 self.trials[index].push(record.key(), record.last_at(time.min(since)));
@@ -199,7 +198,7 @@ impl Run<'_> {
     /// Takes the summaries of the next hour, and returns their trials.
     fn register(&mut self, rows: &[PageRow]) -> Trials {
         let mut new = BTreeMap::<RegionId, Vec<Record>>::new();
-        for record in rows.iter().filter(|row| self.known(row).is_none()).filter_map(|row| self.backtest.record(row)) {
+        for record in rows.iter().filter(|row| self.is_new(row)).filter_map(|row| self.backtest.sensors.record(row)) {
             new.entry(record.region.clone()).or_default().push(record);
         }
         new.iter().for_each(|(region, records)| self.add_sensors(region, records));
@@ -248,11 +247,13 @@ impl Run<'_> {
                 }
             }
         }
-        for (Record { sensor, .. }, trials) in records.iter().zip(trials) {
-            self.sensors
-                .entry(sensor.node.to_string())
-                .or_default()
-                .insert(sensor.channel.written().into_owned(), trials);
+        for (Record { sensor, reading, .. }, trials) in records.iter().zip(trials) {
+            let channels = self.sensors.entry(sensor.node.to_string()).or_default();
+            let registered = channels.entry(sensor.channel.written().into_owned()).or_default();
+            registered.quantity = reading.quantity.as_deref().and_then(Quantity::new);
+            registered.trials.extend(trials);
+            registered.trials.sort_unstable();
+            registered.trials.dedup();
         }
     }
 
@@ -286,7 +287,7 @@ impl Run<'_> {
         while let rows @ [_, ..] = &self.readings.next(source, span).await?[..] {
             for row in rows {
                 for index in self.trials_of(row).into_iter().filter(|index| trials.contains(index)) {
-                    let Some(record) = self.backtest.record(row) else { continue };
+                    let Some(record) = self.backtest.sensors.record(row) else { continue };
                     let trial = &mut self.trials[index];
                     trial.advance(row.time);
                     if let Some(length) = stored_length(&row.template) {
@@ -303,10 +304,9 @@ impl Run<'_> {
 
     /// Notes the watched sensors that have a latest reading, so that one without any in the period has a gap.
     fn expect_known_sensors(&mut self) {
-        let Backtest { fusion, newest, regions, .. } = self.backtest;
+        let Backtest { fusion, sensors, .. } = self.backtest;
         let mut groups = Groups::new(fusion.clone());
-        for (sensor, reading) in newest {
-            let Some(region) = regions.get(&sensor.node) else { continue };
+        for (region, sensor, reading) in sensors.latest() {
             groups.put(region, &sensor.node, &sensor.channel, reading);
             let mut rules = self.rules.iter().filter(|(_, regions)| regions.is_empty() || regions.contains(region));
             if rules.any(|(rule, _)| !subjects(rule, &groups, region, sensor, reading).is_empty()) {

@@ -7,8 +7,8 @@ use super::*;
 use crate::api::model::HistoryRow;
 use crate::api::rfc3339;
 use crate::config::rules;
-use crate::history::local::Rows;
 use crate::history::local::tests::{Past, START, samples};
+use crate::history::local::{HistoryRequest, Rows};
 use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::rng::Rng;
 
@@ -165,11 +165,10 @@ impl Stored {
             period: time(minutes.start)..time(minutes.end),
             fusion: set.fusion(&Rules::default(), &[]).unwrap(),
             in_use: Rules::default(),
-            newest: BTreeMap::new(),
-            regions: BTreeMap::new(),
+            sensors: Sensors::default(),
         };
         let mut report = BacktestReport::default();
-        let Ok(()) = backtest.run(self, &Pattern::parse("**").unwrap(), &rules, &mut report).now_or_never().unwrap();
+        let Ok(()) = backtest.run(self, &[Pattern::parse("**").unwrap()], &rules, &mut report).now_or_never().unwrap();
         report
     }
 }

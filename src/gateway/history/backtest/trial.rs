@@ -159,7 +159,7 @@ impl Trial {
     pub(super) fn skip(&mut self, end: Wall, spans: &[&Steady]) -> bool {
         let continues = |(key, reading): &(Key, Reading)| match spans.iter().find(|span| span.key == *key) {
             Some(Steady { last, pause_max, .. }) => {
-                (reading.quality, &reading.unit) == (last.quality, &last.unit)
+                (reading.quality, &reading.unit, &reading.quantity) == (last.quality, &last.unit, &last.quantity)
                     && self.validity(key, last) >= *pause_max
                     && reading.time + self.validity(key, reading) > self.at
             }

@@ -104,9 +104,15 @@ impl Page<'_> {
             (false, true) => Kind::Minute,
             (false, false) => Kind::Raw,
         };
-        self.open_held();
+        if self.needs_earlier_values() {
+            self.open_held();
+        }
         self.read(kind, since..until, CHANNELS_ASSUMED)?;
         self.advance(Wall::from_millis(u64::MAX))
+    }
+
+    fn needs_earlier_values(&self) -> bool {
+        self.request.since < self.request.now
     }
 
     /// Adds the records of a time range, which has about this many channels.
@@ -266,7 +272,7 @@ impl Page<'_> {
             }
         }
         self.all = all;
-        if !lacking.is_empty() {
+        if !lacking.is_empty() && self.needs_earlier_values() {
             self.look_back(&|node, channel| lacking.contains(&(node.clone(), channel.clone())), LOOKBACK_MAX);
         }
         for source in table.keys() {

@@ -3,9 +3,9 @@
 mod deleted;
 mod losses;
 mod moved;
+pub(super) mod past;
 mod remote;
 mod removed;
-pub(super) mod replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 

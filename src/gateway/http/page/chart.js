@@ -13,7 +13,7 @@ const MARK_MIN_PX = 3;
 const FONT = '12px system-ui, sans-serif';
 /** The times come before the lines. */
 const FIRST_LINE = 1;
-const ANNOTATIONS = { alarm: 'alarm', rejected: 'sensor rejected' };
+const ANNOTATIONS = { alarm: 'alarm', rejected: 'sensor rejected', outage: 'no readings' };
 
 const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 
@@ -149,11 +149,11 @@ class TimeChart extends HTMLElement {
     return [Math.min(left, right - MARK_MIN_PX), right];
   }
 
-  /** Alarms shade the whole height, and rejections are a bar along the bottom. */
+  /** Outages and alarms shade the whole height, and rejections are a bar along the bottom. */
   drawMarks(plot) {
     const { ctx, bbox } = plot;
     ctx.save();
-    for (const [kind, height] of [['alarm', bbox.height], ['rejected', 7 * devicePixelRatio]]) {
+    for (const [kind, height] of [['outage', bbox.height], ['alarm', bbox.height], ['rejected', 7 * devicePixelRatio]]) {
       ctx.fillStyle = colour(kind);
       ctx.beginPath();
       for (const mark of this.spec.marks.filter(mark => mark.kind === kind)) {

@@ -5,6 +5,7 @@ import { askEventsOf, fromEstimates, fromEvents, isAboutRoom } from './annotatio
 import { ask } from './ask.js';
 import { boundsOf, chart, sketch } from './chart.js';
 import { breakable, make } from './dom.js';
+import { gapNotes, outageMark, withHoles } from './gaps.js';
 import { askHistory, extremes, onGrid } from './history.js';
 import { isAutomatic, nameOf, regionName, rejection, spotOf } from './names.js';
 import { need, value } from './now.js';
@@ -12,7 +13,7 @@ import { periodBar, periodOf } from './period.js';
 import { keyOf, link, roomOf, sensorLink } from './place.js';
 import { cell, head } from './table.js';
 import { trial } from './trial.js';
-import { count, number, quantity, unit, zone } from './words.js';
+import { count, number, quantity, sentence, unit, zone } from './words.js';
 
 /** Sensors that are drawn one by one. */
 const DRAWN = 8;
@@ -32,13 +33,17 @@ export async function askPast(row, place, overview) {
   const own = fused.estimates.filter(one => isOwn(one) && one.status === 'ok');
   const sensors = [...row.rejected.map(sensor => ({ ...sensor, isWrong: true })), ...row.sensors].slice(0, DRAWN);
   const ranges = fused.estimates.filter(one => isOwn(one) && one.sensors_min != null).map(one => ({ time: one.time, min: one.sensors_min, max: one.sensors_max }));
+  const gaps = fused.gaps ?? [];
+  const outages = (fused.outages ?? []).filter(one => one.quantity === row.quantity && one.region === (row.region ?? null));
   const drawn = await Promise.all(sensors.map(async sensor => {
-    const { rows, ...flags } = await askHistory(keyOf(sensor), grid, step);
-    return { name: spotOf(row)(sensor), ...flags, isWrong: sensor.isWrong, values: onGrid(grid, rows.filter(isOwn), one => one.value) };
+    const { rows, ...flags } = await askHistory(keyOf(sensor), { from: Date.parse(fused.since), to: grid.to }, step);
+    const values = withHoles(onGrid(grid, rows.filter(isOwn), one => one.value), grid, gaps.filter(gap => gap.sensor === keyOf(sensor)));
+    return { name: spotOf(row)(sensor), ...flags, isWrong: sensor.isWrong, values };
   }));
   const isPartial = fused.silent?.length > 0 || drawn.some(sensor => sensor.isPartial);
-  const annotations = [...fromEvents(events?.filter(event => isAboutRoom(event, row)) ?? []), ...fromEstimates(own, step)];
-  return { ...grid, isPartial, annotations, lacksEvents: !events, values: onGrid(grid, own, one => one.value), ...extremes(grid, ranges), sensors: drawn };
+  const annotations = [...fromEvents(events?.filter(event => isAboutRoom(event, row)) ?? []), ...fromEstimates(own, step), ...outages.map(outageMark)];
+  const values = withHoles(onGrid(grid, own, one => one.value), grid, outages);
+  return { ...grid, isPartial, gaps, notes: fused.notes ?? [], annotations, lacksEvents: !events, values, ...extremes(grid, ranges), sensors: drawn };
 }
 
 function limitText({ name, above, below }, row) {
@@ -66,12 +71,14 @@ export function room({ overview, alarms, answer, trouble, place, redraw }) {
     make('div', {}, ringing.length > 0 && make('ul', { class: 'needs' }, ringing.map(need))),
     periodBar(place, listed.map(keyOf), 'The download has the sensors that are listed below. “sensorctl get ROOM --since 7d -o csv” also has former ones.'),
     make('p', { class: 'warn' }, answer?.isPartial && 'Readings may be missing: a gateway that keeps them is offline. ',
+      answer?.notes.map(note => `${sentence(note)}. `),
       answer?.lacksEvents && 'Marks of alarms may be missing. ',
       listed.length < all && `The download has only the sensors that are listed below: ${listed.length} of ${all}.`),
     past ? chart(past, { unit: row.unit, sigma: row.sigma, bounds, annotations: [...(past.annotations ?? []), ...tried.marks] }) : make('p', { class: 'chart soft' }, !trouble && 'Loading the history…'),
     make('p', { class: 'key' }, trouble && `The full history is not available: ${trouble.message}. `, limits.map(limit => limitText(limit, row)),
       answer?.sensors.some(sensor => sensor.isCalibrated) && 'The lines of sensors and the download are raw, without their calibration. ',
       row.unit && `Values in ${row.unit}, `, zone()),
+    make('p', { class: 'key' }, answer && gapNotes(answer.gaps)),
     tried.form,
     table(row),
   ];

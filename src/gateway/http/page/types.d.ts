@@ -27,7 +27,7 @@ export type Rules = { alarms: Rule<AlarmKeys>[]; groups: Rule<GroupKeys>[]; rece
 export type Action = { method: string; path: string; body?: object; done: string; failed: string; question?: string; next?: string; help?: string };
 
 /** A time span that a chart marks. */
-export type Annotation = { kind: 'alarm' | 'rejected'; label: string; from: number; to: number };
+export type Annotation = { kind: 'alarm' | 'rejected' | 'outage'; label: string; from: number; to: number };
 
 export type Comparison = { with: string; age_ms: number; entries: number };
 /** What a gateway reports of its links. */

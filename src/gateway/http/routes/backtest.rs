@@ -7,30 +7,23 @@ use axum::extract::State;
 use tokio::sync::Semaphore;
 
 use crate::api::backtest::{BacktestReport, BacktestRequest};
-use crate::api::history_page::Page;
 use crate::api::rfc3339;
-use crate::history::backtest::{Backtest, EXCURSIONS_MAX, PageSource, ScopedRule};
-use crate::history::local::{HistoryRequest, Rows};
-use crate::history::parse_time;
+use crate::fusion::EstimateFilter;
+use crate::history::backtest::{Backtest, EXCURSIONS_MAX, ScopedRule};
+use crate::history::members;
+use crate::history::sensors::PASSES_MAX;
 use crate::http::error::Failure;
 use crate::http::extract::JsonBody;
-use crate::http::history::page;
+use crate::http::history::past::{ClusterHistory, known_sensors};
 use crate::http::routes::history::{present, times};
-use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::rules;
 use crate::http::state::Api;
-use crate::names::covering_pattern;
 use sensorctl_core::alarm::rule::Rule;
 use sensorctl_core::fusion::params::Rules;
-use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::rules::{ALARM, RuleSet};
 use sensorctl_core::node::Node;
-use sensorctl_core::reading::Reading;
-use sensorctl_core::series::Span;
-use sensorctl_core::time::Wall;
 
-/// Rules with more different patterns than this share one pass over all sensors.
-const PASSES_MAX: usize = 16;
 /// The limit per process on backtests that run at a time.
 static RUNNING: Semaphore = Semaphore::const_new(2);
 
@@ -44,20 +37,22 @@ pub(super) async fn run(
     if since >= until {
         return Err(Failure::bad_request("the period is empty").hint("choose a start before its end, and before now"));
     }
+
     let _running = RUNNING.acquire().await.expect("the semaphore is never closed");
     let in_use = (*api.node.rules().get()).clone();
     let mut fusion = request.fusion.map_or_else(|| Ok(in_use.clone()), Rules::new).map_err(Failure::bad_request)?;
-    let mut history = ClusterHistory { api: &api, since, silent: BTreeSet::new(), notes: BTreeSet::new() };
+    let mut history = ClusterHistory::new(&api, since);
     let (agreed, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
     let members: Vec<_> = view.members.into_iter().map(|member| (member.node, member.region)).collect();
     let alarms = if let Some(text) = request.text {
         let mut set = RuleSet { tables: rules::parse(text, "rules").await?.tables, ..RuleSet::default() };
-        history.notes.extend(rules::resolve_names(&api, &agreed.tables, &mut set.tables).await?);
+        history.completeness.notes.extend(rules::resolve_names(&api, &agreed.tables, &mut set.tables).await?);
         fusion = set.fusion(&fusion, &members).map_err(Failure::bad_request)?;
         alarms_of(&set)
     } else {
         api.node.inspect(|node, _| alarms_in_use(node)).await?
     };
+
     let (skipped, alarms): (Vec<_>, Vec<_>) = alarms.into_iter().partition(|(rule, _)| rule.watches_gateways());
     if alarms.is_empty() && skipped.is_empty() {
         return Err(Failure::refused("there is no alarm to try").hint("name a file that has an [[alarm]]"));
@@ -69,22 +64,26 @@ pub(super) async fn run(
         skipped: skipped.iter().map(|(rule, _)| rule.rule().name.clone()).collect(),
         ..BacktestReport::default()
     };
-    let newest = api.node.inspect(|node, _| newest_readings(node)).await?;
-    let backtest = Backtest { period: since..until, fusion, in_use, newest, regions: members.into_iter().collect() };
-    for (pattern, alarms) in by_pattern(alarms, &backtest.fusion)? {
-        backtest.run(&mut history, &parse_pattern(Some(&pattern))?, &alarms, &mut report).await?;
+
+    let sensors = known_sensors(&api, vec!["**".to_owned()]).await?;
+    let backtest = Backtest { period: since..until, fusion, in_use, sensors };
+    for ((patterns, region), alarms) in by_scope(alarms, &backtest.fusion) {
+        let patterns = backtest.sensors.passes(&patterns, region.as_ref());
+        backtest.run(&mut history, &patterns, &alarms, &mut report).await?;
     }
     if report.rang.len() > EXCURSIONS_MAX {
         let why = format!("the alarms would have rung more than {EXCURSIONS_MAX} times");
         return Err(Failure::refused(why).hint("choose a shorter period, or give the rules a `for`"));
     }
-    if !history.silent.is_empty() {
-        // The readings may exist where nobody could be asked.
+
+    let mut completeness = history.completeness;
+    if !completeness.proves_gaps() {
         report.unmatched.clear();
         report.gaps.clear();
     }
-    history.notes.extend(report.notes);
-    Ok(Json(BacktestReport { silent: Vec::from_iter(history.silent), notes: Vec::from_iter(history.notes), ..report }))
+    completeness.notes.extend(report.notes);
+    let silent = Vec::from_iter(completeness.silent);
+    Ok(Json(BacktestReport { silent, notes: Vec::from_iter(completeness.notes), ..report }))
 }
 
 fn alarms_of(set: &RuleSet) -> Vec<ScopedRule> {
@@ -110,52 +109,26 @@ fn alarms_in_use(node: &Node) -> Vec<ScopedRule> {
     alarms
 }
 
-fn newest_readings(node: &Node) -> BTreeMap<Sensor, Reading> {
-    let readings = node.replica().iter().filter(|(key, _)| !key.channel.is_system()).filter_map(|(key, entry)| {
-        Some((Sensor { node: key.origin.clone(), channel: key.channel.clone() }, entry.value.reading()?))
-    });
-    readings.collect()
-}
+/// Patterns of sensors, and the only region in which they are wanted.
+type Scope = (Vec<String>, Option<RegionId>);
 
-/// Groups rules by a pattern that matches all sensors that they depend on.
-fn by_pattern(alarms: Vec<ScopedRule>, fusion: &Rules) -> Result<BTreeMap<String, Vec<ScopedRule>>, Failure> {
+/// Groups rules by the sensors that they depend on.
+fn by_scope(alarms: Vec<ScopedRule>, fusion: &Rules) -> BTreeMap<Scope, Vec<ScopedRule>> {
     let mut passes = BTreeMap::<_, Vec<_>>::new();
     for (rule, regions) in alarms {
-        let room = rule.one().and_then(|about| about.group).filter(|name| !fusion.is_derived(name));
-        let of_room = room.and_then(|name| Some(covering_pattern(&fusion.rule_of(&name)?.channels)));
-        let mut text = rule.rule().sensor.clone().or(of_room).unwrap_or_else(|| "**".to_owned());
-        if let (Some(only), 1) = (regions.first(), regions.len()) {
-            text = parse_pattern(Some(&text))?.for_region(only.as_str());
-        }
-        passes.entry(text).or_default().push((rule, regions));
+        let patterns = match &rule.rule().sensor {
+            Some(pattern) => vec![pattern.clone()],
+            None => {
+                let group = rule.one().and_then(|about| about.group);
+                members::patterns(fusion, &EstimateFilter { group, ..EstimateFilter::default() })
+            }
+        };
+        let only_region = if regions.len() == 1 { regions.first().cloned() } else { None };
+        passes.entry((patterns, only_region)).or_default().push((rule, regions));
     }
+
     if passes.len() > PASSES_MAX {
-        passes = BTreeMap::from([("**".to_owned(), passes.into_values().flatten().collect())]);
+        return BTreeMap::from([((vec!["**".to_owned()], None), passes.into_values().flatten().collect())]);
     }
-    Ok(passes)
-}
-
-/// The history of all gateways, and what its pages have said about their completeness.
-struct ClusterHistory<'a> {
-    api: &'a Api,
-    /// What is missing before this time does not make the report incomplete.
-    since: Wall,
-    silent: BTreeSet<String>,
-    notes: BTreeSet<String>,
-}
-
-impl PageSource for ClusterHistory<'_> {
-    type Error = Failure;
-
-    async fn page(&mut self, request: HistoryRequest) -> Result<(Rows, Option<Wall>), Failure> {
-        let first_hour = Span::Hour.start(self.since);
-        let is_warm_up = request.since < first_hour;
-        let until = if is_warm_up { first_hour.min(request.until) } else { request.until };
-        let Page { head, rows } = page(self.api, HistoryRequest { until, ..request }, false).await?;
-        if !is_warm_up {
-            self.silent.extend(head.silent);
-            self.notes.extend(head.notes);
-        }
-        Ok((rows, head.next.as_deref().and_then(parse_time).or(Some(until))))
-    }
+    passes
 }

@@ -24,13 +24,11 @@ use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::routes::history::moment;
-use crate::http::routes::readings::parse_pattern;
 use crate::http::state::Api;
 use crate::status::reasons;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
-use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 
@@ -147,13 +145,6 @@ pub(super) async fn overview(
     overview.reasons = overview.problems.iter().map(|problem| problem.text.clone()).collect();
     overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
     Ok(Json(overview))
-}
-
-/// The pattern of the sensors of one region, or of all. Each region draws its own rooms, and must not read the history
-/// of the whole fleet for them.
-fn sensors_of(region: Option<&RegionId>) -> Result<Pattern, Failure> {
-    let all = parse_pattern(None)?;
-    parse_pattern(region.map(|region| all.for_region(region.as_str())).as_deref())
 }
 
 /// Parses the requested past time, which requires a history.

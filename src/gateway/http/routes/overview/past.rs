@@ -11,8 +11,7 @@ use crate::api::overview::Line;
 use crate::api::rfc3339;
 use crate::http::chart_cache::{ChartCache, Lines, Point};
 use crate::http::error::Failure;
-use crate::http::history::replay::load;
-use crate::http::routes::overview::sensors_of;
+use crate::http::history::past::load_all;
 use crate::http::state::Api;
 use crate::offload::offload;
 use crate::spans::Spans;
@@ -133,10 +132,10 @@ impl ChartCache {
         let began = node.clock().now().mono;
         let period = window.start(from)..window.start(to + 1);
         let resumed = front.map(|(_, replay)| replay);
+        // Each region draws its own rooms, and must not read the history of the whole fleet for them.
         let regions: BTreeSet<_> = rooms.iter().map(|room| room.region.as_ref()).collect();
         let only = if regions.len() == 1 { regions.first().copied().flatten() } else { None };
-        let (mut replay, missing) =
-            load(api, &[sensors_of(only)?], &Spans::fixed(window.step), period, resumed, |_| Ok(true)).await?;
+        let (mut replay, missing) = load_all(api, only, &Spans::fixed(window.step), period, resumed).await?;
         let past = self.clone();
         let compute = move || {
             let mut found = Vec::new();

@@ -7,9 +7,8 @@ use crate::api::overview::Problem;
 use crate::events::{ringing, standing};
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
-use crate::http::history::replay::load;
+use crate::http::history::past::load_all;
 use crate::http::routes::history::moment;
-use crate::http::routes::overview::sensors_of;
 use crate::http::state::Api;
 use crate::spans::Spans;
 use crate::status::rooms::worthy;
@@ -31,7 +30,7 @@ pub(super) async fn estimates(
 ) -> Result<(Vec<EstimateView>, BTreeSet<String>), Failure> {
     let spans = Spans::fixed(EVERY_MS);
     let (start, _) = spans.around(Wall::from_millis(at.as_millis().saturating_sub(1)));
-    let (mut replay, missing) = load(api, &[sensors_of(region)?], &spans, start..at, None, |_| Ok(true)).await?;
+    let (mut replay, missing) = load_all(api, region, &spans, start..at, None).await?;
     let estimate = move || {
         let (groups, at) = replay.advance(start, at);
         let explain = |(key, region): (_, Option<_>)| {

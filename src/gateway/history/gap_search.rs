@@ -1,0 +1,134 @@
+//! Reads what [`Gaps`] needs besides the rows of a query: the sensors that were silent before it, and the hours within
+//! long spans.
+//!
+//! Invariant: spans of an hour or more give the gaps of hourly rows, which are those of a backtest.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::api::history_page::PageRow;
+use crate::history::cursor::{Cursor, PageSource};
+use crate::history::gaps::Gaps;
+use crate::history::local::Rows;
+use crate::history::members::Members;
+use crate::history::parse_time;
+use crate::spans::Spans;
+use sensorctl_core::pattern::Pattern;
+use sensorctl_core::series::Span;
+use sensorctl_core::time::Wall;
+
+/// A sensor that has had a reading within this time before a period is expected to have more.
+pub(super) const LOOKBACK: Duration = Duration::from_secs(62 * 24 * 3600);
+const HOUR_MS: u64 = 3_600_000;
+/// A span that lacks less than this has a row for each of its hours.
+const UNCOVERED_MS_MIN: f64 = 1_800_000.0;
+/// Incomplete spans that are closer than this are read by one query.
+const QUERIES_APART: Duration = Duration::from_secs(7 * 24 * 3600);
+const PAGE_ROWS: usize = 10_000;
+
+/// One summary for each sensor that has readings from [`LOOKBACK`] before `period_start` to `until`.
+pub(crate) async fn earlier_rows<S: PageSource>(
+    source: &mut S,
+    patterns: &[Pattern],
+    period_start: Wall,
+    until: Wall,
+) -> Result<Rows, S::Error> {
+    let since = Span::Hour.start(period_start - LOOKBACK);
+    // Spans are counted from 1970, so all that time is in the first.
+    let one_span = Spans::fixed(until.as_millis().max(1).next_multiple_of(HOUR_MS));
+
+    let mut cursor = Cursor::new(patterns, since..until, Some(one_span), PAGE_ROWS).without_held_values();
+    let mut all = Rows::new();
+    while let Some(rows) = cursor.next_page(source).await? {
+        all.extend(rows);
+    }
+    Ok(all)
+}
+
+/// The summaries of a room's members.
+pub(crate) struct Summaries<'a> {
+    pub patterns: &'a [Pattern],
+    /// It must not reach into the future.
+    pub period: Range<Wall>,
+    pub spans: &'a Spans,
+    /// See [`earlier_rows`].
+    pub earlier: Rows,
+    /// In order of time.
+    pub rows: Rows,
+}
+
+impl Summaries<'_> {
+    /// The gaps of all members: whole hours, or whole spans if those are shorter.
+    pub(crate) async fn gaps<S: PageSource>(
+        &self,
+        source: &mut S,
+        members: &mut Members<'_>,
+    ) -> Result<Gaps, S::Error> {
+        let hours = Spans::fixed(HOUR_MS);
+        let has_long_spans = self.spans.millis() > HOUR_MS;
+        let finest = if has_long_spans { &hours } else { self.spans };
+        let mut gaps = Gaps::new(self.period.clone(), Some(finest.clone()));
+        members.expect_live_ones(&mut gaps);
+        for row in &self.earlier {
+            gaps.add(row);
+        }
+
+        let incomplete = if has_long_spans { self.incomplete_times() } else { Vec::new() };
+        let mut rows = self.rows.iter().peekable();
+        for time in incomplete {
+            while let Some(row) = rows.next_if(|row| row.time < time.end) {
+                if row.time < time.start {
+                    gaps.add_covered(row, self.spans);
+                }
+            }
+
+            let within_period = time.start.max(self.period.start)..time.end.min(self.period.end);
+            let mut cursor = Cursor::new(self.patterns, within_period, Some(hours.clone()), PAGE_ROWS);
+            while let Some(page) = cursor.next_page(source).await? {
+                for row in page.iter().filter(|row| members.admit(row)) {
+                    gaps.add(row);
+                }
+            }
+        }
+
+        for row in rows {
+            gaps.add_covered(row, self.spans);
+        }
+        Ok(gaps)
+    }
+
+    /// The runs of spans in which a gap may begin or end, in order.
+    fn incomplete_times(&self) -> Vec<Range<Wall>> {
+        let mut incomplete = Vec::new();
+        let mut next_rows = BTreeMap::new();
+        for row in self.rows.iter().rev().chain(&self.earlier) {
+            let PageRow { time, template, .. } = row;
+            let next = next_rows.insert((&template.node, &template.channel), *time).unwrap_or(self.period.end);
+            let (start, end) = self.spans.around(*time);
+
+            let length_ms = end.min(self.period.end).millis_after(start.max(self.period.start));
+            if length_ms as f64 * (1.0 - template.coverage.unwrap_or(0.0)) >= UNCOVERED_MS_MIN {
+                incomplete.push(start..end);
+            }
+
+            // The last value may hold for some hours of a span, and yet not for long enough to give it a row.
+            let following = end.max(self.period.start);
+            let valid_until = template.valid_until.as_deref().and_then(parse_time);
+            if following < next && valid_until.is_some_and(|valid_until| valid_until > following) {
+                let (start, end) = self.spans.around(following);
+                incomplete.push(start..end);
+            }
+        }
+
+        incomplete.sort_by_key(|span| span.start);
+        let mut runs: Vec<Range<Wall>> = Vec::new();
+        for span in incomplete {
+            match runs.last_mut() {
+                Some(run) if span.start < run.end + QUERIES_APART => run.end = run.end.max(span.end),
+                _ => runs.push(span),
+            }
+        }
+        runs
+    }
+}

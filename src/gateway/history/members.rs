@@ -1,0 +1,183 @@
+//! Which sensors of the history belong to the wanted estimates.
+//!
+//! Invariant: the groups of live fusion decide. Patterns only limit what is read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::api::history_page::PageRow;
+use crate::api::model::{HistoryRow, Outage};
+use crate::api::rfc3339;
+use crate::fusion::EstimateFilter;
+use crate::history::gaps::Gaps;
+use crate::history::sensors::Sensors;
+use sensorctl_core::fusion::estimate::Subject;
+use sensorctl_core::fusion::groups::{Groups, is_meant};
+use sensorctl_core::fusion::params::{GroupRule, Rules};
+use sensorctl_core::fusion::partial::Sensor;
+use sensorctl_core::id::RegionId;
+use sensorctl_core::reading::Reading;
+use sensorctl_core::spelling::written;
+
+/// The members of the wanted estimates, as far as their rows have been seen.
+pub(crate) struct Members<'a> {
+    wanted: &'a EstimateFilter,
+    sensors: &'a Sensors,
+    groups: Groups,
+    /// By `GATEWAY:CHANNEL`.
+    checked: BTreeMap<String, Checked>,
+    /// The sensors of each estimate, whatever their units.
+    by_subject: BTreeMap<Subject, BTreeSet<Sensor>>,
+}
+
+struct Checked {
+    /// The last row that was put into the groups.
+    row: Arc<HistoryRow>,
+    /// Whether the sensor has been a member at any time.
+    is_member: bool,
+}
+
+impl<'a> Members<'a> {
+    pub(crate) fn new(rules: Rules, wanted: &'a EstimateFilter, sensors: &'a Sensors) -> Self {
+        Self { wanted, sensors, groups: Groups::new(rules), checked: BTreeMap::new(), by_subject: BTreeMap::new() }
+    }
+
+    /// Whether the sensor of a row is a member, by this row or an earlier one.
+    pub(crate) fn admit(&mut self, row: &PageRow) -> bool {
+        let name = format!("{}:{}", row.template.node, row.template.channel);
+        let checked = self.checked.get(&name);
+        let was_member = checked.is_some_and(|checked| checked.is_member);
+        if checked.is_some_and(|checked| has_same_groups(&checked.row, &row.template)) {
+            return was_member;
+        }
+
+        let Some(record) = self.sensors.record(row) else { return was_member };
+        let is_member = self.put(&record.region, &record.sensor, &record.reading) || was_member;
+        self.checked.insert(name, Checked { row: Arc::clone(&row.template), is_member });
+        is_member
+    }
+
+    /// Notes the members of the live estimates, so that one without rows has a gap.
+    pub(super) fn expect_live_ones(&mut self, gaps: &mut Gaps) {
+        let sensors = self.sensors;
+        for (region, sensor, reading) in sensors.latest() {
+            if self.put(region, sensor, reading) {
+                gaps.expect(sensor.node.as_str(), &sensor.channel.written());
+            }
+        }
+    }
+
+    /// The times in which all sensors of an estimate have a gap.
+    pub(crate) fn outages(&self, gaps: &Gaps) -> Vec<Outage> {
+        let mut outages = Vec::new();
+        for (subject, sensors) in &self.by_subject {
+            outages.extend(gaps.shared_by(sensors).into_iter().map(|time| Outage {
+                quantity: written(&subject.quantity).into_owned(),
+                group: subject.group.clone(),
+                region: subject.region.as_ref().map(ToString::to_string),
+                from: rfc3339(time.start),
+                until: rfc3339(time.end),
+            }));
+        }
+        outages
+    }
+
+    /// Returns whether this reading takes part in a wanted estimate.
+    fn put(&mut self, region: &RegionId, sensor: &Sensor, reading: &Reading) -> bool {
+        self.groups.put(region, &sensor.node, &sensor.channel, reading);
+
+        let mut is_member = self.groups.is_shared_input(sensor);
+        for (key, region) in self.groups.of(sensor) {
+            let regional = key.subject(Some(region), None);
+            if !self.wanted.takes(&regional) {
+                continue;
+            }
+            is_member = true;
+            // A rule's group also has an estimate across regions.
+            let across = key.rule.is_some().then(|| key.subject(None, None));
+            for subject in across.into_iter().chain([regional]) {
+                self.by_subject.entry(subject).or_default().insert(sensor.clone());
+            }
+        }
+        is_member
+    }
+}
+
+/// Whether two rows of a sensor agree in all that decides its groups.
+fn has_same_groups(a: &HistoryRow, b: &HistoryRow) -> bool {
+    a.quantity == b.quantity && a.unit == b.unit && a.region == b.region
+}
+
+/// Patterns that match all sensors of the wanted estimates, and as few others as the rules allow. There is at least one.
+pub(crate) fn patterns(rules: &Rules, wanted: &EstimateFilter) -> Vec<String> {
+    let everything = vec!["**".to_owned()];
+    let group = wanted.group.as_deref();
+    // A derived value's inputs may be in any group.
+    if !rules.params().derived.is_empty() && group.is_none_or(|name| rules.is_derived(name)) {
+        return everything;
+    }
+
+    let named_rule = group.and_then(|name| rules.rule_of(name));
+    let mut found = BTreeSet::new();
+    for rule in &rules.params().groups {
+        let makes_group = group.is_none() || named_rule.is_some_and(|named| named.name == rule.name);
+        if makes_group && wanted.quantity.as_ref().is_none_or(|quantity| may_measure(rule, quantity)) {
+            found.extend(rule.channels.iter().map(|template| without_placeholders(template)));
+        }
+    }
+
+    // Without a rule, a group is named after its region, and its quantity is its channel.
+    if named_rule.is_none() || wanted.group == wanted.region {
+        let Some(quantity) = &wanted.quantity else { return everything };
+        let ending = format!("/{quantity}");
+        found.retain(|pattern| !pattern.ends_with(&ending));
+        found.insert(format!("**{ending}"));
+    }
+
+    if found.is_empty() {
+        return everything;
+    }
+    // In a pattern, the first colon ends the gateway.
+    found.into_iter().map(|glob| if glob.contains(':') { format!("*:{glob}") } else { glob }).collect()
+}
+
+/// Whether a rule's groups may have a wanted quantity. Any of its channels may state one, but never a path.
+fn may_measure(rule: &GroupRule, wanted: &str) -> bool {
+    match &rule.quantity {
+        Some(quantity) => is_meant(wanted, quantity),
+        None => !wanted.trim_start_matches("**/").contains('/'),
+    }
+}
+
+/// A channel pattern with `*` for each `{name}`.
+fn without_placeholders(template: &str) -> String {
+    template.split(['{', '}']).enumerate().map(|(index, part)| if index % 2 == 0 { part } else { "*" }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::fusion::params::FusionParams;
+
+    #[test]
+    fn a_room_is_read_by_its_own_patterns_whatever_its_quantity_is_called() {
+        let rule = |name: &str, channel: &str| GroupRule {
+            name: name.into(),
+            channels: vec![channel.into()],
+            ..GroupRule::default()
+        };
+        let groups = vec![rule("hall", "shelly/**"), rule("cold", "cold/{shelf}/temp")];
+        let rules = Rules::new(FusionParams { groups, ..FusionParams::default() }).unwrap();
+        let of = |group: Option<&str>, quantity: Option<&str>| {
+            let wanted =
+                EstimateFilter { group: group.map(Into::into), quantity: quantity.map(Into::into), region: None };
+            patterns(&rules, &wanted)
+        };
+
+        assert_eq!(of(Some("hall"), Some("temperature")), ["shelly/**"]);
+        assert_eq!(of(Some("cold/top"), None), ["cold/*/temp"]);
+        assert_eq!(of(None, Some("temp")), ["**/temp", "shelly/**"]);
+        assert_eq!(of(None, Some("lobby/temp")), ["**/lobby/temp"]);
+        assert_eq!(of(Some("main"), None), ["**"]);
+    }
+}

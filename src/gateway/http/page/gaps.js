@@ -1,0 +1,52 @@
+// The times in which a room's sensors have no readings: as words, and as holes in lines.
+
+/** @import { Annotation } from './types.js' */
+import { list, moment } from './words.js';
+
+/** @typedef {{ from: string, until: string }} Time */
+/** @typedef {Time & { sensor: string }} Gap */
+
+/** Sentences, and times or sensors in one sentence. */
+const NAMED_MAX = 5;
+
+/**
+ * Leaves out the values whose points would be drawn within one of these times.
+ * @type {(values: (number | null)[], grid: { from: number, to: number, step: number }, times: Time[]) => (number | null)[]}
+ */
+export function withHoles(values, { from, to, step }, times) {
+  const holes = times.map(time => [Date.parse(time.from), Date.parse(time.until)]);
+  return values.map((value, index) => {
+    const point = Math.min(from + (index + 0.5) * step, to);
+    return holes.some(([start, end]) => start < point && point < end) ? null : value;
+  });
+}
+
+/** @type {(outage: Time) => Annotation} */
+export const outageMark = ({ from, until }) => ({ kind: 'outage', label: 'no readings', from: Date.parse(from), to: Date.parse(until) });
+
+/** @type {(parts: string[]) => string} */
+const firstFew = parts => list(parts.length > NAMED_MAX ? [...parts.slice(0, NAMED_MAX), `${parts.length - NAMED_MAX} more`] : parts);
+
+/**
+ * A sentence for each set of sensors that have the same gaps.
+ * @type {(gaps: Gap[]) => string[]}
+ */
+export function gapNotes(gaps) {
+  /** @type {Map<string, string[]>} */
+  const bySensor = new Map();
+  for (const { sensor, from, until } of gaps) {
+    if (!bySensor.has(sensor)) bySensor.set(sensor, []);
+    bySensor.get(sensor)?.push(`from ${moment(from)} to ${moment(until)}`);
+  }
+
+  /** @type {Map<string, string[]>} */
+  const byTimes = new Map();
+  for (const [sensor, times] of bySensor) {
+    const text = firstFew(times);
+    byTimes.set(text, [...(byTimes.get(text) ?? []), sensor]);
+  }
+
+  const notes = [...byTimes].slice(0, NAMED_MAX).map(([times, sensors]) => `No usable readings of ${firstFew(sensors)}, at least ${times}. `);
+  const others = [...byTimes.values()].slice(NAMED_MAX).flat();
+  return others.length ? [...notes, `Also with gaps: ${firstFew(others)}.`] : notes;
+}
