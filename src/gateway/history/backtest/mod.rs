@@ -40,6 +40,8 @@ const DENSE_COUNT: u64 = 120;
 const PART: Duration = Duration::from_secs(300);
 /// The replay begins this long before the period, and the rules' `for`, to know the alarms that ring at its start.
 const WARM_UP: Duration = Duration::from_secs(24 * 3600);
+/// A sensor that has been silent for less than this at the end of the period is never taken for a replaced one.
+const REPLACED_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// Rows per page of summaries, and of readings.
 const PAGE_SUMMARIES: usize = 1000;
 const PAGE_READINGS: usize = 10_000;
@@ -315,14 +317,45 @@ impl Run<'_> {
         }
     }
 
-    fn finish(self, report: &mut BacktestReport) {
+    /// Drops the missing values of replaced sensors from the excursions. Their gaps are listed.
+    ///
+    /// The history cannot tell whether a sensor was replaced or has died. It counts as replaced if it has no reading in
+    /// the period while another sensor of the rule has. One that comes back, or is the last one, keeps its excursion.
+    fn drop_replaced_sensors(&mut self) {
+        let period = &self.backtest.period;
+        let mut rules_with_readings = BTreeSet::new();
+        for ((rule, region, _), index) in &self.indices {
+            if !self.trials[*index].is_silent_since(period.start) {
+                rules_with_readings.insert((rule, region));
+            }
+        }
+
+        let silent_since = period.start.min(period.end - REPLACED_AFTER);
+        for ((rule, region, subject), index) in &self.indices {
+            let trial = &mut self.trials[*index];
+            let has_successor = matches!(subject, Subject::Sensor(_)) && rules_with_readings.contains(&(rule, region));
+            if has_successor && trial.is_silent_since(silent_since) {
+                // Its last value may still hold, and be beyond a limit, when the period begins.
+                trial.excursions.retain(|_, excursion| excursion.worst.is_some());
+            }
+        }
+    }
+
+    fn finish(mut self, report: &mut BacktestReport) {
+        for trial in &mut self.trials {
+            trial.finish(self.backtest.period.end);
+        }
+        self.drop_replaced_sensors();
+
         let matched: VecSet<usize> = self.indices.keys().map(|(number, ..)| *number).collect();
         let unmatched = self.rules.iter().enumerate().filter(|(number, _)| !matched.contains(number));
         report.unmatched.extend(unmatched.map(|(_, (rule, _))| rule.rule().name.clone()));
-        report.rang.extend(self.trials.into_iter().flat_map(|trial| trial.finish(self.backtest.period.end)));
+        report.rang.extend(self.trials.into_iter().flat_map(|trial| trial.excursions.into_values()));
         report.rang.sort_by(|a, b| a.from.cmp(&b.from));
+
         let listed: VecSet<String> = report.gaps.iter().map(|gap| gap.sensor.clone()).collect();
         report.gaps.extend(self.gaps.list().into_iter().filter(|Gap { sensor, .. }| !listed.contains(sensor)));
+
         if !self.struck.is_empty() {
             report.notes.push(format!("struck readings of {} do not count", first_few(&self.struck, LISTED_MAX)));
         }

@@ -57,6 +57,35 @@ fn time_without_a_value_is_never_listed_as_measured() {
 }
 
 #[test]
+fn a_replaced_probe_is_a_gap_of_the_next_period_and_a_dead_one_is_an_excursion_too() {
+    const DAY: u64 = 1440;
+    let probe = |channel: &str, days: &[Range<u64>]| {
+        let minutes = days.iter().flat_map(|days| days.start * DAY..days.end * DAY).step_by(4);
+        samples(channel, "°C", minutes.map(|minute| (minute * MINUTE, 3.0)))
+    };
+    let mut history = Stored::of([
+        probe("old/temp", &[0..1, 1..2]),
+        probe("new/temp", &[2..4, 4..7]),
+        probe("repaired/temp", &[0..2, 5..7]),
+    ]);
+    let mut tried = |sensor: &str, minutes| {
+        let report = history.backtest(&alarm(&format!("sensor = '{sensor}'\nabove = 8.0")), minutes);
+        let rang = BTreeSet::from_iter(report.rang.into_iter().map(|excursion| excursion.about));
+        (Vec::from_iter(rang), Vec::from_iter(report.gaps.into_iter().map(|gap| gap.sensor)))
+    };
+    let both = ["gw-1:old/temp", "gw-1:repaired/temp"];
+
+    for first_day in [2, 4] {
+        let (rang, gaps) = tried("*/temp", first_day * DAY..7 * DAY);
+        assert_eq!(rang, ["gw-1:repaired/temp"], "from day {first_day}");
+        assert_eq!(gaps, both, "from day {first_day}");
+    }
+    assert_eq!(tried("old/temp", 4 * DAY..7 * DAY).0, ["gw-1:old/temp"], "nothing has replaced it");
+    assert_eq!(tried("*/temp", DAY..7 * DAY).0, both, "it has died within the period");
+    assert_eq!(tried("*/temp", 2 * DAY + 60..2 * DAY + 120).0, both, "it has only just died");
+}
+
+#[test]
 fn the_worst_value_of_a_room_is_that_of_its_worst_sensor_which_alone_rings_no_alarm() {
     let worst = |peaks: [f64; 3]| {
         let series = ["a/temp", "b/temp", "c/temp"].into_iter().zip(peaks).map(|(channel, peak)| {

@@ -222,11 +222,15 @@ impl Trial {
         found.filter_map(|Finding { sight, .. }| sight.cause.zip(sight.limit.and(sight.value))).collect()
     }
 
-    /// Evaluates the rest of the period, and returns its excursions.
-    pub(super) fn finish(mut self, until: Wall) -> impl Iterator<Item = Excursion> {
+    /// Evaluates the rest of the period.
+    pub(super) fn finish(&mut self, until: Wall) {
         self.advance(until);
         self.record(until);
-        self.excursions.into_values()
+    }
+
+    /// Whether none of its sensors has had a reading at this time or later.
+    pub(super) fn is_silent_since(&self, time: Wall) -> bool {
+        self.readings.iter().all(|(_, reading)| reading.time < time)
     }
 
     fn findings(&mut self, at: Wall, readings: &[(Key, Reading)]) -> Findings {
