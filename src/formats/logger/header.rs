@@ -43,6 +43,8 @@ pub(super) struct Header {
     pub columns: Columns,
     /// The columns that the user declared to name sensors.
     pub sensors: Vec<usize>,
+    /// The columns that the user wants left out.
+    pub ignored: Vec<usize>,
     /// Columns that must not vary within a channel.
     pub identifiers: Vec<usize>,
     /// The date order, if a column name specifies it.
@@ -71,6 +73,12 @@ impl Header {
 /// A row without the empty cells at its end.
 pub(super) fn filled(row: &[String]) -> &[String] {
     &row[..row.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)]
+}
+
+/// The column that an option names: by its header, or by its number if that is empty.
+pub(super) fn position(names: &[String], name: &str) -> Option<usize> {
+    let is_unnamed = |column: &usize| names[*column].is_empty() && numbered(*column) == name;
+    columns::position(names, name).or_else(|| (0..names.len()).find(is_unnamed))
 }
 
 /// What a column without a header is called.
@@ -170,26 +178,31 @@ impl Head<'_> {
     fn header(&self, at: Option<usize>, first: usize, times: Vec<usize>) -> Option<Header> {
         let sample = self.rows.get(first).map_or(&[][..], Vec::as_slice);
         let names = at.and_then(|at| self.joined(at, &times)).unwrap_or_else(|| self.names(at, first));
-        let mut sensors: Vec<usize> =
-            self.options.sensor_columns.iter().filter_map(|name| columns::position(&names, name)).collect();
+        let positions = |wanted: &[String]| Vec::from_iter(wanted.iter().filter_map(|name| position(&names, name)));
+        let mut ignored = positions(&self.options.ignored_columns);
+        ignored.retain(|column| !times.contains(column));
+
+        let mut sensors = positions(&self.options.sensor_columns);
         if at.is_none() && sensors.is_empty() {
             // Without a header, the text columns before the first value column identify the sensor.
             let others = (0..sample.len()).filter(|i| !times.contains(i) && !times::is_date(&sample[*i]));
             let has_values =
                 |i: &usize| self.rows[first..].iter().filter_map(|row| row.get(*i)).any(|text| cell::is_value(text));
             let is_word = |i: &usize| matches!(cell::read(&sample[*i], DecimalMarks::default()), Content::Text { .. });
-            sensors.extend(others.take_while(|i| !has_values(i)).filter(is_word));
+            sensors.extend(others.take_while(|i| !has_values(i)).filter(|i| is_word(i) && !ignored.contains(i)));
         }
+
         let order = times.iter().find_map(|column| columns::order_of(&names[*column]));
         let (kind, mut columns) = match self.own(&names, &sensors, sample) {
             Some(own) => own,
-            None => (Kind::Logger, columns::classify(&names, times, &sensors, sample)?),
+            None => (Kind::Logger, classify_without(&ignored, &names, times, &sensors, sample)?),
         };
         if let Some(at) = at {
             for value in columns.values.iter_mut().filter(|value| value.unit.is_none()) {
                 value.unit = self.unit(at, first, value).or_else(|| spelled_unit(&value.header));
             }
         }
+
         let is_identifier = |i: &usize| match kind {
             Kind::Export(export) => *i == export.node,
             Kind::Logger | Kind::Recording => match &*columns::words(&names[*i]) {
@@ -198,14 +211,16 @@ impl Head<'_> {
                 name => IDENTIFIERS.contains(&name),
             },
         };
-        let identifiers: Vec<usize> = (0..names.len()).filter(|i| is_identifier(i) && !sensors.contains(i)).collect();
+        let identifiers: Vec<usize> =
+            (0..names.len()).filter(|i| is_identifier(i) && !sensors.contains(i) && !ignored.contains(i)).collect();
         if columns.values.iter().any(|value| !identifiers.contains(&value.column)) {
             let is_serial = |value: &mut Value| columns::words(&value.header) == "serial number";
             columns.others.extend(columns.values.extract_if(.., is_serial).map(|value| value.header));
         }
+
         let above = &self.rows[..if at.is_some() { first.min(self.rows.len()) } else { 0 }];
         let above = above.iter().map(|row| filled(row).to_vec()).collect();
-        Some(Header { kind, names, columns, sensors, identifiers, order, above })
+        Some(Header { kind, names, columns, sensors, ignored, identifiers, order, above })
     }
 
     /// The columns of an export or a recording.
@@ -283,6 +298,22 @@ impl Head<'_> {
             columns::unit(settings.find(|(name, _)| name.trim() == value.header)?.1)
         })
     }
+}
+
+/// Like [`columns::classify`], and leaves out the `ignored` columns whatever they are called.
+fn classify_without(
+    ignored: &[usize],
+    names: &[String],
+    times: Vec<usize>,
+    sensors: &[usize],
+    sample: &[String],
+) -> Option<Columns> {
+    let mut remaining = names.to_vec();
+    let left_out: Vec<String> = ignored.iter().map(|column| std::mem::take(&mut remaining[*column])).collect();
+
+    let mut columns = columns::classify(&remaining, times, sensors, sample)?;
+    columns.others.extend(left_out.into_iter().filter(|name| !name.is_empty()));
+    Some(columns)
 }
 
 /// The unit that a name ends with, as `Temperature_Fahrenheit` does. It stays a part of the channel's name.

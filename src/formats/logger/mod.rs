@@ -7,6 +7,7 @@ mod header;
 mod rows;
 mod cell;
 mod series;
+mod labels;
 mod export;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,9 +26,12 @@ use sensorctl_values::time::Wall;
 
 use cell::{Content, DecimalMarks};
 use header::{Header, Kind};
+use labels::{Census, Labels};
 use rows::{Device, Field, RawCells, Spelling, UnreadableCause, has_digit, time_text};
 use series::Series;
 
+#[doc(hidden)]
+pub use labels::MixedLabels;
 #[doc(hidden)]
 pub use rows::{RowError, UnreadableRow};
 
@@ -42,6 +46,8 @@ pub enum LoggerError {
     Table(#[from] TableError),
     #[error("it has no column {name:?}; there are {known}")]
     UnknownColumn { name: String, known: String },
+    #[error("{name:?} is both a --sensor-column and an --ignore-column: choose one")]
+    IgnoredSensorColumn { name: String },
     #[error("{name:?} does not name one time zone: say which, as in --timezone America/Chicago")]
     AmbiguousZone { name: String },
     #[error("{0}")]
@@ -72,6 +78,8 @@ pub struct Options {
     pub settings: Settings,
     /// Columns that tell sensors apart, besides those whose names say so.
     pub sensor_columns: Vec<String>,
+    /// Columns that are left out, and tell no sensors apart.
+    pub ignored_columns: Vec<String>,
     /// The sheet of a workbook.
     pub sheet: Option<String>,
 }
@@ -139,6 +147,9 @@ pub struct Logger {
     spellings: Lookup<RawCells, Spelling>,
     /// The column or sensor of each channel.
     origins: BTreeMap<Channel, String>,
+    /// It has no columns after the survey.
+    labels: Labels,
+    mixed_labels: Option<MixedLabels>,
 }
 
 impl Logger {
@@ -168,11 +179,21 @@ impl Logger {
         matches!(self.header.kind, Kind::Export(export) if export.interval.is_some())
     }
 
+    /// Why a channel may have the values of several sensors, if so.
+    #[doc(hidden)]
+    pub fn mixed_labels(&self) -> Option<&MixedLabels> {
+        self.mixed_labels.as_ref()
+    }
+
     /// The columns and sensors that are not imported.
     pub fn left_out(&self) -> Vec<LeftOut> {
         let left = |name: String, why: &str| LeftOut { name, why: why.to_owned() };
         let others = self.header.columns.others.iter().map(|name| left(name.clone(), "it holds no values of sensors"));
-        let unnamed = self.unnamed.iter().map(|column| left(header::numbered(*column), "it has no header"));
+        let unnamed = self
+            .unnamed
+            .iter()
+            .filter(|column| !self.header.sensors.contains(column))
+            .map(|column| left(header::numbered(*column), "it has no header"));
         let series = matches!(self.header.kind, Kind::Logger).then(|| self.series()).into_iter().flatten();
         let series = series.filter_map(|series| Some(left(series.header.clone(), &series.fault()?)));
         others.chain(unnamed).chain(series).collect()
@@ -265,10 +286,14 @@ impl Logger {
         };
         let locate = |rows: &[Vec<String>]| header::locate(rows, &options, detects_own_formats);
         let (table, mut header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
-        if let Some(name) = options.sensor_columns.iter().find(|name| columns::position(&header.names, name).is_none())
-        {
+        let mut named = options.sensor_columns.iter().chain(&options.ignored_columns);
+        if let Some(name) = named.find(|name| header::position(&header.names, name).is_none()) {
             return Err(LoggerError::UnknownColumn { name: name.to_owned(), known: header.names.join(", ") });
         }
+        if let Some(column) = header.sensors.iter().find(|column| header.ignored.contains(column)) {
+            return Err(LoggerError::IgnoredSensorColumn { name: header.names[*column].clone() });
+        }
+
         let offsets = header.stated_offsets();
         header.columns.offset = header.columns.offset.or(offsets.iter().flatten().next().copied());
         let zone = options.settings.zone.clone().or(header.columns.offset.map(TimeZone::fixed));
@@ -288,6 +313,8 @@ impl Logger {
             device_names: BTreeMap::new(),
             spellings: Lookup::default(),
             origins: BTreeMap::new(),
+            labels: Labels::default(),
+            mixed_labels: None,
         };
         logger.learn()?;
         logger.survey()?;
@@ -307,12 +334,13 @@ impl Logger {
         self.device_names.values().flat_map(|index| &self.devices[*index].series)
     }
 
-    /// Learns how dates and decimals are written.
+    /// Learns how dates and decimals are written, and which columns may hold labels.
     fn learn(&mut self) -> Result<(), LoggerError> {
         let Header { columns, names, sensors, .. } = &mut self.header;
         let mut rows = 0;
         let mut dates = Dates::default();
         let mut marks = vec![DecimalMarks::default(); names.len()];
+        let mut census = Census::new(names.len());
         let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
         // Assume spreadsheet day numbers only if the header mentions a date: under `Time`, they could be elapsed
         // seconds.
@@ -338,6 +366,9 @@ impl Logger {
             if rows <= LEARNED_ROWS || dates.is_needed() {
                 dates.learn(&text);
             }
+            if rows <= LEARNED_ROWS {
+                census.add(&cells, &columns.times);
+            }
             if rows <= LEARNED_ROWS && is_wide {
                 // In a wide table, a column with decimals holds values whatever its name is.
                 let is_value = |column| {
@@ -358,6 +389,10 @@ impl Logger {
             self.unnamed.extend(unnamed.filter(|i| !columns.times.contains(i) && !cells.text(*i).is_empty()));
             true
         })?;
+
+        if matches!(self.header.kind, Kind::Logger) {
+            self.labels = Labels::new(&self.header, &census);
+        }
         let all = DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
         self.marks = marks.into_iter().map(|marks| marks.or(all)).collect();
         self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {
@@ -382,7 +417,9 @@ impl Logger {
             series.count(content);
             true
         })?;
+
         self.newest_first = earlier > later;
+        self.mixed_labels = std::mem::take(&mut self.labels).finish(&self.header.names);
         if is_empty { Err(LoggerError::NoRows) } else { Ok(()) }
     }
 }

@@ -125,7 +125,7 @@ pub enum RowError {
     SecondHeader,
     #[error(
         "{name} is {here:?} here and {first:?} above, and both would go to one channel: \
-         pass --sensor-column {name:?} to keep them apart"
+         pass --sensor-column {name:?} to keep them apart, or --ignore-column {name:?} if they are one sensor"
     )]
     MixedSensors { name: String, here: String, first: String },
     #[error("{columns} would make more than {CHANNELS_MAX} channels: leave out the column if it names no sensors")]
@@ -193,7 +193,8 @@ impl Logger {
         if let Some(previous) = cursor.spelling.replace(spelling) {
             self.spellings.value_at(previous).next = spelling;
         }
-        let device = &mut self.devices[self.spellings.value_at(spelling).device];
+        let device_index = self.spellings.value_at(spelling).device;
+        let device = &mut self.devices[device_index];
         for (column, first) in self.header.identifiers.iter().zip(&mut device.identifiers) {
             let name = &self.header.names[*column];
             let here = cells.text(*column);
@@ -250,13 +251,16 @@ impl Logger {
         let columns = &self.header.columns;
         let unit = columns.unit.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
         let quality = &columns.quality.map(|column| cells.text(column)).unwrap_or_default();
-        Ok(columns.values.iter().zip(&mut device.series).all(|(value, series)| {
+        let goes_on = columns.values.iter().zip(&mut device.series).all(|(value, series)| {
             let own = value.unit_column.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
             let unit = own.as_deref().or(unit.as_deref()).or(value.unit.as_deref());
             let point = if series.may_be_direction { cell::compass_point(&cells.text(value.column)) } else { None };
             let content = point.unwrap_or_else(|| content(value.column));
+            self.labels.add_cell(&content);
             each(Field::Cell { line, time_ms, series, unit, content, quality })
-        }))
+        });
+        self.labels.add_row(device_index, time_ms, cells);
+        Ok(goes_on)
     }
 
     /// The position of a row's names among the spellings. If they are new, they are left in the cursor.

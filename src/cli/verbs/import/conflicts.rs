@@ -12,7 +12,7 @@ use crate::verbs::import::wall;
 use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
 use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::formats::logger::LoggerError;
+use sensorctl_shell::formats::logger::{LoggerError, MixedLabels};
 
 /// Maximum readings sorted per pass, 16 bytes each.
 const SORTED_MAX: u64 = 2_000_000;
@@ -47,6 +47,8 @@ pub(super) enum CheckError {
     Changed,
     #[error("{0}")]
     Conflict(Box<Conflict>),
+    #[error(transparent)]
+    MixedLabels(MixedLabels),
 }
 
 /// Two different readings for one channel and time.

@@ -78,6 +78,9 @@ pub struct ImportArgs {
     /// Column that tells sensors apart, if its name does not say so; its cells become part of the channel
     #[arg(long, value_name = "COLUMN")]
     sensor_column: Vec<String>,
+    /// Column to leave out, also if its cells look like the names of several sensors
+    #[arg(long, value_name = "COLUMN")]
+    ignore_column: Vec<String>,
     /// Sheet of an .xlsx file, if several have tables
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
@@ -105,7 +108,12 @@ impl ImportArgs {
         let zone = self.timezone.clone();
         let prefix = self.prefix.clone();
         let settings = Settings { times, zone, order: self.date_order, prefix };
-        Options { settings, sensor_columns: self.sensor_column.clone(), sheet: self.sheet.clone() }
+        Options {
+            settings,
+            sensor_columns: self.sensor_column.clone(),
+            ignored_columns: self.ignore_column.clone(),
+            sheet: self.sheet.clone(),
+        }
     }
 }
 
@@ -124,6 +132,12 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
             Plan::of(&mut source, drop)?;
         }
         let plan = Plan::of(&mut source, |why| refused.add(&why))?;
+        // An earlier version may have mixed the sensors, and that import must be undone as it was made.
+        if !args.undo
+            && let Some(mixed) = source.mixed_labels()
+        {
+            return Err(CheckError::MixedLabels(mixed.clone()));
+        }
         Ok::<_, CheckError>((source, plan, refused))
     });
     let checked = checked.await.map_err(|error| CliError::because("reading the file", &error))?;

@@ -6,7 +6,7 @@ use std::path::Path;
 use crate::verbs::import::latest_ms;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::ReadingError;
-use sensorctl_shell::formats::logger::{LeftOut, Logger, LoggerError, Options, UnreadableRow};
+use sensorctl_shell::formats::logger::{LeftOut, Logger, LoggerError, MixedLabels, Options, UnreadableRow};
 
 pub(super) use sensorctl_shell::formats::logger::Row;
 
@@ -84,6 +84,11 @@ impl Source {
     /// Whether the rows have their marks, and their sensors' intervals.
     pub(super) fn is_full_export(&self) -> bool {
         self.logger.is_full_export()
+    }
+
+    /// Why a channel may have the values of several sensors, if so.
+    pub(super) fn mixed_labels(&self) -> Option<&MixedLabels> {
+        self.logger.mixed_labels()
     }
 
     /// The input that maps to no channel.
