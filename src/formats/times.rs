@@ -137,7 +137,7 @@ fn compact(digits: &str) -> Option<DateTime> {
 }
 
 /// Abbreviations of zones, and their distance from UTC in hours.
-const ZONES: [(&str, i8); 24] = [
+const ZONES: [(&str, i8); 30] = [
     ("UTC", 0),
     ("GMT", 0),
     ("CEST", 2),
@@ -147,6 +147,7 @@ const ZONES: [(&str, i8); 24] = [
     ("Z", 0),
     ("EET", 2),
     ("EEST", 3),
+    ("ADT", -3),
     ("EST", -5),
     ("EDT", -4),
     ("CDT", -5),
@@ -157,7 +158,12 @@ const ZONES: [(&str, i8); 24] = [
     ("AKST", -9),
     ("AKDT", -8),
     ("HST", -10),
+    ("SAST", 2),
+    ("HKT", 8),
+    ("SGT", 8),
+    ("AWST", 8),
     ("JST", 9),
+    ("KST", 9),
     ("AEST", 10),
     ("AEDT", 11),
     ("NZST", 12),
@@ -196,6 +202,10 @@ pub(crate) fn day_number(text: &str) -> Option<Moment> {
 pub fn zone(text: &str) -> (&str, Option<Offset>) {
     let text = text.trim_end();
     let named = |text: &'_ str| {
+        // Most times end in a digit, and a table has millions.
+        if !text.ends_with(|c: char| c.is_ascii_alphabetic()) {
+            return None;
+        }
         ZONES.iter().find_map(|(name, hours)| {
             let at = text.len().checked_sub(name.len()).filter(|at| text.is_char_boundary(*at))?;
             let is_name = text[at..].eq_ignore_ascii_case(name) && !text[..at].ends_with(char::is_alphabetic);

@@ -68,17 +68,16 @@ pub fn parse(text: &str) -> Result<ParsedValue, NumberError> {
     };
     let end = number_end(text);
     let number = &text[..end];
-    let unit = text[end..].trim();
+    let unit = match text[end..].trim() {
+        // Programs that print plain ASCII have no degree sign.
+        "'C" | "*C" => "°C",
+        "'F" | "*F" => "°F",
+        other => other,
+    };
     let value = number_of(number)?.ok_or(NumberError::NotANumber)?;
     if !(unit.is_empty() || is_unit(unit)) || (number == "0" && unit.starts_with(['x', 'X'])) {
         return Err(NumberError::TrailingText);
     }
-    let unit = match unit {
-        // Programs that print plain ASCII have no degree sign.
-        "'C" => "°C",
-        "'F" => "°F",
-        other => other,
-    };
     Ok(ParsedValue::Value(value, Some(unit.to_owned()).filter(|unit| !unit.is_empty())))
 }
 
@@ -179,6 +178,8 @@ mod tests {
             ("21.5°C", 21.5, Some("°C")),
             ("21.5 C", 21.5, Some("C")),
             ("temp=42.8'C", 42.8, Some("°C")),
+            ("21.7*C", 21.7, Some("°C")),
+            ("71 *F", 71.0, Some("°F")),
             ("3eV", 3.0, Some("eV")),
             ("12 µg/m³", 12.0, Some("µg/m³")),
             (".5", 0.5, None),
@@ -203,6 +204,7 @@ mod tests {
             "12:30",
             "2024-03-04",
             "1/80",
+            "2*3",
             "warm",
             "1e999",
             "0x1F",

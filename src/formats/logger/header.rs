@@ -2,8 +2,6 @@
 //!
 //! A header may take several rows, or be missing. What each name means is left to [`columns`].
 
-use std::collections::BTreeSet;
-
 use jiff::tz::Offset;
 
 use crate::columns::{self, Columns, Key, Value};
@@ -17,8 +15,6 @@ use crate::times::{self, Order};
 const RECORDING: [&str; 4] = ["timestamp", "node", "sensor", "value"];
 /// Columns that are no part of a channel's name unless the user says so, and that tell sensors apart if they vary.
 const IDENTIFIERS: &[&str] = &["topic", "statistic id", "register", "obis", "serial", "serial number", "mac"];
-/// The column with the offset of all times, in a table above the header.
-pub(super) const UTC_OFFSET: &str = "utc_offset_seconds";
 /// Column types that SMA exports list in a header row between the column names and their units.
 const SMA_TYPES: &[&str] = &["", "Counter", "Analog", "Status"];
 /// Numbers below this, the year 2001 in Unix seconds, count as times only if their header says so.
@@ -51,23 +47,24 @@ pub(super) struct Header {
     pub order: Option<Order>,
     /// The rows above the readings, without empty cells at their ends. A logger may repeat them after a restart.
     pub above: Vec<Vec<String>>,
+    /// The rows above the readings, other than the one with the names: a title, settings, units.
+    pub preamble: Vec<Vec<String>>,
+    /// The number of rows above the header that have a time and a value.
+    pub readings_above: u64,
 }
 
 /// Finds the header. Recordings and exports are known only if `detects_own_formats` is set.
 pub(super) fn locate(rows: &[Vec<String>], options: &Options, detects_own_formats: bool) -> Option<Located<Header>> {
     let head = Head { rows, options, detects_own_formats };
-    head.by_names().or_else(|| head.by_dates())
-}
+    let mut located = head.by_names().or_else(|| head.by_dates())?;
 
-impl Header {
-    /// The UTC offsets in a table above the header, as Open-Meteo writes one for each location. Its times keep that
-    /// offset all year, whatever zone it names beside it. `None` without such a table, and empty if it is unreadable.
-    pub(super) fn stated_offsets(&self) -> Option<BTreeSet<Offset>> {
-        let mut rows = self.above.iter().filter(|row| !row.is_empty()).peekable();
-        let column = rows.find_map(|row| columns::position(row, UTC_OFFSET))?;
-        rows.peek()?;
-        Some(rows.map_while(|row| Offset::from_seconds(row.get(column)?.parse().ok()?).ok()).collect())
-    }
+    let header = &mut located.header;
+    let has_names = !header.above.is_empty();
+    let title = &rows[..located.rows - usize::from(has_names)];
+    header.readings_above = title.iter().filter(|row| is_readings(row)).count() as u64;
+    header.preamble = title.iter().map(|row| filled(row).to_vec()).collect();
+    header.preamble.extend(header.above.iter().skip(located.rows).cloned());
+    Some(located)
 }
 
 /// A row without the empty cells at its end.
@@ -137,11 +134,7 @@ impl Head<'_> {
     /// names.
     fn by_dates(&self) -> Option<Located<Header>> {
         let rows = self.rows;
-        let is_first = |i: &usize| {
-            let next = rows[i + 1..].iter().find(|row| !filled(row).is_empty());
-            is_readings(&rows[*i]) && next.is_none_or(|next| next.iter().any(|cell| times::is_date(cell)))
-        };
-        let first = (0..rows.len()).find(is_first)?;
+        let first = self.first_readings()?;
         let sample = &rows[first];
         // Treat malformed data rows as data, so that they are reported instead of being skipped as a title.
         let is_data = |row: &[String]| {
@@ -167,6 +160,40 @@ impl Head<'_> {
         };
         let header = self.header(at, first, times)?;
         Some(Located { rows: at.map_or(begin, |at| at + 1), width: names.len(), is_named: false, header })
+    }
+
+    /// The first row of readings.
+    fn first_readings(&self) -> Option<usize> {
+        let rows = self.rows;
+        let is_followed_by_dates = |i: &usize| {
+            let next = rows[i + 1..].iter().find(|row| !filled(row).is_empty());
+            is_readings(&rows[*i]) && next.is_none_or(|next| next.iter().any(|cell| times::is_date(cell)))
+        };
+        if let Some(row) = (0..rows.len()).find(is_followed_by_dates) {
+            return Some(self.earlier_readings(row).unwrap_or(row));
+        }
+
+        // A single row with a date may be a logger's setting.
+        self.earlier_readings(rows.iter().rposition(|row| is_readings(row))?)
+    }
+
+    /// The first row of readings like those of row `known`, if only remarks and repeated headers stand between them.
+    /// Some scripts write a header each time they start.
+    fn earlier_readings(&self, known: usize) -> Option<usize> {
+        let sample = filled(&self.rows[known]);
+        let times = dates(sample);
+        let mut first = None;
+        for (at, row) in self.rows[..known].iter().enumerate().rev() {
+            let is_like_sample = filled(row).len() == sample.len() && is_readings(row) && dates(row) == times;
+            // A setting such as `Start,2024-03-01 10:00,5` begins with its name.
+            let is_setting = || times[0] > 0 && !cell::is_value(&row[0]) && cell::is_value(&sample[0]);
+            if is_like_sample && !is_setting() {
+                first = Some(at);
+            } else if filled(row).len() >= sample.len() && !self.rows[..at].contains(row) {
+                break;
+            }
+        }
+        first
     }
 
     fn names(&self, at: Option<usize>, first: usize) -> Vec<String> {
@@ -220,7 +247,18 @@ impl Head<'_> {
 
         let above = &self.rows[..if at.is_some() { first.min(self.rows.len()) } else { 0 }];
         let above = above.iter().map(|row| filled(row).to_vec()).collect();
-        Some(Header { kind, names, columns, sensors, ignored, identifiers, order, above })
+        Some(Header {
+            kind,
+            names,
+            columns,
+            sensors,
+            ignored,
+            identifiers,
+            order,
+            above,
+            preamble: Vec::new(),
+            readings_above: 0,
+        })
     }
 
     /// The columns of an export or a recording.

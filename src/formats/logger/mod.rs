@@ -4,6 +4,7 @@
 //! whether it holds numbers at all. What is remembered grows with the number of channels, and not with that of the rows.
 
 mod header;
+mod zone;
 mod rows;
 mod cell;
 mod series;
@@ -29,6 +30,7 @@ use header::{Header, Kind};
 use labels::{Census, Labels};
 use rows::{Device, Field, RawCells, Spelling, UnreadableCause, has_digit, time_text};
 use series::Series;
+use zone::Stated;
 
 #[doc(hidden)]
 pub use labels::MixedLabels;
@@ -121,12 +123,31 @@ pub struct LeftOut {
     pub why: String,
 }
 
+/// The numbers of rows that yield no reading, by the reason.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SkippedRows {
+    /// Rows above the header that have a time and a value.
+    pub above_header: u64,
+    /// Remarks and repeated headers.
+    pub headings: u64,
+    /// Rows with a time, and no number or switch.
+    pub without_value: u64,
+    /// Struck readings in an export.
+    pub struck: u64,
+}
+
 /// A table whose columns are known.
 pub struct Logger {
     table: Table,
     settings: Settings,
     header: Header,
+    /// The zone in which local times are read.
     zone: TimeZone,
+    stated_zone: Stated,
+    /// The earliest and the latest time.
+    period_ms: Option<[i64; 2]>,
+    skipped: SkippedRows,
     /// What comes first in dates that may begin with the day or the month.
     order: Option<Order>,
     /// Whether rows are sorted newest first.
@@ -169,8 +190,27 @@ impl Logger {
 
     /// The assumed time zone, if a time had none and the user specified none.
     pub fn assumed_zone(&self) -> Option<String> {
-        let is_assumed = self.is_local && self.settings.zone.is_none() && self.header.columns.offset.is_none();
+        let is_assumed = self.is_local && self.settings.zone.is_none() && self.stated_zone == Stated::Nothing;
         is_assumed.then(|| self.zone.iana_name().unwrap_or("UTC").to_owned())
+    }
+
+    /// The zone that the table states and that of this machine, if the first is used and gives other times.
+    #[doc(hidden)]
+    pub fn differing_zones(&self) -> Option<[String; 2]> {
+        // The times of a recording are in UTC by definition.
+        let is_stated = matches!((&self.stated_zone, self.header.kind), (Stated::Zone(_), Kind::Logger));
+        if !is_stated || !self.is_local || self.settings.zone.is_some() {
+            return None;
+        }
+
+        let machine = TimeZone::system();
+        zone::differ(&self.zone, &machine, self.period_ms?).then(|| [&self.zone, &machine].map(zone::name))
+    }
+
+    /// The rows that yield no reading, other than empty and unreadable ones.
+    #[doc(hidden)]
+    pub fn skipped_rows(&self) -> SkippedRows {
+        self.skipped
     }
 
     /// Whether the table is an export that has the mark and the interval of each reading, so that neither is to be inferred.
@@ -253,6 +293,7 @@ impl Logger {
             }
             Field::ExportRow(row) => take(Ok(row)),
             Field::Broken(why) => take(Err(why)),
+            Field::Heading | Field::Struck => true,
         })
     }
 
@@ -285,7 +326,7 @@ impl Logger {
             requested => format!("no row names the column {}", requested.join(" and ")),
         };
         let locate = |rows: &[Vec<String>]| header::locate(rows, &options, detects_own_formats);
-        let (table, mut header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
+        let (table, header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
         let mut named = options.sensor_columns.iter().chain(&options.ignored_columns);
         if let Some(name) = named.find(|name| header::position(&header.names, name).is_none()) {
             return Err(LoggerError::UnknownColumn { name: name.to_owned(), known: header.names.join(", ") });
@@ -294,14 +335,20 @@ impl Logger {
             return Err(LoggerError::IgnoredSensorColumn { name: header.names[*column].clone() });
         }
 
-        let offsets = header.stated_offsets();
-        header.columns.offset = header.columns.offset.or(offsets.iter().flatten().next().copied());
-        let zone = options.settings.zone.clone().or(header.columns.offset.map(TimeZone::fixed));
+        let machine = TimeZone::system();
+        let stated_zone = zone::stated(&header, &machine);
+        let zone = match (&options.settings.zone, &stated_zone) {
+            (Some(zone), _) | (None, Stated::Zone(zone)) => zone.clone(),
+            (None, Stated::Nothing | Stated::Unclear(_)) => machine,
+        };
         let mut logger = Self {
             table,
             settings: options.settings,
             header,
-            zone: zone.unwrap_or_else(TimeZone::system),
+            zone,
+            stated_zone,
+            period_ms: None,
+            skipped: SkippedRows::default(),
             order: None,
             newest_first: false,
             has_day_numbers: false,
@@ -318,14 +365,12 @@ impl Logger {
         };
         logger.learn()?;
         logger.survey()?;
-        let mut names =
-            logger.header.columns.times.iter().filter_map(|column| Some(&**logger.header.names.get(*column)?));
-        let unclear = offsets.is_some_and(|offsets| offsets.len() != 1).then_some(header::UTC_OFFSET);
+
         if logger.is_local
             && logger.settings.zone.is_none()
-            && let Some(name) = names.find(|name| times::has_unclear_zone(name)).or(unclear)
+            && let Stated::Unclear(name) = logger.stated_zone
         {
-            return Err(LoggerError::AmbiguousZone { name: name.to_owned() });
+            return Err(LoggerError::AmbiguousZone { name });
         }
         Ok(logger)
     }
@@ -402,25 +447,67 @@ impl Logger {
         Ok(())
     }
 
-    /// Counts what each column holds, and detects the order of the rows.
+    /// Counts what each column holds and the rows that yield nothing, and detects the order of the rows.
     fn survey(&mut self) -> Result<(), LoggerError> {
         let mut last = None;
         let mut later = 0u64;
         let mut earlier = 0u64;
+        let mut period_ms = [i64::MAX, i64::MIN];
         let mut is_empty = true;
+        let mut skipped = SkippedRows { above_header: self.header.readings_above, ..SkippedRows::default() };
+        let mut rows = LineCount::default();
+        let mut rows_with_value = LineCount::default();
+
         self.fields(|field| {
-            is_empty = false;
-            let Field::Cell { series, content, time_ms, .. } = field else { return true };
-            later += u64::from(last.is_some_and(|last| last < time_ms));
-            earlier += u64::from(last.is_some_and(|last| last > time_ms));
-            last = Some(time_ms);
-            series.count(content);
+            match field {
+                Field::Cell { line, series, content, time_ms, .. } => {
+                    if rows.add(line) {
+                        later += u64::from(last.is_some_and(|last| last < time_ms));
+                        earlier += u64::from(last.is_some_and(|last| last > time_ms));
+                        last = Some(time_ms);
+                        period_ms = [period_ms[0].min(time_ms), period_ms[1].max(time_ms)];
+                    }
+                    if !matches!(content, Content::Nothing(_) | Content::Text { .. }) {
+                        rows_with_value.add(line);
+                    }
+                    series.count(content);
+                }
+                Field::ExportRow(_) | Field::Broken(_) => is_empty = false,
+                Field::Heading => skipped.headings += 1,
+                Field::Struck => skipped.struck += 1,
+            }
             true
         })?;
+        if is_empty && last.is_none() {
+            return Err(LoggerError::NoRows);
+        }
 
+        // In a recording, a missing value is a reading of bad quality.
+        if matches!(self.header.kind, Kind::Logger) {
+            skipped.without_value = rows.count - rows_with_value.count;
+        }
+        self.skipped = skipped;
+        self.period_ms = last.and(Some(period_ms));
         self.newest_first = earlier > later;
         self.mixed_labels = std::mem::take(&mut self.labels).finish(&self.header.names);
-        if is_empty { Err(LoggerError::NoRows) } else { Ok(()) }
+        Ok(())
+    }
+}
+
+/// Counts rows by the lines of their cells.
+#[derive(Default)]
+struct LineCount {
+    count: u64,
+    last: Option<u64>,
+}
+
+impl LineCount {
+    /// Returns whether the line is a new one.
+    #[inline]
+    fn add(&mut self, line: u64) -> bool {
+        let is_new = self.last.replace(line) != Some(line);
+        self.count += u64::from(is_new);
+        is_new
     }
 }
 

@@ -73,6 +73,10 @@ pub(super) enum Field<'a> {
     Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<&'a str>, content: Content, quality: &'a str },
     /// A row of an export.
     ExportRow(&'a Row),
+    /// A remark or a repeated header.
+    Heading,
+    /// A struck reading of an export.
+    Struck,
     /// A parse error.
     Broken(UnreadableRow),
 }
@@ -172,9 +176,13 @@ impl Logger {
         }
         let Some(moment) = self.moment(cells, cursor) else {
             let text = time_text(&self.header.columns, cells).into_owned();
-            return Ok(
-                self.is_heading(cells, &text, cursor.has_data)? || each(broken(UnreadableCause::NoTime { text }))
-            );
+            if !self.is_heading(cells, &text, cursor.has_data)? {
+                return Ok(each(broken(UnreadableCause::NoTime { text })));
+            }
+            // Rows of units and the like are a part of the first header.
+            let has_value = self.header.columns.values.iter().any(|value| cell::is_value(&cells.text(value.column)));
+            let is_left_out = has_value || (cursor.has_data && !cells.is_empty());
+            return Ok(!is_left_out || each(Field::Heading));
         };
         cursor.has_data = true;
         let spelling = match self.known_spelling(cells, cursor) {
@@ -239,7 +247,7 @@ impl Logger {
         };
         if let Kind::Export(export) = self.header.kind {
             if export.is_struck(cells) {
-                return Ok(true);
+                return Ok(each(Field::Struck));
             }
             let row = |reading| Row { line, time_ms, channel: device.series[0].row.channel.clone(), reading };
             let reading = export.reading(cells, content).map_err(UnreadableCause::Export);

@@ -309,3 +309,48 @@ fn an_offset_above_the_header_holds_all_year_unless_the_user_names_a_zone() {
     assert!(read(unreadable, Settings::default()).unwrap_err().contains("--timezone"));
     assert_eq!(read(unreadable, berlin()).unwrap(), ["t 04 11:00 1°C"]);
 }
+
+#[test]
+fn a_stated_zone_is_used_unless_the_user_names_one() {
+    let table = "Model,T-100\nTime zone,UTC+09:00\nDate Time,t\n2024-07-15 12:00,1\n";
+    assert_eq!(render(&parse_table(table, Settings::default()).unwrap()), ["t 15 03:00 1"]);
+    assert_eq!(render(&parse_table(table, berlin()).unwrap()), ["t 15 10:00 1"]);
+
+    let unknown = "Date-Time (NPT),t\n2024-07-15 12:00,1\n";
+    assert!(parse_table(unknown, Settings::default()).is_err_and(|why| why.contains("--timezone")));
+    assert_eq!(render(&parse_table(unknown, berlin()).unwrap()), ["t 15 10:00 1"]);
+    assert!(parse_table(&unknown.replace("12:00", "12:00Z"), Settings::default()).is_ok());
+}
+
+#[test]
+fn a_star_stands_for_the_degree_sign() {
+    let table = "time,a,b (*F),c\n2024-03-01,21.7*C,70,45.1%\n";
+    assert_eq!(all_of(table), ["a 01 00:00 21.7°C", "b 01 00:00 70°F", "c 01 00:00 45.1%"]);
+}
+
+#[test]
+fn readings_between_repeated_headers_and_remarks_are_read() {
+    let expected = ["temp 01 00:00 1", "temp 02 00:00 2", "temp 03 00:00 3"];
+    for table in [
+        "When,temp\n2024-03-01,1\nWhen,temp\n2024-03-02,2\n2024-03-03,3\n",
+        "When,temp\n2024-03-01,1\nWhen,temp\n2024-03-02,2\nWhen,temp\n2024-03-03,3\nWhen,temp\n",
+        "When,temp\n2024-03-01,1\nrestarted\n2024-03-02,2\nrestarted,\n2024-03-03,3\n",
+        "Since,Limit\n2024-01-01,8\nWhen,temp\n2024-03-01,1\n2024-03-02,2\n2024-03-03,3\n",
+    ] {
+        assert_eq!(all_of(table), expected, "{table}");
+    }
+}
+
+#[test]
+fn rows_without_a_reading_are_counted() {
+    let skipped = |table: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), table).unwrap();
+        Logger::open(file.path(), utc()).unwrap().skipped_rows()
+    };
+
+    let table =
+        "Since,Limit\n2024-01-01,8\nWhen,temp\n2024-03-01,1\n2024-03-02,NaN\nWhen,temp\nrestarted\n2024-03-03,3\n";
+    assert_eq!(skipped(table), SkippedRows { above_header: 1, headings: 2, without_value: 1, struck: 0 });
+    assert_eq!(skipped("Lobby\ntime,a,b\n,°C,%\n2024-03-01,1,\n,,\n2024-03-02,,2\n"), SkippedRows::default());
+}

@@ -30,9 +30,14 @@ pub(super) struct Plan {
     last: Option<String>,
     /// The zone of the times, if it had to be assumed.
     assumed_timezone: Option<String>,
+    /// The zone that the table states, if it differs from this machine's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stated_timezone: Option<String>,
     pub channels: Vec<Planned>,
     /// Columns that map to no channel.
     left_out: Vec<SkippedColumn>,
+    /// Number of rows that yield no reading, other than empty and unreadable ones.
+    rows_left_out: u64,
     /// Channels whose integers are rounded, a sentence each.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rounded: Vec<String>,
@@ -140,8 +145,10 @@ impl Plan {
             first: span.map(|(first, _)| rfc3339(wall(first))),
             last: span.map(|(_, last)| rfc3339(wall(last))),
             assumed_timezone: source.assumed_zone(),
+            stated_timezone: source.stated_zone(),
             channels,
             left_out: left_out.collect(),
+            rows_left_out: source.skipped_rows().map(|(count, _)| count).sum(),
             rounded: source.roundings(),
             remarks: source.remarks(),
             checksum,

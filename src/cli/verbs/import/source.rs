@@ -6,7 +6,9 @@ use std::path::Path;
 use crate::verbs::import::latest_ms;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::ReadingError;
-use sensorctl_shell::formats::logger::{LeftOut, Logger, LoggerError, MixedLabels, Options, UnreadableRow};
+use sensorctl_shell::formats::logger::{
+    LeftOut, Logger, LoggerError, MixedLabels, Options, SkippedRows, UnreadableRow,
+};
 
 pub(super) use sensorctl_shell::formats::logger::Row;
 
@@ -81,6 +83,11 @@ impl Source {
         self.logger.assumed_zone()
     }
 
+    /// The zone that the table states, if it differs from this machine's.
+    pub(super) fn stated_zone(&self) -> Option<String> {
+        self.logger.differing_zones().map(|[stated, _]| stated)
+    }
+
     /// Whether the rows have their marks, and their sensors' intervals.
     pub(super) fn is_full_export(&self) -> bool {
         self.logger.is_full_export()
@@ -96,6 +103,18 @@ impl Source {
         self.logger.left_out()
     }
 
+    /// The numbers of rows that yield no reading and no error, each with the reason.
+    pub(super) fn skipped_rows(&self) -> impl Iterator<Item = (u64, &'static str)> {
+        let SkippedRows { above_header, headings, without_value, struck } = self.logger.skipped_rows();
+        let all = [
+            (above_header, "above the header"),
+            (headings, "a remark or a repeated header"),
+            (without_value, "no value"),
+            (struck, "struck out"),
+        ];
+        all.into_iter().filter(|(count, _)| *count > 0)
+    }
+
     /// A sentence for each channel whose integers are rounded.
     pub(super) fn roundings(&self) -> Vec<String> {
         self.logger.roundings()
@@ -108,11 +127,28 @@ impl Source {
 
     /// What the user should know before anything is written.
     pub(crate) fn remarks(&self) -> Vec<String> {
-        let zone = self.assumed_zone().map(|zone| format!("times without a zone are read as {zone} time (--timezone)"));
+        let mut remarks = Vec::new();
+        if let Some(zone) = self.assumed_zone() {
+            remarks.push(format!("times without a zone are read as {zone} time (--timezone)"));
+        }
+        if let Some([stated, machine]) = self.logger.differing_zones() {
+            remarks.push(format!(
+                "times are read as {stated} time, as the file states, and not as this machine's {machine} time (--timezone)"
+            ));
+        }
+
         let left_out = self.left_out();
-        let more = left_out.len().saturating_sub(LISTED_MAX);
-        let listed = left_out.iter().take(LISTED_MAX).map(|column| format!("left out {}: {}", column.name, column.why));
-        let more = (more > 0).then(|| format!("left out {more} more"));
-        zone.into_iter().chain(listed).chain(more).chain(self.roundings()).collect()
+        for column in left_out.iter().take(LISTED_MAX) {
+            remarks.push(format!("left out {}: {}", column.name, column.why));
+        }
+        if left_out.len() > LISTED_MAX {
+            remarks.push(format!("left out {} more", left_out.len() - LISTED_MAX));
+        }
+
+        for (count, why) in self.skipped_rows() {
+            remarks.push(format!("left out {count} {}: {why}", if count == 1 { "row" } else { "rows" }));
+        }
+        remarks.extend(self.roundings());
+        remarks
     }
 }

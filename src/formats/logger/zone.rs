@@ -1,0 +1,269 @@
+//! The time zone that a table states for its local times: in the header of the times, or in the rows above it.
+
+use std::collections::BTreeSet;
+
+use jiff::tz::{Offset, TimeZone};
+use jiff::{SignedDuration, Timestamp};
+
+use super::header::Header;
+use crate::{columns, times};
+
+/// The column with the offset of all times, in a table above the header.
+const UTC_OFFSET: &str = "utc_offset_seconds";
+/// Endings of the names of a setting that holds the zone.
+const SETTINGS: [&str; 4] = ["time zone", "timezone", "zeitzone", "utc offset"];
+/// Capitals in a header of times that end in `T`, and name no zone.
+const NO_ZONES: [&str; 8] = ["DT", "LT", "FMT", "INT", "TEXT", "UNIT", "LAST", "NEXT"];
+const MONTH: SignedDuration = SignedDuration::from_hours(30 * 24);
+
+/// What a table says about its zone.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Stated {
+    Nothing,
+    Zone(TimeZone),
+    /// This text is about the zone, and does not determine it.
+    Unclear(String),
+}
+
+/// Finds the zone. `machine` is the one that applies if the table states none.
+pub(super) fn stated(header: &Header, machine: &TimeZone) -> Stated {
+    let names: Vec<&String> = header.columns.times.iter().filter_map(|column| header.names.get(*column)).collect();
+    if let Some(name) = names.iter().find(|name| times::has_unclear_zone(name)) {
+        return Stated::Unclear((*name).clone());
+    }
+    let in_header = || names.iter().find_map(|name| named_zone(name).or_else(|| utc_offset(name).map(TimeZone::fixed)));
+    if let Some(zone) = header.columns.offset.map(TimeZone::fixed).or_else(in_header) {
+        return Stated::Zone(zone);
+    }
+
+    let above = of_locations(&header.preamble).unwrap_or_else(|| of_settings(&header.preamble, machine));
+    match names.iter().find(|name| has_unknown_zone(name)) {
+        Some(name) if above == Stated::Nothing => Stated::Unclear((*name).clone()),
+        _ => above,
+    }
+}
+
+/// Whether two zones have different offsets at some time between these two, in milliseconds since 1970.
+pub(super) fn differ(one: &TimeZone, other: &TimeZone, [first_ms, last_ms]: [i64; 2]) -> bool {
+    let [first, last] = [first_ms, last_ms].map(|ms| Timestamp::from_millisecond(ms).unwrap_or(Timestamp::MAX));
+    let changes = [one, other].map(|zone| zone.following(first).map(|change| change.timestamp()));
+    let changes = changes.into_iter().flat_map(|times| times.take_while(|time| *time <= last));
+    changes.chain([first]).any(|time| one.to_offset(time) != other.to_offset(time))
+}
+
+/// A zone as `--timezone` takes it.
+pub(super) fn name(zone: &TimeZone) -> String {
+    match (zone.iana_name(), zone.to_fixed_offset()) {
+        (Some(name), _) => name.to_owned(),
+        (None, Ok(offset)) => format!("UTC{offset}"),
+        (None, Err(_)) => "local".to_owned(),
+    }
+}
+
+/// The zone in a table of locations, as Open-Meteo writes one. Its times keep their offset all year, whatever zone it
+/// names beside it.
+fn of_locations(preamble: &[Vec<String>]) -> Option<Stated> {
+    let mut rows = preamble.iter().filter(|row| !row.is_empty());
+    let column = rows.find_map(|row| columns::position(row, UTC_OFFSET))?;
+    let offsets: BTreeSet<Offset> =
+        rows.map_while(|row| Offset::from_seconds(row.get(column)?.parse().ok()?).ok()).collect();
+
+    Some(match Vec::from_iter(offsets)[..] {
+        [only] => Stated::Zone(TimeZone::fixed(only)),
+        _ => Stated::Unclear(UTC_OFFSET.to_owned()),
+    })
+}
+
+/// The zone in a logger's settings, such as `Time zone,UTC+13:00`.
+fn of_settings(preamble: &[Vec<String>], machine: &TimeZone) -> Stated {
+    let has_daylight_saving = preamble.iter().any(|row| switches_on_daylight_saving(row));
+    let mut found = Stated::Nothing;
+    // An offset that holds only for a part of the year, and that the machine's zone never has.
+    let mut foreign = None;
+
+    for text in preamble.iter().flat_map(|row| statements(row)) {
+        let Some(zone) = zone_in(text) else { return Stated::Unclear(text.to_owned()) };
+        if let Ok(offset) = zone.to_fixed_offset()
+            && (has_daylight_saving || is_seasonal(text))
+        {
+            if !has_offset(machine, offset) {
+                foreign = Some(text);
+            }
+        } else if found == Stated::Nothing || found == Stated::Zone(zone.clone()) {
+            found = Stated::Zone(zone);
+        } else {
+            return Stated::Unclear(text.to_owned());
+        }
+    }
+
+    match (found, foreign) {
+        (Stated::Nothing, Some(text)) => Stated::Unclear(text.to_owned()),
+        (found, _) => found,
+    }
+}
+
+/// The texts of a row that are about the zone: the value of a setting, or any text with `UTC+9`.
+fn statements(row: &[String]) -> Vec<&str> {
+    let mut found = Vec::new();
+    for (column, cell) in row.iter().enumerate() {
+        let (name, value) = cell.split_once([':', '=']).unwrap_or((cell, ""));
+        let name = columns::words(name);
+        if SETTINGS.iter().any(|setting| name.ends_with(setting)) {
+            let following = row[column + 1..].iter().map(String::as_str);
+            let value = [value.trim()].into_iter().chain(following).find(|text| !text.is_empty());
+            found.extend(value.filter(|value| !matches!(&*columns::words(value), "" | "local" | "local time" | "n a")));
+        } else if after_utc(cell).is_some() {
+            found.push(cell.as_str());
+        }
+    }
+    found
+}
+
+fn zone_in(text: &str) -> Option<TimeZone> {
+    if let Some(zone) = named_zone(text) {
+        return Some(zone);
+    }
+    if after_utc(text).is_some() {
+        return utc_offset(text).map(TimeZone::fixed);
+    }
+
+    // `+120` may be minutes.
+    let has_three_digits = text.len() == 4 && text.parse::<i16>().is_ok();
+    if has_three_digits || times::has_unclear_zone(text) { None } else { times::zone_named(text).ok() }
+}
+
+/// A zone of the IANA database within a text, such as `Europe/Berlin`.
+fn named_zone(text: &str) -> Option<TimeZone> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/_+-".contains(c));
+    words.filter(|word| word.contains('/')).find_map(|word| TimeZone::get(word).ok())
+}
+
+/// The text from the sign on, if `UTC` or `GMT` is followed by one.
+fn after_utc(text: &str) -> Option<&str> {
+    let upper = text.to_ascii_uppercase();
+    let ends = ["UTC", "GMT"].into_iter().flat_map(|name| upper.match_indices(name)).map(|(at, name)| at + name.len());
+    let mut rests = ends.map(|end| text[end..].trim_start());
+    rests.find(|rest| {
+        rest.strip_prefix(['+', '-', '−']).is_some_and(|number| number.trim_start().starts_with(char::is_numeric))
+    })
+}
+
+/// The offset in a text such as `Logger time (GMT +05:30)`.
+fn utc_offset(text: &str) -> Option<Offset> {
+    let mut rest = after_utc(text)?.chars();
+    let sign = rest.next()?;
+    let number: String =
+        rest.as_str().trim_start().chars().take_while(|c| c.is_ascii_digit() || ":.".contains(*c)).collect();
+    times::zone(&format!("UTC{sign}{}", number.trim_end_matches([':', '.']))).1
+}
+
+/// Whether an offset may change with the season: it is that of one moment, or of a Windows zone such as
+/// `(UTC+01:00) Amsterdam, Berlin`.
+fn is_seasonal(text: &str) -> bool {
+    let is_of_windows = text.starts_with('(') && !text.ends_with(')');
+    let before_offset = after_utc(text).map_or("", |rest| &text[..text.len() - rest.len()]);
+    is_of_windows || before_offset.split(['T', ' ']).any(times::is_time_of_day)
+}
+
+fn switches_on_daylight_saving(row: &[String]) -> bool {
+    let words = columns::words(&row.join(" "));
+    let has_any = |wanted: &[&str]| words.split(' ').any(|word| wanted.contains(&word));
+    has_any(&["daylight", "dst", "sommerzeit"])
+        && !has_any(&["no", "not", "without", "off", "false", "disabled", "nein", "aus"])
+}
+
+/// Whether a zone has had this offset within the last year.
+fn has_offset(zone: &TimeZone, offset: Offset) -> bool {
+    let now = Timestamp::now();
+    (0..12).any(|months| zone.to_offset(now - MONTH * months) == offset)
+}
+
+/// Whether a header ends in what looks like the abbreviation of a zone, as `Date-Time (NPT)` does.
+fn has_unknown_zone(header: &str) -> bool {
+    let name = header.trim_end_matches([')', ']']);
+    let Some((before, word)) = name.rsplit_once([' ', '(', '[']) else { return false };
+
+    let stands_out = name.len() < header.len() || before.contains(char::is_lowercase);
+    let is_abbreviation = (2..=4).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase());
+    stands_out && is_abbreviation && word.ends_with('T') && !NO_ZONES.contains(&word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::logger::{Options, header};
+
+    /// What a machine in Berlin finds in these rows, of which the last is the header.
+    fn found(head: &str) -> String {
+        let lines = head.lines().chain(["2024-07-15 12:00;4.5"]);
+        let rows: Vec<Vec<String>> = lines.map(|line| line.split(';').map(str::to_owned).collect()).collect();
+        let header = header::locate(&rows, &Options::default(), true).unwrap().header;
+        match stated(&header, &TimeZone::get("Europe/Berlin").unwrap()) {
+            Stated::Nothing => "nothing".to_owned(),
+            Stated::Zone(zone) => name(&zone),
+            Stated::Unclear(_) => "unclear".to_owned(),
+        }
+    }
+
+    #[test]
+    fn a_zone_is_found_above_the_header_and_in_it() {
+        for (head, zone) in [
+            ("Model;T-100\nTime zone;UTC+13:00\nDate Time;T", "UTC+13"),
+            ("Time zone:;;GMT -3:30\nTime;T", "UTC-03:30"),
+            ("# timezone = America/Denver\nTime;T", "America/Denver"),
+            ("Zeitzone;+02:00\nZeit;T", "UTC+02"),
+            ("Logger time zone: UTC\nTime;T", "UTC"),
+            ("All times in UTC+9.\nExported 2024-08-01 09:00 UTC-4\nWhen;T", "UTC+09"),
+            ("Time zone;UTC+01:00\nDaylight saving;No\nTime;T", "UTC+01"),
+            ("Date-Time (ADT);T", "UTC-03"),
+            ("Time (Asia/Tokyo);T", "Asia/Tokyo"),
+            ("Time zone;UTC+05:45\nTime (NPT);Temp", "UTC+05:45"),
+        ] {
+            assert_eq!(found(head), zone, "{head}");
+        }
+    }
+
+    #[test]
+    fn a_zone_that_is_not_determined_is_asked_for() {
+        for head in [
+            "Date-Time (NPT);T",
+            "Time zone;Pacific Standard Time\nTime;T",
+            "Time zone;CST\nTime;T",
+            "Time zone;UTC+5.5\nTime;T",
+            "Time zone;UTC+1\nTime zone;UTC+2\nTime;T",
+            "Time zone;(UTC-05:00) Eastern Time (US & Canada) DST\nTime;T",
+            "Started 2024-07-15 12:00 UTC+09:00\nTime;T",
+        ] {
+            assert_eq!(found(head), "unclear", "{head}");
+        }
+    }
+
+    #[test]
+    fn other_words_and_the_seasonal_offsets_of_the_machine_state_nothing() {
+        for head in [
+            "Zone;Dairy 2\nDate Time (ISO);T",
+            "Time (TEXT);T",
+            "TIME OF TEST;T",
+            "Date/Time (dd/MM/yyyy);T",
+            "Time;Timezone",
+            "Time zone;local\nTime;T",
+            "Time zone;(UTC+01:00) Amsterdam, Berlin\nTime;T",
+            "Time zone;UTC+01:00\nDaylight saving;Yes\nTime;T",
+            "Exported 2024-08-01 09:00 UTC+02:00\nTime;T",
+        ] {
+            assert_eq!(found(head), "nothing", "{head}");
+        }
+    }
+
+    #[test]
+    fn zones_differ_only_if_they_do_within_the_period() {
+        let berlin = TimeZone::get("Europe/Berlin").unwrap();
+        let differs = |days: [&str; 2]| {
+            let period = days.map(|day| format!("{day}T00:00Z").parse::<Timestamp>().unwrap().as_millisecond());
+            differ(&TimeZone::fixed(jiff::tz::offset(1)), &berlin, period)
+        };
+
+        assert!(!differs(["2024-01-01", "2024-02-01"]));
+        assert!(differs(["2024-07-01", "2024-07-02"]) && differs(["2024-01-01", "2025-01-01"]));
+    }
+}
