@@ -85,6 +85,10 @@ fn a_tasmota_gives_its_room_the_measurement_and_not_the_copy_in_its_discovery() 
     });
     expect_room(&c, "garage", &["humidity 61 of 1", "temperature 30.5 of 1"]);
     assert_eq!(members(&c, "garage"), ["bench/am2301/humidity", "bench/am2301/temperature"]);
+
+    c.ok(&["forget", "bench/**"]);
+    let past = c.json(&["fuse", "temperature", "--room", "garage", "--since", "1h", "--every", "1y"]);
+    assert_eq!(past["estimates"][0]["sensors_max"], 30.5, "the chip stays out without its latest reading");
 }
 
 #[test]

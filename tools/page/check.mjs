@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { appendFileSync, existsSync, readFileSync } from 'node:fs';
+import { appendFileSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 
 import { Browser } from './browser.mjs';
@@ -315,6 +315,27 @@ await check('a chart shows values and rejections under the pointer or a finger, 
   await values();
   await tab.click('Zoom in');
   await tab.sees('Reset zoom');
+  assert.deepEqual(tab.errors, []);
+});
+
+await check('the chart of a room breaks at an outage, and names a dead probe', async () => {
+  const HOUR = 3600e3;
+  const firstHour = Math.floor(Date.now() / HOUR) - 20 * 24;
+  const at = hour => new Date((firstHour + hour) * HOUR).toISOString();
+  const hours = Array.from({ length: 2 * 240 }, (_, index) => index / 2).filter(hour => hour < 100 || hour >= 106);
+  const rows = hours.map(hour => `${at(hour)},3,${hour < 150 ? 3 : ''}`);
+  const file = join(harvest.home, 'past.csv');
+  writeFileSync(file, ['time,cold-store/kept/temp (°C),cold-store/dead/temp (°C)', ...rows].join('\n'));
+  harvest.run('--node', 'hamburg-1', 'import', file);
+  for (const probe of ['kept', 'dead']) harvest.run('forget', `hamburg-1:cold-store/${probe}/temp`);
+
+  const tab = await browser.tab();
+  await tab.open(room.replace('span=15m', `from=${at(0)}&to=${at(240)}`));
+  await tab.sees('No usable readings of hamburg-1:cold-store/dead/temp');
+  await tab.until('document.querySelector(".legend .outage") !== null');
+  const estimates = await tab.until('document.querySelector("time-chart").plot?.data.at(-1)');
+  assert.deepEqual([99, 103, 107, 200].map(hour => estimates[hour]), [3, null, 3, 3]);
+  await inspect('outage', tab);
   assert.deepEqual(tab.errors, []);
 });
 

@@ -41,7 +41,7 @@ export async function askPast(row, place, overview) {
     return { name: spotOf(row)(sensor), ...flags, isWrong: sensor.isWrong, values };
   }));
   const isPartial = fused.silent?.length > 0 || drawn.some(sensor => sensor.isPartial);
-  const annotations = [...fromEvents(events?.filter(event => isAboutRoom(event, row)) ?? []), ...fromEstimates(own, step), ...outages.map(outageMark)];
+  const annotations = [...outages.map(outageMark), ...fromEvents(events?.filter(event => isAboutRoom(event, row)) ?? []), ...fromEstimates(own, step)];
   const values = withHoles(onGrid(grid, own, one => one.value), grid, outages);
   return { ...grid, isPartial, gaps, notes: fused.notes ?? [], annotations, lacksEvents: !events, values, ...extremes(grid, ranges), sensors: drawn };
 }
