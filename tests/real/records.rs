@@ -208,6 +208,7 @@ fn a_slow_sensor_has_no_gap_and_its_value_holds_into_the_period() {
         }
     }
 
+    c.ok(&["forget", "stated/temp"]);
     let between_readings = ["--since", "2024-01-01T07:00Z", "--until", "2024-01-01T08:00Z"];
     let held = c.json(&[&["fuse", "stated/temp", "--every", "1d"][..], &between_readings].concat());
     assert_eq!((&held["estimates"][0]["value"], &held["gaps"]), (&json!(10.0), &json!([])));

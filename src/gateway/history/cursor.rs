@@ -1,12 +1,14 @@
 //! Reads the history forward at one resolution, and fetches no page for the times that are skipped.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::api::history_page::PageRow;
 use crate::history::local::{HistoryRequest, Rows};
 use crate::spans::Spans;
 use sensorctl_core::pattern::Pattern;
+use sensorctl_core::series::Source;
 use sensorctl_core::time::Wall;
 
 /// Answers queries of the history.
@@ -29,18 +31,32 @@ pub(crate) struct Cursor {
     limit: usize,
     /// See [`HistoryRequest::now`].
     now: Wall,
+    unneeded: Arc<BTreeSet<Source>>,
     rows: VecDeque<PageRow>,
 }
 
 impl Cursor {
     /// Reads the sensors that match any of the patterns: their summaries, or without `every` their readings.
     pub(crate) fn new(patterns: &[Pattern], period: Range<Wall>, every: Option<Spans>, limit: usize) -> Self {
-        Self { patterns: patterns.to_vec(), now: period.end, unread: period, every, limit, rows: VecDeque::new() }
+        Self {
+            patterns: patterns.to_vec(),
+            now: period.end,
+            unread: period,
+            every,
+            limit,
+            unneeded: Arc::default(),
+            rows: VecDeque::new(),
+        }
     }
 
     /// Saves the search for values from before the period. For callers that only need the last value of each span.
     pub(crate) fn without_held_values(self) -> Self {
         Self { now: Wall::default(), ..self }
+    }
+
+    /// See [`HistoryRequest::unneeded`].
+    pub(super) fn skipping(self, unneeded: BTreeSet<Source>) -> Self {
+        Self { unneeded: Arc::new(unneeded), ..self }
     }
 
     /// The rows of the next page, in order of time; `None` after the last.
@@ -60,6 +76,7 @@ impl Cursor {
                 limit: self.limit.div_ceil(self.patterns.len()),
                 now: self.now,
                 has_struck_values: false,
+                unneeded: Arc::clone(&self.unneeded),
             };
             let (rows, next) = source.page(request).await?;
             all.extend(rows);

@@ -3,7 +3,7 @@
 //!
 //! Invariant: spans of an hour or more give the gaps of hourly rows, which are those of a backtest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ use sensorctl_core::time::Wall;
 
 /// A sensor that has had a reading within this time before a period is expected to have more.
 pub(super) const LOOKBACK: Duration = Duration::from_secs(62 * 24 * 3600);
+/// Most sensors are found within this time, and need not be read for the rest of the lookback.
+const RECENT: Duration = Duration::from_secs(24 * 3600);
 const HOUR_MS: u64 = 3_600_000;
 /// A span that lacks less than this has a row for each of its hours.
 const UNCOVERED_MS_MIN: f64 = 1_800_000.0;
@@ -27,21 +29,32 @@ const UNCOVERED_MS_MIN: f64 = 1_800_000.0;
 const QUERIES_APART: Duration = Duration::from_secs(7 * 24 * 3600);
 const PAGE_ROWS: usize = 10_000;
 
-/// One summary for each sensor that has readings from [`LOOKBACK`] before `period_start` to `until`.
+/// A summary that ends with the last reading, for each sensor that has readings from [`LOOKBACK`] before `period_start` to `until`.
 pub(crate) async fn earlier_rows<S: PageSource>(
     source: &mut S,
     patterns: &[Pattern],
     period_start: Wall,
     until: Wall,
 ) -> Result<Rows, S::Error> {
-    let since = Span::Hour.start(period_start - LOOKBACK);
+    let first = Span::Hour.start(period_start - LOOKBACK).min(until);
+    let recently = Span::Hour.start(until - RECENT).max(first);
     // Spans are counted from 1970, so all that time is in the first.
     let one_span = Spans::fixed(until.as_millis().max(1).next_multiple_of(HOUR_MS));
 
-    let mut cursor = Cursor::new(patterns, since..until, Some(one_span), PAGE_ROWS).without_held_values();
+    let mut found = BTreeSet::new();
     let mut all = Rows::new();
-    while let Some(rows) = cursor.next_page(source).await? {
-        all.extend(rows);
+    for time in [recently..until, first..recently] {
+        let cursor = Cursor::new(patterns, time, Some(one_span.clone()), PAGE_ROWS);
+        let mut cursor = cursor.without_held_values().skipping(found.clone());
+        while let Some(rows) = cursor.next_page(source).await? {
+            for row in rows.into_iter().filter(|row| row.template.has_readings()) {
+                if let (Ok(node), Ok(channel)) = (row.template.node.parse(), row.template.channel.parse())
+                    && found.insert((node, channel))
+                {
+                    all.push(row);
+                }
+            }
+        }
     }
     Ok(all)
 }

@@ -5,7 +5,8 @@
 
 mod summaries;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::api::history_page::PageRow;
 use crate::history::rows::{ReadingRows, stored_row};
@@ -38,6 +39,8 @@ pub(crate) struct HistoryRequest {
     pub now: Wall,
     /// Whether the rows of struck readings have their values.
     pub has_struck_values: bool,
+    /// Sensors whose rows are not needed. Other gateways are not told, and answer with them.
+    pub unneeded: Arc<BTreeSet<Source>>,
 }
 
 pub(crate) type Rows = Vec<PageRow>;
@@ -53,6 +56,7 @@ pub(crate) fn read(
         !channel.is_system()
             && !channel.as_str().starts_with(sensorctl_core::pattern::LOAD_PREFIX)
             && request.pattern.matches(&region(node), node.as_str(), &channel.written())
+            && (request.unneeded.is_empty() || !request.unneeded.contains(&(node.clone(), channel.clone())))
     };
     let reader = Reader { store, unsealed: &Unsealed::new(tails, &wanted), wanted: &wanted };
     let (rows, more) = match &request.every {

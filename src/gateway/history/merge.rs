@@ -153,6 +153,7 @@ mod tests {
             limit: 10,
             now: at(9000),
             has_struck_values: false,
+            unneeded: Default::default(),
         };
         let (rows, next) = merge(&request, pages)?;
         let second = |time: Wall| time.as_millis() / 1000;

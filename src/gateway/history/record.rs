@@ -81,6 +81,11 @@ impl Record {
         }
     }
 
+    /// Whether the last value of a summary holds beyond this time.
+    pub(crate) fn is_valid_after(&self, time: Wall) -> bool {
+        self.valid_until.is_some_and(|end| end > time)
+    }
+
     /// The key of its sensor.
     pub(super) fn key(&self) -> Key {
         Key::new(self.sensor.node.clone(), self.sensor.channel.clone())

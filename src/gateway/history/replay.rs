@@ -37,7 +37,7 @@ impl Replay {
 
     /// The first time at or after `from` at which a sensor may have a value.
     pub(crate) fn next_time(&self, from: Wall) -> Option<Wall> {
-        if self.current.values().any(|record| record.valid_until > Some(from)) {
+        if self.current.values().any(|record| record.is_valid_after(from)) {
             return Some(from);
         }
         self.pending.front().map(|record| record.reading.time.max(from))
@@ -55,7 +55,7 @@ impl Replay {
         self.current.retain(|sensor, record| {
             let reading = if record.reading.time >= start {
                 Reading { time: at, ..record.reading.clone() }
-            } else if record.valid_until > Some(held_until) {
+            } else if record.is_valid_after(held_until) {
                 record.last_at(at)
             } else if self.rules.params().derived.is_empty() {
                 return false;

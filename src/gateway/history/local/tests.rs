@@ -100,6 +100,7 @@ impl Past {
                 limit,
                 now: self.now,
                 has_struck_values: self.has_struck_values,
+                unneeded: Default::default(),
             };
             let rows;
             (rows, next) = self.page(&request);

@@ -72,6 +72,12 @@ pub(in crate::http) async fn load(
     earlier.retain(|row| members.admit(row));
 
     let mut replay = Replay::new(rules);
+    // A stored interval may keep a value valid for longer than any rule or latest reading suggests.
+    for record in earlier.iter().filter_map(|row| sensors.record(row)) {
+        if record.is_valid_after(period.start) {
+            replay.push(record);
+        }
+    }
     let query = Query { sensors, patterns, spans, period: period.clone() };
     query.read_held_values(&mut history, &mut replay, |row| Ok(members.admit(row))).await?;
 

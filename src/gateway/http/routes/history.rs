@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -142,7 +143,16 @@ fn parse_query(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure
     if query.struck && every.is_some() {
         return Err(Failure::bad_request("summaries never include struck values; leave out `struck` or `every`"));
     }
-    Ok(HistoryRequest { pattern, since, until, every, limit, now, has_struck_values: query.struck })
+    Ok(HistoryRequest {
+        pattern,
+        since,
+        until,
+        every,
+        limit,
+        now,
+        has_struck_values: query.struck,
+        unneeded: Arc::default(),
+    })
 }
 
 /// The requested time range; the last hour by default.
