@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::cell::{self, Content, DecimalMarks};
 use super::header::{self, Header};
-use super::rows::CHANNELS_MAX;
+use super::rows::{CHANNELS_MAX, has_digit};
 use crate::table::Cells;
 use crate::{columns, times, value};
 
@@ -111,12 +111,15 @@ impl Census {
 
     pub(super) fn add(&mut self, cells: &Cells<'_>, times: &[usize]) {
         for column in (0..self.texts.len()).filter(|column| !times.contains(column)) {
+            if cell::short_decimal(cells.bytes(column)).is_some() {
+                self.numbers[column] += 1;
+                continue;
+            }
+
             let text = cells.text(column);
             match cell::read(&text, DecimalMarks::default()) {
                 Content::Number { .. } | Content::Ambiguous(_) => self.numbers[column] += 1,
-                Content::Text { .. } if !times::is_time_of_day(&text) && !times::is_date(&text) => {
-                    self.texts[column] += 1;
-                }
+                Content::Text { .. } if !is_time(&text) => self.texts[column] += 1,
                 Content::Text { .. } | Content::Switch(_) | Content::Nothing(_) => {}
             }
         }
@@ -345,6 +348,10 @@ impl fmt::Display for MixedLabels {
             ignored.join(" ")
         )
     }
+}
+
+fn is_time(text: &str) -> bool {
+    has_digit(text) && (times::is_time_of_day(text) || times::is_date(text))
 }
 
 /// Whether a header suggests that the numbers of its column name sensors, as `deviceId` and `probe` do.

@@ -272,7 +272,6 @@ impl Logger {
     fn each_row(&mut self, take: &mut dyn FnMut(Result<&Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
         let is_recording = matches!(self.header.kind, Kind::Recording);
         self.fields(|field| match field {
-            Field::Cell { series, .. } if !is_recording && !series.is_read() => true,
             Field::Cell { content: Content::Nothing(_), .. } if !is_recording => true,
             Field::Cell { line, time_ms, series, unit, content, quality } => {
                 let last = &mut series.row.reading;
@@ -485,6 +484,9 @@ impl Logger {
         // In a recording, a missing value is a reading of bad quality.
         if matches!(self.header.kind, Kind::Logger) {
             skipped.without_value = rows.count - rows_with_value.count;
+            for series in self.devices.iter_mut().flat_map(|device| &mut device.series) {
+                series.is_left_out = !series.is_read();
+            }
         }
         self.skipped = skipped;
         self.period_ms = last.and(Some(period_ms));

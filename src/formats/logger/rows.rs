@@ -260,6 +260,9 @@ impl Logger {
         let unit = columns.unit.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
         let quality = &columns.quality.map(|column| cells.text(column)).unwrap_or_default();
         let goes_on = columns.values.iter().zip(&mut device.series).all(|(value, series)| {
+            if series.is_left_out {
+                return true;
+            }
             let own = value.unit_column.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
             let unit = own.as_deref().or(unit.as_deref()).or(value.unit.as_deref());
             let point = if series.may_be_direction { cell::compass_point(&cells.text(value.column)) } else { None };

@@ -14,6 +14,8 @@ pub(super) struct Series {
     pub header: String,
     /// Whether `N` and `E` are points of the compass here.
     pub may_be_direction: bool,
+    /// Whether its cells have turned out to be no readings, so that further passes skip them.
+    pub is_left_out: bool,
     numbers: u64,
     switches: u64,
     words: u64,
@@ -28,7 +30,17 @@ impl Series {
         let name = header.to_lowercase();
         let may_be_direction = ["wind", "dir", "bearing", "heading"].iter().any(|word| name.contains(word));
         let row = Row { line: 0, time_ms: 0, channel, reading: Reading::new(0.0, Wall::from_millis(0)) };
-        Self { row, header, may_be_direction, numbers: 0, switches: 0, words: 0, odd: None, rounded: None }
+        Self {
+            row,
+            header,
+            may_be_direction,
+            is_left_out: false,
+            numbers: 0,
+            switches: 0,
+            words: 0,
+            odd: None,
+            rounded: None,
+        }
     }
 
     /// Counts one more cell.
