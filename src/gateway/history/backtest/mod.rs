@@ -317,11 +317,11 @@ impl Run<'_> {
         }
     }
 
-    /// Drops the missing values of replaced sensors from the excursions. Their gaps are listed.
+    /// Drops the missing values of replaced sensors from the excursions, and returns their names.
     ///
     /// The history cannot tell whether a sensor was replaced or has died. It counts as replaced if it has no reading in
     /// the period while another sensor of the rule has. One that comes back, or is the last one, keeps its excursion.
-    fn drop_replaced_sensors(&mut self) {
+    fn drop_replaced_sensors(&mut self) -> BTreeSet<String> {
         let period = &self.backtest.period;
         let mut rules_with_readings = BTreeSet::new();
         for ((rule, region, _), index) in &self.indices {
@@ -330,22 +330,29 @@ impl Run<'_> {
             }
         }
 
+        let mut replaced = BTreeSet::new();
         let silent_since = period.start.min(period.end - REPLACED_AFTER);
         for ((rule, region, subject), index) in &self.indices {
             let trial = &mut self.trials[*index];
             let has_successor = matches!(subject, Subject::Sensor(_)) && rules_with_readings.contains(&(rule, region));
             if has_successor && trial.is_silent_since(silent_since) {
                 // Its last value may still hold, and be beyond a limit, when the period begins.
-                trial.excursions.retain(|_, excursion| excursion.worst.is_some());
+                let dropped = trial.excursions.extract_if(.., |_, excursion| excursion.worst.is_none());
+                replaced.extend(dropped.map(|(_, excursion)| excursion.about));
             }
         }
+        replaced
     }
 
     fn finish(mut self, report: &mut BacktestReport) {
         for trial in &mut self.trials {
             trial.finish(self.backtest.period.end);
         }
-        self.drop_replaced_sensors();
+        let replaced = self.drop_replaced_sensors();
+        if !replaced.is_empty() {
+            let sensors = first_few(&replaced, LISTED_MAX);
+            report.notes.push(format!("dead or replaced before the period, and not listed as excursions: {sensors}"));
+        }
 
         let matched: VecSet<usize> = self.indices.keys().map(|(number, ..)| *number).collect();
         let unmatched = self.rules.iter().enumerate().filter(|(number, _)| !matched.contains(number));

@@ -86,6 +86,22 @@ fn a_replaced_probe_is_a_gap_of_the_next_period_and_a_dead_one_is_an_excursion_t
 }
 
 #[test]
+fn a_probe_that_dies_beyond_the_limit_keeps_the_room_ringing_unless_another_takes_its_place() {
+    let ends = |other_since: u64, minutes| {
+        let warm = (0..120).map(|minute| (minute * MINUTE, if minute < 60 { 4.0 } else { 12.0 }));
+        let other =
+            (other_since..4000).map(|minute| (minute * MINUTE, if (60..120).contains(&minute) { 12.0 } else { 4.0 }));
+        let mut history = Stored::of([samples("old/temp", "°C", warm), samples("other/temp", "°C", other)]);
+        let report = history.backtest(&(ROOM.to_owned() + &alarm("group = 'room'\nabove = 8.0")), minutes);
+        Vec::from_iter(report.rang.iter().map(|excursion| excursion.until.is_some()))
+    };
+
+    assert_eq!(ends(150, 0..4000), [true]);
+    assert!(ends(150, 600..4000).is_empty() && ends(150, 3000..4000).is_empty());
+    assert_eq!(ends(0, 0..4000), [false]);
+}
+
+#[test]
 fn the_worst_value_of_a_room_is_that_of_its_worst_sensor_which_alone_rings_no_alarm() {
     let worst = |peaks: [f64; 3]| {
         let series = ["a/temp", "b/temp", "c/temp"].into_iter().zip(peaks).map(|(channel, peak)| {

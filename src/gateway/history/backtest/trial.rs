@@ -2,7 +2,7 @@
 //!
 //! It evaluates only when something can change: at a reading, at its expiry, and when a pending alarm is due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 use std::time::Duration;
 
@@ -106,6 +106,9 @@ pub(super) struct Trial {
     queue: BTreeMap<Wall, Vec<(Key, Reading)>>,
     /// The latest reading of each sensor, sorted.
     readings: Vec<(Key, Reading)>,
+    /// All sensors so far, and the time of the first reading of the last to appear.
+    seen: BTreeSet<Key>,
+    last_joined: Wall,
     /// The time of the last evaluation, its outcomes, and when they may change without a reading.
     at: Wall,
     outcomes: Vec<(Verdict, Option<Cause>)>,
@@ -128,6 +131,8 @@ impl Trial {
             since,
             queue: BTreeMap::from([(since, Vec::new())]),
             readings: Vec::new(),
+            seen: BTreeSet::new(),
+            last_joined: Wall::default(),
             at: Wall::default(),
             outcomes: Vec::new(),
             deadline: None,
@@ -148,9 +153,26 @@ impl Trial {
             && at < end
         {
             for (key, reading) in self.queue.remove(&at).unwrap_or_default() {
+                if !self.seen.contains(&key) {
+                    self.seen.insert(key.clone());
+                    self.last_joined = at;
+                }
                 set(&mut self.readings, key, reading);
             }
+            self.forget_replaced_members(at);
             self.evaluate(at);
+        }
+    }
+
+    /// Forgets a group's expired readings from before its newest sensor's first, as an operator does who replaces a
+    /// probe. One that was beyond a limit would keep the alarm from ever ending.
+    fn forget_replaced_members(&mut self, at: Wall) {
+        if matches!(self.subject, Subject::Group(_)) {
+            let mut readings = std::mem::take(&mut self.readings);
+            readings.retain(|(key, reading)| {
+                reading.time >= self.last_joined || reading.time + self.validity(key, reading) > at
+            });
+            self.readings = readings;
         }
     }
 
