@@ -15,6 +15,9 @@ use crate::times::{self, Order};
 const RECORDING: [&str; 4] = ["timestamp", "node", "sensor", "value"];
 /// Columns that are no part of a channel's name unless the user says so, and that tell sensors apart if they vary.
 const IDENTIFIERS: &[&str] = &["topic", "statistic id", "register", "obis", "serial", "serial number", "mac"];
+/// Settings that have another value if the table of another logger follows.
+const IDENTIFYING_SETTINGS: &[&str] =
+    &["logger", "probe", "sensor", "device", "serial", "serial number", "time zone", "timezone"];
 /// Column types that SMA exports list in a header row between the column names and their units.
 const SMA_TYPES: &[&str] = &["", "Counter", "Analog", "Status"];
 /// Numbers below this, the year 2001 in Unix seconds, count as times only if their header says so.
@@ -65,6 +68,16 @@ pub(super) fn locate(rows: &[Vec<String>], options: &Options, detects_own_format
     header.preamble = title.iter().map(|row| filled(row).to_vec()).collect();
     header.preamble.extend(header.above.iter().skip(located.rows).cloned());
     Some(located)
+}
+
+impl Header {
+    /// The value of a setting above the header, if it says which logger has written the table, or in which zone.
+    pub(super) fn identifying_setting(&self, name: &str) -> Option<&str> {
+        if !IDENTIFYING_SETTINGS.contains(&&*columns::words(name)) {
+            return None;
+        }
+        self.preamble.iter().find(|row| row.len() == 2 && row[0] == name).map(|row| row[1].as_str())
+    }
 }
 
 /// A row without the empty cells at its end.

@@ -9,6 +9,7 @@ use std::fmt;
 use super::cell::{self, Content, DecimalMarks};
 use super::header::{self, Header};
 use super::rows::{CHANNELS_MAX, has_digit};
+use crate::columns::Value;
 use crate::table::Cells;
 use crate::{columns, times, value};
 
@@ -19,12 +20,15 @@ const IDS_MAX: usize = 16;
 /// Labels in a message.
 const LISTED_MAX: usize = 3;
 /// Words in the headers of columns that describe a row.
-const DESCRIPTIVE_HEADERS: &str = "state status mode alarm event remark remarks comment comments note notes condition \
+const DESCRIPTIVE_HEADERS: &str = "state status mode action trigger reason alarm event remark remarks comment comments note notes condition \
     conditions weather wind dir direction day weekday shift tariff zustand modus bemerkung kommentar richtung windrichtung";
 /// Labels that are states, besides those of switches.
-const STATES: &str = "idle running stopped standby heating cooling defrost charging discharging day night am pm";
-/// Headers of columns whose numbers may name sensors, besides those that end in `id`.
-const NUMBERED: [&str; 3] = ["probe", "logger", "address"];
+const STATES: &str = "idle running stopped standby heating cooling defrost charging discharging \
+    high low day night morning evening am pm";
+/// Headers of columns that name sensors, also by numbers, besides those that end in `id`.
+const SENSOR_HEADERS: &str = "probe logger sensor device channel ch pin address fühler";
+/// Headers of values that depend on the receiver, and say nothing about the sensor.
+const SIGNAL_HEADERS: &str = "rssi snr lqi linkquality";
 
 /// Why a table is not imported without a further option: its labels may be those of several sensors.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -51,8 +55,8 @@ pub(super) struct Labels {
 
 struct LabelColumn {
     column: usize,
-    /// Its position among the columns of values, if it is one.
-    own_value: Option<usize>,
+    /// For each column of values, whether it is compared. The labels themselves are not.
+    compared: Vec<bool>,
     by_device: BTreeMap<usize, Sequence>,
     /// The number of channels that its labels would make.
     channels: usize,
@@ -71,8 +75,8 @@ struct Sequence {
     even_steps: u64,
     /// How often an earlier label has come back.
     returns: u64,
-    /// Whether a new label has begun within the period of the one before it.
-    has_overlap: bool,
+    /// How many of these rows came right after the one before, as when a script reads its sensors in one go.
+    prompt_returns: u64,
     /// One for each column of values.
     distances: Vec<Distances>,
 }
@@ -137,10 +141,11 @@ impl Labels {
 
         let mut columns = Vec::new();
         for (column, name) in header.names.iter().enumerate() {
-            let may_be_labels = census.texts[column] > census.numbers[column] || may_number_sensors(name);
+            let may_be_labels = census.texts[column] > census.numbers[column] || names_sensors(name);
             if may_be_labels && !taken.contains(&column) {
-                let own_value = roles.values.iter().position(|value| value.column == column);
-                columns.push(LabelColumn { column, own_value, by_device: BTreeMap::new(), channels: 0 });
+                let is_compared = |value: &Value| value.column != column && !is_among(SIGNAL_HEADERS, &value.name);
+                let compared = roles.values.iter().map(is_compared).collect();
+                columns.push(LabelColumn { column, compared, by_device: BTreeMap::new(), channels: 0 });
             }
         }
         Self { columns, numbers: Vec::new() }
@@ -194,7 +199,7 @@ impl LabelColumn {
         sequence.add_time(position, time_ms);
         for (index, number) in numbers.iter().enumerate() {
             if let Some(number) = number
-                && self.own_value != Some(index)
+                && self.compared[index]
             {
                 sequence.add_number(index, *number);
             }
@@ -209,19 +214,13 @@ impl LabelColumn {
 impl Sequence {
     /// The position of a label, which is added if it is new.
     fn position_of(&mut self, text: &str, time_ms: i64, width: usize) -> usize {
-        let current = self.labels.get(self.current);
-        if current.is_some_and(|label| label.text == text) {
+        if self.labels.get(self.current).is_some_and(|label| label.text == text) {
             return self.current;
         }
         if let Some(position) = self.positions.get(text) {
             return *position;
         }
 
-        if let Some(Label { first_ms, last_ms, .. }) = current {
-            // The rows may be sorted either way, and either sensor may have begun first.
-            self.has_overlap |=
-                time_ms != *last_ms && (time_ms > *last_ms) == (first_ms > last_ms) && first_ms != last_ms;
-        }
         self.distances.resize(width, Distances::default());
         self.positions.insert(text.to_owned(), self.labels.len());
         self.labels.push(Label {
@@ -247,6 +246,7 @@ impl Sequence {
         let pause_ms = time_ms.abs_diff(label.last_ms);
         if position != self.current && label.rows > 0 {
             self.returns += 1;
+            self.prompt_returns += u64::from(20 * step_ms <= pause_ms);
             match label.pause_ms {
                 Some(usual_ms) if pause_ms <= usual_ms + usual_ms / 2 => label.on_schedule += 1,
                 Some(_) => label.late += 1,
@@ -285,8 +285,8 @@ impl Sequence {
     fn has_several_sensors(&self, header: &str) -> bool {
         let is_descriptive = self.is_descriptive(header);
         if self.returns == 0 {
-            // One sensor's rows follow those of the other, and begin again at an earlier time.
-            return self.has_overlap && !is_descriptive && self.labels.iter().all(|label| label.rows > 1);
+            // One sensor's rows may follow those of the other.
+            return !is_descriptive && self.labels.windows(2).any(|pair| pair[0].overlaps(&pair[1]));
         }
         if self.returns < 2 || self.rows < 2 * self.labels.len() as u64 {
             return false;
@@ -295,21 +295,22 @@ impl Sequence {
         // The rows of a second sensor come between those of the first. A state would replace some of them.
         let commonest = self.labels.iter().max_by_key(|label| label.rows).expect("a label has returned");
         let is_on_schedule = commonest.on_schedule >= 3 * commonest.late;
-        let is_evenly_spaced = 2 * self.even_steps >= self.rows;
-        if is_descriptive && (is_evenly_spaced || !is_on_schedule) {
+        let is_read_together =
+            is_on_schedule && 2 * self.even_steps < self.rows && 3 * self.prompt_returns >= self.returns;
+        if is_descriptive && !is_read_together {
             return false;
         }
 
         if is_on_schedule {
             return self.distances.iter().any(|distances| distances.are_apart(1.5) || distances.have_offset());
         }
-        // Sensors that report at no fixed interval need clearer evidence.
-        3 * self.returns >= self.rows && self.distances.iter().any(|distances| distances.are_apart(4.0))
+        // Sensors without a schedule of their own need clearer evidence.
+        let changes_often = 3 * self.returns >= self.rows;
+        (changes_often || names_sensors(header)) && self.distances.iter().any(|distances| distances.are_apart(4.0))
     }
 
     /// Whether the header or the labels are those of row numbers, remarks, directions or states.
     fn is_descriptive(&self, header: &str) -> bool {
-        let is_among = |words: &str, word: &str| words.split(' ').any(|known| known.eq_ignore_ascii_case(word));
         let is_state = |Label { text, .. }: &Label| {
             // Sensors are often called `north` and `south`.
             let is_direction = text.len() <= 3 && cell::compass_point(text).is_some();
@@ -319,7 +320,16 @@ impl Sequence {
         let counts_rows =
             columns::is_count(header) && self.labels.len() > IDS_MAX && cell::is_value(&self.labels[0].text);
         let has_descriptive_header = columns::words(header).split(' ').any(|word| is_among(DESCRIPTIVE_HEADERS, word));
-        counts_rows || (has_descriptive_header && !may_number_sensors(header)) || self.labels.iter().all(is_state)
+        counts_rows || has_descriptive_header || self.labels.iter().all(is_state)
+    }
+}
+
+impl Label {
+    /// Whether the periods of two labels' rows have more than a moment in common. Rows may be sorted either way.
+    fn overlaps(&self, other: &Self) -> bool {
+        let start = |label: &Self| label.first_ms.min(label.last_ms);
+        let end = |label: &Self| label.first_ms.max(label.last_ms);
+        start(self).max(start(other)) < end(self).min(end(other))
     }
 }
 
@@ -354,11 +364,17 @@ fn is_time(text: &str) -> bool {
     has_digit(text) && (times::is_time_of_day(text) || times::is_date(text))
 }
 
-/// Whether a header suggests that the numbers of its column name sensors, as `deviceId` and `probe` do.
-fn may_number_sensors(header: &str) -> bool {
+/// Whether a header suggests that its column names sensors, as `deviceId` and `Probe no.` do.
+fn names_sensors(header: &str) -> bool {
     let words = columns::words(header);
-    let ends_in_id = words.rsplit(' ').next() == Some("id") || header.ends_with("Id") || header.ends_with("ID");
-    ends_in_id || NUMBERED.contains(&&*words)
+    let (name, last) = words.rsplit_once(' ').unwrap_or(("", &words));
+    let name = if ["no", "nr", "num", "number"].contains(&last) { name } else { &words };
+    last == "id" || header.ends_with("Id") || header.ends_with("ID") || is_among(SENSOR_HEADERS, name)
+}
+
+/// Whether a word is in a list that has spaces between its words.
+fn is_among(words: &str, word: &str) -> bool {
+    words.split(' ').any(|known| known.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]

@@ -127,6 +127,8 @@ pub enum RowError {
     UnclosedQuote,
     #[error("a header with other columns begins here: import each table from a file of its own")]
     SecondHeader,
+    #[error("{name} is {here:?} here and {first:?} above: import each table from a file of its own")]
+    OtherLogger { name: String, here: String, first: String },
     #[error(
         "{name} is {here:?} here and {first:?} above, and both would go to one channel: \
          pass --sensor-column {name:?} to keep them apart, or --ignore-column {name:?} if they are one sensor"
@@ -301,7 +303,7 @@ impl Logger {
     /// Whether a row without a time has no readings: it is empty, a remark, or a part of the header.
     ///
     /// # Errors
-    /// If it is the header of another table.
+    /// If it is the header of another table, or a part of it.
     fn is_heading(&self, cells: &Cells<'_>, time: &str, has_data: bool) -> Result<bool, RowError> {
         let row: Vec<String> = cells.texts().map(Cow::into_owned).collect();
         let columns = &self.header.columns;
@@ -312,6 +314,13 @@ impl Logger {
         {
             return Err(RowError::SecondHeader);
         }
+        if has_data
+            && let [name, here] = header::filled(&row)
+            && let Some(first) = self.header.identifying_setting(name)
+        {
+            return Err(RowError::OtherLogger { name: name.clone(), here: here.clone(), first: first.to_owned() });
+        }
+
         // Rows such as `S/N,,1234` describe the columns.
         let is_label = cells.text(0).starts_with(|c: char| c.is_alphabetic() || c == '#')
             && columns.keys.iter().all(|key| key.column != 0);

@@ -354,3 +354,15 @@ fn rows_without_a_reading_are_counted() {
     assert_eq!(skipped(table), SkippedRows { above_header: 1, headings: 2, without_value: 1, struck: 0 });
     assert_eq!(skipped("Lobby\ntime,a,b\n,°C,%\n2024-03-01,1,\n,,\n2024-03-02,,2\n"), SkippedRows::default());
 }
+
+#[test]
+fn a_repeated_header_with_another_logger_or_zone_is_another_table() {
+    let joined = |settings: [&str; 2]| {
+        let table = format!("{}\ntime,t\n2024-03-01,1\n{}\ntime,t\n2024-03-02,2\n", settings[0], settings[1]);
+        parse_table(&table, utc()).map(|parsed| parsed.readings.len())
+    };
+
+    assert!(joined(["Logger,fridge", "Logger,freezer"]).unwrap_err().contains("line 4: Logger is \"freezer\" here"));
+    assert!(joined(["Time zone,Europe/Berlin", "Time zone,Europe/London"]).is_err());
+    assert_eq!((joined(["Logger,fridge"; 2]), joined(["Operator,Ann", "Operator,Bob"])), (Ok(2), Ok(2)));
+}

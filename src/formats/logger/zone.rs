@@ -86,7 +86,8 @@ fn of_settings(preamble: &[Vec<String>], machine: &TimeZone) -> Stated {
         if let Ok(offset) = zone.to_fixed_offset()
             && (has_daylight_saving || is_seasonal(text))
         {
-            if !has_offset(machine, offset) {
+            // Programs stamp their reports in UTC wherever the logger is.
+            if offset != Offset::UTC && !has_offset(machine, offset) {
                 foreign = Some(text);
             }
         } else if found == Stated::Nothing || found == Stated::Zone(zone.clone()) {
@@ -114,6 +115,8 @@ fn statements(row: &[String]) -> Vec<&str> {
             found.extend(value.filter(|value| !matches!(&*columns::words(value), "" | "local" | "local time" | "n a")));
         } else if after_utc(cell).is_some() {
             found.push(cell.as_str());
+        } else if ["times are utc", "times are in utc", "times in utc"].iter().any(|phrase| name.contains(phrase)) {
+            found.push("UTC");
         }
     }
     found
@@ -138,14 +141,18 @@ fn named_zone(text: &str) -> Option<TimeZone> {
     words.filter(|word| word.contains('/')).find_map(|word| TimeZone::get(word).ok())
 }
 
-/// The text from the sign on, if `UTC` or `GMT` is followed by one.
+/// The text from the sign on, if `UTC` or `GMT` is followed by an offset.
 fn after_utc(text: &str) -> Option<&str> {
     let upper = text.to_ascii_uppercase();
     let ends = ["UTC", "GMT"].into_iter().flat_map(|name| upper.match_indices(name)).map(|(at, name)| at + name.len());
     let mut rests = ends.map(|end| text[end..].trim_start());
-    rests.find(|rest| {
-        rest.strip_prefix(['+', '-', '−']).is_some_and(|number| number.trim_start().starts_with(char::is_numeric))
-    })
+    rests.find(|rest| rest.strip_prefix(['+', '-', '−']).is_some_and(|number| begins_with_hours(number.trim_start())))
+}
+
+/// Whether a text begins with `9`, `13` or `0530`, and not with the number of a model, as in `GMT-200`.
+fn begins_with_hours(text: &str) -> bool {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    matches!(digits, 1 | 2 | 4) && text[..digits.min(2)].parse::<u8>().is_ok_and(|hours| hours <= 14)
 }
 
 /// The offset in a text such as `Logger time (GMT +05:30)`.
@@ -228,6 +235,7 @@ mod tests {
         for head in [
             "Date-Time (NPT);T",
             "Time zone;Pacific Standard Time\nTime;T",
+            "Station time zone;America/New_York\nAll times are in UTC\nTime;T",
             "Time zone;CST\nTime;T",
             "Time zone;UTC+5.5\nTime;T",
             "Time zone;UTC+1\nTime zone;UTC+2\nTime;T",
@@ -246,6 +254,8 @@ mod tests {
             "TIME OF TEST;T",
             "Date/Time (dd/MM/yyyy);T",
             "Time;Timezone",
+            "Logger;GMT-200\nTime;T",
+            "Report created;2024-08-01 09:00 UTC+00:00\nTime;T",
             "Time zone;local\nTime;T",
             "Time zone;(UTC+01:00) Amsterdam, Berlin\nTime;T",
             "Time zone;UTC+01:00\nDaylight saving;Yes\nTime;T",

@@ -17,6 +17,7 @@ fn sensors_that_take_turns_are_noticed_whatever_their_column_is_called() {
         ("id", ["28-0316a1", "28-0417b2"]),
         ("id", ["1", "2"]),
         ("deviceId", ["101", "102"]),
+        ("Probe no.", ["1", "2"]),
         ("label", ["north", "south"]),
         ("note", ["fridge", "freezer"]),
     ] {
@@ -52,6 +53,20 @@ fn sensors_are_noticed_in_any_order_and_at_any_rate() {
 
     let one_after_the_other = [sensor("a", 4.0, every(1, 600)), sensor("b", -18.0, every(0, 600))].concat();
     assert!(is_mixed("unit name", &one_after_the_other));
+
+    let in_place_of_the_other =
+        |(row, time): (usize, u64)| if row % 12 == 5 { (time, "b".into(), -18.0) } else { (time, "a".into(), 4.0) };
+    assert!(is_mixed("probe", &Vec::from_iter(every(0, 300).into_iter().enumerate().map(in_place_of_the_other))));
+}
+
+#[test]
+fn a_log_of_switchings_and_files_that_are_joined_out_of_order_are_one_sensor() {
+    let cycle = |i: u64| [(i * 1800, "heating".to_owned(), 19.5), (i * 1800 + 420, "idle".to_owned(), 21.0)];
+    assert!(!is_mixed("thermostat", &Vec::from_iter((0..50).flat_map(cycle))));
+
+    let file =
+        |name: &str, first: u64| Vec::from_iter((first..first + 30).map(|i| (i * 60, name.to_owned(), ripple(i))));
+    assert!(!is_mixed("file", &[file("b.csv", 30), file("a.csv", 0)].concat()));
 }
 
 #[test]
