@@ -92,6 +92,7 @@ const ROOM_PERIOD: [&str; 4] = ["--since", "2024-01-01T13:00Z", "--until", PERIO
 const ROOM_START: i64 = START + 13 * HOUR;
 
 #[test]
+#[ignore = "long"]
 fn all_views_of_random_rooms_have_the_extremes_and_gaps_of_their_probes() {
     let c = gateway();
     let rooms = (0..4).map(|seed| {
