@@ -2,7 +2,7 @@
 //!
 //! Each module becomes a function that runs once and returns its exports, so names do not collide. Modules are
 //! processed as plain text: imports and exports must start a line, in the few forms that [`bundle`] knows. Comments
-//! must have their own lines; they and indentation are stripped.
+//! must have their own lines, and a template must end on its line. Comments and most white space are stripped.
 
 use std::collections::BTreeSet;
 
@@ -32,19 +32,40 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
             let (names, from) = import.split_once(" from './").expect("an import names its module");
             let from = from.strip_suffix("';").expect("an import is one line");
             add(modules, from, done, script);
-            lines.push(format!("const {} = {};", names.replace(" as ", ": "), variable(from)));
+            lines.push(without_spaces(&format!("const {} = {};", names.replace(" as ", ": "), variable(from))));
         } else if let Some(export) = line.strip_prefix("export ") {
             let words = export.split(|c: char| !c.is_alphanumeric() && c != '_');
             exports.extend(words.into_iter().find(|word| !["async", "function", "const", "class"].contains(word)));
-            lines.push(export.to_owned());
+            lines.push(without_spaces(export));
         } else if !code.starts_with("//") && !code.is_empty() {
-            lines.push(code.to_owned());
+            lines.push(without_spaces(code));
         }
     }
     let variable = variable(name);
-    let lines = lines.join("\n");
+    let lines = lines.join("\n").replace(";\n", ";").replace("{\n", "{").replace(",\n", ",");
     let exports = exports.join(", ");
     script.push_str(&format!("const {variable} = (() => {{\n{lines}\nreturn {{ {exports} }};\n}})();\n"));
+}
+
+/// A line of code without the spaces beside punctuation. Strings keep theirs. So does all from a backtick or a slash on,
+/// since only a parser finds the end of a template or a regular expression.
+fn without_spaces(code: &str) -> String {
+    let is_punctuation = |c: char| "=,:;?(){}[]&|<>*".contains(c);
+    let mut stripped = String::new();
+    let mut open_quote = None;
+    let mut is_escaped = false;
+    for (at, c) in code.char_indices() {
+        match (open_quote, c) {
+            (None, '`' | '/') => return stripped + &code[at..],
+            (None, ' ') if stripped.ends_with(is_punctuation) || code[at + 1..].starts_with(is_punctuation) => continue,
+            (None, '\'' | '"') => open_quote = Some(c),
+            (Some(quote), _) if c == quote && !is_escaped => open_quote = None,
+            _ => {}
+        }
+        is_escaped = c == '\\' && !is_escaped;
+        stripped.push(c);
+    }
+    stripped
 }
 
 /// What a module is called in the script.
@@ -64,9 +85,16 @@ mod tests {
             ("b.js", "/**\n * About b.\n */\nexport const b = 1;\n  /** The end. */\n"),
         ];
         let script = bundle(&modules, "page.js");
-        let expected = "const $b = (() => {\nconst b = 1;\nreturn { b };\n})();\n\
-            const $a = (() => {\nconst { b } = $b;\nfunction a() {}\nreturn { a };\n})();\n\
-            const $page = (() => {\nconst { a } = $a;\nconst { b: c } = $b;\na(c);\nreturn {  };\n})();\n";
+        let expected = "const $b = (() => {\nconst b=1;\nreturn { b };\n})();\n\
+            const $a = (() => {\nconst{b}=$b;function a(){}\nreturn { a };\n})();\n\
+            const $page = (() => {\nconst{a}=$a;const{b:c}=$b;a(c);\nreturn {  };\n})();\n";
         assert_eq!(script, expected);
+    }
+
+    #[test]
+    fn strings_templates_and_regular_expressions_keep_their_spaces() {
+        assert_eq!(without_spaces("const a = f('b, \\', c', d ? 1 - -1 : e);"), "const a=f('b, \\', c',d?1 - -1:e);");
+        assert_eq!(without_spaces("f(a, `b = ${g(`c, d`)}`, e);"), "f(a,`b = ${g(`c, d`)}`, e);");
+        assert_eq!(without_spaces("f(a, /, '/, b);"), "f(a,/, '/, b);");
     }
 }
