@@ -1,4 +1,4 @@
-//! Very many full gateways in virtual time and without faults, to measure how updates spread.
+//! Very many full gateways in virtual time, to measure how updates spread.
 //!
 //! To be small and quick, it has no oracles; [`crate::cluster`] checks the rules with fewer gateways. Handling a
 //! message takes no time: the results show what the links and the protocol cost, not the processors. Links behave as
@@ -6,10 +6,12 @@
 //!
 //! Invariant: runs of the same plan are identical.
 
+mod partition;
 mod places;
 
 use std::collections::BTreeMap;
 
+use crate::crowd::partition::Partition;
 use crate::queue::Queue;
 use sensorctl_core::effect::Effect;
 use sensorctl_core::event::{Command, Event, Reply};
@@ -21,7 +23,8 @@ use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::rng::Rng;
-use sensorctl_core::system::Addr;
+use sensorctl_core::state::entry::{Key, KeyedEntry};
+use sensorctl_core::system::{self, Addr};
 use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::view::Activity;
 use sensorctl_core::work::Done;
@@ -120,9 +123,11 @@ enum ScaleEvent {
     Start { node: usize },
     Wake { node: usize },
     Dial { from: usize, to: usize },
+    DialTimeout { from: usize, to: usize },
     Accept { conn: usize, dialed: Addr },
     Deliver { conn: usize, side: usize, message: Box<Message> },
     Down { conn: usize, side: usize },
+    ClosedByPeer { conn: usize, side: usize },
     Ready { node: usize, link: LinkId },
     Persisted { node: usize, seq: PersistSeq },
     Loaded { node: usize, content: Content, hash: Hash },
@@ -145,6 +150,8 @@ struct Gateway {
     /// Connection and side of each link, in the order of the link numbers.
     links: Vec<(usize, usize)>,
     wake_at: u64,
+    /// Its dials wait until then.
+    dials_from: u64,
     documents: BTreeMap<Hash, Vec<u8>>,
     bodies: BTreeMap<Hash, Vec<u8>>,
 }
@@ -163,6 +170,7 @@ pub struct ScaleSim {
     has_frequent_checkpoints: bool,
     /// What was sent since the last [`ScaleSim::take_crossings`].
     crossings: Crossings,
+    partition: Option<Partition>,
     members: Vec<Gateway>,
     conns: Vec<Conn>,
     queue: Queue<ScaleEvent>,
@@ -195,6 +203,7 @@ impl ScaleSim {
             node: None,
             links: Vec::new(),
             wake_at: u64::MAX,
+            dials_from: 0,
             documents: BTreeMap::new(),
             bodies: BTreeMap::new(),
         };
@@ -214,10 +223,42 @@ impl ScaleSim {
             places,
             has_frequent_checkpoints: false,
             crossings: Crossings::default(),
+            partition: None,
             plan,
         };
         for node in 0..scale_sim.plan.nodes {
             scale_sim.queue.at(node as u64 * apart_us, ScaleEvent::Start { node });
+        }
+        scale_sim
+    }
+
+    /// Like [`ScaleSim::at_places`], but every gateway knows all others before it dials. Otherwise the news of each
+    /// gateway crosses all links, which takes most of the processor time of a large simulation.
+    ///
+    /// `on_prepared` is called with the number of gateways that are ready.
+    #[doc(hidden)]
+    pub fn with_known_members(plan: Plan, apart_us: u64, places: Places, mut on_prepared: impl FnMut(usize)) -> Self {
+        // A gateway publishes its `@node` entry after its first write to disk.
+        let published_us = plan.disk_us;
+        let mut scale_sim = Self::at_places(plan, 0, places);
+        for (node, member) in (1..).zip(&mut scale_sim.members) {
+            member.dials_from = published_us + node * apart_us;
+        }
+        scale_sim.run_until(published_us);
+
+        let entry_of = |node: usize| {
+            let key = Key::new(name(node), system::channel(system::NODE));
+            Some(KeyedEntry::new(&key, scale_sim.node(node)?.replica().get(&key)?))
+        };
+        let entries: Vec<KeyedEntry> = (0..scale_sim.plan.nodes).filter_map(entry_of).collect();
+
+        let now = scale_sim.clock();
+        for node in 0..scale_sim.plan.nodes {
+            if let Some(running) = &mut scale_sim.members[node].node {
+                running.preload_members(&entries, now);
+            }
+            scale_sim.step(node, Event::Wake);
+            on_prepared(node + 1);
         }
         scale_sim
     }
@@ -275,15 +316,25 @@ impl ScaleSim {
     /// Lets virtual time pass up to and including `until_us`.
     pub fn run_until(&mut self, until_us: u64) {
         while let Some(event) = self.queue.pop_until(until_us) {
-            self.handle_event(event);
+            if let Some(event) = self.unless_partitioned(event) {
+                self.handle_event(event);
+            }
         }
     }
 
     /// True if every gateway runs, and all hold the same number of entries, at least as many as there are gateways.
     pub fn is_whole(&self) -> bool {
-        let entries = |member: &Gateway| member.node.as_ref().map(|node| node.replica().iter().count());
+        let entries = |member: &Gateway| member.node.as_ref().map(|node| node.replica().len());
         let first = entries(&self.members[0]);
         first.is_some_and(|count| count >= self.plan.nodes) && self.members.iter().all(|m| entries(m) == first)
+    }
+
+    /// The share of all pairs of gateways in which the first knows the second, roughly.
+    #[doc(hidden)]
+    pub fn share_known(&self) -> f64 {
+        let nodes = self.plan.nodes;
+        let known: usize = (0..nodes).filter_map(|node| Some(self.node(node)?.replica().len().min(nodes))).sum();
+        known as f64 / (nodes * nodes) as f64
     }
 
     /// True if this update has reached every gateway since the last [`ScaleSim::take_held`].
@@ -321,6 +372,9 @@ impl ScaleSim {
                 }
             }
             ScaleEvent::Dial { from, to } => self.connect(from, to),
+            ScaleEvent::DialTimeout { from, to } => {
+                self.step(from, Event::DialFailed { addr: addr(to), refused: false });
+            }
             ScaleEvent::Accept { conn, dialed } => {
                 let [(from, near), (to, far)] = self.conns[conn].ends;
                 self.step(to, Event::LinkUp { link: far, dialed: None, key: None });
@@ -333,7 +387,7 @@ impl ScaleSim {
                     self.step(node, Event::Received { link, message });
                 }
             }
-            ScaleEvent::Down { conn, side } => {
+            ScaleEvent::Down { conn, side } | ScaleEvent::ClosedByPeer { conn, side } => {
                 let (node, link) = self.conns[conn].ends[side];
                 self.step(node, Event::LinkDown { link });
             }
@@ -407,7 +461,10 @@ impl ScaleSim {
     fn perform(&mut self, node: usize, effect: Effect) {
         match effect {
             Effect::Dial { addr: to } => match index_of(&to).filter(|to| *to < self.plan.nodes) {
-                Some(to) => self.queue.after(self.plan.links.near_us, ScaleEvent::Dial { from: node, to }),
+                Some(to) => {
+                    let begins = self.now().max(self.members[node].dials_from);
+                    self.queue.at(begins + self.plan.links.near_us, ScaleEvent::Dial { from: node, to });
+                }
                 None => debug_assert!(false, "no gateway has the address {to}"),
             },
             Effect::Send { link, message, notify } => self.send(node, link, message, notify),
@@ -469,7 +526,7 @@ impl ScaleSim {
         if std::mem::replace(&mut self.conns[conn].open, false) {
             let arrival = (self.now() + self.conns[conn].least_us).max(self.conns[conn].last[side]);
             self.queue.after(0, ScaleEvent::Down { conn, side });
-            self.queue.at(arrival, ScaleEvent::Down { conn, side: 1 - side });
+            self.queue.at(arrival, ScaleEvent::ClosedByPeer { conn, side: 1 - side });
         }
     }
 }
@@ -554,6 +611,47 @@ mod tests {
         assert!((0.95..2.0).contains(&pushes), "{pushes} copies per gateway and update");
         let late = received.iter().flatten().map(|(update, _, at)| at - (begun + (update - 1) * 20_000)).max();
         assert!((1_000..12_000).contains(&late.unwrap()), "{late:?}");
+    }
+
+    #[test]
+    fn gateways_with_known_members_form_one_cluster_with_fewer_pushes() {
+        let plan = Plan { regions: 2, ..plan(30) };
+        let places = Places::new(2, &plan);
+        let pushes = |mut sim: ScaleSim| {
+            sim.run_until(8_000_000);
+            assert!(sim.is_whole() && (0..30).all(|node| sim.node(node).unwrap().group().is_some()));
+            sim.take_traffic()["SENSOR_UPDATE"].1
+        };
+
+        let known = ScaleSim::with_known_members(plan.clone(), 1000, places, |_| {});
+        assert_eq!(known.share_known(), 1.0);
+        assert!(pushes(known) < pushes(ScaleSim::at_places(plan, 1000, places)));
+    }
+
+    #[test]
+    fn nothing_crosses_a_partition_until_it_heals() {
+        // Links survive the short partition, and are closed in the long one.
+        for split_us in [500_000, 20_000_000] {
+            let mut sim = warmed_up(plan(6));
+            sim.split(|node| node < 2);
+            write(&mut sim, 0, 0, 1);
+            write(&mut sim, 0, 5, 2);
+            sim.run_until(sim.now() + split_us);
+
+            let updates = |held: Vec<(u64, usize, u64)>| held.iter().map(|(update, ..)| *update).collect::<Vec<_>>();
+            let received: Vec<Vec<u64>> = sim.take_held().into_iter().map(updates).collect();
+            assert_eq!(received, [[1], [1], [2], [2], [2], [2]]);
+            assert!(!sim.are_equal());
+
+            sim.heal();
+            sim.run_until(sim.now() + 400);
+            assert!(sim.take_held().iter().all(Vec::is_empty), "no link is faster than half a millisecond");
+
+            sim.run_until(sim.now() + 15_000_000);
+            let received: Vec<Vec<u64>> = sim.take_held().into_iter().map(updates).collect();
+            assert_eq!(received, [[2], [2], [1], [1], [1], [1]]);
+            assert!(sim.are_equal());
+        }
     }
 
     #[test]

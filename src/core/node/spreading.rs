@@ -17,13 +17,20 @@ use crate::node::quiet;
 use crate::node::upgrade::finish_upgrade;
 use crate::replication::ClockReport;
 use crate::session::Peer;
-use crate::state::entry::{Entry, Key};
+use crate::state::entry::{Entry, Key, KeyedEntry};
 use crate::system;
 use crate::system::{NodeInfo, SystemValue};
-use crate::time::Wall;
+use crate::time::{Now, Wall};
 use crate::topology::topology;
 
 impl Node {
+    /// For large simulations: takes the `@node` entries of the other gateways without any message. The next event acts
+    /// on them.
+    #[doc(hidden)]
+    pub fn preload_members(&mut self, members: &[KeyedEntry], now: Now) {
+        self.replication.preload_members(members, now);
+    }
+
     pub(super) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer) {
         let node = peer.node.clone();
         self.access.on_peer_up(peer.link);

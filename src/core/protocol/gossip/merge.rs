@@ -86,6 +86,18 @@ impl Gossip {
         settled
     }
 
+    /// Takes `@node` entries that all neighbours hold too, and so passes none on.
+    pub(crate) fn preload_members(&mut self, replica: &mut Replica, members: &[KeyedEntry], now: Now) {
+        for keyed in members.iter().filter(|keyed| keyed.origin != self.params.node) {
+            if let Outcome::New { key, entry, meaning } = replica.admit(keyed.clone(), now.wall)
+                && let SystemValue::Node(info) = &meaning
+            {
+                self.push.on_start(&key.origin, info.start);
+                self.facts.push(Fact::Accepted { from: key.origin.clone(), key, entry, meaning });
+            }
+        }
+    }
+
     fn arrival_of(
         &self,
         keyed: &KeyedEntry,

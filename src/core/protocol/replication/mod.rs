@@ -305,6 +305,11 @@ impl Replication {
         self.gossip.on_message(cx, &mut self.replica, link, message);
     }
 
+    /// Takes `@node` entries that all other nodes are given too.
+    pub(crate) fn preload_members(&mut self, members: &[KeyedEntry], now: Now) {
+        self.gossip.preload_members(&mut self.replica, members, now);
+    }
+
     /// The link over which the entries of `origin` come.
     pub(crate) fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
         self.gossip.parent_of(origin)
