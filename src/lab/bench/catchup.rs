@@ -262,6 +262,7 @@ fn pushes(count: u64) -> Schedule {
         seed: 1,
         in_turn: false,
         nodes: NODES,
+        writer_step: 1,
         payload: 0,
     }
 }

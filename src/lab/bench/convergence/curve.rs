@@ -1,14 +1,18 @@
 //! Latency by number of gateways: which runs form a curve, and the chart of the curves in the terminal.
 
 use std::fmt::Write as _;
+use std::ops::RangeInclusive;
 
 use crate::bench::convergence::result::Run;
 use crate::bench::convergence::setting::Transport;
 use crate::bench::svg::{Axis, trim, us};
+use sensorctl_cli::print::wrap::wrap_lines;
 
-/// Size of the chart without its labels, in characters.
-const COLUMNS: usize = 80;
+/// Size of the chart without its labels, in characters. It is as wide as the terminal allows.
+const COLUMNS: RangeInclusive<usize> = 10..=80;
 const ROWS: usize = 16;
+/// Characters beside the chart: the labels of the times, and room for the last number of gateways.
+const MARGINS: usize = 14;
 /// Marks of the first curves: a small letter for the median, a capital for p99. Further curves are only on the page.
 const MARKS: &[char] = &['a', 'b', 'c', 'd', 'e', 'f'];
 /// Marker for a cell that several points share.
@@ -49,11 +53,13 @@ fn name(run: &Run, is_sweep: bool) -> String {
         Transport::Sim => write!(name, "full nodes in virtual time, {}/s", s.rate),
         real => write!(name, "{}, {}/s", real.as_str(), s.rate),
     };
-    if s.transport.is_virtual() {
+    if s.place_count() > 1 && s.transport.is_virtual() {
+        let _ = write!(name, ", places {} ms apart", s.far_ms);
+    } else if s.transport.is_virtual() {
         let _ = write!(name, ", links of {} ms", s.link_ms);
     }
     if s.loss > 0.0 {
-        let _ = write!(name, ", loss {}%", s.loss * 100.0);
+        let _ = write!(name, ", loss {}", s.loss_percent());
     }
     if s.transport != Transport::Live {
         let _ = write!(name, ", degree {}", s.degree);
@@ -80,17 +86,21 @@ impl Curve<'_> {
 }
 
 /// Median and p99 of the time to reach all gateways, on logarithmic axes; `None` unless a curve has two points.
-pub(super) fn chart(curves: &[Curve<'_>]) -> Option<String> {
+/// `width` is that of the terminal.
+pub(super) fn chart(curves: &[Curve<'_>], width: usize) -> Option<String> {
     curves.iter().find(|curve| curve.runs.len() > 1)?;
+    let columns = width.saturating_sub(MARGINS).clamp(*COLUMNS.start(), *COLUMNS.end());
+
     let runs = || curves.iter().take(MARKS.len()).flat_map(|curve| &curve.runs);
     let x = Axis::log(runs().map(|run| run.setting.nodes as f64), "", trim);
     let y = Axis::log(runs().flat_map(|run| [run.to_all.p50_us as f64, run.to_all.p99_us as f64]), "", us);
-    let column = |nodes: f64| (x.fraction(nodes) * (COLUMNS - 1) as f64).round() as usize;
+    let column = |nodes: f64| (x.fraction(nodes) * (columns - 1) as f64).round() as usize;
     let row = |time: f64| ((1.0 - y.fraction(time)) * (ROWS - 1) as f64).round() as usize;
     let cells = |curve: &Curve<'_>, pick| -> Vec<(usize, usize)> {
         curve.points(pick).into_iter().map(|(nodes, time)| (column(nodes), row(time))).collect()
     };
-    let mut grid = [[' '; COLUMNS]; ROWS];
+
+    let mut grid = vec![vec![' '; columns]; ROWS];
     let mut legend = String::new();
     for (curve, &mark) in curves.iter().zip(MARKS) {
         let medians = cells(curve, |run| run.to_all.p50_us);
@@ -104,9 +114,14 @@ pub(super) fn chart(curves: &[Curve<'_>]) -> Option<String> {
         }
         let _ = write!(legend, "\n{mark} p50, {capital} p99: {}", curve.label());
     }
-    if grid.as_flattened().contains(&SHARED) {
+    if grid.iter().any(|row| row.contains(&SHARED)) {
         let _ = write!(legend, "\n{SHARED} several points");
     }
+    if curves.len() > MARKS.len() {
+        let _ = write!(legend, "\nThese are {} of {} curves; --report draws all.", MARKS.len(), curves.len());
+    }
+    let legend = wrap_lines(&legend, width).join("\n");
+
     let mut text = String::from("time to all gateways\n");
     let ticks = y.ticks();
     for (at, cells) in grid.iter().enumerate() {
@@ -114,6 +129,7 @@ pub(super) fn chart(curves: &[Curve<'_>]) -> Option<String> {
             ticks.iter().find(|tick| row(**tick) == at).map_or((String::new(), '│'), |tick| (us(*tick), '┤'));
         let _ = writeln!(text, "{}", format!("{label:>8} {edge}{}", String::from_iter(cells)).trim_end());
     }
+
     let mut sizes: Vec<usize> = runs().map(|run| run.setting.nodes).collect();
     sizes.sort_unstable();
     let mut labels = String::new();
@@ -125,11 +141,11 @@ pub(super) fn chart(curves: &[Curve<'_>]) -> Option<String> {
             labels = format!("{labels:begin$}{label}");
         }
     }
-    Some(format!("{text}{:8} └{}\n{:>8}  {labels}{legend}", "", "─".repeat(COLUMNS), "gateways"))
+    Some(format!("{text}{:8} └{}\n{:>8}  {labels}{legend}", "", "─".repeat(columns), "gateways"))
 }
 
 /// Fills the empty cells between two points, of which `from` is the left one.
-fn draw_line(grid: &mut [[char; COLUMNS]; ROWS], from: (usize, usize), to: (usize, usize)) {
+fn draw_line(grid: &mut [Vec<char>], from: (usize, usize), to: (usize, usize)) {
     let row = |column: usize| {
         let share = (column - from.0) as f64 / (to.0 - from.0) as f64;
         (from.1 as f64 + share * (to.1 as f64 - from.1 as f64)).round() as usize
@@ -157,7 +173,7 @@ mod tests {
     fn a_sweep_has_two_curves_that_rise_to_the_right() {
         let runs = [run(3, 1, 100), run(1000, 1, 20_000).lowered_to(20.0), run(3, 2, 1000), run(1000, 10, 200_000)];
         assert_eq!((curves(&runs, true).len(), curves(&runs, false).len()), (2, 3));
-        let chart = chart(&curves(&runs, true)).unwrap();
+        let chart = chart(&curves(&runs, true), WIDTH).unwrap();
         let positions = |mark: char| -> Vec<usize> {
             let rows = chart.lines().filter_map(|line| line.split_once(['│', '┤']));
             rows.filter_map(|(_, cells)| cells.chars().position(|cell| cell == mark)).collect()
@@ -170,7 +186,26 @@ mod tests {
     }
 
     #[test]
+    fn the_chart_and_its_legend_fit_a_narrow_terminal() {
+        let runs = [run(3, 1, 100), run(1_000_000, 1, 20_000).lowered_to(20.0)];
+        for width in [40, 60, 80] {
+            let chart = chart(&curves(&runs, true), width).unwrap();
+            assert!(chart.lines().all(|line| line.chars().count() <= width), "{chart}");
+        }
+    }
+
+    #[test]
+    fn the_legend_names_the_distance_between_places() {
+        let legend = |places| {
+            let setting = Setting { transport: Transport::Sim, link_ms: 1.0, far_ms: 30.0, ..run(9, 1, 1).setting };
+            name(&Run { setting: Setting { places, ..setting }, ..run(9, 1, 1) }, true)
+        };
+        assert!(legend(Some(3)).contains("places 30 ms apart") && !legend(Some(3)).contains("1 ms"));
+        assert!(legend(None).contains("links of 1 ms"));
+    }
+
+    #[test]
     fn single_points_make_no_chart() {
-        assert_eq!(chart(&curves(&[run(3, 1, 100), run(3, 2, 100)], false)), None);
+        assert_eq!(chart(&curves(&[run(3, 1, 100), run(3, 2, 100)], false), WIDTH), None);
     }
 }

@@ -3,6 +3,7 @@
 mod curve;
 pub(super) mod times;
 mod live;
+mod phases;
 mod real;
 mod report;
 mod result;
@@ -11,8 +12,10 @@ mod table;
 mod virtual_time;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
+use clap::builder::ArgPredicate::IsPresent;
 use indicatif::ProgressBar;
 
 use crate::bench::driver::{Driver, Outcome};
@@ -21,10 +24,11 @@ use crate::figure::{Measured, Threshold, verdict};
 use crate::host::Host;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::print_note;
-use sensorctl_cli::print::wrap::wrap_lines;
+use sensorctl_cli::print::wrap;
 use sensorctl_cli::values::seconds;
 use sensorctl_runtime::task;
 
+use phases::Phases;
 use real::RunOptions;
 use result::{FIGURES, Report, Run};
 use setting::{Setting, Transport};
@@ -38,9 +42,14 @@ const JITTER: f64 = 0.1;
 /// The default of `--timeout`.
 const PROBE_TIMEOUT_S: f64 = 5.0;
 
+/// The range of `--partition`, in seconds.
+const PARTITION_S: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
+
 /// Options for the gateways that this command starts.
-const OF_STARTED_CLUSTERS: [&str; 17] = [
+const OF_STARTED_CLUSTERS: [&str; 19] = [
     "compare",
+    "partition",
+    "full",
     "sweep",
     "nodes",
     "transport",
@@ -73,18 +82,29 @@ pub(super) struct ConvergenceArgs {
     /// With --live: how long a probe waits for answers, up to 3m. Gateways that take longer are named, with exit code 4
     #[arg(long, default_value = "5s", value_parser = seconds, requires = "live", value_name = "TIME")]
     timeout: f64,
-    /// Draw flat against regions on the same simulated places, for up to 100 gateways; `--nodes 100,1000` goes further
+    /// Draw flat against regions on the same simulated places, for up to 100 gateways; `--nodes 100,1000` goes further.
+    /// Each repetition draws a new cluster
     #[arg(long, conflicts_with_all = ["regions", "transport"])]
     compare: bool,
+    /// Like --compare, and then split each cluster for this long, write on both sides, heal it, and measure the time and
+    /// bytes until all gateways are equal
+    #[arg(long, value_name = "TIME", value_parser = seconds, num_args = 0..=1, default_missing_value = "30s")]
+    #[arg(conflicts_with_all = ["regions", "transport"])]
+    partition: Option<f64>,
+    /// Let all gateways of a simulation join and write. Otherwise, above 100 gateways, they know each other from the
+    /// start and up to 50 of them write, which is several times quicker
+    #[arg(long)]
+    full: bool,
     /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
     #[arg(long, conflicts_with = "regions")]
     sweep: bool,
     /// Number of gateways
     #[arg(long, default_value = "3", default_value_if("sweep", "true", "3,10,30,100,300,1000"), value_name = "N,...")]
-    #[arg(default_value_if("compare", "true", "10,30,100"))]
+    #[arg(default_value_if("compare", "true", "10,30,100"), default_value_if("partition", IsPresent, "10,30,100"))]
     nodes: List<usize>,
     /// How the gateways are connected
     #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp", default_value_if("compare", "true", "sim"))]
+    #[arg(default_value_if("partition", IsPresent, "sim"))]
     transport: Vec<Transport>,
     /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
     #[arg(long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]
@@ -128,8 +148,9 @@ pub(super) struct ConvergenceArgs {
     /// Number of repetitions of each setting; the figures are medians. With --sweep the default is 3, with --compare 1
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=1000))]
     #[arg(default_value_if("sweep", "true", "3"), default_value_if("compare", "true", "1"))]
+    #[arg(default_value_if("partition", IsPresent, "1"))]
     repetitions: u64,
-    /// Seed from which the gateway of each write is drawn
+    /// Seed from which the gateway of each write is drawn, and in virtual time the cluster
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Do not measure plain TCP for comparison
@@ -154,6 +175,7 @@ impl ConvergenceArgs {
 }
 
 pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Result<(), CliError> {
+    args.compare |= args.partition.is_some();
     args.sweep |= args.compare;
     figure::check(&args.threshold, FIGURES)?;
     let baseline = args.baseline.as_deref().map(table::read_baseline).transpose()?;
@@ -167,8 +189,11 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
     let schema = "sensorctl/bench-convergence/v1".to_owned();
     let history = args.history && !args.live;
     let report = Report { schema, seed: args.seed, host, history, closed, sweep: args.sweep, runs };
-    let mut notes = Vec::from_iter(curve::chart(&curve::curves(&report.runs, report.sweep)).map(|chart| chart + "\n"));
-    notes.extend(table::notes(&report).iter().flat_map(|note| wrap_lines(note, table::WIDTH)));
+
+    let width = wrap::width().map_or(table::WIDTH, |terminal| terminal.min(table::WIDTH));
+    let chart = curve::chart(&curve::curves(&report.runs, report.sweep), width);
+    let mut notes = Vec::from_iter(chart.map(|chart| chart + "\n"));
+    notes.extend(table::notes(&report).iter().flat_map(|note| wrap::wrap_lines(note, width)));
     notes.extend(baseline.as_ref().map(|baseline| format!("\n{}", table::comparison(&report, baseline))));
     if !args.live && !args.sweep && baseline.is_none() {
         notes.push(
@@ -195,13 +220,36 @@ async fn measure_all(driver: &Driver<'_>, args: &ConvergenceArgs) -> Result<Vec<
         raw: !args.no_raw,
         history: args.history,
         closed: args.closed,
+        full: args.full,
+        new_overlays: args.compare,
+        partition: partition(args)?,
     };
-    let progress = driver.progress(settings.iter().map(|setting| real::updates(setting, options)).sum(), "starting");
+
+    let mut steps = 0;
+    for &setting in &settings {
+        let phases = Phases { setting, options };
+        print_note(&phases.plan());
+        steps += phases.steps();
+    }
+
+    let progress = driver.progress(steps, "starting");
     let mut runs = Vec::new();
     for setting in settings {
         runs.push(measure(setting, options, progress).await);
     }
     Ok(runs)
+}
+
+/// For how long clusters are to be split. An error if that is impossible.
+fn partition(args: &ConvergenceArgs) -> Result<Option<Duration>, CliError> {
+    let Some(seconds) = args.partition else { return Ok(None) };
+    if !PARTITION_S.contains(&seconds) {
+        return Err(CliError::usage("--partition is not between 100ms and 1h"));
+    }
+    if args.nodes.0.contains(&1) {
+        return Err(CliError::usage("one gateway cannot be split").hint("with --partition, take --nodes 2 or more"));
+    }
+    Ok(Some(Duration::from_secs_f64(seconds)))
 }
 
 /// All settings to measure. An error if one of them is impossible.
@@ -220,6 +268,9 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
     }
     if args.closed && !any(|transport| !transport.is_virtual()) {
         print_note("warning: --closed has no effect in virtual time");
+    }
+    if args.full && !any(|transport| transport == Transport::Sim) {
+        print_note("warning: --full has no effect without --transport sim");
     }
     if args.timeout != PROBE_TIMEOUT_S {
         print_note("warning: --timeout has no effect without --live");
@@ -243,7 +294,7 @@ async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) 
         real::measure(setting, options, progress).await
     };
     // A failed setting does not abort a sweep.
-    progress.set_position(begun + real::updates(&setting, options));
+    progress.set_position(begun + Phases { setting, options }.steps());
     measured.unwrap_or_else(|error| Run::failed(setting, error.message))
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
+use crate::bench::convergence::phases::{Phase, Phases};
 use crate::bench::convergence::result::{Repetition, Run, is_on_schedule};
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
@@ -17,7 +18,7 @@ use sensorctl_core::params::{CROWD, ConsensusParams};
 use sensorctl_runtime::clock::machine_micros;
 
 /// How much is measured for each setting.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct RunOptions {
     /// Number of updates in each repetition.
     pub writes: u64,
@@ -31,6 +32,12 @@ pub(super) struct RunOptions {
     pub history: bool,
     /// True if the cluster is closed.
     pub closed: bool,
+    /// True if all gateways of a large simulation join and write.
+    pub full: bool,
+    /// True if each repetition simulates a new cluster, with the next seed.
+    pub new_overlays: bool,
+    /// For how long each simulated cluster is split after it was measured.
+    pub partition: Option<Duration>,
 }
 
 /// Each repetition alternates between the cluster and plain TCP this many times, so that other load on the machine
@@ -59,16 +66,36 @@ const LEAD_TIME_US: u64 = 50_000;
 /// Added to that for each gateway, whose counters a worker reads first.
 const LEAD_TIME_US_PER_NODE: u64 = 100;
 
-/// Number of updates that a setting needs, with the warm-up. The progress bar counts them.
-pub(super) fn updates(setting: &Setting, options: RunOptions) -> u64 {
-    let warm_up = if setting.transport == Transport::Model { 0 } else { warm_up(setting) };
-    warm_up + options.writes * options.repetitions as u64
+/// The time for which a run's writes are scheduled, from the cluster's start on.
+pub(super) fn scheduled_time(setting: &Setting, options: RunOptions) -> Duration {
+    let warm_up_s = warm_up(setting, setting.nodes) as f64 / warm_up_rate(setting);
+    let measured = options.writes * options.repetitions as u64;
+
+    let turns = turns(setting);
+    let plain_per_turn = if options.raw { plain_count(setting, options.writes / turns / RAW_SHARE) } else { 0 };
+    let plain = plain_per_turn * turns * options.repetitions as u64;
+
+    settle_time(setting) + Duration::from_secs_f64(warm_up_s + (measured + plain) as f64 / setting.rate)
 }
 
-/// Number of updates in the warm-up: at least two of each origin. The first one goes over all links, and builds the
-/// origin's broadcast tree. On a shared tree one is enough.
-pub(crate) fn warm_up(setting: &Setting) -> u64 {
-    WARM_UP.max(if shares_a_tree(setting) { 1 } else { 2 } * setting.nodes as u64)
+/// Time until the neighbour sets are stable. Before that, new links have no prunes yet.
+fn settle_time(setting: &Setting) -> Duration {
+    if setting.nodes > setting.degree + 1 && !shares_a_tree(setting) { SETTLE } else { Duration::ZERO }
+}
+
+fn turns(setting: &Setting) -> u64 {
+    if setting.nodes > CROWD { LARGE_CLUSTER_TURNS } else { TURNS }
+}
+
+/// Number of plain TCP frames for a round that requests this many.
+fn plain_count(setting: &Setting, wanted: u64) -> u64 {
+    wanted.min(RAW_FRAMES_MAX / turns(setting) / setting.nodes as u64).max(2)
+}
+
+/// Number of updates in the warm-up: at least two of each writer. The first one goes over all links, and builds the
+/// writer's broadcast tree. On a shared tree one is enough.
+pub(crate) fn warm_up(setting: &Setting, writers: usize) -> u64 {
+    WARM_UP.max(if shares_a_tree(setting) { 1 } else { 2 } * writers as u64)
 }
 
 /// Updates per second in the warm-up. They are fewer than later, since the first update of an origin costs several
@@ -109,10 +136,13 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
     };
     let instead = "raise it with `ulimit -Hn` as an administrator, or take --transport memory";
     open_files::allow(files(&setting, options)).map_err(|error| error.hint(instead))?;
-    progress.set_message(format!("{setting}: starting"));
-    let bar = progress.clone();
-    let joined = move |joined| bar.set_message(format!("{setting}: starting, {joined} have joined"));
-    let pool = WorkerPool::start_watched(plan, Box::new(joined)).await?;
+
+    let starting = Phases { setting, options }.begin_waiting(progress, "starting");
+    let reach = starting.reporter();
+    let on_joined = move |joined| reach(joined as f64 / setting.nodes as f64);
+    let pool = WorkerPool::start_watched(plan, Box::new(on_joined)).await?;
+    starting.reach(1.0);
+
     let mut bench = Bench { pool, setting, seed: options.seed, first: 0, frame_bytes: 0, raw: options.raw };
     let measured = bench.repetitions(options, progress).await;
     bench.pool.stop().await;
@@ -145,21 +175,20 @@ struct Bench {
 
 impl Bench {
     async fn repetitions(&mut self, options: RunOptions, progress: &ProgressBar) -> Result<Vec<Repetition>, CliError> {
-        progress.set_message(format!("{}: warming up", self.setting));
-        if self.setting.nodes > self.setting.degree + 1 && !shares_a_tree(&self.setting) {
-            // Wait until the neighbour sets are stable: a new link has no prunes yet.
-            tokio::time::sleep(SETTLE).await;
-        }
-        let count = warm_up(&self.setting);
+        let phases = Phases { setting: self.setting, options };
+        let settle_time = settle_time(&self.setting);
+        phases.begin_waiting(progress, "settling").during(settle_time, tokio::time::sleep(settle_time)).await;
+
+        let count = phases.warm_up();
         let interval_ns = (1e9 / warm_up_rate(&self.setting)) as u64;
         let schedule = Schedule { in_turn: true, interval_ns, ..self.schedule(count) };
-        let warm = self.push_on(schedule).await?;
+        let warm = self.push_on(schedule, &phases.begin(progress, "warming up", count)).await?;
         let (frames, bytes) = received(&warm).of("SENSOR_UPDATE");
         self.frame_bytes = (bytes / frames.max(1)) as usize;
-        progress.inc(count);
         if self.raw {
-            self.plain(self.plain_count(WARM_UP)).await?;
+            self.plain(plain_count(&self.setting, WARM_UP)).await?;
         }
+
         let warmed_up = progress.position();
         loop {
             let lower = self.setting.lower_rate();
@@ -182,14 +211,14 @@ impl Bench {
     ) -> Result<Option<Vec<Repetition>>, CliError> {
         let mut repetitions: Vec<Repetition> = Vec::new();
         for i in 0..options.repetitions {
-            progress.set_message(format!("{}: {} of {}", self.setting, i + 1, options.repetitions));
+            let name = format!("{} of {}", i + 1, options.repetitions);
             let mut repetition = Repetition::default();
-            let turns = self.turns();
+            let turns = turns(&self.setting);
             for turn in 0..turns {
                 let count = options.writes * (turn + 1) / turns - options.writes * turn / turns;
                 if count > 0 {
-                    self.turn(count, &mut repetition).await?;
-                    progress.inc(count);
+                    let phase = Phases { setting: self.setting, options }.begin(progress, &name, count);
+                    self.turn(count, &mut repetition, &phase).await?;
                 }
                 let late = repetitions.iter().chain([&repetition]).map(|repetition| repetition.missed).sum();
                 if may_give_up && !is_on_schedule(late, options.writes * options.repetitions as u64) {
@@ -201,9 +230,9 @@ impl Bench {
         Ok(Some(repetitions))
     }
 
-    async fn turn(&mut self, count: u64, repetition: &mut Repetition) -> Result<(), CliError> {
+    async fn turn(&mut self, count: u64, repetition: &mut Repetition, phase: &Phase<'_>) -> Result<(), CliError> {
         let schedule = self.schedule(count);
-        let shares = self.push_on(schedule).await?;
+        let shares = self.push_on(schedule, phase).await?;
         let regions = |index| self.pool.plan().region_of(index);
         repetition.received.add(&received(&shares));
         repetition.cpu_us = Some(repetition.cpu_us.unwrap_or(0) + shares.iter().map(|share| share.cpu_us).sum::<u64>());
@@ -216,21 +245,12 @@ impl Bench {
         let times = times.map_err(|error| CliError::unreachable(format!("{error}; {behind} nodes were behind")))?;
         repetition.times.add(&times);
         if self.raw {
-            for share in self.plain(self.plain_count(count / RAW_SHARE)).await? {
+            for share in self.plain(plain_count(&self.setting, count / RAW_SHARE)).await? {
                 repetition.raw.extend(share.latencies_us);
                 repetition.raw_missed += share.missed;
             }
         }
         Ok(())
-    }
-
-    fn turns(&self) -> u64 {
-        if self.setting.nodes > CROWD { LARGE_CLUSTER_TURNS } else { TURNS }
-    }
-
-    /// Number of plain TCP frames for a round that requests this many.
-    fn plain_count(&self, wanted: u64) -> u64 {
-        wanted.min(RAW_FRAMES_MAX / self.turns() / self.setting.nodes as u64).max(2)
     }
 
     fn schedule(&mut self, count: u64) -> Schedule {
@@ -239,8 +259,9 @@ impl Bench {
         self.setting.schedule(begin_us, self.first - count..self.first, self.seed)
     }
 
-    async fn push_on(&mut self, schedule: Schedule) -> Result<Vec<Share>, CliError> {
-        self.pool.ask_all(schedule, Duration::from_micros(schedule.duration_us())).await
+    async fn push_on(&mut self, schedule: Schedule, phase: &Phase<'_>) -> Result<Vec<Share>, CliError> {
+        let duration = Duration::from_micros(schedule.duration_us());
+        phase.during(duration, self.pool.ask_all(schedule, duration)).await
     }
 
     async fn plain(&mut self, count: u64) -> Result<Vec<RawShare>, CliError> {

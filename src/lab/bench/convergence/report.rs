@@ -40,6 +40,13 @@ pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
     let columns = [vec![text("setting", setting_text)], table::measured(&report.runs)].concat();
     let rows = report.runs.iter().map(|run| (run, baseline.and_then(|baseline| table::baseline_run(baseline, run))));
     page.compared_table(&columns, rows);
+    if report.runs.iter().any(|run| run.healing.is_some()) {
+        let columns = [vec![text("healing", setting_text)], table::filled(table::HEALING, &report.runs)].concat();
+        page.table(&columns, &report.runs);
+    }
+    for note in report.runs.iter().filter_map(table::sample_note).collect::<VecSet<String>>() {
+        page.paragraph(&note);
+    }
     let Some((run, live)) = live else { return page.finish(&[report.host.line(), METHOD.to_owned()]) };
     page.table(show::REGIONS, &live.regions);
     page.finish(&show::notes(run, live))

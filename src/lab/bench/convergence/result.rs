@@ -1,6 +1,7 @@
 //! The result of the benchmark. Scripts rely on the names of its fields.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,9 +11,10 @@ use crate::bench::pool::plan::Traffic;
 use crate::figure;
 use crate::figure::{Figure, measured, memory, number, time};
 use crate::host::Host;
-use crate::stats::{Percentiles, median};
+use crate::stats::{Percentiles, integer_median, median};
 use sensorctl_cli::print::output::NONE;
 use sensorctl_shell::api::probes::TargetState;
+use sensorctl_sim::crowd::Crossings;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Report {
@@ -98,13 +100,25 @@ pub(super) struct Run {
     /// Additional results of a simulation with several places.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub between_places: Option<BetweenPlaces>,
+    /// With `sim`: number of gateways that wrote, if they were a sample.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sampled_writers: Option<usize>,
+    /// With `sim`: true if the gateways knew all members from their start.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub members_known: bool,
+    /// With `sim`: number of clusters that were drawn, one for all repetitions or one for each.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlays: Option<usize>,
+    /// Additional results of `--partition`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub healing: Option<Healing>,
     /// Additional results of `--live`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
 }
 
 /// What the distances between places cost, over all repetitions.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct BetweenPlaces {
     /// The delay from each update's writer to its farthest place: a lower bound of `to_all`.
     pub direct: Percentiles,
@@ -112,6 +126,63 @@ pub(super) struct BetweenPlaces {
     pub bytes_per_update: f64,
     /// How often an update entered each other place.
     pub copies_per_place: f64,
+    /// `direct` of every repetition.
+    #[serde(default)]
+    pub each_direct: Vec<Percentiles>,
+}
+
+impl BetweenPlaces {
+    /// `None` if all gateways are at one place.
+    pub(super) fn of(setting: &Setting, repetitions: &[Repetition]) -> Option<Self> {
+        let other_places = setting.place_count() - 1;
+        if other_places == 0 {
+            return None;
+        }
+
+        let direct = |repetition: &Repetition| Percentiles::of_values(repetition.direct_us.iter().copied());
+        let each_direct: Vec<Percentiles> = repetitions.iter().map(direct).collect();
+        let updates: usize = repetitions.iter().map(|repetition| repetition.direct_us.len()).sum();
+        let bytes: u64 = repetitions.iter().map(|repetition| repetition.crossings.bytes).sum();
+        let readings: u64 = repetitions.iter().map(|repetition| repetition.crossings.readings).sum();
+        Some(Self {
+            direct: Percentiles::median(&each_direct),
+            bytes_per_update: bytes as f64 / updates as f64,
+            copies_per_place: readings as f64 / (updates * other_places) as f64,
+            each_direct,
+        })
+    }
+}
+
+/// What it took to heal a partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Healing {
+    /// For how long the cluster was split.
+    pub partition_ms: u64,
+    /// The median of each figure over the repetitions.
+    #[serde(flatten)]
+    pub median: Healed,
+    /// The figures of every repetition.
+    pub each: Vec<Healed>,
+}
+
+/// The figures from the end of one partition until all gateways held the same entries.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Healed {
+    pub equal_us: u64,
+    /// Bytes of all frames, and of those between places.
+    pub bytes: u64,
+    pub far_bytes: u64,
+}
+
+impl Healing {
+    pub(super) fn of(partition: Duration, each: Vec<Healed>) -> Self {
+        let median = Healed {
+            equal_us: integer_median(each.iter().map(|healed| healed.equal_us)),
+            bytes: integer_median(each.iter().map(|healed| healed.bytes)),
+            far_bytes: integer_median(each.iter().map(|healed| healed.far_bytes)),
+        };
+        Self { partition_ms: partition.as_millis() as u64, median, each }
+    }
 }
 
 /// Further results of probes in a running cluster. All times of the run are of the gateways that answered.
@@ -209,6 +280,10 @@ pub(super) struct Repetition {
     pub rss_kib: Option<u64>,
     /// Whether gateways used the shared tree.
     pub used_shared_tree: bool,
+    /// With several places: the delay from each update's writer to its farthest place, in µs.
+    pub direct_us: Vec<u64>,
+    /// Traffic between places.
+    pub crossings: Crossings,
 }
 
 /// Above this utilization, updates wait noticeably for a processor.
@@ -240,9 +315,11 @@ pub(crate) const FIGURES: &[Figure<Run>] = &[
         (nodes > 1.0 && run.live.is_none()).then(|| run.data_messages_per_node_update * nodes / (nodes - 1.0))
     }),
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
-    time("direct_p99", |run| measured(run.between_places?.direct.p99_us)),
-    number("far_bytes", 0, |run| Some(run.between_places?.bytes_per_update)),
-    number("far_copies", 2, |run| Some(run.between_places?.copies_per_place)),
+    time("direct_p99", |run| measured(run.between_places.as_ref()?.direct.p99_us)),
+    number("far_bytes", 0, |run| Some(run.between_places.as_ref()?.bytes_per_update)),
+    number("far_copies", 2, |run| Some(run.between_places.as_ref()?.copies_per_place)),
+    time("heal", |run| measured(run.healing.as_ref()?.median.equal_us)),
+    number("heal_bytes", 0, |run| measured(run.healing.as_ref()?.median.bytes)),
     time("cpu_us", |run| run.cpu_us_per_node_update),
     memory("rss_kib", |run| measured(run.rss_per_node_kib?)),
     number("missed", 0, |run| if run.live.is_none() { measured(run.missed_sends) } else { None }),
@@ -304,6 +381,10 @@ impl Run {
             cdf: cdf(&total.to_all),
             heat: total.heat,
             between_places: None,
+            sampled_writers: None,
+            members_known: false,
+            overlays: None,
+            healing: None,
             live: None,
         }
     }

@@ -86,7 +86,7 @@ impl fmt::Display for Setting {
             write!(f, " R={}", self.regions)?;
         }
         if self.loss > 0.0 {
-            write!(f, " loss {}%", self.loss * 100.0)?;
+            write!(f, " loss {}", self.loss_percent())?;
         }
         match self.transport {
             Transport::Model => Ok(()),
@@ -124,6 +124,11 @@ impl Setting {
         self.places.unwrap_or(self.regions)
     }
 
+    /// The share of lost messages, without the rounding error of a multiplication.
+    pub(super) fn loss_percent(&self) -> String {
+        format!("{}%", (self.loss * 1e8).round() / 1e6)
+    }
+
     /// Number of voters of each region.
     pub(super) fn voters(&self) -> usize {
         if self.nodes / self.regions < 3 { 1 } else { 3 }
@@ -139,6 +144,7 @@ impl Setting {
             seed,
             in_turn: false,
             nodes: self.nodes,
+            writer_step: 1,
             payload: self.payload,
         }
     }

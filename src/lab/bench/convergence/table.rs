@@ -9,31 +9,45 @@ use crate::bench::convergence::setting::{Setting, Transport};
 use crate::figure;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
-use sensorctl_cli::print::output::{Column, NONE, duration_us, number, text, wide};
+use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, or_dash, text, wide};
 use sensorctl_core::params::crowd_factor;
 
 /// Columns of the terminal that table, chart and notes fit into.
 pub(super) const WIDTH: usize = 100;
 
-/// Columns that say what was measured.
-const SETTING: &[Column<Run>] = &[
-    text("transport", |run| run.setting.transport.as_str().to_owned()),
-    number("nodes", |run| run.setting.nodes.to_string()),
-    number("regions", |run| run.setting.regions.to_string()),
-    wide(number("processes", |run| chosen(run, run.setting.processes))),
-    wide(number("degree", |run| chosen(run, run.setting.degree))),
-    number("rate", |run| match run.setting.transport {
+/// Columns that say what was measured. Some of them are for `-o wide`, unless their values differ between the runs.
+fn setting_columns(runs: &[Run]) -> Vec<Column<Run>> {
+    let wide_unless_swept = |column: Column<Run>| {
+        let is_swept = runs.iter().any(|run| column.text(run) != column.text(&runs[0]));
+        if is_swept { column } else { wide(column) }
+    };
+    let rate = number("rate", |run: &Run| match run.setting.transport {
         Transport::Model => NONE.to_owned(),
         _ => format!("{}/s", run.as_run().rate),
-    }),
-    wide(number("payload", |run| chosen(run, run.setting.payload))),
-];
+    });
+
+    let mut columns: Vec<Column<Run>> = vec![
+        text("transport", |run| run.setting.transport.as_str().to_owned()),
+        number("nodes", |run| run.setting.nodes.to_string()),
+        number("regions", |run| run.setting.regions.to_string()),
+        wide_unless_swept(number("processes", |run| chosen(run, run.setting.processes))),
+        wide_unless_swept(number("degree", |run| chosen(run, run.setting.degree))),
+        rate,
+        wide_unless_swept(number("payload", |run| chosen(run, run.setting.payload))),
+    ];
+    if runs.iter().any(|run| run.setting.loss > 0.0) {
+        columns.push(number("loss", |run| run.setting.loss_percent()));
+    }
+    columns
+}
 
 /// Columns of figures, for the table and for the page of `--report`.
 const MEASURED: &[Column<Run>] = &[
     number("p50 to all", |run| run.render("p50")),
+    number("range", |run| range_ms(run, run.each_to_all.iter().map(|times| times.p50_us))),
     wide(number("p90", |run| run.render("p90"))),
     number("p99", |run| run.render("p99")),
+    number("range", |run| range_ms(run, run.each_to_all.iter().map(|times| times.p99_us))),
     number("direct", |run| run.render("direct_p99")),
     wide(number("max", |run| run.render("max"))),
     wide(number("p50 to 50%", |run| run.render("to_50_p50"))),
@@ -48,8 +62,11 @@ const MEASURED: &[Column<Run>] = &[
         let nodes = run.setting.nodes;
         run.live.as_ref().map_or(NONE.to_owned(), |live| format!("{} of {nodes}", nodes - live.missing.len()))
     }),
-    // Probe times are already measured from acceptance.
-    number("accepted p50", |run| if run.live.is_some() { NONE.to_owned() } else { run.render("accepted_p50") }),
+    // Probe times are already measured from acceptance, and in virtual time a write is accepted when it is due.
+    number("accepted p50", |run| match run.setting.transport {
+        Transport::Tcp | Transport::Memory => run.render("accepted_p50"),
+        Transport::Sim | Transport::Model | Transport::Live => NONE.to_owned(),
+    }),
     number("plain TCP", |run| run.render("raw_p50")),
     number("ratio", |run| run.render("ratio")),
     number("copies", |run| run.render("copies")),
@@ -62,6 +79,29 @@ const MEASURED: &[Column<Run>] = &[
     wide(number("late", |run| run.render("missed"))),
 ];
 
+/// Columns of `--partition`.
+pub(super) const HEALING: &[Column<Run>] = &[
+    number("split for", |run| or_dash(run.healing.as_ref().map(|healing| duration_ms(healing.partition_ms)))),
+    number("equal after", |run| run.render("heal")),
+    number("range", |run| {
+        range_ms(run, run.healing.iter().flat_map(|healing| &healing.each).map(|healed| healed.equal_us))
+    }),
+    number("bytes", |run| run.render("heal_bytes")),
+    number("between places", |run| or_dash(run.healing.as_ref().map(|healing| healing.median.far_bytes))),
+];
+
+/// The least and the greatest of the times of a run's overlays, in ms; a dash if it had only one.
+fn range_ms(run: &Run, times_us: impl Iterator<Item = u64> + Clone) -> String {
+    let (Some(least), Some(greatest), Some(2..)) = (times_us.clone().min(), times_us.max(), run.overlays) else {
+        return NONE.to_owned();
+    };
+
+    // Rounded outwards, so that the range contains the median.
+    let (decimals, step_us) = if greatest < 10_000 { (1, 100) } else { (0, 1000) };
+    let ms = |steps: u64| (steps * step_us) as f64 / 1000.0;
+    format!("{:.decimals$}–{:.decimals$}", ms(least / step_us), ms(greatest.div_ceil(step_us)))
+}
+
 /// Formats a setting; a dash for a live run, where this command does not control it.
 fn chosen(run: &Run, value: usize) -> String {
     if run.live.is_some() { NONE.to_owned() } else { value.to_string() }
@@ -69,15 +109,27 @@ fn chosen(run: &Run, value: usize) -> String {
 
 /// The columns of figures that at least one run has.
 pub(super) fn measured(runs: &[Run]) -> Vec<Column<Run>> {
-    MEASURED.iter().filter(|column| runs.iter().any(|run| column.text(run) != NONE)).copied().collect()
+    filled(MEASURED, runs)
 }
 
-/// A row for each run, and one for each region of a running cluster.
+/// The columns in which at least one run has a value.
+pub(super) fn filled(columns: &[Column<Run>], runs: &[Run]) -> Vec<Column<Run>> {
+    columns.iter().filter(|column| runs.iter().any(|run| column.text(run) != NONE)).copied().collect()
+}
+
+/// A row for each run. Further tables have the healing of each, and the regions of a running cluster.
 pub(super) fn runs(runs: &[Run], wide: bool) -> String {
-    let live_runs = runs.iter().filter_map(|run| run.live.as_ref()).filter(|live| live.regions.len() > 1);
-    let regions: String =
-        live_runs.map(|live| format!("\n\n{}", output::table(show::REGIONS, &live.regions, wide))).collect();
-    output::table(&[SETTING, &measured(runs)].concat(), runs, wide) + &regions
+    let with_setting =
+        |figures: Vec<Column<Run>>| output::table(&[setting_columns(runs), figures].concat(), runs, wide);
+    let mut tables = vec![with_setting(measured(runs))];
+
+    if runs.iter().any(|run| run.healing.is_some()) {
+        tables.push(with_setting(filled(HEALING, runs)));
+    }
+    for live in runs.iter().filter_map(|run| run.live.as_ref()).filter(|live| live.regions.len() > 1) {
+        tables.push(output::table(show::REGIONS, &live.regions, wide));
+    }
+    tables.join("\n\n")
 }
 
 /// The run of the baseline with the same settings, if there is one, and the new run.
@@ -139,11 +191,24 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     }
     let mut notes = vec![report.host.line()];
     if let Some(run) = report.runs.iter().find(|run| run.failed.is_none()) {
+        let has_accepted = report.runs.iter().any(|run| !run.setting.transport.is_virtual());
         notes.push(format!(
-            "Medians of {} repetitions of {} writes, from when each write was due. ACCEPTED counts from when the first \
-             gateway held it. COPIES is the number of messages that brought it to each other gateway.",
-            run.repetitions, run.writes
+            "Medians of {} repetitions of {} writes, from when each write was due.{} COPIES is the number of messages \
+             that brought it to each other gateway.",
+            run.repetitions,
+            run.writes,
+            if has_accepted { " ACCEPTED counts from when the first gateway held it." } else { "" }
         ));
+    }
+    if report.runs.iter().any(|run| matches!(run.overlays, Some(2..))) {
+        notes.push("Each repetition drew a new cluster. RANGE is from the fastest to the slowest, in ms.".into());
+    }
+    if report.runs.iter().any(|run| run.healing.is_some()) {
+        notes.push(
+            "Every other place was cut off while each writer wrote once. EQUAL AFTER and the bytes count from the \
+             healing until all gateways held the same entries."
+                .into(),
+        );
     }
     if report.runs.iter().any(|run| run.raw_tcp.is_some()) {
         notes.push("RATIO is ACCEPTED P50 divided by PLAIN TCP, the median from a send to as many receivers.".into());
@@ -157,6 +222,7 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
         ));
     }
     let mut differences: Vec<String> = report.runs.iter().map(|run| differences(report, &run.setting)).collect();
+    differences.extend(report.runs.iter().filter_map(sample_note));
     differences.sort();
     differences.dedup();
     notes.extend(differences);
@@ -186,6 +252,14 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     notes.extend(report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.caveat()?))));
     notes.extend(report.runs.iter().filter_map(|run| run.overload(report.host.cores)));
     notes
+}
+
+/// Says how a large simulation was shortened.
+pub(super) fn sample_note(run: &Run) -> Option<String> {
+    Some(format!(
+        "sim N={}: gateways knew all members from the start, and {} of them wrote; with --full all join and write",
+        run.setting.nodes, run.sampled_writers?
+    ))
 }
 
 /// Names what differs from real gateways with default settings.
@@ -248,6 +322,27 @@ mod tests {
         let table = runs(&[run()], false);
         assert!(table.lines().all(|line| line.chars().count() <= WIDTH), "{table}");
         assert_eq!(cells(&table)[6..], ["300 µs", "200 µs", "1.50", "1.00"], "{table}");
+    }
+
+    #[test]
+    fn whatever_is_swept_has_a_column() {
+        let heading = |runs: &[Run]| super::runs(runs, false).lines().next().unwrap().to_owned();
+        let plain = run().setting;
+        for (name, setting) in [
+            ("LOSS", Setting { loss: 0.07, ..plain }),
+            ("DEGREE", Setting { degree: 8, ..plain }),
+            ("PAYLOAD", Setting { payload: 100, ..plain }),
+        ] {
+            assert!(heading(&[run(), Run { setting, ..run() }]).contains(name));
+            assert!(!heading(&[run(), run()]).contains(name));
+        }
+        assert_eq!(Setting { loss: 0.07, ..plain }.loss_percent(), "7%");
+    }
+
+    #[test]
+    fn only_several_overlays_have_a_range() {
+        let range = |overlays| range_ms(&Run { overlays, ..run() }, [43_000, 60_200, 41_000].into_iter());
+        assert_eq!([Some(3), Some(1), None].map(range), ["41–61", NONE, NONE]);
     }
 
     #[test]

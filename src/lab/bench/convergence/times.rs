@@ -183,6 +183,7 @@ mod tests {
             seed: 3,
             in_turn: false,
             nodes: 2,
+            writer_step: 1,
             payload: 0,
         }
     }

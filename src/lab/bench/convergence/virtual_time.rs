@@ -1,10 +1,13 @@
 //! Measures one setting in virtual time, with full gateways or with the model of push.
 
+use std::time::Duration;
+
 use indicatif::ProgressBar;
 
+use crate::bench::convergence::phases::{Phase, Phases};
 use crate::bench::convergence::real;
 use crate::bench::convergence::real::RunOptions;
-use crate::bench::convergence::result::{BetweenPlaces, Repetition, Run};
+use crate::bench::convergence::result::{BetweenPlaces, Healed, Healing, Repetition, Run};
 use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::Times;
 use crate::bench::pool::nodes::update_of;
@@ -12,7 +15,7 @@ use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::{Schedule, Traffic};
 use crate::bench::world::START_INTERVAL_US;
 use crate::host::resident_kib;
-use crate::stats::{Percentiles, record};
+use crate::stats::record;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
 use sensorctl_sim::crowd::{DISK_US, Links, Places, Plan, ScaleSim};
@@ -25,6 +28,12 @@ const CONVERGE_TIMEOUT_US: u64 = 300_000_000;
 const SETTLE_US: u64 = 30_000_000;
 /// Virtual time after the last write within which every update must have reached every gateway.
 const DELIVERY_TIMEOUT_US: u64 = 20_000_000;
+/// Virtual time between two checks whether all gateways have joined, or hold an update.
+const CHECK_INTERVAL_US: u64 = 250_000;
+/// The resolution of the time until all gateways are equal.
+const STEP_US: u64 = 10_000;
+/// After this virtual time, the progress bar shows half of a healing as done.
+const USUAL_HEALING_US: u64 = 500_000;
 /// Maximum origins whose updates the model spreads.
 const ORIGINS: usize = 32;
 
@@ -35,85 +44,192 @@ fn links(setting: &Setting) -> Links {
 
 /// Simulates full gateways. Blocks until that is computed.
 pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
-    let plan = Plan {
-        nodes: setting.nodes,
-        regions: setting.regions,
-        voters: setting.voters(),
-        degree: setting.degree,
-        links: links(&setting),
-        disk_us: DISK_US,
-        seed: options.seed,
-    };
-    progress.set_message(format!("{setting}: starting"));
-    let places = Places::new(setting.place_count(), &plan);
-    let mut scale_sim = ScaleSim::at_places(plan.clone(), START_INTERVAL_US, places);
-    while !scale_sim.is_whole() {
-        if scale_sim.now() > CONVERGE_TIMEOUT_US {
-            return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
-        }
-        scale_sim.run_until(scale_sim.now() + 250_000);
-        progress.set_message(format!("{setting}: starting, {:.1} virtual s", scale_sim.now() as f64 / 1e6));
-    }
-    // Wait until the neighbour sets are stable.
-    scale_sim.run_until(scale_sim.now() + SETTLE_US);
-    let mut first = 0;
-    let mut schedule = |scale_sim: &ScaleSim, count: u64| {
-        first += count;
-        setting.schedule(scale_sim.now() + 1000, first - count..first, options.seed)
-    };
-    progress.set_message(format!("{setting}: warming up"));
-    let interval_ns = (1e9 / real::warm_up_rate(&setting)) as u64;
-    let warm = Schedule { in_turn: true, interval_ns, ..schedule(&scale_sim, real::warm_up(&setting)) };
-    write(&mut scale_sim, warm, progress);
-    let pushes = scale_sim.take_traffic();
-    let (frames, bytes) = pushes.get("SENSOR_UPDATE").copied().unwrap_or_default();
-    scale_sim.take_crossings();
-    let mut direct_us = Vec::new();
+    let phases = Phases { setting, options };
+    let (clusters, repetitions_each) = phases.clusters();
+    let mut frame_bytes = 0;
     let mut repetitions = Vec::new();
-    for i in 0..options.repetitions {
-        progress.set_message(format!("{setting}: {} of {}", i + 1, options.repetitions));
-        let schedule = schedule(&scale_sim, options.writes);
-        direct_us.extend(schedule.updates().filter_map(|(_, writer, _)| places.farthest_us(writer)));
-        scale_sim.take_held();
-        scale_sim.take_traffic();
-        write(&mut scale_sim, schedule, progress);
-        let sent = scale_sim.take_traffic();
-        let arrivals = scale_sim.take_held().into_iter().enumerate();
-        let notes: Vec<ArrivalLog> =
-            arrivals.map(|(index, arrivals)| ArrivalLog { node_index: index, arrivals }).collect();
-        let times = Times::of(schedule, &notes, |index| plan.region_of(index))?;
-        let received = Traffic(sent.into_iter().map(|(kind, sums)| (kind.to_owned(), sums)).collect());
-        repetitions.push(Repetition { times, received, rss_kib: resident_kib(), ..Repetition::default() });
+    let mut healings = Vec::new();
+    for i in 0..clusters {
+        let mut cluster = Cluster::start(phases, options.seed.wrapping_add(i as u64), progress)?;
+        frame_bytes = cluster.warm_up();
+        for _ in 0..repetitions_each {
+            let name = format!("{} of {}", repetitions.len() + 1, options.repetitions);
+            repetitions.push(cluster.measure(&name)?);
+        }
+        if let Some(duration) = options.partition {
+            healings.push(cluster.split_and_heal(duration)?);
+        }
     }
-    let crossings = scale_sim.take_crossings();
-    let updates = direct_us.len() as f64;
-    let between_places = (setting.place_count() > 1).then(|| BetweenPlaces {
-        direct: Percentiles::of_values(direct_us),
-        bytes_per_update: crossings.bytes as f64 / updates,
-        copies_per_place: crossings.readings as f64 / updates / (setting.place_count() - 1) as f64,
-    });
-    Ok(Run { between_places, ..Run::of(setting, (bytes / frames.max(1)) as usize, options.writes, &repetitions) })
+
+    Ok(Run {
+        between_places: BetweenPlaces::of(&setting, &repetitions),
+        sampled_writers: phases.is_sampled().then(|| phases.writers()),
+        members_known: phases.is_sampled(),
+        overlays: Some(clusters),
+        healing: options.partition.map(|duration| Healing::of(duration, healings)),
+        ..Run::of(setting, frame_bytes, options.writes, &repetitions)
+    })
 }
 
-/// Writes all updates of a schedule, and lets virtual time pass until they have arrived, or until the timeout.
-fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
-    let end = schedule.begin_us + schedule.duration_us();
-    for (update, writer, due) in schedule.updates() {
-        scale_sim.write_at(due, writer, update_of(update, schedule.payload, ScaleSim::wall_at(due)));
+/// A simulated cluster that is being measured.
+struct Cluster<'a> {
+    sim: ScaleSim,
+    plan: Plan,
+    places: Places,
+    phases: Phases,
+    progress: &'a ProgressBar,
+    /// Number of updates so far.
+    written: u64,
+}
+
+impl<'a> Cluster<'a> {
+    /// Starts the gateways, and waits until they have joined and chosen their neighbours.
+    fn start(phases: Phases, seed: u64, progress: &'a ProgressBar) -> Result<Self, CliError> {
+        let setting = phases.setting;
+        let plan = Plan {
+            nodes: setting.nodes,
+            regions: setting.regions,
+            voters: setting.voters(),
+            degree: setting.degree,
+            links: links(&setting),
+            disk_us: DISK_US,
+            seed,
+        };
+        let places = Places::new(setting.place_count(), &plan);
+
+        let starting = phases.begin_waiting(progress, "starting");
+        let mut sim = if phases.is_sampled() {
+            let on_prepared = |prepared| starting.reach(prepared as f64 / setting.nodes as f64);
+            ScaleSim::with_known_members(plan.clone(), START_INTERVAL_US, places, on_prepared)
+        } else {
+            ScaleSim::at_places(plan.clone(), START_INTERVAL_US, places)
+        };
+        while !sim.is_whole() {
+            if sim.now() > CONVERGE_TIMEOUT_US {
+                return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
+            }
+            // In short steps, since most of the work falls into the first virtual second.
+            for _ in 0..CHECK_INTERVAL_US / STEP_US {
+                sim.run_until(sim.now() + STEP_US);
+                starting.reach(sim.share_known());
+            }
+        }
+        starting.reach(1.0);
+
+        let settling = phases.begin_waiting(progress, "settling");
+        let end = sim.now() + SETTLE_US;
+        run_until(&mut sim, end, &settling);
+        Ok(Self { sim, plan, places, phases, progress, written: 0 })
     }
-    for (i, (_, _, due)) in schedule.updates().enumerate() {
-        if i % 16 == 15 {
-            scale_sim.run_until(due);
-            progress.inc(16);
+
+    /// Lets each writer build its tree. Returns the size of a frame with one update.
+    fn warm_up(&mut self) -> usize {
+        let count = self.phases.warm_up();
+        let interval_ns = (1e9 / real::warm_up_rate(&self.phases.setting)) as u64;
+        let schedule = Schedule { in_turn: true, interval_ns, ..self.schedule(count) };
+        self.write(schedule, &self.phases.begin(self.progress, "warming up", count));
+        self.await_delivery(schedule);
+
+        let (frames, bytes) = self.sim.take_traffic().get("SENSOR_UPDATE").copied().unwrap_or_default();
+        (bytes / frames.max(1)) as usize
+    }
+
+    /// Measures one repetition.
+    fn measure(&mut self, name: &str) -> Result<Repetition, CliError> {
+        let schedule = self.schedule(self.phases.options.writes);
+        self.reset_counters();
+        self.write(schedule, &self.phases.begin(self.progress, name, schedule.count));
+        self.await_delivery(schedule);
+
+        let arrivals = self.sim.take_held().into_iter().enumerate();
+        let logs: Vec<ArrivalLog> =
+            arrivals.map(|(node_index, arrivals)| ArrivalLog { node_index, arrivals }).collect();
+        let sent = self.sim.take_traffic().into_iter();
+        Ok(Repetition {
+            times: Times::of(schedule, &logs, |index| self.plan.region_of(index))?,
+            received: Traffic(sent.map(|(kind, sums)| (kind.to_owned(), sums)).collect()),
+            rss_kib: resident_kib(),
+            direct_us: schedule.updates().filter_map(|(_, writer, _)| self.places.farthest_us(writer)).collect(),
+            crossings: self.sim.take_crossings(),
+            ..Repetition::default()
+        })
+    }
+
+    /// Cuts every other place off while all writers write once, and then waits until all gateways are equal.
+    fn split_and_heal(&mut self, duration: Duration) -> Result<Healed, CliError> {
+        let place_count = self.phases.setting.place_count();
+        self.sim.split(|node| (node % place_count).is_multiple_of(2));
+
+        let writers = self.phases.writers() as u64;
+        let interval_ns = duration.as_nanos() as u64 / writers;
+        let schedule = Schedule { in_turn: true, interval_ns, ..self.schedule(writers) };
+        self.write(schedule, &self.phases.begin_waiting(self.progress, "split"));
+
+        let healing = self.phases.begin_waiting(self.progress, "healing");
+        let healed_at = self.sim.now();
+        self.reset_counters();
+        self.sim.heal();
+        while !self.sim.are_equal() {
+            let waited_us = self.sim.now() - healed_at;
+            if waited_us > CONVERGE_TIMEOUT_US {
+                return Err(CliError::unreachable("the gateways still differ five virtual minutes after the healing"));
+            }
+            // The duration is not known, so the bar only approaches the end.
+            healing.reach(waited_us as f64 / (waited_us + USUAL_HEALING_US) as f64);
+            self.sim.run_until(self.sim.now() + STEP_US);
+        }
+        healing.reach(1.0);
+
+        Ok(Healed {
+            equal_us: self.sim.now() - healed_at,
+            bytes: self.sim.take_traffic().values().map(|(_, bytes)| bytes).sum(),
+            far_bytes: self.sim.take_crossings().bytes,
+        })
+    }
+
+    fn reset_counters(&mut self) {
+        self.sim.take_held();
+        self.sim.take_traffic();
+        self.sim.take_crossings();
+    }
+
+    /// The schedule of the next `count` updates.
+    fn schedule(&mut self, count: u64) -> Schedule {
+        let updates = self.written..self.written + count;
+        self.written = updates.end;
+        let schedule = self.phases.setting.schedule(self.sim.now() + 1000, updates, self.plan.seed);
+        Schedule { writer_step: self.phases.writer_step(), ..schedule }
+    }
+
+    /// Writes all updates of a schedule.
+    fn write(&mut self, schedule: Schedule, phase: &Phase<'_>) {
+        for (update, writer, due) in schedule.updates() {
+            self.sim.write_at(due, writer, update_of(update, schedule.payload, ScaleSim::wall_at(due)));
+        }
+        run_until(&mut self.sim, schedule.begin_us + schedule.duration_us(), phase);
+    }
+
+    /// Lets virtual time pass until the last update of a schedule has arrived, or until the timeout.
+    fn await_delivery(&mut self, schedule: Schedule) {
+        let timeout = self.sim.now() + DELIVERY_TIMEOUT_US;
+        // Allow time for repair, in case push missed anything.
+        self.sim.run_until(self.sim.now() + 1_000_000);
+
+        let last = schedule.first + schedule.count - 1;
+        while !self.sim.all_hold(last) && self.sim.now() < timeout {
+            self.sim.run_until(self.sim.now() + CHECK_INTERVAL_US);
         }
     }
-    progress.inc(schedule.count % 16);
-    // Allow time for repair, in case push missed anything.
-    let quiet = end + if schedule.count > 0 { 1_000_000 } else { 0 };
-    scale_sim.run_until(quiet);
-    let wanted = schedule.updates().last().map(|(update, _, _)| update);
-    while wanted.is_some_and(|update| !scale_sim.all_hold(update)) && scale_sim.now() < end + DELIVERY_TIMEOUT_US {
-        scale_sim.run_until(scale_sim.now() + 250_000);
+}
+
+/// Lets virtual time pass until `end_us`, which is the end of the phase.
+fn run_until(sim: &mut ScaleSim, end_us: u64, phase: &Phase<'_>) {
+    const PARTS: u64 = 200;
+
+    let begun = sim.now();
+    for part in 1..=PARTS {
+        sim.run_until(begun + (end_us - begun) * part / PARTS);
+        phase.reach(part as f64 / PARTS as f64);
     }
 }
 
@@ -127,7 +243,8 @@ pub(super) fn model(setting: Setting, options: RunOptions, progress: &ProgressBa
     let each = (options.writes as usize / origins).max(1);
     let mut repetitions = Vec::new();
     for i in 0..options.repetitions {
-        progress.set_message(format!("{setting}: {} of {}", i + 1, options.repetitions));
+        let name = format!("{} of {}", i + 1, options.repetitions);
+        let phase = Phases { setting, options }.begin(progress, &name, options.writes);
         let mut repetition = Repetition::default();
         let mut messages = 0;
         for _ in 0..origins {
@@ -149,7 +266,7 @@ pub(super) fn model(setting: Setting, options: RunOptions, progress: &ProgressBa
                 let into = [&mut times.to_50, &mut times.to_90, &mut times.to_99, &mut times.to_all];
                 into.into_iter().zip(spread.to).for_each(|(times, us)| record(times, us));
                 record(&mut times.accepted_to_all, spread.to[3]);
-                progress.inc(1);
+                phase.reach(times.to_all.len() as f64 / (origins * each) as f64);
             }
         }
         repetition.received.0.insert("SENSOR_UPDATE".to_owned(), (messages, 0));
@@ -164,16 +281,46 @@ mod tests {
     use super::*;
     use crate::bench::convergence::setting::Transport;
 
+    fn setting(nodes: usize, regions: usize) -> Setting {
+        let links = Setting { link_ms: 1.0, far_ms: 30.0, jitter: 0.1, ..Setting::default() };
+        Setting { transport: Transport::Sim, nodes, regions, degree: 6, rate: 100.0, ..links }
+    }
+
+    fn options() -> RunOptions {
+        RunOptions { writes: 20, repetitions: 1, seed: 1, ..RunOptions::default() }
+    }
+
+    fn run(setting: Setting, options: RunOptions) -> Run {
+        let progress = ProgressBar::hidden();
+        let run = crowd(setting, options, &progress).unwrap();
+        assert_eq!(progress.position(), Phases { setting, options }.steps(), "the phases fill the bar");
+        run
+    }
+
     #[test]
     fn a_payload_is_carried() {
-        let frame = |payload| {
-            let (transport, link_ms) = (Transport::Sim, 1.0);
-            let (nodes, regions, degree, rate) = (3, 1, 6, 100.0);
-            let setting = Setting { transport, nodes, regions, degree, rate, payload, link_ms, ..Setting::default() };
-            let options = RunOptions { writes: 20, repetitions: 1, seed: 1, raw: false, history: false, closed: false };
-            crowd(setting, options, &ProgressBar::hidden()).unwrap().frame_bytes
-        };
+        let frame = |payload| run(Setting { payload, ..setting(3, 1) }, options()).frame_bytes;
         let (bare, padded) = (frame(0), frame(200));
         assert!(padded > bare + 100, "{bare} bytes without and {padded} with a payload of 200");
+    }
+
+    #[test]
+    fn a_repetition_with_a_new_overlay_is_the_run_of_the_next_seed() {
+        let twice = RunOptions { repetitions: 2, ..options() };
+        let second_seed = run(setting(4, 2), RunOptions { seed: 2, ..options() }).to_all;
+
+        assert_eq!(run(setting(4, 2), RunOptions { new_overlays: true, ..twice }).each_to_all[1], second_seed);
+        assert_ne!(run(setting(4, 2), twice).each_to_all[1], second_seed);
+    }
+
+    #[test]
+    fn healing_takes_at_least_the_delay_between_the_places() {
+        let split = RunOptions { partition: Some(Duration::from_secs(20)), new_overlays: true, ..options() };
+        for setting in [setting(6, 2), Setting { places: Some(2), ..setting(6, 1) }] {
+            let healed = run(setting, split).healing.unwrap().median;
+            assert!((22_000..15_000_000).contains(&healed.equal_us), "{healed:?}");
+            assert!(0 < healed.far_bytes && healed.far_bytes < healed.bytes, "{healed:?}");
+        }
+        assert!(run(setting(4, 2), options()).healing.is_none());
     }
 }

@@ -204,6 +204,8 @@ pub(crate) struct Schedule {
     pub in_turn: bool,
     /// Number of gateways.
     pub nodes: usize,
+    /// Only the gateways whose numbers are multiples of this write.
+    pub writer_step: usize,
     /// Size of an update's value in bytes. The shortest reading is a lower limit.
     pub payload: usize,
 }
@@ -213,8 +215,10 @@ impl Schedule {
     pub(crate) fn updates(self) -> impl Iterator<Item = (u64, usize, u64)> {
         let mut rng = Rng::new(self.seed ^ self.first);
         let due = move |i| self.begin_us + i * self.interval_ns / 1000;
-        let drawn = move |i: u64, nodes| if self.in_turn { i as usize % nodes } else { rng.below(nodes) };
-        (0..self.count).scan(drawn, move |drawn, i| Some((self.first + i, drawn(i, self.nodes), due(i))))
+        let writers = self.nodes.div_ceil(self.writer_step);
+        let drawn =
+            move |i: u64| self.writer_step * if self.in_turn { i as usize % writers } else { rng.below(writers) };
+        (0..self.count).scan(drawn, move |drawn, i| Some((self.first + i, drawn(i), due(i))))
     }
 
     /// Maximum delay at which a write still counts as on time: one interval, and at least 1 ms.
@@ -242,6 +246,7 @@ mod tests {
             seed: 1,
             in_turn: false,
             nodes: 3,
+            writer_step: 1,
             payload: 0,
         };
         let updates: Vec<_> = schedule.updates().collect();
@@ -250,6 +255,8 @@ mod tests {
         assert!((0..3).all(|node| updates.iter().any(|(_, writer, _)| *writer == node)));
         let in_turn = Schedule { in_turn: true, ..schedule }.updates().map(|(_, writer, _)| writer);
         assert_eq!(in_turn.take(4).collect::<Vec<_>>(), [0, 1, 2, 0]);
+        let sampled = Schedule { nodes: 10, writer_step: 3, ..schedule }.updates().map(|(_, writer, _)| writer);
+        assert_eq!(sampled.collect::<BTreeSet<_>>(), BTreeSet::from([0, 3, 6, 9]));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use crate::bench::convergence::result::Run;
 use crate::bench::driver::Driver;
 use sensorctl_cli::client::Client;
 use sensorctl_cli::error::CliError;
+use sensorctl_cli::print::output::{duration_ms, print_note};
 use sensorctl_core::probes::TIMEOUT_MAX;
 use sensorctl_shell::api::endpoints;
 use sensorctl_shell::api::probes::{ProbeRequest, ProbeResult, TargetState};
@@ -67,6 +68,9 @@ pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, boo
     let online = targets.gateways.iter().filter(|target| target.state == TargetState::Online);
     let wait_for = online.map(|target| target.node.clone()).collect();
     let request = ProbeRequest { wait_for, timeout_ms: plan.timeout.as_millis() as u64 };
+
+    let duration = duration_ms((plan.probes as f64 / plan.rate * 1000.0) as u64);
+    print_note(&format!("plan: {} probes at {}/s, about {duration}", plan.probes, plan.rate));
     let progress = driver.progress(plan.probes, "probing");
     progress.set_message(format!("probing {} gateways from {}", targets.gateways.len(), targets.writer));
 
