@@ -100,13 +100,16 @@ impl Pace {
 }
 
 /// For how long a summary has all sound sensors of the region's groups. One that is silent may report at any time, and
-/// so counts with its whole `ttl`.
+/// so counts with its whole `ttl`. Groups without a sensor in this region are not in the summary, and do not count.
 fn lifetime(summary: &Summary, rules: &Rules) -> Option<Duration> {
     let general_ms = rules.params().ttl_ms;
-    let mut lifetimes_ms: Vec<u64> =
-        rules.params().groups.iter().map(|group| group.ttl.map_or(general_ms, |ttl| ttl.as_millis())).collect();
-    // A sketch does not expire.
+    let mut lifetimes_ms = Vec::new();
     for part in &summary.parts {
+        if let Some(group) = part.rule.as_deref().and_then(|name| rules.rule_of(name)) {
+            lifetimes_ms.push(group.ttl.map_or(general_ms, |ttl| ttl.as_millis()));
+        }
+
+        // A sketch does not expire.
         let Content::Members(members) = &part.share.content else { continue };
         for member in members {
             let ttl_ms = member.ttl_ms.unwrap_or(general_ms);

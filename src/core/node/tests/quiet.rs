@@ -186,10 +186,35 @@ fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothi
         let groups = vec![GroupRule { name: "all".into(), channels: vec!["temp".into()], ttl, ..GroupRule::default() }];
         let rules = Rules::new(FusionParams { groups, ..FusionParams::default() }).unwrap();
         let mut world = regions_with(3, 1, 0, |params| params.fusion = rules.clone());
+        // A region learns of its first sensor in a group by the next checkpoint.
+        for node in ["r0-1", "r1-1", "r2-1"] {
+            put(&mut world, node);
+        }
+        let index = world.committed("r0-1");
+        world.run_until(SECONDS(60), |w| w.committed("r0-1") > index);
+
         let uses_all = |document: &Document| assert_eq!(document.header().fused.as_ref().unwrap().estimates[0].used, 3);
         let [own, _] = checkpoints_while_measuring(&mut world, uses_all);
         assert!(checkpoints.contains(&own), "{own} checkpoints with {ttl:?}");
     }
+}
+
+#[test]
+fn a_short_ttl_speeds_up_only_the_region_that_has_a_sensor_of_the_group_even_a_silent_one() {
+    use crate::fusion::params::{FusionParams, GroupRule, Rules};
+    let ttl = Some("10s".to_owned().try_into().unwrap());
+    let groups = vec![GroupRule { name: "oven".into(), channels: vec!["temp".into()], ttl, ..GroupRule::default() }];
+    let rules = Rules::new(FusionParams { groups, ..FusionParams::default() }).unwrap();
+    let mut world = regions_with(2, 1, 0, |params| params.fusion = rules.clone());
+    put(&mut world, "r0-1");
+    world.pass(SECONDS(70));
+
+    let indexes = |world: &World| ["r0-1", "r1-1"].map(|node| world.committed(node).unwrap().get());
+    let before = indexes(&world);
+    world.pass(SECONDS(120));
+    let after = indexes(&world);
+
+    assert_eq!([after[0] - before[0], after[1] - before[1]], [24, 2]);
 }
 
 #[test]
