@@ -148,7 +148,12 @@ impl Gossip {
         } else if !arrival.is_own {
             match arrival.tree {
                 Tree::OfOrigin => self.push.on_new_entry(now.mono, arrival.link, origin, arrival.lag(now)),
-                Tree::Overtaken => self.push.on_repaired(now.mono, origin, arrival.lag(now)),
+                Tree::Overtaken => {
+                    self.push.on_repaired(now.mono, origin, arrival.lag(now));
+                    if arrival.is_reading && arrival.mechanism == Mechanism::Push {
+                        self.push.on_overtaking_reading(arrival.link, origin);
+                    }
+                }
                 // The shared tree says nothing about the origin's own.
                 Tree::Shared(_) => {}
             }
@@ -165,9 +170,15 @@ impl Gossip {
         is_newcomer: bool,
     ) {
         let link = arrival.link;
-        let is_on_its_tree =
-            matches!(arrival.tree, Tree::OfOrigin) && (arrival.is_own || self.push.is_parent(link, &key.origin));
-        let offer = Offer::From { link, repaired: !is_on_its_tree && arrival.mechanism != Mechanism::Uplink };
+        let is_from_parent = matches!(arrival.tree, Tree::OfOrigin) && self.push.is_parent(link, &key.origin);
+        let is_on_its_tree = is_from_parent || (arrival.is_own && matches!(arrival.tree, Tree::OfOrigin));
+
+        // Origins that write only system entries cost nothing while they are idle, so their trees are left alone.
+        let may_retest = is_from_parent && !key.channel.is_system() && !self.push.uses_shared_tree(now.mono);
+        let has_new_path = may_retest && self.push.retest_links(now.mono, &key.origin);
+
+        let repaired = has_new_path || (!is_on_its_tree && arrival.mechanism != Mechanism::Uplink);
+        let offer = Offer::From { link, repaired };
         let marked_on = matches!(arrival.tree, Tree::Shared(_)).then_some(link);
         let passing = SharedEntry { key, stamp: arrival.stamp, lag: arrival.lag(now), marked_on };
         // A new node, filled by one neighbour's repair, would otherwise send everything to the others, which have it.

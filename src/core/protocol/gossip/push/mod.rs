@@ -1,4 +1,4 @@
-//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P20 of the
+//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P21 of the
 //! protocol page).
 //!
 //! The entries of each origin flow along a tree of links. A node has one *parent* for each origin: the link that first
@@ -18,6 +18,7 @@ mod foreign;
 mod lag;
 mod push_link;
 mod outbox;
+mod retest;
 mod search;
 mod shared;
 
@@ -28,6 +29,7 @@ use crate::cx::Cx;
 use crate::gossip::push::busy::Busy;
 use crate::gossip::push::lag::Lag;
 use crate::gossip::push::push_link::PushLink;
+use crate::gossip::push::retest::Retest;
 use crate::gossip::push::shared::SharedTree;
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId};
@@ -109,6 +111,7 @@ struct Origin {
     start: Hlc,
     /// The uplink that last brought its entries here.
     uplink: Option<LinkId>,
+    retest: Retest,
 }
 
 /// Why entries are offered to the neighbours.
@@ -166,6 +169,7 @@ impl Push {
             missed_at: Mono::NEVER,
             start: Hlc::ZERO,
             uplink: None,
+            retest: Retest::default(),
         };
         let number = match self.free.pop() {
             Some(number) => {
@@ -183,7 +187,7 @@ impl Push {
     }
 
     /// A link is ready for use. It begins pruned for every origin that has a parent, except the peer's own (P11).
-    /// Otherwise each new link would bring copies of everything.
+    /// Otherwise each new link would bring copies of everything at once. It is tested later (P21).
     pub(super) fn on_link_up(&mut self, now: Mono, link: LinkId, node: &NodeId, foreign: bool) {
         let mut push_link = PushLink::new(now, node.clone(), foreign);
         let unwanted =
@@ -366,14 +370,19 @@ impl Push {
     }
 
     fn adopt(&mut self, link: LinkId, number: u32) {
-        if let Some(push_link) = self.push_links.get_mut(&link) {
-            push_link.revoke_prune(number);
-            let origin = &mut self.origins[number as usize];
-            origin.parent = Some(link);
-            origin.faster_link = None;
-            origin.missed_at = Mono::NEVER;
-            origin.requested.clear();
-            self.note_work(link);
+        let Some(push_link) = self.push_links.get_mut(&link) else { return };
+        push_link.revoke_prune(number);
+        push_link.untested.clear(number);
+        self.note_work(link);
+
+        let origin = &mut self.origins[number as usize];
+        let former_parent = origin.parent.replace(link);
+        origin.faster_link = None;
+        origin.missed_at = Mono::NEVER;
+        origin.requested.clear();
+
+        if former_parent.is_some_and(|former| former != link) {
+            self.on_path_changed(number);
         }
     }
 

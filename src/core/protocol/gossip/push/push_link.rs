@@ -38,6 +38,8 @@ pub(super) struct PushLink {
     /// When that PRUNE was decided on, and whether it is still to be sent.
     prune_all_at: Option<Mono>,
     prune_all_due: bool,
+    /// Origins for which the link may be faster than the parent, although it is pruned (P21).
+    pub untested: Bits,
     /// Origins for the next GRAFT and for the next PRUNE.
     pub grafts: BTreeSet<u32>,
     pub prunes: BTreeSet<u32>,
@@ -65,6 +67,7 @@ impl PushLink {
             prune_uncertain: Bits::default(),
             prune_all_at: None,
             prune_all_due: false,
+            untested: Bits::default(),
             grafts: BTreeSet::new(),
             prunes: BTreeSet::new(),
             next_control: Mono::ZERO,
@@ -78,6 +81,10 @@ impl PushLink {
 
     /// Asks the peer of a new link not to send the `unwanted` among `origins` origins, by `all_but` if that is shorter.
     pub(crate) fn prune_at_first(&mut self, now: Mono, unwanted: &[u32], origins: usize) {
+        for number in unwanted {
+            self.untested.set(*number);
+        }
+
         if unwanted.len() >= ALL_BUT_MIN && origins - unwanted.len() <= unwanted.len() / ALL_BUT_RATIO {
             unwanted.iter().for_each(|number| self.prune_uncertain.set(*number));
             self.prune_all_at = Some(now);
@@ -103,7 +110,7 @@ impl PushLink {
 
     /// An origin is forgotten, and another one may get its number.
     pub(super) fn on_forgotten(&mut self, number: u32) {
-        for bits in [&mut self.pruned, &mut self.prune_sent, &mut self.prune_uncertain] {
+        for bits in [&mut self.pruned, &mut self.prune_sent, &mut self.prune_uncertain, &mut self.untested] {
             bits.clear(number);
         }
         self.grafts.remove(&number);
@@ -119,6 +126,11 @@ impl PushLink {
     /// True if the peer does not send us an origin, or may not.
     pub(crate) fn is_pruned_by_us(&self, number: u32) -> bool {
         self.prune_sent.has(number) || self.prune_uncertain.has(number)
+    }
+
+    /// True for a permanent link within the region on which neither end sends an origin to the other.
+    pub(super) fn is_independent(&self, number: u32) -> bool {
+        !self.foreign && !self.temporary && self.is_pruned_by_us(number) && self.pruned.has(number)
     }
 
     /// Asks the peer not to send an origin, by the next PRUNE.

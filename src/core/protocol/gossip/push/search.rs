@@ -32,9 +32,7 @@ impl Push {
     /// Permanent links within the region to neighbours that do not depend on us for an origin: neither end sends it to
     /// the other.
     fn independent_links(&self, number: u32) -> Vec<LinkId> {
-        let lasts = |push_link: &PushLink| !push_link.foreign && !push_link.temporary;
-        let without_us = |push_link: &PushLink| push_link.is_pruned_by_us(number) && push_link.pruned.has(number);
-        let those = self.push_links.iter().filter(|(_, push_link)| without_us(push_link) && lasts(push_link));
+        let those = self.push_links.iter().filter(|(_, push_link)| push_link.is_independent(number));
         those.map(|(link, _)| *link).collect()
     }
 
@@ -82,6 +80,10 @@ impl Push {
         origin.missed_at = Mono::NEVER;
         origin.requested = requested;
         origin.requested_at = now;
+
+        // The next parent is the first of a few, and may be slow.
+        origin.retest.has_lost_parent = true;
+        self.on_path_changed(number);
     }
 
     /// Sends GRAFT to everybody except `but`, also to neighbours that have the origin from us: there may be no others,

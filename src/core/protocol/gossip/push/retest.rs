@@ -1,0 +1,88 @@
+//! Retests: a pruned link gets another chance to prove faster than the parent (P21).
+//!
+//! A tree is the fastest one only when it is learned. Later, links come and go, and a node that loses its parent takes
+//! the best that it can get. Without retests, trees would only get deeper.
+//!
+//! A retest is a GRAFT while the parent stays. The next entry then comes twice, and P2 and P4 prune the slower link.
+
+use std::time::Duration;
+
+use crate::gossip::push::Push;
+use crate::id::{LinkId, NodeId};
+use crate::time::Mono;
+
+/// An origin's links are retested at most at every so many of its readings, which bounds the share of copies.
+const READINGS_BETWEEN: u8 = 4;
+/// Readings that follow each other within this time count as one.
+const READING_INTERVAL_MIN: Duration = Duration::from_secs(5);
+
+/// When the links of one origin may be retested.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Retest {
+    /// Number of readings since the last retest, and when the last of them was counted.
+    readings: u8,
+    counted_at: Mono,
+    /// True if the parent was lost, and the nodes that get the origin through us do not know that yet.
+    pub has_lost_parent: bool,
+}
+
+impl Retest {
+    /// Counts a reading. Returns true if enough have come since the last retest.
+    fn count_reading(&mut self, now: Mono) -> bool {
+        if self.counted_at + READING_INTERVAL_MIN <= now {
+            self.counted_at = now;
+            self.readings = self.readings.saturating_add(1);
+        }
+        self.readings >= READINGS_BETWEEN
+    }
+}
+
+impl Push {
+    /// A reading has overtaken its tree, and came on `link`. If that is the parent, the path has changed before it.
+    pub(crate) fn on_overtaking_reading(&mut self, link: LinkId, origin: &NodeId) {
+        let number = self.number(origin);
+        if self.origins[number as usize].parent == Some(link) {
+            self.on_path_changed(number);
+        }
+    }
+
+    /// The path from an origin has changed, so any other link may be faster now.
+    pub(super) fn on_path_changed(&mut self, number: u32) {
+        for push_link in self.push_links.values_mut() {
+            if push_link.is_independent(number) {
+                push_link.untested.set(number);
+            }
+        }
+    }
+
+    /// A reading of `origin` came from its parent: grafts the links that wait for a retest, if it is time.
+    ///
+    /// Returns true if the reading is to get the mark of P14, which tells the nodes behind us that their path has
+    /// changed.
+    pub(crate) fn retest_links(&mut self, now: Mono, origin: &NodeId) -> bool {
+        let number = self.number(origin);
+        let is_behind = !self.pause.is_zero();
+        let retest = &mut self.origins[number as usize].retest;
+        if !retest.count_reading(now) || is_behind {
+            return false;
+        }
+
+        let has_lost_parent = std::mem::take(&mut retest.has_lost_parent);
+        let mut has_grafted = false;
+        for (link, push_link) in &mut self.push_links {
+            // A GRAFT would make a child look for another parent (P8).
+            if push_link.untested.has(number) && push_link.is_independent(number) {
+                push_link.untested.clear(number);
+                push_link.revoke_prune(number);
+                self.busy.insert(*link);
+                self.due = self.due.min(push_link.due());
+                has_grafted = true;
+            }
+        }
+
+        if has_grafted || has_lost_parent {
+            retest.readings = 0;
+        }
+        has_lost_parent
+    }
+}
