@@ -19,7 +19,7 @@ const CORE: Layers = &[
     &["hierarchy", "replication"],
     &["region"],
     &["topology"],
-    &["metering", "restart_leases", "shared_tree"],
+    &["borders", "metering", "restart_leases", "shared_tree"],
     &["node"],
     &["delivery", "coverage"],
     &["released"],

@@ -33,7 +33,7 @@ pub use interface::{cx, effect, event, hard_state, keeping, message, notice, par
 #[doc(hidden)]
 pub use protocol::probes;
 pub use protocol::{access, archive, consensus, gossip, hierarchy, history, liveness, queries, session};
-pub(crate) use protocol::{alerting, metering, region, replication, restart_leases, shared_tree, topology};
+pub(crate) use protocol::{alerting, borders, metering, region, replication, restart_leases, shared_tree, topology};
 
 #[doc(hidden)]
 pub use services::{coverage, delivery};

@@ -561,6 +561,8 @@ fn keep(member: &mut Gateway, record: Record) {
 mod probe_tests;
 #[cfg(test)]
 mod rules_tests;
+#[cfg(test)]
+mod tree_tests;
 
 #[cfg(test)]
 mod tests {

@@ -58,6 +58,9 @@ pub struct View {
     /// What anti-entropy did last.
     #[doc(hidden)]
     pub anti_entropy: AntiEntropy,
+    /// The gateways of other regions to which it has a border link (B3).
+    #[doc(hidden)]
+    pub border_links: Vec<NodeId>,
 }
 
 /// The last comparison of a node's replica with a neighbour's, and the last one that brought entries.

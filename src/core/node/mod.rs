@@ -59,6 +59,7 @@ use std::time::Duration;
 use crate::access::Access;
 use crate::alerting::Alerting;
 use crate::archive::Archive;
+use crate::borders::Borders;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::effect::{Effect, StopReason};
@@ -133,6 +134,7 @@ pub struct Node {
     estimated_times: reading_times::EstimatedTimes,
     rule_state: RuleState,
     restart_leases: RestartLeases,
+    borders: Borders,
     shared_tree: SharedTree,
     queries: Queries,
     probes: Probes,
@@ -190,6 +192,7 @@ impl Node {
             estimated_times: reading_times::EstimatedTimes::new(),
             rule_state: RuleState::new(&params),
             restart_leases: RestartLeases::new(&params),
+            borders: Borders::default(),
             shared_tree: SharedTree::new(&params),
             queries: Queries::default(),
             probes: Probes::new(&params),
@@ -420,12 +423,15 @@ impl Node {
         self.share_hub_time(cx);
         self.tick_top(cx);
         self.tick_uplink(cx);
+        self.borders.drop_expired(&self.replication);
+        self.update_borders(cx);
         self.pin_voters();
         self.tick_alarms(cx);
         self.restart_leases.tick(cx, &self.region, &mut self.replication);
         self.replication.restore_shared_tree(cx);
         self.shared_tree.share_foreign(cx, &self.region, &mut self.replication);
-        self.shared_tree.tick(cx, &self.region, &mut self.replication);
+        let border = self.borders.local_gateway(self.topology());
+        self.shared_tree.tick(cx, &self.region, border.as_ref(), &mut self.replication);
     }
 
     #[inline(never)]

@@ -60,6 +60,9 @@ impl Node {
 
     pub(super) fn on_peer_down(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
         self.replication.on_peer_down(cx, peer);
+        if self.borders.has_claim_of(&peer.node) {
+            self.update_borders(cx);
+        }
         if let Some(history) = &mut self.history {
             history.on_guest_gone(cx, &Voter { node: peer.node.clone(), store: peer.store });
             // On its next link, the host must be told again that it has a guest.
@@ -82,7 +85,11 @@ impl Node {
                 self.pace.on_region_changed(&mut self.region);
             }
         }
+        let is_about_border = matches!(&fact, liveness::Fact::Changed { node, .. } if self.borders.has_claim_of(node));
         self.replication.on_watched(cx, fact, self.region.part());
+        if is_about_border {
+            self.update_borders(cx);
+        }
     }
 
     /// A gateway has published its `@node` entry.
@@ -179,6 +186,12 @@ impl Node {
             SystemValue::Suspect(node, suspicion) => {
                 self.replication.on_suspicion(cx, &key.origin, entry.stamp, node, suspicion);
             }
+            SystemValue::Unknown if key.channel.as_str() == system::BORDER => {
+                if !self.topology().is_outpost(&key.origin) {
+                    self.borders.load(&self.replication, &key.origin);
+                    self.update_borders(cx);
+                }
+            }
             SystemValue::Reading(_) | SystemValue::Summary(_) | SystemValue::Health(_) => {}
             // The leader reads these when it evaluates alarms.
             SystemValue::Alarms(_) | SystemValue::Told(_) | SystemValue::Tell(_) | SystemValue::Unknown => {}
@@ -211,7 +224,25 @@ impl Node {
         }
     }
 
-    /// Keeps direct links among the voters of our region, and between leaders of regions (O6, H15).
+    /// Publishes this node's claim to be the border gateway if that has changed, and tells gossip the border links (B1, B2).
+    pub(super) fn update_borders(&mut self, cx: &mut Cx<'_>) {
+        if self.hierarchy.is_none() {
+            return;
+        }
+
+        // After a restart, peers return the earlier claim (S4).
+        self.borders.load(&self.replication, &self.me.node);
+        if let Some(claim) = self.borders.claim_to_publish(cx, self.topology()) {
+            self.replication.publish(cx, system::channel(system::BORDER), claim);
+            self.borders.load(&self.replication, &self.me.node);
+        }
+
+        let links = self.borders.links(self.topology());
+        self.replication.set_borders(cx, links);
+    }
+
+    /// Keeps direct links among the voters of our region, between leaders of regions, and between border gateways (O6,
+    /// H15, B2).
     pub(super) fn pin_voters(&mut self) {
         let Some(group) = self.region.group() else { return };
         let voters = group.voters();
@@ -228,6 +259,7 @@ impl Node {
             hierarchy.set_rank(rank);
         }
         pinned.extend(quiet::leaders_to_pin(self.topology()).into_iter().filter(|node| *node != self.me.node));
+        pinned.extend(self.borders.gateways_to_pin(self.topology()));
         pinned.extend(self.history.iter().flat_map(History::keepers).cloned());
         self.replication.pin(pinned, votes);
     }

@@ -1,6 +1,7 @@
 mod alarms;
 mod alerting;
 mod bootstrap;
+mod borders;
 mod background;
 mod clock;
 mod closed;

@@ -38,6 +38,7 @@ impl Node {
             quiet: self.topology().is_quiet() || self.replication.is_metered(),
             follows_top: self.follows_top(),
             metered: self.replication.is_metered(),
+            border_links: self.replication.gossip().border_peers(),
             anti_entropy: self.replication.anti_entropy().clone(),
         }
     }

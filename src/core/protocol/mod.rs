@@ -15,6 +15,7 @@ pub mod hierarchy;
 pub(crate) mod replication;
 pub(crate) mod region;
 pub(crate) mod topology;
+pub(crate) mod borders;
 pub(crate) mod metering;
 pub(crate) mod restart_leases;
 pub(crate) mod shared_tree;

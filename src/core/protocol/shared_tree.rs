@@ -173,8 +173,15 @@ impl SharedTree {
         }
     }
 
-    /// Called once a second. The first live voter becomes the root if there is none, and the root decides.
-    pub(crate) fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+    /// Called once a second. If there is no root, the region's `border` gateway takes over, or else the first live
+    /// voter. The root decides.
+    pub(crate) fn tick(
+        &mut self,
+        cx: &mut Cx<'_>,
+        region: &Region,
+        border: Option<&NodeId>,
+        replication: &mut Replication,
+    ) {
         let now = cx.now.mono;
 
         let tree = replication.shared_tree(now);
@@ -184,8 +191,9 @@ impl SharedTree {
         let is_alive = |node: &NodeId| is_local_and_alive(replication, node);
         let voters = region.group().filter(|group| group.is_voter()).map(Group::voters);
         let first = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node).find(|node| is_alive(node));
-        let takes_over =
-            first == Some(&self.me) && !tree.root.is_some_and(is_alive) && can_share_a_tree(replication, MEMBERS_MIN);
+        // With the root at the border, a reading waits for one batch in each region, and not for two.
+        let is_next = border.or(first) == Some(&self.me);
+        let takes_over = is_next && !tree.root.is_some_and(is_alive) && can_share_a_tree(replication, MEMBERS_MIN);
         let is_used = tree.is_used;
         self.overload.measure(now, tree);
         self.overload.hold = None;

@@ -14,7 +14,7 @@
 use crate::system::NodeInfo;
 
 /// The protocol level of this version.
-pub(crate) const LEVEL: u32 = 3;
+pub(crate) const LEVEL: u32 = 4;
 
 /// A part of the protocol that some released version lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,8 @@ pub enum Feature {
     Episodes,
     /// Serves uplinks that send at once (M8).
     FilteredUplinks,
+    /// Leaves entries to the link between the border gateways of two regions (B1).
+    Borders,
 }
 
 impl NodeInfo {
@@ -55,6 +57,7 @@ impl NodeInfo {
             Feature::Epochs | Feature::CompressedStore => (1, false),
             Feature::FifthEdition | Feature::RulesByHash | Feature::HostsAnySite | Feature::Episodes => (2, false),
             Feature::FilteredUplinks => (3, false),
+            Feature::Borders => (4, false),
         };
         self.level >= level || is_announced
     }

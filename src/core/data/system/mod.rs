@@ -255,6 +255,15 @@ pub struct SharedTree {
     pub used: bool,
 }
 
+/// `@border`: the writer is the border gateway of its region, unless another one has a higher term (B1).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BorderClaim {
+    /// One more than the highest that the writer knew in its region; 0 if it has withdrawn.
+    pub term: u64,
+    /// The border gateways of other regions to which it has a link.
+    pub links: Vec<NodeId>,
+}
+
 /// `@forget/<node>`: all nodes drop the entries of that node up to a stamp, and refuse them from then on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Forget {
@@ -391,6 +400,8 @@ pub(crate) fn has_priority(channel: &Channel) -> bool {
 pub const WAITING: &str = "@waiting";
 /// Channel of [`SharedTree`].
 pub(crate) const SHARED_TREE: &str = "@shared-tree";
+/// Channel of [`BorderClaim`].
+pub(crate) const BORDER: &str = "@border";
 /// Channels of [`OutputProgress`] begin with this, and end with a digest of the target.
 pub const OUTPUT: &str = "@output/";
 /// Channels of [`Suspicion`] begin with this, and end with the suspect's name.

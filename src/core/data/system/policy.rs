@@ -5,8 +5,8 @@ use crate::ledger::rules_report;
 use crate::signature::SIGNED;
 use crate::state::entry::Scope;
 use crate::system::{
-    ALARMS, CHECKPOINT, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE, OUTPUT, PROBE,
-    SUMMARY, SUSPECT, TELL, TOLD, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
+    ALARMS, BORDER, CHECKPOINT, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE, OUTPUT,
+    PROBE, SUMMARY, SUSPECT, TELL, TOLD, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
 };
 
 /// The treatment of a channel's entries.
@@ -48,7 +48,7 @@ fn of_system_channel(name: &str) -> Policy {
         FORGET | FORGET_CHANNEL => Policy { is_stored: true, ..EVERYWHERE },
         // Every region publishes these with each checkpoint.
         CHECKPOINT | SUMMARY => Policy { suits_shared_tree: true, ..GLOBAL },
-        UPLINK => GLOBAL,
+        UPLINK | BORDER => GLOBAL,
         MISSED | INCIDENTS => Policy { scope: Some(Scope::Region), is_stored: true, ..PLAIN },
         OUTPUT => Policy { is_stored: true, may_wait: true, ..PLAIN },
         HISTORY | WAITING | TURN => Policy { may_wait: true, ..PLAIN },

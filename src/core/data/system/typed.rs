@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 
 use crate::alarm::post::{AlarmConfig, Letters, Marks, ReceiverStates};
 use crate::ledger::rules_report::{self, RulesReport};
-use crate::system::{self, Chains, CheckpointRef, Health, LeaderClaim, Turn, UplinkReport};
+use crate::system::{self, BorderClaim, Chains, CheckpointRef, Health, LeaderClaim, Turn, UplinkReport};
 
 /// A value that gateways publish on one fixed system channel. `Replica::system` reads it.
 pub trait SystemChannel: Serialize + DeserializeOwned {
@@ -22,6 +22,7 @@ macro_rules! system_channels {
 
 system_channels! {
     AlarmConfig => system::ALARMS,
+    BorderClaim => system::BORDER,
     Chains => system::HISTORY,
     CheckpointRef => system::CHECKPOINT,
     Health => system::HEALTH,

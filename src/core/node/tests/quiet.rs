@@ -12,7 +12,7 @@ fn regions(count: usize, voters: usize, observers: usize) -> World {
     regions_with(count, voters, observers, |_| {})
 }
 
-fn regions_with(count: usize, voters: usize, observers: usize, configure: impl Fn(&mut Params)) -> World {
+pub(super) fn regions_with(count: usize, voters: usize, observers: usize, configure: impl Fn(&mut Params)) -> World {
     let homes = (0..count).map(|n| format!("r{n}-"));
     let first: BTreeMap<_, _> = homes.map(|home| (region(&home), names(&home, voters))).collect();
     let mut world = World::empty();

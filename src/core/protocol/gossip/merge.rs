@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::gossip::push::{Offer, SharedEntry};
+use crate::gossip::routes::Route;
 use crate::gossip::{Fact, Gossip, Mechanism};
 use crate::hlc::Hlc;
-use crate::id::{LinkId, NodeId};
+use crate::id::{LinkId, NodeId, RegionId};
 use crate::message::GossipMessage;
 use crate::message::gossip::Confirm;
 use crate::replica::{Outcome, Replica};
@@ -24,6 +25,8 @@ struct Arrival {
     origin: NodeId,
     stamp: Hlc,
     tree: Tree,
+    /// True if its origin's tree enters our region at this node (B3).
+    begins_tree: bool,
     is_from_other_region: bool,
     is_own: bool,
     is_reading: bool,
@@ -36,6 +39,8 @@ enum Tree {
     Shared(Key),
     /// None: it has overtaken its origin's tree (P14).
     Overtaken,
+    /// None: it came on a spare link, since its writer waits for peers or a border link is changing (B3).
+    Spare,
 }
 
 impl Gossip {
@@ -55,15 +60,21 @@ impl Gossip {
         let mut confirmed = Vec::new();
         self.facts.reserve_exact(entries.len());
         for keyed in entries {
-            let arrival = self.arrival_of(&keyed, link, mechanism, is_from_other_region);
+            let mut arrival = self.arrival_of(&keyed, link, mechanism, is_from_other_region);
             let asks_to_confirm = keyed.travel() == Travel::ToConfirm && keyed.origin == from;
             let confirmation = asks_to_confirm.then(|| (keyed.channel.clone(), keyed.stamp));
-            match admit(replica, keyed, &arrival, cx.now) {
+            let outcome = admit(replica, keyed, &arrival, cx.now);
+
+            // Only now, since the entry may be the one that names its origin's region.
+            let home = self.routes.home_of(replica, &arrival.origin);
+            self.apply_route(cx.now, &mut arrival, home);
+
+            match outcome {
                 Outcome::New { key, entry, meaning } => {
                     self.note_if_missed(cx.now, &arrival, &key, &mut settled);
                     let is_newcomer = matches!(meaning, SystemValue::Node(_)) && self.push.is_newcomer(&key.origin);
                     self.update_tree(cx.now, &arrival, &meaning);
-                    self.forward(cx.now, &arrival, (&key, entry.scope), &meaning, is_newcomer);
+                    self.forward(cx.now, &arrival, (&key, entry.scope, home), &meaning, is_newcomer);
                     self.offer_to_uplinks(replica, &key, entry.scope, Some(link), false);
                     self.facts.push(if arrival.is_own {
                         Fact::OwnOrigin { key, entry }
@@ -118,10 +129,27 @@ impl Gossip {
             origin: keyed.origin.clone(),
             stamp: keyed.stamp,
             tree,
+            begins_tree: false,
             is_from_other_region,
             is_own: keyed.origin == self.params.node,
             is_reading: !has_priority(&keyed.channel),
         }
+    }
+
+    /// Between regions that have a border link, that link is the tree of their origins, and no other (B3).
+    fn apply_route(&mut self, now: Now, arrival: &mut Arrival, home: Option<&RegionId>) {
+        if arrival.mechanism != Mechanism::Push {
+            return;
+        }
+        match self.routes.inbound(home, arrival.link) {
+            Route::Ordinary => {}
+            Route::Spare => arrival.tree = Tree::Spare,
+            Route::Border => self.push.on_border_entry(arrival.link, &arrival.origin),
+        }
+
+        // The border gateway depends on nobody in its region, so the tree begins there whichever link was first. But an
+        // old entry keeps its mark, or push would seem late.
+        arrival.begins_tree = self.routes.enter_here(home) && arrival.lag(now) < self.params.gossip.settle_after;
     }
 
     /// Adds the origin of an old entry to `settled`. If a repair has brought the entry, push has missed it (P9).
@@ -154,8 +182,8 @@ impl Gossip {
                         self.push.on_overtaking_reading(arrival.link, origin);
                     }
                 }
-                // The shared tree says nothing about the origin's own.
-                Tree::Shared(_) => {}
+                // These say nothing about the origin's own tree.
+                Tree::Shared(_) | Tree::Spare => {}
             }
         }
     }
@@ -165,25 +193,17 @@ impl Gossip {
         &mut self,
         now: Now,
         arrival: &Arrival,
-        (key, scope): (&Key, Scope),
+        (key, scope, home): (&Key, Scope, Option<&RegionId>),
         meaning: &SystemValue,
         is_newcomer: bool,
     ) {
         let link = arrival.link;
-        let is_from_parent = matches!(arrival.tree, Tree::OfOrigin) && self.push.is_parent(link, &key.origin);
-        let is_on_its_tree = is_from_parent || (arrival.is_own && matches!(arrival.tree, Tree::OfOrigin));
-
-        // Origins that write only system entries cost nothing while they are idle, so their trees are left alone.
-        let may_retest = is_from_parent && !key.channel.is_system() && !self.push.uses_shared_tree(now.mono);
-        let has_new_path = may_retest && self.push.retest_links(now.mono, &key.origin);
-
-        let repaired = has_new_path || (!is_on_its_tree && arrival.mechanism != Mechanism::Uplink);
-        let offer = Offer::From { link, repaired };
+        let offer = Offer::From { link, repaired: self.gets_mark(now.mono, arrival, key) };
         let marked_on = matches!(arrival.tree, Tree::Shared(_)).then_some(link);
         let passing = SharedEntry { key, stamp: arrival.stamp, lag: arrival.lag(now), marked_on };
         // A new node, filled by one neighbour's repair, would otherwise send everything to the others, which have it.
         let is_from_repair = arrival.mechanism == Mechanism::Repair;
-        let skip = |other| is_from_repair && !self.repair.has_compared(other);
+        let skip = |other| (is_from_repair && !self.repair.has_compared(other)) || self.routes.is_spare(home, other);
         let is_foreign = || match meaning {
             SystemValue::Node(info) => info.region != self.params.region,
             _ => self.overlay.is_foreign(&key.origin),
@@ -199,12 +219,28 @@ impl Gossip {
         }
     }
 
+    /// True if a new entry travels on with the mark of P14. A reading on its tree may also begin a retest (P21).
+    fn gets_mark(&mut self, now: Mono, arrival: &Arrival, key: &Key) -> bool {
+        if arrival.mechanism == Mechanism::Uplink || arrival.begins_tree {
+            return false;
+        }
+        let is_on_its_tree = matches!(arrival.tree, Tree::OfOrigin)
+            && (arrival.is_own || self.push.is_parent(arrival.link, &key.origin));
+        if !is_on_its_tree {
+            return true;
+        }
+
+        // Origins that write only system entries cost nothing while they are idle, so their trees are left alone.
+        let may_retest = !arrival.is_own && !key.channel.is_system() && !self.push.uses_shared_tree(now);
+        may_retest && self.push.retest_links(now, &key.origin)
+    }
+
     /// A copy of an entry that we hold prunes its link (P2), or goes on along the shared tree (P17).
     fn on_copy(&mut self, now: Mono, arrival: &Arrival) {
         if let Tree::Shared(key) = &arrival.tree {
             let passing = SharedEntry { key, stamp: arrival.stamp, lag: Duration::ZERO, marked_on: Some(arrival.link) };
             self.push.on_marked_copy(now, passing);
-        } else if arrival.mechanism == Mechanism::Push {
+        } else if arrival.mechanism == Mechanism::Push && !matches!(arrival.tree, Tree::Spare) {
             let has_overtaken = matches!(arrival.tree, Tree::Overtaken);
             // Cross-region and off-tree duplicates occur even after all trees have formed.
             if arrival.is_reading && !arrival.is_from_other_region && !has_overtaken {

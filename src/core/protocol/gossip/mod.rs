@@ -3,6 +3,7 @@
 //! The [`overlay`] keeps links to some other nodes, [`push`] sends new entries over them at once, and [`repair`] finds
 //! and mends what push has missed. Between a metered region and its hub, [`uplink`] does the work of both. These
 //! do not know each other. [`merge`] takes the entries that come, and tells the node which of them were new.
+//! [`routes`] keeps push off the spare links between regions.
 
 #[cfg(test)]
 mod congestion_tests;
@@ -11,6 +12,7 @@ mod metered;
 mod overlay;
 mod push;
 mod repair;
+mod routes;
 #[cfg(test)]
 mod tests;
 mod uplink;
@@ -22,6 +24,7 @@ use crate::cx::Cx;
 use crate::gossip::overlay::Overlay;
 use crate::gossip::push::{Offer, Push, SharedEntry};
 use crate::gossip::repair::{Merged, Repair};
+use crate::gossip::routes::Routes;
 use crate::gossip::uplink::Uplinks;
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId};
@@ -37,6 +40,7 @@ use crate::vec_map::VecMap;
 use crate::view::{AntiEntropy, Footprint, Liveness as Life};
 
 pub(crate) use push::SharedTreeState;
+pub(crate) use routes::BorderMap;
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,6 +67,7 @@ pub struct Gossip {
     overlay: Overlay,
     push: Push,
     repair: Repair,
+    routes: Routes,
     uplinks: Uplinks,
     /// The node's scheduling lag.
     behind: Duration,
@@ -87,6 +92,7 @@ impl Gossip {
             overlay: Overlay::new(params, last_seen),
             push: Push::new(params),
             repair: Repair::new(params),
+            routes: Routes::new(params.node.clone(), params.region.clone()),
             uplinks: Uplinks::default(),
             behind: Duration::ZERO,
             anti_entropy: AntiEntropy::default(),
@@ -108,6 +114,7 @@ impl Gossip {
         if foreign && self.overlay.is_metered() {
             return self.on_hub_up(cx, replica, peer);
         }
+        self.routes.on_link_up(&peer);
         self.push.on_link_up(cx.now.mono, peer.link, &peer.node, foreign);
         if self.overlay.is_temporary(peer.link) {
             self.push.on_temporary(peer.link, true);
@@ -120,6 +127,7 @@ impl Gossip {
     /// A link is no longer in use. True if one of the two ends gave it up on purpose.
     pub fn on_link_down(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) -> bool {
         self.peers.remove(&link);
+        self.routes.on_link_down(link);
         self.uplinks.close(link);
         self.repair.on_link_down(cx, link);
         let grafted = self.push.on_link_down(cx.now.mono, link);
@@ -214,15 +222,17 @@ impl Gossip {
     /// Sends new entries of our own. With `confirm`, neighbours confirm that they hold them.
     pub fn on_local(&mut self, cx: &mut Cx<'_>, replica: &Replica, keys: &[(Key, Scope)], confirm: bool) {
         for (key, scope) in keys {
+            // Every neighbour is asked to confirm, also on a spare link (P13).
+            let is_spare = |link| !confirm && self.routes.is_spare(Some(&self.params.region), link);
             let offer = Offer::Own { confirm };
             if !confirm
                 && policy(&key.channel).suits_shared_tree
                 && let Some(entry) = replica.held(key)
             {
                 let passing = SharedEntry { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
-                self.push.offer_shared(cx.now.mono, passing, (*scope, offer), |_| false);
+                self.push.offer_shared(cx.now.mono, passing, (*scope, offer), is_spare);
             } else {
-                self.push.offer(key, *scope, offer, |_| false)
+                self.push.offer(key, *scope, offer, is_spare)
             }
             self.offer_to_uplinks(replica, key, *scope, None, confirm);
         }
@@ -319,6 +329,11 @@ impl Gossip {
     /// What this node knows of the shared tree.
     pub(crate) fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
         self.push.shared_tree(now)
+    }
+
+    /// Since when there is a permanent link to a node.
+    pub(crate) fn linked_since(&self, node: &NodeId) -> Option<Mono> {
+        self.overlay.linked_since(node)
     }
 
     /// The peers whose links we have asked to close.

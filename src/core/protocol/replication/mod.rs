@@ -310,6 +310,16 @@ impl Replication {
         self.gossip.preload_members(&mut self.replica, members, now);
     }
 
+    /// Sets the border links of the cluster.
+    pub(crate) fn set_borders(&mut self, cx: &mut Cx<'_>, borders: gossip::BorderMap) {
+        self.gossip.set_borders(cx, &self.replica, borders);
+    }
+
+    /// True once a repair has ended since the start.
+    pub(crate) fn is_filled(&self) -> bool {
+        self.filled
+    }
+
     /// The link over which the entries of `origin` come.
     pub(crate) fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
         self.gossip.parent_of(origin)

@@ -184,6 +184,9 @@ pub struct OwnStatus {
     /// Nodes that it has a direct link with, in its region and others.
     #[serde(default)]
     pub neighbours: Option<Vec<String>>,
+    /// Those neighbours whose links carry all readings between its region and theirs. Other links between these regions are spares.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub border_links: Vec<String>,
     /// What is wrong with it, one sentence each: failing sources, slow disk, clock.
     #[serde(default)]
     pub reasons: Vec<String>,

@@ -328,6 +328,7 @@ fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
         lag_ms: api.node.metrics().lag_ms(),
         pid: Some(std::process::id()),
         neighbours: Some(neighbours(api, view)),
+        border_links: view.border_links.iter().map(ToString::to_string).collect(),
         reasons: api.health.reasons(&view.condition, now),
         faults: faults(api),
     }

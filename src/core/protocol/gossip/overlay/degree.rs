@@ -73,9 +73,14 @@ impl Overlay {
         self.links.iter().filter(move |(_, n)| n.foreign == foreign && is_free(n))
     }
 
-    /// Number of links to other regions that we want. Only voters keep any.
+    /// Number of [`Self::free`] links to other regions that we want. Only voters keep any.
     fn remote_links_wanted(&self) -> usize {
-        if self.votes && self.hubs.is_none() { self.params.gossip.cross_links } else { 0 }
+        if !self.votes || self.hubs.is_some() {
+            return 0;
+        }
+        // Beside a border link, the others are only spares, and pinned ones serve as well (B5).
+        let counts = |n: &Neighbour| self.bordered_regions.contains(&n.region) && self.pinned.contains(&n.node);
+        self.params.gossip.cross_links.saturating_sub(self.links.iter().filter(|(_, n)| counts(n)).count())
     }
 
     /// Number of [`Self::free`] neighbours, and of those among them that we dialed.
@@ -205,16 +210,28 @@ impl Overlay {
         }
     }
 
-    /// An observer gives up the links to other regions by which it has joined (O6).
-    pub(super) fn release_bootstrap_links(&mut self, cx: &mut Cx<'_>) {
-        if !self.relies_on_voters {
-            return;
+    /// The links to other regions that we have dialed and do not need: all of an observer (O6), and a voter's spares
+    /// beyond `cross_links` (B5).
+    fn unneeded_remote_links(&self) -> Vec<(LinkId, &Neighbour)> {
+        let dialed = self.free(true).filter(|(_, n)| n.ours);
+        if self.relies_on_voters {
+            return dialed.collect();
         }
+        // Few founders are all linked anyway, so their border links cost nothing that would have to be saved.
+        if !self.votes || self.founders.are_few() {
+            return Vec::new();
+        }
+        let surplus = self.count(true).0.saturating_sub(self.remote_links_wanted());
+        dialed.filter(|(_, n)| self.bordered_regions.contains(&n.region)).take(surplus).collect()
+    }
+
+    /// Asks the peers of [`Self::unneeded_remote_links`] to close them.
+    pub(super) fn release_remote_links(&mut self, cx: &mut Cx<'_>) {
         let due = |n: &Neighbour| {
             if n.requested_at == Mono::ZERO { n.up + BOOTSTRAP_KEPT_FOR } else { n.requested_at + REMOTE_RETRY }
         };
         let links: Vec<(LinkId, Mono)> =
-            self.free(true).filter(|(_, n)| n.ours).map(|(link, n)| (link, due(n))).collect();
+            self.unneeded_remote_links().into_iter().map(|(link, n)| (link, due(n))).collect();
         for (link, due) in links {
             if due <= cx.now.mono {
                 self.request_close(cx, link);

@@ -28,11 +28,16 @@ impl Founders {
         Self { all, cross_links: params.gossip.cross_links }
     }
 
+    /// True if there are so few founders that all their links stay.
+    pub(super) fn are_few(&self) -> bool {
+        self.all.len() <= self.cross_links * KEEP_ALL_FACTOR + 1
+    }
+
     /// True if the link between two founders of different regions stays. Both ends get the same answer, and it is
     /// random from pair to pair.
     pub(super) fn stays(&self, one: &NodeId, other: &NodeId) -> bool {
         let all = self.all.len();
-        if all <= self.cross_links * KEEP_ALL_FACTOR + 1 || !self.all.contains(one) || !self.all.contains(other) {
+        if self.are_few() || !self.all.contains(one) || !self.all.contains(other) {
             return true;
         }
         let pair = format!("{}\n{}", one.min(other), one.max(other));

@@ -1,6 +1,6 @@
 //! The links in use, found by their number or by the node at the other end.
 
-use crate::id::{LinkId, NodeId};
+use crate::id::{LinkId, NodeId, RegionId};
 use crate::system::Addr;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
@@ -17,6 +17,7 @@ pub(super) struct Links {
 pub(super) struct Neighbour {
     pub node: NodeId,
     pub addr: Addr,
+    pub region: RegionId,
     pub foreign: bool,
     /// True if we dialed it.
     pub ours: bool,

@@ -42,7 +42,7 @@ use crate::rng::Rng;
 use crate::session::Peer;
 use crate::system::Addr;
 use crate::time::Mono;
-use crate::vec_map::VecMap;
+use crate::vec_map::{VecMap, VecSet};
 use crate::view::Liveness as Life;
 
 /// Time between rounds that correct the number of neighbours. Others dial us as well, and need this time to do so.
@@ -69,6 +69,8 @@ pub(super) struct Overlay {
     pinned: BTreeSet<NodeId>,
     /// Nodes to which a temporary link is made (O7), and until when it is needed.
     wanted: BTreeMap<NodeId, Mono>,
+    /// Regions with which ours has a border link (B5).
+    bordered_regions: VecSet<RegionId>,
     /// Needed cross-region links are not released before this time, since there may be no replacements.
     remote_hold_until: Mono,
     /// When a member of another region is picked next. Failed dials back off, since outbound-only sites stay
@@ -135,6 +137,7 @@ impl Overlay {
             last_seen: LastSeen::recover(last_seen),
             pinned: BTreeSet::new(),
             wanted: BTreeMap::new(),
+            bordered_regions: VecSet::new(),
             remote_hold_until: Mono::ZERO,
             hubs: None,
             far_retry: Retry::default(),
@@ -176,6 +179,7 @@ impl Overlay {
         self.record_addr(&peer.node, &peer.addr, foreign);
         let node = peer.node.clone();
         let addr = peer.addr.clone();
+        let region = peer.region.clone();
         let up = cx.now.mono;
         let requested_at = Mono::ZERO;
         let temporary = false;
@@ -183,7 +187,7 @@ impl Overlay {
         let uplink = false;
         self.links.insert(
             peer.link,
-            Neighbour { node, addr, foreign, ours, up, requested_at, temporary, is_closing, uplink },
+            Neighbour { node, addr, region, foreign, ours, up, requested_at, temporary, is_closing, uplink },
         );
         let wanted = self.wanted.contains_key(&peer.node) && !self.pinned.contains(&peer.node);
         if wanted && self.is_spare(peer.link) {
@@ -397,6 +401,19 @@ impl Overlay {
         }
     }
 
+    /// Sets the regions with which ours has a border link.
+    pub(super) fn set_bordered_regions(&mut self, regions: VecSet<RegionId>) {
+        self.bordered_regions = regions;
+        self.due = Mono::ZERO;
+    }
+
+    /// Since when there is a permanent link to a node.
+    pub(super) fn linked_since(&self, node: &NodeId) -> Option<Mono> {
+        let neighbour = self.links.get(self.links.to(node)?)?;
+        let lasts = !neighbour.temporary && !neighbour.is_closing && !neighbour.uplink;
+        lasts.then_some(neighbour.up)
+    }
+
     /// Makes a temporary link to a node, if there is none (O7).
     pub(super) fn want(&mut self, now: Mono, node: &NodeId) {
         if self.may_dial(node) && self.wanted.insert(node.clone(), now + WANTED_FOR).is_none() {
@@ -464,7 +481,7 @@ impl Overlay {
             self.settle_due = now + SETTLE;
         }
         self.shed(cx, settled);
-        self.release_bootstrap_links(cx);
+        self.release_remote_links(cx);
         self.swap(cx);
     }
 

@@ -13,6 +13,7 @@
 //! except for messages in flight; `prune_uncertain` has the origins for which they may differ.
 
 mod bits;
+mod border;
 mod busy;
 mod foreign;
 mod lag;

@@ -26,6 +26,8 @@ pub(super) struct PushLink {
     pub node: NodeId,
     /// True if it belongs to another region.
     pub foreign: bool,
+    /// True if it is the border link to that region (B3).
+    pub is_border: bool,
     /// The link closes soon, and never replaces a parent.
     pub temporary: bool,
     /// Origins that the peer does not want from us.
@@ -60,6 +62,7 @@ impl PushLink {
         Self {
             node,
             foreign,
+            is_border: false,
             temporary: false,
             pruned: Bits::default(),
             prune_sent: Bits::default(),

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::gossip::push::Push;
+use crate::gossip::push::{Origin, Push};
 use crate::id::{LinkId, NodeId};
 use crate::time::Mono;
 
@@ -62,8 +62,12 @@ impl Push {
     pub(crate) fn retest_links(&mut self, now: Mono, origin: &NodeId) -> bool {
         let number = self.number(origin);
         let is_behind = !self.pause.is_zero();
-        let retest = &mut self.origins[number as usize].retest;
+        let Origin { retest, parent, .. } = &mut self.origins[number as usize];
         if !retest.count_reading(now) || is_behind {
+            return false;
+        }
+        // No other link can replace the origin's own (P3).
+        if parent.and_then(|link| self.push_links.get(&link)).is_some_and(|push_link| push_link.node == *origin) {
             return false;
         }
 

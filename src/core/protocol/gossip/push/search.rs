@@ -39,16 +39,12 @@ impl Push {
     /// Gives up the parent of an origin, and revokes all PRUNEs: the first link that brings something new is the
     /// parent.
     pub(super) fn graft(&mut self, number: u32) {
-        let origin = &mut self.origins[number as usize];
-        origin.parent = None;
-        origin.faster_link = None;
-        origin.missed_at = Mono::NEVER;
-        origin.requested.clear();
+        self.origins[number as usize].forget_parent();
         self.with_push_links(|_, push_link| push_link.revoke_prune(number));
     }
 
     /// Applies `act` to every link, and records those that have something to send.
-    fn with_push_links(&mut self, mut act: impl FnMut(LinkId, &mut PushLink)) {
+    pub(super) fn with_push_links(&mut self, mut act: impl FnMut(LinkId, &mut PushLink)) {
         for (link, push_link) in &mut self.push_links {
             act(*link, push_link);
             if push_link.has_work() {
@@ -75,9 +71,7 @@ impl Push {
             }
         });
         let origin = &mut self.origins[number as usize];
-        origin.parent = None;
-        origin.faster_link = None;
-        origin.missed_at = Mono::NEVER;
+        origin.forget_parent();
         origin.requested = requested;
         origin.requested_at = now;
 
@@ -181,6 +175,14 @@ impl Push {
 }
 
 impl Origin {
+    /// Gives up the parent, and any search for one.
+    pub(super) fn forget_parent(&mut self) {
+        self.parent = None;
+        self.faster_link = None;
+        self.missed_at = Mono::NEVER;
+        self.requested.clear();
+    }
+
     /// True if the GRAFTs predate an entry that a repair delivered after `lag`: then the grafted neighbours do not
     /// forward the origin. An older entry, such as one from the two seconds before a silent parent is dropped, proves
     /// nothing.

@@ -20,7 +20,8 @@ use crate::state::entry::{Key, Scope, Travel};
 use crate::time::Mono;
 
 /// The root collects entries for this long after each message. So do links to other regions: each entry that they bring
-/// goes to a root at once, and single ones would cost a fifth more messages while processor time is short.
+/// goes to a root at once, and single ones would cost a fifth more messages while processor time is short. Border links
+/// do not, since they usually end at the root.
 const ROOT_PAUSE: Duration = Duration::from_millis(40);
 /// Pauses are twice as long while a node is behind and for this long after, which leaves room for the messages of a crash.
 const CAUTIOUS_FOR: Duration = Duration::from_secs(10);
@@ -242,7 +243,7 @@ impl Push {
             if push_link.outbox.is_empty() {
                 continue;
             }
-            let may_wait = parent != Some(*link) && push_link.outbox.len() < ENTRIES_ENOUGH;
+            let may_wait = parent != Some(*link) && !push_link.is_border && push_link.outbox.len() < ENTRIES_ENOUGH;
             let send_at = if push_link.foreign { now + ROOT_PAUSE } else { send_at };
             let until = if may_wait { send_at } else { Mono::ZERO };
             push_link.paused_until = if was_empty { until } else { until.min(push_link.paused_until) };

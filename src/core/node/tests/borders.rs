@@ -1,0 +1,169 @@
+//! Which regions have border links, and what that means for the others (B1 to B5). The simulator's tests have the delays.
+
+use super::quiet::regions_with;
+use super::*;
+use crate::message::GossipMessage;
+use crate::system::NodeInfo;
+
+fn border_links(world: &World) -> usize {
+    world.nodes.values().map(|node| node.view(world.now).border_links.len()).sum::<usize>() / 2
+}
+
+fn remote_peers(world: &World, node: &str) -> Vec<NodeId> {
+    let peers = world.nodes[node].sessions.peers();
+    peers.into_iter().filter(|peer| peer.as_str()[..3] != node[..3]).collect()
+}
+
+/// Writes a reading, and asserts that all gateways have it without any time for a repair.
+fn put_and_assert_pushed(world: &mut World, node: &str, ack: Ack) {
+    let channel = Channel::new(&format!("t{}", world.asked)).unwrap();
+    world.said.clear();
+    world.ask(node, Command::Put { readings: vec![(channel.clone(), Reading::new(4.0, world.now.wall))], ack });
+
+    let key = Key::new(name(node), channel);
+    world.run_until(Duration::from_millis(50), |w| w.nodes.values().all(|node| node.replica().get(&key).is_some()));
+}
+
+/// The number of messages with entries that a gateway has pushed since the last reading was written.
+fn pushes_of(world: &World, node: &str) -> usize {
+    let is_push = |message: &Message| matches!(message, Message::Gossip(GossipMessage::SensorUpdate(_)));
+    world.said.iter().filter(|(from, message)| from == node && is_push(message)).count()
+}
+
+#[test]
+fn spares_carry_a_reading_only_if_its_writer_waits_for_peers() {
+    let mut world = regions_with(2, 3, 0, |_| {});
+    assert_eq!((border_links(&world), remote_peers(&world, "r0-2").len()), (1, 3));
+
+    for (ack, pushes) in [(Ack::Memory, 2), (Ack::Peers(5), 5), (Ack::Memory, 2)] {
+        put_and_assert_pushed(&mut world, "r0-2", ack);
+        assert_eq!(pushes_of(&world, "r0-2"), pushes, "{ack:?}");
+        world.pass(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn readings_take_spares_where_the_border_gateways_cannot_reach_each_other() {
+    let mut world = regions_with(2, 3, 0, |_| {});
+    put_and_assert_pushed(&mut world, "r0-2", Ack::Memory);
+
+    world.undialable = [("r0-1", "r1-1"), ("r1-1", "r0-1")].map(|(from, to)| (from.into(), to.into())).into();
+    world.cut(world.nodes["r0-1"].sessions.link_of(&name("r1-1")).unwrap());
+    world.drain();
+    world.pass(Duration::from_millis(100));
+
+    assert_eq!(border_links(&world), 0);
+    put_and_assert_pushed(&mut world, "r0-2", Ack::Memory);
+}
+
+#[test]
+fn many_regions_and_those_that_keep_their_readings_have_no_border_links() {
+    assert_eq!(border_links(&regions_with(17, 1, 0, |_| {})), 0);
+    assert_eq!(border_links(&regions_with(3, 1, 0, |params| params.scope = Scope::Region)), 0);
+    assert_eq!(border_links(&regions_with(3, 1, 0, |_| {})), 3);
+}
+
+#[test]
+fn metered_and_filtered_regions_have_no_border_link() {
+    let mut world = regions_with(4, 1, 0, |params| params.uplink.filtered = params.region.as_str() == "r3-");
+    assert_eq!(border_links(&world), 3);
+
+    let first = world.nodes["r0-1"].params().initial_voters.clone();
+    world.metered.insert("r2-1".into());
+    world.kill("r2-1");
+    world.restart_in("r2-1", "r2-", &first);
+    world.run_until(SECONDS(60), |w| w.nodes["r2-1"].view(w.now).metered);
+    world.pass(SECONDS(10));
+
+    assert_eq!((border_links(&world), remote_peers(&world, "r2-1").len()), (1, 1));
+}
+
+#[test]
+fn a_region_that_was_added_later_gets_no_border_link() {
+    let mut world = regions_with(2, 1, 0, |_| {});
+    let first = world.nodes["r0-1"].params().initial_voters.clone();
+    world.start_in("r2-1", "r2-", &first, 9);
+    world.pass(SECONDS(5));
+    world.insist("r0-1", &Command::AddRegion { region: RegionId::new("r2-").unwrap(), voters: vec![name("r2-1")] });
+    world.pass(SECONDS(20));
+
+    assert!(world.nodes["r2-1"].is_leader());
+    assert_eq!(border_links(&world), 1);
+    put_and_assert_pushed(&mut world, "r2-1", Ack::Memory);
+    put_and_assert_pushed(&mut world, "r1-1", Ack::Memory);
+}
+
+#[test]
+fn a_region_has_no_border_link_while_it_has_a_gateway_of_an_older_version() {
+    let mut world = regions_with(3, 1, 0, |_| {});
+    world.tamper = Box::new(|_, _, mut message| {
+        let entries = match &mut message {
+            Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
+            Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
+            _ => return Some(message),
+        };
+        for entry in entries.iter_mut().filter(|entry| entry.origin == name("r2-2")) {
+            if let Ok(info) = entry.value.read::<NodeInfo>() {
+                entry.value = Value::of(&NodeInfo { level: 3, ..info });
+            }
+        }
+        Some(message)
+    });
+    let first = world.nodes["r0-1"].params().initial_voters.clone();
+    world.start_in("r2-2", "r2-", &first, 9);
+    world.pass(SECONDS(5));
+
+    assert_eq!(border_links(&world), 1);
+    put_and_assert_pushed(&mut world, "r2-2", Ack::Memory);
+    put_and_assert_pushed(&mut world, "r0-1", Ack::Memory);
+
+    world.kill("r2-2");
+    world.run_until(SECONDS(15), |w| border_links(w) == 3);
+}
+
+#[test]
+fn a_border_gateway_that_was_replaced_stays_replaced_after_its_restart() {
+    let mut world = regions_with(2, 3, 0, |_| {});
+    let first = world.nodes["r0-1"].params().initial_voters.clone();
+    let remote_border = |world: &World| world.nodes["r1-1"].view(world.now).border_links;
+    assert_eq!(remote_border(&world), [name("r0-1")]);
+
+    world.kill("r0-1");
+    world.pass(SECONDS(10));
+    world.restart_in("r0-1", "r0-", &first);
+    world.pass(SECONDS(10));
+
+    assert_eq!(remote_border(&world), [name("r0-2")]);
+    put_and_assert_pushed(&mut world, "r0-1", Ack::Memory);
+}
+
+#[test]
+fn a_border_link_outlasts_the_expiry_of_entries_and_is_silent_meanwhile() {
+    let mut world = regions_with(2, 1, 0, |params| params.retain = SECONDS(100));
+    let claim = |world: &World| world.nodes["r1-1"].replica().of_channel(system::BORDER).next().unwrap().1.stamp;
+    let mut stamps = BTreeSet::new();
+    for _ in 0..200 {
+        world.pass(SECONDS(1));
+        assert_eq!(border_links(&world), 1);
+        stamps.insert(claim(&world));
+    }
+    assert!(stamps.len() <= 6, "{stamps:?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn every_voter_keeps_its_cross_links_and_the_spares_come_to_rest() {
+    for cross_links in [1, 2] {
+        let mut world = regions_with(5, 3, 0, |params| params.gossip.cross_links = cross_links);
+        world.pass(SECONDS(60));
+        assert_eq!(border_links(&world), 10);
+        assert!(world.nodes.keys().all(|node| remote_peers(&world, node).len() >= cross_links));
+
+        world.dialed.clear();
+        world.pass(SECONDS(30));
+        let settled = world.links.len();
+        world.pass(SECONDS(120));
+        // Repairs with other members make temporary links.
+        assert!(world.links.len().abs_diff(settled) <= 8 && world.dialed.len() <= 40, "{:?}", world.dialed);
+    }
+}

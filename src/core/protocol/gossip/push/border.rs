@@ -1,0 +1,44 @@
+//! What border links do to the trees (B3, B4). `Routes` decides which links those are.
+
+use crate::gossip::push::Push;
+use crate::id::{LinkId, NodeId};
+
+impl Push {
+    /// Sets which of our links are border links.
+    pub(crate) fn set_border_links(&mut self, links: &[LinkId]) {
+        for (link, push_link) in &mut self.push_links {
+            push_link.is_border = links.contains(link);
+        }
+    }
+
+    /// An entry of `origin` came on the border link from its region. That link replaces any other parent, since all of
+    /// our region gets the origin through it.
+    pub(crate) fn on_border_entry(&mut self, link: LinkId, origin: &NodeId) {
+        let number = self.number(origin);
+        if self.origins[number as usize].parent != Some(link) {
+            self.adopt(link, number);
+        }
+    }
+
+    /// Gives up the parent of an origin, and the prunes in both directions on all permanent links but `except`.
+    pub(crate) fn relearn(&mut self, origin: &NodeId, except: &[LinkId]) {
+        let number = self.number(origin);
+        self.origins[number as usize].forget_parent();
+        self.with_push_links(|link, push_link| {
+            if !push_link.temporary && !except.contains(&link) {
+                push_link.pruned.clear(number);
+                push_link.revoke_prune(number);
+            }
+        });
+    }
+
+    /// Sends an origin on these links again, without waiting for their GRAFT.
+    pub(crate) fn resume(&mut self, origin: &NodeId, links: &[LinkId]) {
+        let number = self.number(origin);
+        for link in links {
+            if let Some(push_link) = self.push_links.get_mut(link).filter(|push_link| !push_link.temporary) {
+                push_link.pruned.clear(number);
+            }
+        }
+    }
+}
