@@ -373,13 +373,23 @@ await check('a room shows its limit and its alarm', async () => {
   harvest.run('forget', 'porto-1:cold-store/?/temp');
 });
 
+/** Runs in the page: the labels of the picture through which a link is drawn. */
+function crossedLabels() {
+  const pointsOf = edge => Array.from({ length: edge.getTotalLength() }, (_, distance) => edge.getPointAtLength(distance));
+  const points = [...document.querySelectorAll('.topology .edge')].flatMap(pointsOf);
+  const isCrossed = box => points.some(({ x, y }) => x > box.x && x < box.x + box.width && y > box.y && y < box.y + box.height);
+  return [...document.querySelectorAll('.topology text')].filter(text => isCrossed(text.getBBox())).map(text => text.textContent);
+}
+
 await check('the picture of the cluster has its leaders and links, and the path of a probe', async () => {
   const tab = await look('gateways', `${there}#/gateways`, 'top-level leader', AXE);
   assert.match(await tab.sees('global checkpoint'), /hamburg-\d leads[^]*checkpoint \d/);
   assert.equal(await tab.get('document.querySelectorAll(".topology .node.good").length'), 6);
-  await tab.until('document.querySelectorAll(".topology .edge.remote").length > 0 && document.querySelectorAll(".topology .edge:not(.remote)").length === 6');
+  await tab.until('document.querySelectorAll(".topology .edge.remote").length === 1 && document.querySelectorAll(".topology .edge:not(.remote)").length === 6');
   await tab.open(`${there}#/gateways/porto-2`);
   assert.match(await tab.sees('Send a probe'), /Neighbours[^]*porto-1[^]*Last anti-entropy\s+with /);
+  await tab.until('document.querySelectorAll(".topology .edge.spare").length > 0');
+  assert.deepEqual(await tab.get(`(${crossedLabels})()`), []);
   await tab.click('Send a probe');
   await authorize(tab, harvest, 'No probe was sent');
   assert.match(await tab.sees('The probe reached 5 gateways.'), /porto-2 → .*hamburg-\d\s+[\d.]+ ms/);
@@ -395,6 +405,9 @@ await check('a region that cannot be reached is one line', async () => {
   const shown = await tab.sees('porto cannot be reached');
   assert.ok(!shown.includes('Gateway porto'), shown);
   await inspect('region', tab);
+  await tab.open(`${there}#/gateways`);
+  await tab.until('document.querySelector(".topology .frame.down")');
+  assert.deepEqual(await tab.get('[...document.querySelectorAll(".topology .frame")].map(frame => frame.matches(".down"))'), [false, true]);
   const events = await look('events', `${there}#/events`, 'porto cannot be reached', AXE);
   assert.doesNotMatch(await events.text(), /with key/);
   await events.click('Also keys and tokens');

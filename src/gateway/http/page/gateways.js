@@ -16,7 +16,9 @@ const REGIONS_IN_FULL = 8;
 const [PANEL_BESIDE, PANEL_WIDTH] = [1009, 334];
 
 export function gateways({ overview, answer, place, width }) {
-  const { gateways, regions, saved, answered_by: by } = overview;
+  const { gateways, saved, answered_by: by } = overview;
+  // By name, so that regions keep their places when one fails.
+  const regions = [...overview.regions].sort((a, b) => a.id.localeCompare(b.id, 'en', { numeric: true }));
   const worst = ['dead', 'suspect', 'left'].map(state => [gateways.filter(({ liveness }) => liveness === state).length, STATES[state][0]]).find(([n]) => n > 0);
   const selected = place.at == null ? gateways.find(({ id }) => id === place.of[0])?.id : undefined;
   // Only the present links are known.
@@ -25,8 +27,8 @@ export function gateways({ overview, answer, place, width }) {
     make('h1', {}, worst ? `${Count(worst[0], 'gateway is', 'gateways are')} ${worst[1]}` : gateways.length === 1 ? 'The gateway is up' : 'All gateways are up'),
     make('p', { class: 'sum' }, 'Readings spread by gossip over these links. A ring marks a leader, which proposes checkpoints', regions.length > 1 && ', and two rings the top-level leader', '. ',
       saved ? `The latest checkpoint is from ${clock(saved)}.` : 'There is no checkpoint yet.'),
-    make('div', { class: 'columns picture' }, make('div', {}, topology(overview, width > PANEL_BESIDE ? width - PANEL_WIDTH : width, selected)),
-      selected ? panel(selected, overview, answer?.targets) : make('aside', { class: 'soft' }, 'Select a gateway to see its neighbours, or to send a probe.')),
+    make('div', { class: 'columns picture' }, make('div', {}, topology({ ...overview, regions }, width > PANEL_BESIDE ? width - PANEL_WIDTH : width, selected)),
+      selected ? panel(selected, overview, answer?.targets) : make('aside', { class: 'soft' }, 'Select a gateway to see its neighbours', regions.length > 1 && ' and its spare links to other regions (dashed)', ', or to send a probe.')),
     regions.map(region => {
       const own = gateways.filter(gateway => gateway.region === region.id).sort((a, b) => a.id.localeCompare(b.id, 'en', { numeric: true }));
       const rows = own.map(gateway => {

@@ -7,13 +7,24 @@ import { link } from './place.js';
 import { clock } from './words.js';
 
 /** @typedef {[number, number]} Point */
+/**
+ * Where a gateway is drawn. Links to other regions leave its ring at `exit`, and run in the space below its row of boxes, which begins
+ * at `bottom`. They change rows in the space that begins at `right`.
+ * @typedef {{ at: Point, region: string, exit: Point, bottom: number, right: number }} Position
+ */
 
-/** Least and greatest width of a region's box, its height, and the space between boxes. */
-const [WIDTH_MIN, WIDTH_MAX, HEIGHT, GAP] = [290, 420, 250, 14];
+/** Least and greatest width of a region's box, and its height. */
+const [WIDTH_MIN, WIDTH_MAX, HEIGHT] = [248, 420, 250];
+/** The space beside and below a box. */
+const [GAP_X, GAP_Y] = [20, 44];
+/** Links between regions run side by side in this many lanes. */
+const LANES = 6;
+/** The distance of a ring's centre from the top of its box, half of its height, and the least half of its width. */
+const [RING_Y, RING_HEIGHT, RING_WIDTH_MIN] = [148, 68, 30];
 /** In a larger region, only the leader and the selected gateway are named. */
 const NAMED_MAX = 12;
-/** With more links between regions than this, they are drawn fainter. */
-const REMOTE_LINKS_MAX = 30;
+/** Longer names are cut. A character takes about this many pixels. */
+const [NAME_MAX, CHARACTER_WIDTH] = [12, 7];
 /** @type {Record<string, string>} */
 const LEVELS = { alive: 'good', suspect: 'warn', dead: 'bad', left: 'soft' };
 /** @type {Record<string, string>} */
@@ -26,29 +37,39 @@ const cut = (text, most) => (text.length > most ? `${text.slice(0, most / 2 - 1)
 
 /** @type {(overview: Cluster, width: number, selected?: string) => unknown} */
 export function topology({ gateways, regions, top_leader: top, checkpoint, saved }, width, selected) {
-  const columns = Math.max(1, Math.min(regions.length, Math.floor((width + GAP) / (WIDTH_MIN + GAP))));
-  const wide = Math.min(WIDTH_MAX, (width + GAP) / columns - GAP);
-  /** @type {Map<string, Point>} */
-  const points = new Map();
+  const [gapX, gapY] = regions.length > 1 ? [GAP_X, GAP_Y] : [0, 0];
+  const columns = Math.max(1, Math.min(regions.length, Math.floor(width / (WIDTH_MIN + gapX))));
+  const wide = Math.min(WIDTH_MAX, width / columns - gapX);
+
+  /** @type {Map<string, Position>} */
+  const positions = new Map();
   const boxes = regions.map((region, index) => {
-    const [x, y] = [(index % columns) * (wide + GAP), Math.floor(index / columns) * (HEIGHT + GAP)];
+    const [x, y] = [(index % columns) * (wide + gapX), Math.floor(index / columns) * (HEIGHT + gapY)];
     const own = gateways.filter(gateway => gateway.region === region.id).sort((a, b) => a.id.localeCompare(b.id, 'en', { numeric: true }));
+    const longestName = Math.min(NAME_MAX, Math.max(0, ...own.map(({ id }) => id.length)));
+    const ringWidth = Math.max(RING_WIDTH_MIN, wide / 2 - 26 - longestName * CHARACTER_WIDTH);
+    const [centreX, centreY] = [x + wide / 2, y + RING_Y];
+
     const nodes = own.map((gateway, place) => {
-      const angle = Math.PI * ((2 * place) / own.length - (own.length === 2 ? 1 : 0.5));
-      const radius = own.length > 1 ? 1 : 0;
+      // Clockwise from the bottom, which stays free for the links to other regions.
+      const angle = Math.PI * (0.5 + (2 * place + 1) / own.length);
       /** @type {Point} */
-      const at = [x + wide / 2 + radius * (wide / 2 - 50) * Math.cos(angle), y + 138 + radius * 70 * Math.sin(angle)];
-      points.set(gateway.id, at);
-      return node(gateway, at, { isAbove: at[1] < y + 130, isSmall: own.length > NAMED_MAX, isLeader: gateway.id === region.leader && region.state === 'ok', top, selected });
+      const outward = [Math.cos(angle), Math.sin(angle)];
+      /** @type {Point} */
+      const at = own.length > 1 ? [centreX + ringWidth * outward[0], centreY + RING_HEIGHT * outward[1]] : [centreX, centreY];
+      positions.set(gateway.id, { at, region: region.id, exit: [centreX, centreY + RING_HEIGHT], bottom: y + HEIGHT, right: x + wide });
+      const isLeader = gateway.id === region.leader && region.state === 'ok';
+      return node(gateway, at, { outward, isSmall: own.length > NAMED_MAX, isLeader, top, selected });
     });
     return { frame: frame(region, [x, y], wide), nodes };
   });
+
   const summary = regions.map(region => `${region.label ?? region.id}: ${STATES[region.state] ?? `${region.leader} leads`}`).join('; ');
   const newest = saved ? `global checkpoint ${checkpoint ? `${checkpoint} ` : ''}at ${clock(saved)}` : 'no global checkpoint';
   return [
     regions.length > 1 && make('p', { class: 'top-level' }, make('b', {}, top ? `top-level leader ${top}` : 'no top-level leader'), `, ${newest}`),
-    make('svg', { class: 'topology', width: columns * (wide + GAP) - GAP, height: Math.ceil(regions.length / columns) * (HEIGHT + GAP), role: 'group', 'aria-label': summary },
-      make('g', {}, boxes.map(box => box.frame)), make('g', {}, edges(gateways, points, selected)), make('g', {}, boxes.map(box => box.nodes))),
+    make('svg', { class: 'topology', width: columns * (wide + gapX), height: Math.ceil(regions.length / columns) * (HEIGHT + gapY), role: 'group', 'aria-label': summary },
+      make('g', {}, boxes.map(box => box.frame)), make('g', {}, edges(positions, selected)), make('g', {}, boxes.map(box => box.nodes))),
   ];
 }
 
@@ -60,8 +81,8 @@ const frame = (region, [x, y], wide) => [
     STATES[region.state] ?? [region.leader && `${cut(region.leader, 16)} leads`, region.checkpoint && `checkpoint ${region.checkpoint}`].filter(Boolean).join(', ')),
 ];
 
-/** @type {(gateway: Gateway, at: Point, look: { isAbove: boolean, isSmall: boolean, isLeader: boolean, top?: string, selected?: string }) => Element} */
-function node({ id, liveness }, [cx, cy], { isAbove, isSmall, isLeader, top, selected }) {
+/** @type {(gateway: Gateway, at: Point, look: { outward: Point, isSmall: boolean, isLeader: boolean, top?: string, selected?: string }) => Element} */
+function node({ id, liveness }, [cx, cy], { outward, isSmall, isLeader, top, selected }) {
   const r = isSmall && !isLeader ? 4 : 7;
   const rings = [isLeader && r + 3, id === top && r + 6].flatMap(ring => (ring ? [ring] : []));
   const outer = rings.at(-1) ?? r;
@@ -69,26 +90,74 @@ function node({ id, liveness }, [cx, cy], { isAbove, isSmall, isLeader, top, sel
   return make('svg:a', { href: link({ screen: 'gateways', of: id === selected ? [] : [id] }), 'data-key': id }, make('title', {}, id),
     make('circle', { class: id === selected ? 'target chosen' : 'target', cx, cy, r: isSmall ? 8 : 18 }),
     rings.map(ring => make('circle', { class: 'ring', cx, cy, r: ring })), make('circle', { class: `node ${LEVELS[liveness]}`, cx, cy, r }),
-    isNamed && label(isLeader ? 'leader' : '', [cx, isAbove ? cy - outer - 4 : cy + outer + 13], cut(id, 12)));
+    isNamed && name(id, [cx, cy], outward, outer, isLeader));
 }
 
 /**
- * One line for each link. Those of the selected gateway stand out, or those that its probe took.
- * @type {(gateways: Gateway[], points: Map<string, Point>, selected?: string) => Element[]}
+ * A gateway's name, outside the ring and beside its exit, where no link runs.
+ * @type {(id: string, at: Point, outward: Point, radius: number, isLeader: boolean) => Element}
  */
-function edges(gateways, points, selected) {
-  const regionOf = new Map(gateways.map(({ id, region }) => [id, region]));
-  /** @type {(a: string, b: string) => string} */
-  const key = (a, b) => [a, b].sort().join(' ');
+function name(id, [cx, cy], [dx, dy], radius, isLeader) {
+  const kind = isLeader ? 'leader' : '';
+  const isAtTop = Math.abs(dx) < 0.01;
+  if (isAtTop) return label(kind, [cx, cy - 19], cut(id, NAME_MAX));
+
+  const x = cx + Math.sign(dx) * (radius + 4);
+  const y = cy + 4 + 12 * dy;
+  return make('text', { class: kind, 'text-anchor': dx > 0 ? 'start' : 'end', x, y }, cut(id, NAME_MAX));
+}
+
+/** @type {(a: string, b: string) => string} */
+const key = (a, b) => [a, b].sort().join(' ');
+
+/**
+ * One line for each link within a region, and one between two regions: their border link, if they have one. The selected gateway's
+ * other links are drawn as spares. Its links stand out, or those that its probe took.
+ * @type {(positions: Map<string, Position>, selected?: string) => Element[]}
+ */
+function edges(positions, selected) {
   const probe = selected ? probeFrom(selected) : undefined;
   const taken = new Set(probe?.arrivals.flatMap(({ node, from }) => (from ? [key(node, from)] : [])));
+  const borders = [...reports].flatMap(([id, report]) => (report.border_links ?? []).map(other => key(id, other)));
   const known = [...reports].flatMap(([id, { neighbours }]) => (neighbours ?? []).map(other => key(id, other)));
-  const pairs = [...new Set([...known, ...taken])].sort().map(pair => pair.split(' ')).filter(pair => pair.every(id => points.has(id)));
-  /** @param {string[]} pair */
-  const isRemote = ([a, b]) => regionOf.get(a) !== regionOf.get(b);
-  const remote = pairs.filter(isRemote).length > REMOTE_LINKS_MAX ? 'remote many' : 'remote';
-  return pairs.map(pair => {
-    const isMarked = probe ? taken.has(pair.join(' ')) : pair.some(id => id === selected);
-    return make('path', { class: `edge ${isRemote(pair) ? remote : ''} ${isMarked ? 'marked' : ''}`, d: `M${points.get(pair[0])}L${points.get(pair[1])}` });
-  });
+
+  const lines = [];
+  const joinedRegions = new Set();
+  let lane = 0;
+  // Border links come first, so that each is the line of its two regions.
+  for (const link of new Set([...borders.sort(), ...known.sort(), ...taken])) {
+    const ends = link.split(' ');
+    const [from, to] = ends.map(id => positions.get(id));
+    if (!from || !to) continue;
+
+    const isOfSelected = ends.some(id => id === selected);
+    const marked = (probe ? taken.has(link) : isOfSelected) ? 'marked' : '';
+    if (from.region === to.region) {
+      lines.push(make('path', { class: `edge ${marked}`, d: `M${from.at}L${to.at}` }));
+      continue;
+    }
+
+    const isSpare = joinedRegions.has(key(from.region, to.region));
+    joinedRegions.add(key(from.region, to.region));
+    if (isSpare && !isOfSelected && !marked) continue;
+    lines.push(make('path', { class: `edge remote ${isSpare ? 'spare' : ''} ${marked}`, d: `M${aroundBoxes(from, to, lane++ % LANES).join('L')}` }));
+  }
+  return lines;
+}
+
+/**
+ * The corners of a link between two regions, which runs only through the spaces between boxes.
+ * @type {(from: Position, to: Position, lane: number) => Point[]}
+ */
+function aroundBoxes(from, to, lane) {
+  /** @type {(end: Position) => Point[]} */
+  const wayOut = ({ at, exit: [x, y], bottom }) => {
+    const laneX = x + 4 * lane - 10;
+    return [at, [laneX, y], [laneX, bottom + 8 + 5.5 * lane]];
+  };
+  const [out, back] = [wayOut(from), wayOut(to).reverse()];
+  if (from.bottom === to.bottom) return [...out, ...back];
+
+  const besideX = Math.min(from.right, to.right) + 4 + 2.5 * lane;
+  return [...out, [besideX, out[2][1]], [besideX, back[0][1]], ...back];
 }

@@ -31,7 +31,7 @@ export type Annotation = { kind: 'alarm' | 'rejected' | 'outage'; label: string;
 
 export type Comparison = { with: string; age_ms: number; entries: number };
 /** What a gateway reports of its links. */
-export type Links = { neighbours?: string[] | null; lag_ms: number | null; last_comparison?: Comparison; last_repair?: Comparison };
+export type Links = { neighbours?: string[] | null; border_links?: string[]; lag_ms: number | null; last_comparison?: Comparison; last_repair?: Comparison };
 export type Arrival = { node: string; from: string | null; after_us: number; error_us: number; repaired: boolean };
 export type Probe = { arrivals: Arrival[]; silent: string[] };
 export type Region = { id: string; label?: string; leader: string | null; state: string; checkpoint?: number; metered?: boolean };
