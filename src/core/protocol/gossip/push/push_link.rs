@@ -24,6 +24,8 @@ const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
 pub(super) struct PushLink {
     /// The peer at the other end.
     pub node: NodeId,
+    /// When the link came up.
+    pub up: Mono,
     /// True if it belongs to another region.
     pub foreign: bool,
     /// True if it is the border link to that region (B3).
@@ -61,6 +63,7 @@ impl PushLink {
     pub(super) fn new(now: Mono, node: NodeId, foreign: bool) -> Self {
         Self {
             node,
+            up: now,
             foreign,
             is_border: false,
             temporary: false,

@@ -15,6 +15,8 @@ use crate::time::Mono;
 const READINGS_BETWEEN: u8 = 4;
 /// Readings that follow each other within this time count as one.
 const READING_INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// A link is retested from this age on. While a cluster starts, most links are new and many are soon released.
+const LINK_AGE_MIN: Duration = Duration::from_secs(60);
 
 /// When the links of one origin may be retested.
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,8 +76,9 @@ impl Push {
         let has_lost_parent = std::mem::take(&mut retest.has_lost_parent);
         let mut has_grafted = false;
         for (link, push_link) in &mut self.push_links {
+            let is_due = push_link.untested.has(number) && push_link.up + LINK_AGE_MIN <= now;
             // A GRAFT would make a child look for another parent (P8).
-            if push_link.untested.has(number) && push_link.is_independent(number) {
+            if is_due && push_link.is_independent(number) {
                 push_link.untested.clear(number);
                 push_link.revoke_prune(number);
                 self.busy.insert(*link);

@@ -867,7 +867,7 @@ fn retested(world: &mut World, readings: usize) -> (Vec<u64>, usize) {
 fn a_new_link_is_tested_once_and_replaces_the_parent_only_if_it_is_faster() {
     for is_faster in [true, false] {
         let (mut world, _) = searching(&["b", "far1", "passing1"]);
-        assert_eq!(retested(&mut world, 3), (vec![], 0), "not at once");
+        assert_eq!(retested(&mut world, 5), (vec![], 0), "not in its first minute");
         assert_eq!(retested(&mut world, 20), (vec![2], 0), "no child, no temporary link and none to another region");
 
         let (first, second) = if is_faster { (2, 1) } else { (1, 2) };
@@ -881,7 +881,7 @@ fn a_new_link_is_tested_once_and_replaces_the_parent_only_if_it_is_faster() {
 #[test]
 fn links_are_tested_again_when_the_path_has_changed_before_the_parent() {
     let (mut world, _) = searching(&["b"]);
-    retested(&mut world, 4);
+    retested(&mut world, 7);
     world.duplicate(2, "z");
 
     world.push.on_overtaking_reading(LinkId(2), &name("z"));
