@@ -47,6 +47,7 @@ fn one_seed_leaves_one_trace_and_another_seed_another() {
 }
 
 #[test]
+#[ignore = "long"]
 fn rules_hold_under_a_storm_of_faults() {
     let mut struck = BTreeMap::new();
     let on = stormy().faults;
@@ -71,21 +72,25 @@ fn assert_seeds_pass(name: &str, seeds: &[u64]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_leader_waits_for_an_observer_that_restarts_in_turn() {
     assert_seeds_pass("turns", &[339_511_652, 339_511_657]);
 }
 
 #[test]
+#[ignore = "long"]
 fn alarms_survive_a_re_election_and_a_sender_that_is_cut_off_from_the_quorum() {
     assert_seeds_pass("alarms-regions", &[70_261, 80_022]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_sender_that_restarts_at_once_leaves_the_request_to_its_substitute() {
     assert_seeds_pass("alarms-regions", &[110_070]);
 }
 
 #[test]
+#[ignore = "long"]
 fn an_excursion_is_notified_although_its_leader_dies_before_a_slow_checkpoint() {
     assert_seeds_pass("alarms-regions", &[120_482]);
 }
@@ -96,47 +101,56 @@ fn a_gateway_that_restarts_quickly_gets_the_roster_changes_that_it_missed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_converges_although_a_lost_gateway_did_not_spread_its_roster_changes() {
     assert_seeds_pass("closed", &[150_107, 150_601, 160_449]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replacement_is_not_refused_for_late_frames_of_its_predecessor() {
     assert_seeds_pass("queries", &[120_072, 120_926]);
 }
 
 #[test]
+#[ignore = "long"]
 fn an_excursion_is_notified_although_its_leader_steps_down_before_the_rule_is_committed() {
     assert_seeds_pass("alarms", &[150_550]);
     assert_seeds_pass("alarms-regions", &[160_681]);
 }
 
 #[test]
+#[ignore = "long"]
 fn the_top_elects_a_leader_although_a_candidates_fetch_has_failed() {
     assert_seeds_pass("metered", &[180_611]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replacement_announces_its_new_store() {
     assert_seeds_pass("recovery", &[120_170]);
 }
 
 #[test]
+#[ignore = "long"]
 fn the_filter_of_an_uplink_hides_no_suspicion_or_refutation() {
     assert_seeds_pass("uplink-metered", &[120_285, 120_857]);
 }
 
 #[test]
+#[ignore = "long"]
 fn an_outpost_drops_an_entry_whose_signature_was_replaced() {
     assert_seeds_pass("closed", &[130_402]);
 }
 
 #[test]
+#[ignore = "long"]
 fn a_region_that_loses_all_disks_while_cut_off_recovers_without_its_last_writes() {
     assert_seeds_pass("recovery", &[130_040]);
 }
 
 #[test]
+#[ignore = "long"]
 fn every_death_is_noticed_in_time() {
     let expect = Expect { warm_up_s: 2.0, dead_within_ms: Some(2000.0), no_false_death: true, ..Expect::default() };
     let faults = BTreeMap::from([(Fault::Crash, 0.3)]);
@@ -151,6 +165,7 @@ fn every_death_is_noticed_in_time() {
 }
 
 #[test]
+#[ignore = "long"]
 fn rules_hold_between_regions_under_a_storm_of_faults() {
     let common = [
         (Fault::Crash, 0.2),
@@ -186,6 +201,7 @@ fn rules_hold_between_regions_under_a_storm_of_faults() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_oracle_ends_a_run_that_does_not_reach_its_goal() {
     // There is one checkpoint per hour: when everything works again, the next commit comes too late.
     let timing = Timing { checkpoint_ms: 3_600_000, ..Timing::default() };

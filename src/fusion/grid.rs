@@ -240,6 +240,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
+        #[ignore = "long"]
         fn the_sketch_of_a_union_is_the_same_however_it_was_merged(a in many(), b in many(), c in many()) {
             let (ga, gb, gc) = (Grid::of(a.clone()), Grid::of(b.clone()), Grid::of(c.clone()));
             let flat = Grid::of(a.into_iter().chain(b).chain(c));

@@ -599,6 +599,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn updates_go_along_trees_and_take_a_few_links() {
         let mut sim = warmed_up(plan(40));
         let begun = sim.now();

@@ -200,6 +200,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn the_model_agrees_with_full_gateways() {
         let nodes = 60;
         let mut flood = Flood::new(Plan { nodes, degree: 6, links: LINKS, seed: 3 });

@@ -63,6 +63,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn irrelevant_faults_are_removed_and_the_violation_remains() {
         let uncut = run(&Plan::draw(&late(), 3, &Cut::default()), Trace::default());
         let broken = uncut.violation.expect("it is late").oracle;

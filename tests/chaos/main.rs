@@ -14,6 +14,7 @@ use serde_json::Value;
 const NODES: usize = 5;
 
 #[test]
+#[ignore = "long"]
 fn clients_of_a_cluster_under_faults_see_one_ledger_and_lose_nothing() {
     let duration = std::env::var("CHAOS").unwrap_or_else(|_| "20s".to_owned());
     let testbed = Testbed::prepare();

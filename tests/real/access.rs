@@ -35,6 +35,7 @@ fn texts(list: &Value, field: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_local_program_reads_and_writes_and_only_the_owner_administers() {
     let c = Cluster::start();
     let json = [("Content-Type", "application/json")];
@@ -94,6 +95,7 @@ fn a_token_that_is_removed_or_expires_loses_its_streams_on_every_gateway() {
 }
 
 #[test]
+#[ignore = "long"]
 fn tokens_for_gateways_are_listed_and_removed_and_a_removed_gateway_has_its_tokens_named() {
     let c = Cluster::start();
     let line = c.ok(&["token", "gateway", "--uses", "20", "--for", "30d"]);

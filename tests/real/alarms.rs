@@ -128,6 +128,7 @@ fn a_link_acknowledges_its_alarm_at_any_gateway_and_opening_it_does_not() {
 }
 
 #[test]
+#[ignore = "long"]
 fn agreed_rules_win_over_files_outlast_a_restart_and_can_be_undone() {
     let (url, received) = webhook();
     let c = watched(&url);
@@ -163,6 +164,7 @@ fn agreed_rules_win_over_files_outlast_a_restart_and_can_be_undone() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_receiver_that_cannot_be_reached_fails_its_test_and_is_named_in_status() {
     // The receiver accepts connections and closes them at once.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

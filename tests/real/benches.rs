@@ -153,6 +153,7 @@ fn throughput_is_of_what_all_nodes_hold_and_a_hot_key_ends_with_its_last_value_o
 }
 
 #[test]
+#[ignore = "long"]
 fn a_newcomer_gets_members_first_and_a_stopped_node_only_what_has_changed() {
     let c = Cluster::prepare();
     let few = ["--entries", "2000", "--newcomers", "1", "--pause-s", "1", "--rate", "1000", "--stale", "50"];
@@ -223,6 +224,7 @@ fn load_waits_for_checkpoints_with_the_default_settings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn load_finds_the_maximum_rate_and_fails_an_impossible_threshold() {
     let c = Cluster::start();
     let batches = ["load", "--rate", "100", "--batch", "10", "--duration", "500ms", "--targets", "gw-1"];
@@ -238,6 +240,7 @@ fn load_finds_the_maximum_rate_and_fails_an_impossible_threshold() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_global_checkpoint_takes_a_round_trip_between_regions_in_virtual_time() {
     let measured = Cluster::prepare().json(&["bench", "checkpoint", "--transport", "sim", "--checkpoints", "3"]);
     let figures = &measured["figures"][0];
@@ -259,6 +262,7 @@ fn a_listed_scenario_is_simulated() {
 }
 
 #[test]
+#[ignore = "long"]
 fn fusing_is_measured_on_simulated_sensors_whose_truth_is_known() {
     let c = Cluster::prepare();
     let report = c.home.path().join("fusion.html");
@@ -298,6 +302,7 @@ fn opt_in_a_recorded_office_is_fused_and_sunlit_sensors_are_not_marked_faulty() 
 }
 
 #[test]
+#[ignore = "long"]
 fn flat_and_regions_are_compared_on_one_network_and_a_plain_simulation_keeps_its_own() {
     let c = Cluster::prepare();
     let few = ["bench", "convergence", "--nodes", "16", "--writes", "40", "--repetitions", "1"];

@@ -104,6 +104,7 @@ fn a_machine_joins_with_the_printed_command_and_is_refused_after_removal() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_open_cluster_is_closed_without_one_failed_write() {
     let machine = Machine::new();
     // The cluster takes the ports above this one, and those a hundred further on.

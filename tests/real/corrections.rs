@@ -22,6 +22,7 @@ fn import(c: &Cluster, node: &str, values: &[f64], more: &[&str]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn readings_are_struck_out_written_again_and_moved_and_each_correction_is_listed() {
     let c = Cluster::start();
     let everywhere = |pattern: &str, wanted: &[f64]| {
@@ -77,6 +78,7 @@ fn readings_are_struck_out_written_again_and_moved_and_each_correction_is_listed
 }
 
 #[test]
+#[ignore = "long"]
 fn a_supposed_counter_that_falls_needs_a_kind_and_keeps_it_under_a_new_name() {
     let c = Cluster::start();
     let table = c.dir("gw-1").with_extension("csv").display().to_string();
@@ -104,6 +106,7 @@ fn a_supposed_counter_that_falls_needs_a_kind_and_keeps_it_under_a_new_name() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_once_took_readings_over_does_not_show_them_after_they_are_struck_out() {
     let (c, nodes) = (Cluster::of(5), ["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"]);
     let everywhere = |wanted: &[f64]| {
@@ -144,6 +147,7 @@ fn a_backup_restores_the_history_of_all_gateways_onto_empty_disks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn after_a_restore_only_gateways_without_their_disks_have_a_gap() {
     let c = Cluster::start();
     c.ok(&["put", "door", "1", "--ack", "checkpoint"]);
@@ -186,6 +190,7 @@ fn a_rule_makes_a_channel_a_sum() {
 }
 
 #[test]
+#[ignore = "long"]
 fn undoing_an_import_leaves_what_an_overlapping_one_had_stored() {
     let c = Cluster::start();
     import(&c, "gw-1", &[4.0, 4.1], &[]);

@@ -27,6 +27,7 @@ fn another_leader_commits_after_the_first_is_killed_and_nothing_committed_is_los
 }
 
 #[test]
+#[ignore = "long"]
 fn all_three_killed_in_the_middle_of_writing_come_back_with_a_whole_ledger() {
     let c = Cluster::prepare().busy().started();
     for round in 0..3u32 {

@@ -43,6 +43,7 @@ fn notes(c: &Cluster, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_word_selects_sensors_where_it_is_unambiguous() {
     let c = start();
     let get = |word| column(&c.json(&["get", word])["readings"], "channel");

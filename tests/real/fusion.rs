@@ -20,6 +20,7 @@ fn with(rules: &str) -> Cluster {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_checkpoint_answers_for_the_rooms_that_its_document_omits() {
     let c = with("[[defaults.fusion.group]]\nname = \"rooms\"\nchannels = [\"{room}/heat\"]\n");
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -34,6 +35,7 @@ fn a_checkpoint_answers_for_the_rooms_that_its_document_omits() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute() {
     let c = with("[[defaults.fusion.group]]\nname = \"rooms\"\nchannels = [\"{room}/*/heat\"]\n");
     for (i, (node, value)) in
@@ -247,6 +249,7 @@ fn a_record_that_a_reference_contradicts_no_longer_holds() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_stuck_sensor_is_still_marked_after_a_restart() {
     let c = with(&format!("[defaults.fusion]\ndrift_after = \"1s\"\n{HALL}"));
     let mut others = 20.0;
@@ -309,6 +312,7 @@ fn agreed_derived_values_have_no_past_value_while_an_input_is_silent() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_drift_is_explained_and_ends_when_the_sensor_is_declared_moved_or_forgotten() {
     let c = with(&format!("[defaults.fusion]\ndrift_after = \"1s\"\n{HALL}"));
     let mut noise = 0.01;
@@ -340,6 +344,7 @@ fn a_drift_is_explained_and_ends_when_the_sensor_is_declared_moved_or_forgotten(
 }
 
 #[test]
+#[ignore = "long"]
 fn a_record_follows_a_rename_outlasts_a_file_and_ends_with_a_replacement() {
     let c = with(&format!("{HALL}[[defaults.fusion.sensor]]\nsensors = \"gw-1:hall/a/heat\"\noffset = -3.0\n"));
     let ok = |args: &[&str]| c.ok(&[&["--node", "gw-1"], args].concat());

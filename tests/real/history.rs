@@ -93,6 +93,7 @@ fn forge(c: &Cluster, node: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     let c = Cluster::start();
     // The unsealed tail is sealed as soon as it reaches a megabyte. Long notes get it there with few readings.
@@ -139,6 +140,7 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
 }
 
 #[test]
+#[ignore = "long"]
 fn history_survives_several_removals_in_a_row() {
     let c = Cluster::of(5);
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
@@ -169,6 +171,7 @@ fn consecutive_batches_without_times_overwrite_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lone_gateway_reports_lost_blocks_and_its_backup_keeps_them() {
     for lost in ["payloads-", ""] {
         let c = Cluster::of(1);

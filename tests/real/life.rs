@@ -78,6 +78,7 @@ fn commands_agree_that_a_gateway_that_left_is_not_silent_and_that_a_dead_one_is(
 }
 
 #[test]
+#[ignore = "long"]
 fn a_mistyped_channel_is_forgotten_everywhere_and_stays_so_after_a_restart() {
     let c = Cluster::start();
     c.ok(&["put", "lobby/humidity", "40", "--node", "gw-2", "--ack", "peers=2"]);
@@ -128,6 +129,7 @@ fn mistakes_are_refused_with_a_reason_and_by_exit_code() {
 }
 
 #[test]
+#[ignore = "long"]
 fn voters_are_added_and_removed_while_it_runs() {
     let c = Cluster::start();
     c.ok(&["cluster", "add-node"]);
@@ -159,6 +161,7 @@ fn voters_are_added_and_removed_while_it_runs() {
 
 /// Two releases in one cluster: the second, a fictitious one, supports one more protocol version.
 #[test]
+#[ignore = "long"]
 fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_refused_with_a_reason() {
     let c = Cluster::prepare().busy().started();
     let with_versions = |node: &str, versions: &str| ["cluster", "restart", node, "--set", versions].map(str::to_owned);

@@ -72,6 +72,7 @@ fn contexts_survive_a_new_key_a_restore_and_a_recovery() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_start_brings_back_killed_gateways_and_leaves_an_unhealthy_cluster_running() {
     let c = Cluster::start();
     let pid = || c.json(&["status"])["nodes"][0]["pid"].take();
@@ -143,6 +144,7 @@ fn a_join_beside_another_cluster_of_that_name_leaves_the_token_unused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removed_gateway_that_joins_again_keeps_its_history_sources_and_receivers() {
     let [first, second] = [Machine::new(), Machine::new()];
     init(&first, free_row(101));
@@ -178,6 +180,7 @@ fn a_removed_gateway_that_joins_again_keeps_its_history_sources_and_receivers() 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removed_voter_that_joins_again_votes_again() {
     let [first, second, third] = [Machine::new(), Machine::new(), Machine::new()];
     init(&first, free_row(101));

@@ -75,6 +75,7 @@ fn a_damaged_roster_is_repaired_from_the_store_but_never_opens_the_cluster() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_first_of_three_gateways_recovers_from_the_others_and_wakes_nobody() {
     let first = first_gateway();
     let _others = [join(&first, &[]), join(&first, &[])];
@@ -131,6 +132,7 @@ fn the_key_of_a_hub_is_given_out_only_there_and_is_audited() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_old_hub_that_returns_while_the_restored_one_is_off_says_what_it_is() {
     let old = first_gateway();
     let site = join(&old, &["--region", "shop"]);

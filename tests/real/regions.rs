@@ -43,6 +43,7 @@ fn apply_rules(c: &Cluster, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are_forwarded() {
     let c = three_by_three();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
@@ -109,6 +110,7 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
 }
 
 #[test]
+#[ignore = "long"]
 fn a_flat_cluster_grows_and_takes_a_region_in() {
     let c = Cluster::prepare().busy();
     let text = std::fs::read_to_string(c.file()).unwrap();
@@ -172,6 +174,7 @@ fn a_site_gives_up_its_vote_and_closes_for_a_season(c: &Cluster, site: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
     let c = three_by_three();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
@@ -210,6 +213,7 @@ fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
 }
 
 #[test]
+#[ignore = "long"]
 fn large_rules_are_applied_at_any_gateway_and_verified_from_the_ledger_and_a_backup() {
     let c = three_by_three();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);

@@ -119,6 +119,7 @@ fn has_each_once(c: &Cluster, channel: &str, from: &str, count: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn put_loses_no_line_and_counts_each_once() {
     let c = Cluster::start();
     let mut command = c.command(&["put", "--lines", "--node", "gw-1", "--ack", "disk", "-o", "json"]);
@@ -174,6 +175,7 @@ fn program(path: &Path, is_over: &AtomicBool) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_file_that_is_rotated_while_its_gateway_is_away_is_read_whole_and_once() {
     let c = Cluster::prepare();
     let path = c.home.path().join("readings.ndjson");

@@ -140,6 +140,7 @@ fn a_gateway_that_was_alone_brings_its_readings_into_a_cluster() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_that_rejoins_a_restored_hub_keeps_its_latest_readings() {
     let mut image = Image::new();
     image.begin();

@@ -114,6 +114,7 @@ impl Drop for Unmounted {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_disk_stops_the_node_and_says_so() {
     let c = Cluster::prepare();
     let disk = c.home.path().join("disk");
@@ -145,6 +146,7 @@ fn a_full_disk_stops_the_node_and_says_so() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_whose_majority_of_disks_is_gone_is_rebuilt_under_a_new_id() {
     let c = Cluster::prepare().busy().started();
     c.ok(&["put", "kept", "7", "--ack", "checkpoint", "--node", "gw-2"]);

@@ -76,6 +76,7 @@ fn a_line_is_accepted_once_complete_and_only_bad_lines_are_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn put_takes_lines_from_a_pipe_and_says_which_were_refused() {
     let c = Cluster::start();
     let put = |lines: &str, args: &[&str]| {

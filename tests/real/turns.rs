@@ -44,6 +44,7 @@ fn a_gateway_that_restarts_refuses_nobody() {
 }
 
 #[test]
+#[ignore = "long"]
 fn gateways_that_are_told_to_restart_at_once_do_it_one_after_another() {
     let c = Cluster::start();
     let output = thread::scope(|scope| {

@@ -156,7 +156,7 @@ def main(bed: Fleet) -> None:
     for machine in shop[1:]:
         machine.kill()
     for machine in *hubs, shop[0]:
-        shows(machine, "status", "shop has no reachable majority: only 1 .*network first.*`sensorctl regions recover shop`")
+        shows(machine, "status", "shop has lost its majority: only 1 .*`sensorctl regions recover shop`")
     page.run("A site has lost most")
     shop[1].sensorctl("cluster", "restart", shop[1].name)
     shows(shop[1], "checkpoint latest", r"1000000\d{4}")

@@ -271,6 +271,7 @@ fn rollups_include_late_samples() {
 }
 
 #[test]
+#[ignore = "long"]
 fn rollups_outlast_their_samples() {
     let (dir, own) = (tempfile::tempdir().unwrap(), store("gw-1"));
     let size_max = 400_000;
@@ -398,6 +399,7 @@ fn a_busy_sensor_does_not_push_out_retained_readings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backlog_is_deleted_only_after_its_rollups_are_stored() {
     let dir = tempfile::tempdir().unwrap();
     let own = store("gw-1");

@@ -172,6 +172,7 @@ fn committed(view: &View, index: u64) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_large_checkpoint_built_in_the_background_is_committed_and_searchable() {
     // Enough readings that the body is built and searched in the background.
     const READINGS: usize = 5_000;

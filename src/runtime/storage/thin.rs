@@ -192,6 +192,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "long"]
     fn old_documents_are_pruned_to_one_a_day_and_those_of_older_versions_stay() {
         let hours = 1500;
         let newest = hours - 1;

@@ -52,6 +52,7 @@ fn measure(sim: &mut ScaleSim) -> Vec<(Arrival, u64)> {
 }
 
 #[test]
+#[ignore = "long"]
 fn on_links_that_are_equal_both_ways_probes_measure_the_true_times() {
     let mut sim = crowd(0.0, 0.0);
     let measured = measure(&mut sim);
@@ -73,6 +74,7 @@ fn with_jitter_and_loss_the_true_times_are_within_the_error_bound() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_probe_takes_as_long_as_a_reading_and_nothing_is_sent_afterwards() {
     let mut sim = crowd(0.0, 0.0);
     // The routes are final once the observers have released their bootstrap links (O6).

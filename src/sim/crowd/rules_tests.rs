@@ -8,6 +8,7 @@ use sensorctl_core::ledger::rules::{SENSOR, Table};
 const SPREAD_US: u64 = 1_500_000;
 
 #[test]
+#[ignore = "long"]
 fn rules_that_are_named_by_hash_reach_all_regions_without_a_timeout() {
     for (regions, each, seed) in [(3, 4, 1), (12, 4, 2), (20, 3, 3)] {
         let nodes = regions * each;

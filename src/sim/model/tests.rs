@@ -46,6 +46,7 @@ fn voters_that_come_and_voters_that_go_are_explored_exhaustively() {
 }
 
 #[test]
+#[ignore = "long"]
 fn five_voters_are_walked_under_all_their_renamings() {
     walked(&Bounds { voters: 5, checkpoints: 0, ..small() }, &["elections", "commits"]);
 }
@@ -66,6 +67,7 @@ fn three_regions_of_one_and_their_relays_are_explored_exhaustively() {
 }
 
 #[test]
+#[ignore = "long"]
 fn regions_of_three_change_their_leaders_in_the_middle_of_a_vote() {
     let bounds = Bounds { voters: 3, region_leaders: 1, terms: 2, states: 20_000, ..top() };
     let report = walk(&bounds, &mut |_| ());

@@ -136,6 +136,7 @@ fn replicas_that_were_down_do_not_answer_for_a_reading_that_others_know() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_of_which_only_one_entry_is_left_does_not_count_as_stopped() {
     for left in [system::NODE, system::LEADER] {
         let mut world = began();

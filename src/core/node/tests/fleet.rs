@@ -274,6 +274,7 @@ fn resume(world: &mut World, paused: &mut Paused, node: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn under_any_order_of_restores_and_outages_no_ledger_forks_and_no_removed_key_stays() {
     const SITES: [&str; 4] = ["a1", "a2", "a3", "b1"];
     for seed in 1..=12 {

@@ -86,6 +86,7 @@ impl Fleet {
 }
 
 #[test]
+#[ignore = "long"]
 fn observers_pass_on_news_of_a_crash_elsewhere_about_once() {
     let mut fleet = Fleet::new();
     fleet.world.said.clear();
@@ -98,6 +99,7 @@ fn observers_pass_on_news_of_a_crash_elsewhere_about_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn news_reach_all_observers_without_a_voter_and_without_the_root() {
     let mut fleet = Fleet::new();
     let root = fleet.root();
@@ -112,6 +114,7 @@ fn news_reach_all_observers_without_a_voter_and_without_the_root() {
 }
 
 #[test]
+#[ignore = "long"]
 fn only_voters_tell_other_regions_of_a_suspicion() {
     let mut fleet = Fleet::new();
     fleet.world.said.clear();

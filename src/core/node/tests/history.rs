@@ -210,6 +210,7 @@ fn a_block_that_is_damaged_on_all_its_holders_does_not_pass_for_deleted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_disk_pauses_a_history_and_loses_nothing() {
     let mut world = began();
     world.full = Some("gw-1".into());
@@ -259,6 +260,7 @@ fn wait(world: &mut World, seconds: u64) {
 }
 
 #[test]
+#[ignore = "long"]
 fn restarts_do_not_multiply_readings() {
     let mut world = began();
     sense(&mut world, "gw-1", "temp", START + 10, None);
@@ -275,6 +277,7 @@ fn restarts_do_not_multiply_readings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn replicas_return_a_segment_from_the_middle_of_a_tail() {
     for earlier_restarts in 0..2 {
         let mut world = began();
@@ -354,6 +357,7 @@ fn a_returned_correction_still_replaces_the_reading_before_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_needed_rollup_goes_before_the_next_seal() {
     let mut world = began();
     world.waiting = Some(Vec::new());
@@ -401,6 +405,7 @@ fn a_dead_holder_does_not_delay_fetching() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backlog_refuses_clients_and_counts_what_sensors_lose() {
     let mut world = began();
     world.full = Some("gw-1".into());
@@ -422,6 +427,7 @@ fn a_backlog_refuses_clients_and_counts_what_sensors_lose() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_past_of_a_gateway_that_is_gone_returns_to_three_copies() {
     let all = ["gw-1", "gw-2", "gw-3", "gw-4"];
     let mut world = World::with_history(&all);

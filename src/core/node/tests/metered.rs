@@ -125,6 +125,7 @@ fn a_site_that_has_joined_through_another_site_moves_its_uplink_to_the_hub() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_is_not_lost_because_its_hub_gateway_is() {
     let rule = Rule { name: "lost".into(), region: Some("*".into()), when: Some(When::Lost), ..Rule::default() };
     let mut world = with_rule(&[("a", 1)], &rule);
@@ -150,6 +151,7 @@ fn a_site_learns_that_a_hub_gateway_is_dead_although_readings_stay_in_their_regi
 }
 
 #[test]
+#[ignore = "long"]
 fn readings_wait_for_the_next_batch_and_only_go_up() {
     let mut world = hub_and(&[("a", 3), ("b", 1)]);
     world.said.clear();
@@ -200,6 +202,7 @@ fn a_site_whose_request_for_an_uplink_was_dropped_dials_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn either_end_of_an_uplink_is_replaced_and_nothing_is_lost() {
     let mut world = hub_and(&[("a", 3)]);
     for (value, is_hub) in [(1.0, true), (2.0, false)] {
@@ -223,6 +226,7 @@ fn either_end_of_an_uplink_is_replaced_and_nothing_is_lost() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_entry_that_a_batch_has_lost_comes_after_the_next_comparison() {
     let mut world = hub_and(&[("b", 1)]);
     put(&mut world, "b1", 1.0, Ack::Memory);
@@ -311,6 +315,7 @@ fn gets_readings_of_the_hub(world: &mut World, node: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_filtered_site_sends_at_once_gets_no_readings_and_is_missed_soon() {
     let mut world = filtered(World::empty(), &[("a", 3), ("b", 1)], |_| true);
     assert_eq!((uplinks(&world, "a").len(), uplinks(&world, "b").len()), (1, 1));

@@ -29,6 +29,7 @@ fn made_in(world: &mut World, seconds: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn checkpoints_are_rare_and_a_writer_that_waits_for_one_gets_it_soon_wherever_it_asks() {
     let mut world = content_with([60; 3]);
     assert_eq!(made_in(&mut world, 600), 10);

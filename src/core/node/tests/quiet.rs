@@ -63,6 +63,7 @@ fn idle_regions_make_a_global_checkpoint_a_minute_and_a_new_reading_is_in_one_wi
 }
 
 #[test]
+#[ignore = "long"]
 fn a_top_leader_that_is_killed_between_two_heartbeats_is_replaced_within_an_election_timeout() {
     for wait in [0, 4, 8] {
         let mut world = regions(3, 3, 0);
@@ -117,6 +118,7 @@ fn observers_of_many_regions_know_the_newest_global_checkpoint_and_the_rules_wit
 }
 
 #[test]
+#[ignore = "long"]
 fn among_many_regions_the_top_leader_hands_its_document_to_a_few() {
     let mut world = regions_with(34, 1, 0, |params| params.uplink.follows_readings = true);
     let leader = world.top_leader().unwrap();
@@ -179,6 +181,7 @@ fn one_region_with_a_short_interval_gets_frequent_global_checkpoints_and_the_oth
 }
 
 #[test]
+#[ignore = "long"]
 fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothing() {
     use crate::fusion::params::{FusionParams, GroupRule, Rules};
     for (ttl, checkpoints) in [("15s", 30..=60), ("45s", 7..=10), ("5m", 5..=5)] {

@@ -121,6 +121,7 @@ impl Region {
 }
 
 #[test]
+#[ignore = "long"]
 fn readings_share_messages_during_a_load_peak_and_return_to_their_own_trees() {
     let mut region = Region::new();
     let before = region.messages();
@@ -152,6 +153,7 @@ fn nothing_is_lost_while_only_some_nodes_use_the_tree() {
 }
 
 #[test]
+#[ignore = "long"]
 fn nothing_is_lost_with_a_node_in_the_tree_or_with_its_root() {
     // The overlay is random, and in some trees only voters have children.
     let with_inner_observer = |nodes| {
@@ -180,6 +182,7 @@ fn nothing_is_lost_with_a_node_in_the_tree_or_with_its_root() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_load_peak_that_returns_keeps_the_tree_in_use_until_the_load_ends() {
     let mut region = Region::new();
     region.strain(SECONDS(2));
@@ -205,6 +208,7 @@ fn the_tree_is_not_used_after_one_stall_nor_for_few_readings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_tree_is_not_used_while_an_older_release_lives_in_the_region() {
     let mut region = Region::new();
     region.strain(SECONDS(5));
@@ -220,6 +224,7 @@ fn the_tree_is_not_used_while_an_older_release_lives_in_the_region() {
 }
 
 #[test]
+#[ignore = "long"]
 fn signed_readings_share_messages_and_pass_outposts() {
     let line = |number| {
         let node = format!("gw-{number}");

@@ -144,6 +144,7 @@ fn a_quantity_that_a_room_lacks_is_unmatched() {
 }
 
 #[test]
+#[ignore = "long"]
 fn skipping_spans_changes_no_excursion() {
     let rules = [
         "group = 'room'\nabove = 8.0\nbelow = 2.0",

@@ -317,6 +317,7 @@ mod tests {
             id: RegionId::new("shop").unwrap(),
             gateways: ["slow", "quick", "spare"].map(|name| NodeId::new(name).unwrap()).into(),
             keeps_readings: true,
+            is_regional: false,
             is_metered: pays_for_traffic,
             pays_for_traffic,
             hosted: None,

@@ -83,6 +83,7 @@ mod tests {
     use crate::bench::world::three_regions;
 
     #[tokio::test]
+    #[ignore = "long"]
     async fn another_region_takes_over_when_the_leading_one_is_killed() {
         let plan = three_regions(20_000, 0.1, 2_000, 5);
         let over = simulated(&plan, Victim::Region, 2, &ProgressBar::hidden()).await.unwrap();

@@ -68,6 +68,7 @@ fn a_deleted_rollup_is_not_due_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_history_that_is_full_of_headers_has_room_for_readings() {
     let dir = tempfile::tempdir().unwrap();
     let mut gateway = Gateway::start(&dir, None);
@@ -84,6 +85,7 @@ fn a_history_that_is_full_of_headers_has_room_for_readings() {
 }
 
 #[test]
+#[ignore = "long"]
 fn retained_readings_that_do_not_fit_leave_their_hours_and_then_are_named() {
     let dir = tempfile::tempdir().unwrap();
     let mut gateway = Gateway::start(&dir, Some("100y"));

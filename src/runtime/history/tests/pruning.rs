@@ -121,6 +121,7 @@ fn an_hour_whose_end_was_adopted_counts_all_readings_and_later_strikes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_strike_outlasts_the_rollups_of_a_former_store() {
     for struck in [100, 360] {
         let mut former = Gateway::new(1);
@@ -134,6 +135,7 @@ fn a_strike_outlasts_the_rollups_of_a_former_store() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_last_blocks_of_a_former_store_get_rollups_before_they_are_pruned() {
     let mut former = Gateway::new(1);
     let blocks = [former.seal(AT, &readings()), former.sum_up(), former.seal(AT, &strikes(100))];

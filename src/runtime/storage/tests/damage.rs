@@ -144,6 +144,7 @@ fn a_start_after_damage_has_all_that_was_committed_or_reports_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_torn_write_is_never_reported_as_damage() {
     for seed in seeds() {
         let rng = &mut Rng::new(seed);

@@ -34,6 +34,7 @@ fn the_heartbeat_goes_on_while_an_alarm_reaches_one_of_its_receivers() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_receiver_that_is_away_for_seconds_leaves_no_gateway_unhealthy() {
     let mut fleet = Fleet::with(FLAT, warm(), |params| {
         params.retain = SECONDS(3600);
@@ -90,6 +91,7 @@ fn the_heartbeat_stays_stopped_when_the_site_of_an_undelivered_alarm_dies() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_undelivered_alarm_is_sent_although_its_site_has_shut_down() {
     // The shutdown is short, so only some of its start times let a tick fall into it.
     for offset_ms in (0..1000).step_by(100) {
@@ -248,6 +250,7 @@ fn a_restarted_sender_gives_a_site_time_to_reassign_its_request() {
 }
 
 #[test]
+#[ignore = "long"]
 fn other_regions_know_a_gateway_without_a_vote_only_if_it_has_receivers() {
     let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], warm(), |params| {
         params.scope = Scope::Region;

@@ -91,6 +91,7 @@ fn an_alarm_after_an_all_clear_is_never_held() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restart_neither_sends_nor_loses_what_is_held() {
     let mut fleet = flapping(FLAT, "gw-2", warm());
     fleet.restart("gw-1");

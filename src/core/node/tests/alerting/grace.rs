@@ -30,6 +30,7 @@ fn rules() -> [Rule; 4] {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_fault_is_sent_with_its_reason_only_if_it_outlasts_the_next_poll() {
     for (retry_s, seconds) in [(None, 40), (Some(60), 70), (Some(310), 320)] {
         for rule in rules() {

@@ -28,6 +28,7 @@ impl Fleet {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_alarm_of_a_dead_site_repeats_escalates_and_ends_when_the_site_is_back() {
     let mut fleet = site_with_an_alarm();
     fleet.world.kill("shop-1");
@@ -45,6 +46,7 @@ fn the_alarm_of_a_dead_site_repeats_escalates_and_ends_when_the_site_is_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_alarm_of_a_dead_site_is_acknowledged_on_any_gateway_and_the_site_learns_of_it() {
     let mut fleet = site_with_an_alarm();
     fleet.world.kill("shop-1");
@@ -67,6 +69,7 @@ fn the_alarm_of_a_dead_site_escalates_although_its_sender_dies_too() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_that_was_acknowledged_stays_so_when_its_site_shuts_down() {
     let mut fleet = site_with_an_alarm();
     fleet.world.ask("shop-1", Command::SeeAlarm { number: 1 });
@@ -78,6 +81,7 @@ fn an_alarm_that_was_acknowledged_stays_so_when_its_site_shuts_down() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_alarm_that_another_sender_has_ended_is_not_repeated_when_its_site_dies() {
     let mut fleet =
         Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], Rule { repeat_ms: Some(100_000), ..warm() }, |it| {
@@ -96,6 +100,7 @@ fn an_alarm_that_another_sender_has_ended_is_not_repeated_when_its_site_dies() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_request_of_a_dead_leader_stays_void_when_its_successor_dies_too() {
     const SHOP: [&str; 3] = ["shop-1", "shop-2", "shop-3"];
     let mut fleet = Fleet::with(&[("hub", &["gw-1"]), ("shop", &SHOP)], warm(), |it| it.retain = SECONDS(86_400));

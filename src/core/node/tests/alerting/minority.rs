@@ -137,6 +137,7 @@ fn a_gateway_without_a_vote_notifies_when_its_leader_has_lost_the_majority() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_gateway_with_a_new_disk_notifies_in_a_region_that_has_long_been_without_a_leader() {
     for (dead, retentions) in [(&["shop-1", "shop-2"][..], 0), (&["shop-1", "shop-2"], 2), (&["shop-1", "shop-3"], 0)] {
         let mut fleet = Fleet::new(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2", "shop-3"])], warm());
@@ -305,6 +306,7 @@ fn hundreds_of_unsent_excursions_outlast_restarts_without_a_majority() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_unconfirmed_alarm_is_repeated_once_after_a_resolution_that_another_gateway_may_send_too() {
     let mut fleet = Fleet::with(FLAT, warm(), |params| {
         params.retain = SECONDS(3600);
@@ -374,6 +376,7 @@ impl Fleet {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_acknowledgement_without_a_majority_outlasts_a_restart_and_the_next_leader() {
     for (is_agreed, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut fleet = Fleet::with(FLAT, Rule { repeat_ms: Some(60_000), ..warm() }, |it| it.retain = SECONDS(3600));

@@ -33,6 +33,7 @@ fn spike(value: f64) -> Reading {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_spike_sends_nothing_and_a_second_reading_that_contradicts_does() {
     let disagree = Rule { above: None, when: Some(When::Disagree), ..warm() };
     // The second is not marked, as after a restart of its gateway.

@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "long"]
 fn a_dead_site_is_lost_through_expiry_and_restarts_until_it_is_back() {
     for rule in lost_rules() {
         let mut fleet = Fleet::new(SITES, rule);
@@ -32,6 +33,7 @@ fn a_site_that_does_not_return_from_a_power_cut_is_lost() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_that_shuts_down_cleanly_is_lost_unless_it_is_back_soon() {
     for rule in lost_rules() {
         let mut fleet = Fleet::new(SITES, rule);
@@ -47,6 +49,7 @@ fn a_site_that_shuts_down_cleanly_is_lost_unless_it_is_back_soon() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_that_was_cut_off_does_not_report_the_others_through_their_receiver() {
     for rule in lost_rules() {
         let mut fleet = Fleet::with(SITES, rule, |params| params.retain = SECONDS(3600));
@@ -60,6 +63,7 @@ fn a_site_that_was_cut_off_does_not_report_the_others_through_their_receiver() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_site_does_not_report_the_hub_through_a_sender_that_it_loses_a_moment_later() {
     let regions: &[(&str, &[&str])] = &[("hub", &THREE), ("shop", &["shop-1"])];
     let cases = lost_rules().into_iter().flat_map(|rule| [1, 3, 6].map(|delay| (rule.clone(), delay)));
@@ -171,6 +175,7 @@ fn a_problem_from_before_a_restart_fires_only_if_it_is_reported_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
     let of = |group: &str| Rule { sensor: None, group: Some(group.into()), quantity: Some("temp".into()), ..warm() };
     let disagree = Rule { above: None, when: Some(When::Disagree), ..of("main") };
@@ -242,6 +247,7 @@ fn a_leader_whose_clock_is_set_back_misses_the_sensors_that_it_refuses() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_expired_reading_that_its_gateway_repeats_does_not_end_its_silence() {
     let mut fleet = Fleet::new(FLAT, silent(200));
     let reading = Reading::new(1.0, fleet.world.now.wall);

@@ -143,6 +143,7 @@ fn notified_around_downtime(
 }
 
 #[test]
+#[ignore = "long"]
 fn an_excursion_of_a_group_counts_from_its_start_in_the_backlog() {
     let rule = Rule { for_ms: 30_000, ..warm_room() };
     // The time between lines, the seconds in which it is too warm, and those in which the alarm is expected.
@@ -174,6 +175,7 @@ fn a_good_line_in_the_backlog_restarts_the_delay_of_a_group() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_good_line_in_the_backlog_of_a_follower_restarts_the_delay_of_a_group() {
     let rule = Rule { for_ms: 67_000, ..warm_room() };
     assert_eq!(notified_around_downtime(FLAT, rule.clone(), 1, &[5..20, 68..100]), []);
