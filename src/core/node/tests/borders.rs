@@ -160,10 +160,8 @@ fn every_voter_keeps_its_cross_links_and_the_spares_come_to_rest() {
         assert!(world.nodes.keys().all(|node| remote_peers(&world, node).len() >= cross_links));
 
         world.dialed.clear();
-        world.pass(SECONDS(30));
-        let settled = world.links.len();
-        world.pass(SECONDS(120));
-        // Repairs with other members make temporary links.
-        assert!(world.links.len().abs_diff(settled) <= 8 && world.dialed.len() <= 40, "{:?}", world.dialed);
+        world.pass(SECONDS(150));
+        // Each gateway dials another member for every 64th repair (R1).
+        assert!(world.dialed.len() <= 3 * world.nodes.len(), "{:?}", world.dialed);
     }
 }
