@@ -44,7 +44,7 @@ def main(bed: Fleet, hub_size: int, count: int, flags: list[str]) -> None:
     before = [traffic(machines) for machines in (hub, sites)]
     time.sleep(MEASURED_S)
     after = [traffic(machines) for machines in (hub, sites)]
-    at_hub, at_sites = ((end - start) * 86_400 / MEASURED_S / 1e6 for start, end in zip(before, after))
+    at_hub, at_sites = ((end - start) * 86_400 / MEASURED_S / 1e6 for start, end in zip(before, after, strict=True))
 
     # Both ends count what passes between two gateways of the hub.
     within_hub = (at_hub - at_sites) / 2
