@@ -74,6 +74,8 @@ pub(super) struct Stats {
     pub missed: u64,
     /// When the last answer arrived.
     pub last_us: u64,
+    /// When the last request was sent. An answer that waits for a checkpoint comes seconds later, also on schedule.
+    last_sent_us: u64,
     lateness_allowed_us: u64,
 }
 
@@ -84,7 +86,7 @@ impl Stats {
     /// Whether requests were sent on time, or the run has caught up by its end. Latencies include any delay.
     pub(super) fn has_reached_rate(&self, scheduled: u64, planned: Duration) -> bool {
         let has_caught_up =
-            self.sent >= scheduled && Duration::from_micros(self.last_us) <= planned.mul_f64(1.0 + LATE_MAX);
+            self.sent >= scheduled && Duration::from_micros(self.last_sent_us) <= planned.mul_f64(1.0 + LATE_MAX);
         has_caught_up || self.missed as f64 <= self.requests as f64 * LATE_MAX
     }
 
@@ -100,6 +102,7 @@ impl Stats {
             ok: 0,
             missed: 0,
             last_us: 0,
+            last_sent_us: 0,
             lateness_allowed_us,
         }
     }
@@ -114,6 +117,7 @@ impl Stats {
         }
         self.missed += u64::from(*sent_us > op.due_us + self.lateness_allowed_us);
         self.last_us = self.last_us.max(*done_us);
+        self.last_sent_us = self.last_sent_us.max(*sent_us);
         match result {
             Ok(()) => {
                 self.ok += weight;
@@ -208,12 +212,12 @@ mod tests {
 
     #[test]
     fn late_requests_miss_the_rate_only_if_the_run_stays_behind() {
-        let is_reached = |sent, missed, last_us| {
-            Stats { requests: sent, sent, missed, last_us, ..Stats::new(0) }
+        let is_reached = |sent, missed, last_sent_us| {
+            Stats { requests: sent, sent, missed, last_sent_us, last_us: 8_000_000, ..Stats::new(0) }
                 .has_reached_rate(150, Duration::from_secs(3))
         };
-        assert!(is_reached(150, 2, 2_990_000));
-        assert!(is_reached(150, 0, 4_000_000), "answers may be slow");
+        assert!(is_reached(150, 2, 2_990_000), "answers may be slow");
+        assert!(is_reached(150, 1, 4_000_000));
         assert!(!is_reached(150, 90, 4_000_000));
         assert!(!is_reached(100, 90, 2_990_000));
     }
