@@ -37,7 +37,6 @@ use crate::http::remote::regions;
 use crate::status;
 use crate::status::regions::{RegionState, region_state, voters_alive};
 use past::Window;
-use sensorctl_core::id::RegionId;
 
 /// Default, minimum and maximum time span of the charts.
 const SPAN: Duration = Duration::from_secs(15 * 60);
