@@ -17,7 +17,7 @@ fn rust_files(folder: &Path, files: &mut Vec<PathBuf>) {
 }
 
 #[test]
-fn an_ignored_test_is_either_long_or_opt_in_and_few_are_long() {
+fn every_ignored_test_has_a_tier_and_few_are_long() {
     let mut files = Vec::new();
     for folder in ["src", "tests"] {
         rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut files);
