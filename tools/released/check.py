@@ -24,8 +24,8 @@ RELEASED = Path(__file__).resolve().parents[2] / "tests/released"
 GATEWAYS = (1, 2, 3)
 API = "127.0.0.1:23101"
 TIMEOUT_S = 90
-# The commands whose name in interface.json leaves out their arguments.
-COMMANDS = {"get --since": "get --since 1h", "get --every": "get --since 1h --every 1m"}
+# The commands whose name in interface.json leaves out their arguments. The stored events are older than the default period.
+COMMANDS = {"get --since": "get --since 1h", "get --every": "get --since 1h --every 1m", "events": "events --since 2020-01-01"}
 SETTINGS = """\
 node = {{ id = "gw-{number}", listen = "127.0.0.1:2300{number}", api = "127.0.0.1:2310{number}" }}
 cluster = {{ name = "released", bootstrap = {others}, voters.main = ["gw-1", "gw-2", "gw-3"] }}
