@@ -52,6 +52,7 @@ def answers_as_described(described):
 def client(folder):
     """The guide's commands and its program work."""
     guide = (Path(__file__).parents[2] / "src/docs/reference/http.md").read_text().replace("http://192.0.2.11:7501", API)
+    (folder / "client.yml").write_text(re.search(r"```yaml\n(content_type_overrides.*?)```", guide, re.DOTALL)[1])
     tool = Path(sys.executable).with_name("openapi-python-client")
     command = re.search(r"\$ openapi-python-client (.*)", guide)[1].split()
     env = {**os.environ, "PATH": f"{tool.parent}:{os.environ['PATH']}"}
