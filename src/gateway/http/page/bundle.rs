@@ -42,15 +42,18 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
         }
     }
     let variable = variable(name);
-    let lines = lines.join("\n").replace(";\n", ";").replace("{\n", "{").replace(",\n", ",");
-    let exports = exports.join(", ");
-    script.push_str(&format!("const {variable} = (() => {{\n{lines}\nreturn {{ {exports} }};\n}})();\n"));
+    let mut code = lines.join("\n");
+    // JavaScript inserts no semicolon at these line breaks.
+    for (spread, joined) in [(";\n", ";"), ("{\n", "{"), (",\n", ","), ("(\n", "("), ("[\n", "[")] {
+        code = code.replace(spread, joined);
+    }
+    script.push_str(&format!("const {variable}=(()=>{{{code}\nreturn{{{}}}}})();", exports.join(",")));
 }
 
 /// A line of code without the spaces beside punctuation. Strings keep theirs. So does all from a backtick or a slash on,
 /// since only a parser finds the end of a template or a regular expression.
 fn without_spaces(code: &str) -> String {
-    let is_punctuation = |c: char| "=,:;?(){}[]&|<>*".contains(c);
+    let is_punctuation = |c: char| "=,:;?(){}[]&|<>*!".contains(c);
     let mut stripped = String::new();
     let mut open_quote = None;
     let mut is_escaped = false;
@@ -85,9 +88,9 @@ mod tests {
             ("b.js", "/**\n * About b.\n */\nexport const b = 1;\n  /** The end. */\n"),
         ];
         let script = bundle(&modules, "page.js");
-        let expected = "const $b = (() => {\nconst b=1;\nreturn { b };\n})();\n\
-            const $a = (() => {\nconst{b}=$b;function a(){}\nreturn { a };\n})();\n\
-            const $page = (() => {\nconst{a}=$a;const{b:c}=$b;a(c);\nreturn {  };\n})();\n";
+        let expected = "const $b=(()=>{const b=1;\nreturn{b}})();\
+            const $a=(()=>{const{b}=$b;function a(){}\nreturn{a}})();\
+            const $page=(()=>{const{a}=$a;const{b:c}=$b;a(c);\nreturn{}})();";
         assert_eq!(script, expected);
     }
 

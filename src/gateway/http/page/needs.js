@@ -48,7 +48,7 @@ function lostGateway(gateway, regions) {
 export function spare(region) {
   if (!region?.voters) return '';
   const more = region.voters_alive - Math.floor(region.voters / 2) - 1;
-  if (more < 0) return 'No majority of the region\'s voters can be reached from here. If they are down, it commits no checkpoints.';
+  if (more < 0) return 'No majority of the region can be reached from here.';
   return more > 0 ? `The region can lose ${count(more, 'more voter')}.` : 'The region must not lose another voter.';
 }
 
