@@ -57,18 +57,30 @@ pub(crate) struct Before {
     firing: BTreeSet<u64>,
     /// For groups whose sensors contradict each other: how far the worst of them is beyond the limit.
     excesses: BTreeMap<Subject, f64>,
+    /// For sensors that several gateways read: the one name under which the alarms of all their names are counted.
+    shared_names: BTreeMap<About, About>,
 }
 
 impl Before {
     pub(crate) fn new(alarms: &Alarms, rules: &[Checked], found: &Findings) -> Self {
         let firing = alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
         let mut excesses = BTreeMap::new();
+        let mut shared_names = BTreeMap::new();
         for ((at, about), finding) in found {
             if let Some(excess) = finding.worst_excess {
                 excesses.insert((rules[*at].rule().name.clone(), about.clone()), excess);
             }
+            if let Some(first_alias) = finding.aliases.iter().min() {
+                let names = finding.aliases.iter().chain([about]);
+                shared_names.extend(names.map(|name| (name.clone(), first_alias.min(about).clone())));
+            }
         }
-        Self { last: alarms.last, firing: firing.filter_map(|alarm| alarm.number).collect(), excesses }
+
+        Self { last: alarms.last, firing: firing.filter_map(|alarm| alarm.number).collect(), excesses, shared_names }
+    }
+
+    fn subject(&self, alarm: &Alarm) -> Subject {
+        (alarm.rule.clone(), self.shared_names.get(&alarm.about).unwrap_or(&alarm.about).clone())
     }
 
     fn has_just_fired(&self, alarm: &Alarm) -> bool {
@@ -92,7 +104,7 @@ impl Alarms {
         let mut subjects: BTreeMap<Subject, Flapping> = self.flapping.drain(..).collect();
         let mut by_subject = BTreeMap::<Subject, Vec<&mut Alarm>>::new();
         for alarm in &mut self.alarms {
-            by_subject.entry((alarm.rule.clone(), alarm.about.clone())).or_default().push(alarm);
+            by_subject.entry(before.subject(alarm)).or_default().push(alarm);
         }
 
         for (subject, alarms) in by_subject {

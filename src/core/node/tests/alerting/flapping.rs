@@ -155,3 +155,19 @@ fn an_all_clear_that_a_released_version_holds_is_sent() {
     });
     assert_eq!(due, [0, 1]);
 }
+
+#[test]
+fn the_readers_of_one_probe_share_its_count_and_two_probes_do_not() {
+    for (second_device, messages) in [("probe", 7), ("other", 12)] {
+        let mut fleet = Fleet::retaining(FLAT, warm());
+        for (node, device) in [("gw-2", "probe"), ("gw-3", second_device)].repeat(3) {
+            for value in [6.0, 4.0] {
+                let reading = Reading { device: Some(device.into()), ..Reading::new(value, fleet.world.now.wall) };
+                fleet.put_reading(node, "temp", reading);
+                fleet.world.pass(SECONDS(6));
+            }
+        }
+
+        assert_eq!(fleet.states(0).len(), messages, "{second_device}");
+    }
+}
