@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(referenced, ["page/page.js"]);
         assert!(fetch(Method::GET, "/page/page.js", &[]).is_some() && FILES[0].text.contains(&*STYLE));
         let script = &FILES[2].text;
-        let is_bundled = |name: &str| script.contains(&format!("const ${} = ", name.trim_end_matches(".js")));
+        let is_bundled = |name: &str| script.contains(&format!("const ${}=", name.trim_end_matches(".js")));
         let unused: Vec<&str> = MODULES.iter().map(|(name, _)| *name).filter(|name| !is_bundled(name)).collect();
         assert!(unused.is_empty(), "nobody imports {unused:?}");
     }
