@@ -34,7 +34,7 @@ pub use library::{client::Client, gateway::Gateway, reading::Reading};
 pub use sensorctl_core::released as core;
 #[cfg(feature = "gateway")]
 #[doc(hidden)]
-pub use sensorctl_shell::released as shell;
+pub use sensorctl_gateway::released as shell;
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use sensorctl_sim::released as sim;

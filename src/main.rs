@@ -13,7 +13,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[unsafe(link_section = ".init_array.00100")]
 static SMALL_PAGES: extern "C" fn() = {
     extern "C" fn small_pages() {
-        sensorctl_shell::machine::process::allow_large_pages(false);
+        sensorctl_gateway::machine::process::allow_large_pages(false);
     }
     small_pages
 };

@@ -23,7 +23,7 @@ use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::series::Header;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::fleet::RosterBackup;
+use sensorctl_gateway::api::fleet::RosterBackup;
 
 /// Why a backup cannot be read or restored.
 #[derive(Debug, thiserror::Error)]

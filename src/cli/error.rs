@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::fmt::Write as _;
 
+pub use sensorctl_gateway::text::chain;
 use sensorctl_runtime::storage::OpenError;
-pub use sensorctl_shell::text::chain;
 
 /// What kind of failure: the exit code. The manual's reference is generated from the comments of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

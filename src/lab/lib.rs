@@ -21,7 +21,7 @@ use clap::builder::TypedValueParser;
 
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
-use sensorctl_shell::config::Span;
+use sensorctl_gateway::config::Span;
 
 // A doc comment here would become the description in `--help`.
 #[derive(Subcommand)]

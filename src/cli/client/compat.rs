@@ -1,7 +1,7 @@
 //! Recognizes released gateways by the text of their errors, which is all that tells them apart.
 
 use crate::error::CliError;
-use sensorctl_shell::api::model::ApiError;
+use sensorctl_gateway::api::model::ApiError;
 
 /// Whether the gateway has refused `format=packed` of the history. Up to 0.1.1 it knows no such format, or no such
 /// parameter.

@@ -12,11 +12,11 @@ use crate::client::home::{Home, SavedToken};
 use crate::client::{Client, Target};
 use crate::error::{CliError, Kind};
 use sensorctl_core::id::Hash;
+use sensorctl_gateway::api::OWNER_DIR;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::GatewayKeys;
+use sensorctl_gateway::tls::by_key;
 use sensorctl_runtime::access::{Kind as TokenKind, Token, owner};
-use sensorctl_shell::api::OWNER_DIR;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::GatewayKeys;
-use sensorctl_shell::tls::by_key;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
     use sensorctl_core::roster::Role;
 
-    use sensorctl_shell::testing::closed;
+    use sensorctl_gateway::testing::closed;
 
     const SECONDS: Duration = Duration::from_secs(10);
 

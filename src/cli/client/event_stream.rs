@@ -8,7 +8,7 @@ use futures_util::stream::BoxStream;
 
 use crate::client::Client;
 use crate::error::CliError;
-use sensorctl_shell::api::request::{Call, Raw};
+use sensorctl_gateway::api::request::{Call, Raw};
 
 /// A live gateway sends something every 5 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(20);

@@ -131,7 +131,7 @@ mod tests {
 
     use super::*;
     use crate::client::Target;
-    use sensorctl_shell::api::endpoints;
+    use sensorctl_gateway::api::endpoints;
 
     const PATIENT: Duration = Duration::from_secs(60);
     const NEVER: Duration = Duration::from_secs(3600);

@@ -14,9 +14,9 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use sensorctl_core::system::is_loopback;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{NodeStatus, Status};
-use sensorctl_shell::api::request::Call;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{NodeStatus, Status};
+use sensorctl_gateway::api::request::Call;
 
 /// How long a gateway may take to list the others.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use crate::client::{Client, NoAnswer, gateway_of};
 use sensorctl_core::vec_map::VecMap;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::fleet::RosterBackup;
+use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::api::request::Request;
 use sensorctl_runtime::access::ClusterIdentity;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::fleet::RosterBackup;
-use sensorctl_shell::api::model::Status;
-use sensorctl_shell::api::request::Request;
 
 /// How long a check holds. A command that keeps running may outlive its cluster.
 const VALID_FOR: Duration = Duration::from_secs(1);

@@ -28,14 +28,14 @@ use crate::client::identity::Expected;
 use crate::client::refusal::{RequestError, checked};
 use crate::error::{CliError, chain};
 use crate::print::output::print_note;
-use sensorctl_shell::api::OWNER_PROOF;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::ApiError;
-use sensorctl_shell::api::request::{Call, Raw, Request};
-use sensorctl_shell::config::address;
-use sensorctl_shell::text::cause;
-use sensorctl_shell::tls::by_key;
-use sensorctl_shell::tls::by_key::UnknownKey;
+use sensorctl_gateway::api::OWNER_PROOF;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::ApiError;
+use sensorctl_gateway::api::request::{Call, Raw, Request};
+use sensorctl_gateway::config::address;
+use sensorctl_gateway::text::cause;
+use sensorctl_gateway::tls::by_key;
+use sensorctl_gateway::tls::by_key::UnknownKey;
 
 /// Where `cluster start` puts the API of its first node.
 pub(crate) const DEFAULT_API: &str = "127.0.0.1:7501";

@@ -4,7 +4,7 @@ use reqwest::Response;
 
 use crate::client::compat;
 use crate::error::{CliError, Kind};
-use sensorctl_shell::api::model::{ApiError, ApiErrorBody};
+use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
 
 /// Why a request failed.
 #[derive(Debug)]

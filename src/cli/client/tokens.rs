@@ -3,8 +3,8 @@
 use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::NodeId;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{MadeToken, TokenRow, WantedToken};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{MadeToken, TokenRow, WantedToken};
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -3,8 +3,8 @@
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
 use crate::local::node_file;
+use sensorctl_gateway::config::ClusterConfig;
 use sensorctl_runtime::file::create_private_dir;
-use sensorctl_shell::config::ClusterConfig;
 use std::path::Path;
 
 /// The configuration of a cluster on this machine, as it is now.

@@ -15,9 +15,9 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::roster::{Closed, Loss, Roster};
 use sensorctl_core::time::Wall;
+use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::history::lost;
-use sensorctl_shell::config::NodeConfig;
 
 /// The earliest start of a loss on the roster. A loss from time zero stands for a disk that awaits its restore.
 const START_MIN: Wall = Wall::from_millis(1);

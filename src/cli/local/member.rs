@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use crate::error::{CliError, Kind};
+use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::access::seed;
 use sensorctl_runtime::file;
 use sensorctl_runtime::storage::Storage;
-use sensorctl_shell::config::NodeConfig;
 
 /// The content of that file.
 pub(crate) const TEXT: &str = "While this file exists, a gateway without data founds no new cluster.\n";

@@ -2,7 +2,7 @@
 
 use toml::{Table, Value};
 
-use sensorctl_shell::config::SourceConfig;
+use sensorctl_gateway::config::SourceConfig;
 
 const HEADER: &str = "\
 # Settings of one gateway. After a change, run `sensorctl reload`.
@@ -88,7 +88,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use sensorctl_shell::config::{ClusterConfig, RawNode};
+    use sensorctl_gateway::config::{ClusterConfig, RawNode};
 
     #[test]
     fn the_short_file_has_the_same_settings() {

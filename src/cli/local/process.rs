@@ -16,7 +16,7 @@ use crate::client::home::{LocalCluster, LocalNode, ProcessRef, read_json, write_
 use crate::client::{Client, Target};
 use crate::error::CliError;
 use crate::poll::until_every;
-use sensorctl_shell::api::endpoints;
+use sensorctl_gateway::api::endpoints;
 use std::process::Child;
 
 /// How long nodes may take to leave before they are killed.

@@ -12,9 +12,9 @@ use crate::print::output::{print_note, size};
 use sensorctl_core::id::{Hash, RegionId, StoreId, Voter};
 use sensorctl_core::keeping::Keep;
 use sensorctl_core::time::Wall;
+use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::history::{self, History};
 use sensorctl_runtime::storage::Depth;
-use sensorctl_shell::config::NodeConfig;
 
 /// The history of one region in a backup.
 pub(crate) struct Part<'a> {

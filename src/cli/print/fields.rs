@@ -72,8 +72,10 @@ mod tests {
 
     use super::*;
     use crate::print::flat;
-    use sensorctl_shell::api::events::Event;
-    use sensorctl_shell::api::model::{CheckpointRow, EstimateRow, NodeStatus, ReadingRow, RegionStatus, SourceStatus};
+    use sensorctl_gateway::api::events::Event;
+    use sensorctl_gateway::api::model::{
+        CheckpointRow, EstimateRow, NodeStatus, ReadingRow, RegionStatus, SourceStatus,
+    };
 
     /// A value of this schema in which nothing is null, false or empty, so that no field is skipped.
     fn full(schema: &Value) -> Value {

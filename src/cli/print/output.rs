@@ -12,7 +12,7 @@ use crate::error::CliError;
 pub use crate::print::escape::printable;
 use crate::print::hints::in_context;
 use crate::print::{escape, fields, flat};
-use sensorctl_shell::text::duration;
+use sensorctl_gateway::text::duration;
 
 /// Formats of `-o`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -2,8 +2,8 @@
 
 use crate::print::output::printable;
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_shell::api::model::SkippedInput;
-use sensorctl_shell::text::first_few;
+use sensorctl_gateway::api::model::SkippedInput;
+use sensorctl_gateway::text::first_few;
 
 /// Maximum names per line; `-o json` lists all.
 const LISTED_MAX: usize = 8;

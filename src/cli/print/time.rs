@@ -9,8 +9,8 @@ use jiff::{Timestamp, Zoned};
 use crate::print::output::{duration_ms, print_note};
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::config::Span;
-use sensorctl_shell::spans::Spans;
+use sensorctl_gateway::config::Span;
+use sensorctl_gateway::spans::Spans;
 
 /// The display time zone.
 static ZONE: OnceLock<TimeZone> = OnceLock::new();

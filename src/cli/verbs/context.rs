@@ -11,8 +11,8 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, text};
+use sensorctl_gateway::config::address;
 use sensorctl_runtime::access::ClusterIdentity;
-use sensorctl_shell::config::address;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

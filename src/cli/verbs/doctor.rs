@@ -15,10 +15,10 @@ use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{DiskUse, Estimates, HistoryUse, RegionStatus, Status};
-use sensorctl_shell::api::warning::Warning;
-use sensorctl_shell::text::first_few;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{DiskUse, Estimates, HistoryUse, RegionStatus, Status};
+use sensorctl_gateway::api::warning::Warning;
+use sensorctl_gateway::text::first_few;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const HOUR_MS: u64 = 3_600_000;

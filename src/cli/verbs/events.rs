@@ -14,8 +14,8 @@ use crate::error::CliError;
 use crate::print::fields;
 use crate::print::output::{Column, Format, json_line, or_dash, printable, text, wide};
 use crate::print::{flat, output, time};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::events::{Event, EventList};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::events::{Event, EventList};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Poll interval for new events.

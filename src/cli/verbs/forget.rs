@@ -13,8 +13,8 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::verbs::selection::suggestions;
 use crate::verbs::{calibrate, status};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::ReadingRow;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::ReadingRow;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum channels forgotten concurrently.

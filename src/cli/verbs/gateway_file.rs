@@ -10,10 +10,10 @@ use toml::Table;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::fleet::{ConfigFile, RunningConfig};
+use sensorctl_gateway::config::{NodeConfig, Overrides, RawNode};
 use sensorctl_runtime::file;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::fleet::{ConfigFile, RunningConfig};
-use sensorctl_shell::config::{NodeConfig, Overrides, RawNode};
 
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -12,13 +12,13 @@ use crate::error::{CliError, Kind, chain};
 use crate::local::member;
 use crate::signals::GatewaySignals;
 use crate::verbs::membership::{first, rejoin};
+use sensorctl_gateway::config::{NodeConfig, Overrides};
+use sensorctl_gateway::gateway::{Gateway, StartError};
+use sensorctl_gateway::machine::process;
+use sensorctl_gateway::machine::process::Program;
+use sensorctl_gateway::own_address::OwnAddress;
+use sensorctl_gateway::systemd::Manager;
 use sensorctl_runtime::{task, telemetry};
-use sensorctl_shell::config::{NodeConfig, Overrides};
-use sensorctl_shell::gateway::{Gateway, StartError};
-use sensorctl_shell::machine::process;
-use sensorctl_shell::machine::process::Program;
-use sensorctl_shell::own_address::OwnAddress;
-use sensorctl_shell::systemd::Manager;
 
 /// How often a gateway checks whether its cluster was restored. Meanwhile it tells its neighbours.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ enum End {
 
 /// The settings that override the file: environment, then flags.
 pub fn overrides(flags: &[String]) -> Result<Overrides, CliError> {
-    let config = |error: sensorctl_shell::config::ConfigError| CliError::new(Kind::Config, error.to_string());
+    let config = |error: sensorctl_gateway::config::ConfigError| CliError::new(Kind::Config, error.to_string());
     let mut overrides = Overrides::from_env(environment()?.into_iter()).map_err(config)?;
     for flag in flags {
         overrides.add_flag(flag).map_err(config)?;

@@ -16,8 +16,8 @@ use crate::error::{CliError, Kind};
 use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{output, time};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::outputs::{
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::outputs::{
     CheckpointGap, OutputList, OutputState, OutputStatus, OutputTest, Resend, ResendRequest,
 };
 

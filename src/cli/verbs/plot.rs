@@ -32,11 +32,11 @@ use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::backtest::Gap;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{CheckpointRow, HistoryPage, Outage, PastEstimate, ReadingRow};
-use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::formats::parse_quality;
+use sensorctl_gateway::api::backtest::Gap;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{CheckpointRow, HistoryPage, Outage, PastEstimate, ReadingRow};
+use sensorctl_gateway::api::rfc3339;
+use sensorctl_gateway::formats::parse_quality;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// More lines than this cannot be told apart.

@@ -15,9 +15,9 @@ use crate::print::{fields, output};
 use crate::verbs::membership::join::until;
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::fleet::RegionSettings;
-use sensorctl_shell::api::model::{RegionStatus, Status};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::fleet::RegionSettings;
+use sensorctl_gateway::api::model::{RegionStatus, Status};
 
 /// Timeout for the top group to commit a change, including elections.
 const TIMEOUT: Duration = Duration::from_secs(65);

@@ -8,8 +8,8 @@ use crate::client::refusal::RequestError;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{self, print_note};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::fleet::Reloaded;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::fleet::Reloaded;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

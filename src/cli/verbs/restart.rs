@@ -12,7 +12,7 @@ use crate::print::output::print_note;
 use crate::print::progress::Progress;
 use crate::verbs::reload::with_exit_code;
 use crate::verbs::wait::until_ready;
-use sensorctl_shell::api::endpoints;
+use sensorctl_gateway::api::endpoints;
 
 /// In a large region many others may be queued first. The gateway refuses if no gateway gets the restart lease.
 pub const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

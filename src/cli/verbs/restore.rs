@@ -17,9 +17,9 @@ use crate::verbs::cluster::{ClusterName, recover};
 use crate::verbs::membership;
 use sensorctl_core::id::{GroupId, RegionId};
 use sensorctl_core::ledger::document::{Document, DocumentError};
+use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::access::seed;
 use sensorctl_runtime::storage::Storage;
-use sensorctl_shell::config::NodeConfig;
 
 #[derive(Args)]
 pub struct RestoreArgs {

@@ -20,14 +20,14 @@ use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::fusion::params::GroupRule;
 use sensorctl_core::ledger::rules::{ALARM, GROUP, SENSOR, Table};
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::effective_rules::{EffectiveRule, Watched};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::request::Call;
-use sensorctl_shell::api::rules::{
+use sensorctl_gateway::api::effective_rules::{EffectiveRule, Watched};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::request::Call;
+use sensorctl_gateway::api::rules::{
     AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
 };
-use sensorctl_shell::config::rules::{self, saved};
-use sensorctl_shell::text::{and_more, first_few};
+use sensorctl_gateway::config::rules::{self, saved};
+use sensorctl_gateway::text::{and_more, first_few};
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,8 +14,8 @@ use crate::print::output;
 use crate::print::output::{Column, print_note, text};
 use crate::verbs::status;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{AccessState, KeyRow, NodeStatus, Status, WantedAccess, WantedAdmin};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{AccessState, KeyRow, NodeStatus, Status, WantedAccess, WantedAdmin};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for all gateways to apply the change.

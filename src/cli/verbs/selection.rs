@@ -10,11 +10,11 @@ use crate::client::Client;
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::effective_rules::GroupMembers;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{ReadingRow, Readings};
-pub(super) use sensorctl_shell::names::Selection;
-use sensorctl_shell::names::{Names, candidates};
+use sensorctl_gateway::api::effective_rules::GroupMembers;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{ReadingRow, Readings};
+pub(super) use sensorctl_gateway::names::Selection;
+use sensorctl_gateway::names::{Names, candidates};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SUGGESTIONS_MAX: usize = 4;

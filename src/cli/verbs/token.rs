@@ -15,10 +15,10 @@ use crate::print::{output, time};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::vec_map::VecSet;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{NodeStatus, TokenRow, WantedToken};
+use sensorctl_gateway::config::Span;
 use sensorctl_runtime::file;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{NodeStatus, TokenRow, WantedToken};
-use sensorctl_shell::config::Span;
 use std::collections::BTreeMap;
 
 const TIMEOUT: Duration = Duration::from_secs(15);

@@ -13,9 +13,9 @@ use crate::poll::until;
 use crate::print::output;
 use crate::values::seconds;
 use crate::verbs::status;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{NodeStatus, Status};
-use sensorctl_shell::text::first_few;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{NodeStatus, Status};
+use sensorctl_gateway::text::first_few;
 
 #[derive(Args)]
 pub struct WaitArgs {
@@ -195,7 +195,7 @@ fn partition(status: &Status) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_shell::api::model::{CheckpointAge, ClusterRef};
+    use sensorctl_gateway::api::model::{CheckpointAge, ClusterRef};
 
     #[test]
     fn an_unmet_condition_is_explained() {

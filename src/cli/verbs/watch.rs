@@ -18,8 +18,8 @@ use crate::print::fields;
 use crate::print::output::{Format, json_line, or_dash, print_note, printable, value_text};
 use crate::print::{flat, time};
 use crate::verbs::selection::{self, suggestions};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::ReadingRow;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::ReadingRow;
 
 /// Timeout for fetching the current readings.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -32,11 +32,11 @@ use sensorctl_cli::verbs::forget::forget_matching;
 use sensorctl_core::reading::NOTE_BYTES_MAX;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::vec_map::VecMap;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::text::counted;
 use sensorctl_runtime::clock::{Clock, machine_micros};
 use sensorctl_runtime::task;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::Status;
-use sensorctl_shell::text::counted;
 
 use drive::{CONNECTIONS_MAX, Job, Live, RunResult};
 use find::Search;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::{Error, ErrorKind, Measurement, Reading};
 use sensorctl_cli::client::{self, Target};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::config::address;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::config::address;
 
 /// How long a request may take. A gateway gives up a write after 10 s, and says what is missing.
 const TIMEOUT: Duration = Duration::from_secs(15);

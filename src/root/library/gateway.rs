@@ -8,11 +8,11 @@ use crate::{Error, ErrorKind, Measurement, Reading};
 use sensorctl_cli::verbs::membership::first;
 use sensorctl_core::event::{Ack, Reply};
 use sensorctl_core::pattern::Pattern;
+use sensorctl_gateway::config::{ConfigError, NodeConfig, Overrides};
+use sensorctl_gateway::gateway::{self, Host};
+use sensorctl_gateway::status::readings::matching;
+use sensorctl_gateway::text::chain;
 use sensorctl_runtime::runner::{AskError, answer};
-use sensorctl_shell::config::{ConfigError, NodeConfig, Overrides};
-use sensorctl_shell::gateway::{self, Host};
-use sensorctl_shell::status::readings::matching;
-use sensorctl_shell::text::chain;
 
 /// How long a write waits for the disk.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

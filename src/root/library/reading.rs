@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sensorctl_core::reading::Quality;
-use sensorctl_shell::api::model::ReadingRow;
+use sensorctl_gateway::api::model::ReadingRow;
 
 /// The latest reading of one channel of one gateway.
 #[derive(Clone, Debug, PartialEq)]

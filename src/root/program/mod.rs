@@ -12,8 +12,8 @@ use clap::{Command, CommandFactory as _, FromArgMatches as _, Parser, Subcommand
 use sensorctl_cli::context::{Context, Global};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::values;
+use sensorctl_gateway::machine::process::allow_large_pages;
 use sensorctl_runtime::storage::abort_on_panic;
-use sensorctl_shell::machine::process::allow_large_pages;
 
 const VERSION: &str = env!("PROGRAM_VERSION");
 
@@ -47,7 +47,7 @@ enum Verb {
 /// Parses the command line, runs it, prints what went wrong, and gives the exit code.
 pub fn main() -> ExitCode {
     abort_on_panic();
-    sensorctl_shell::version::set(VERSION);
+    sensorctl_gateway::version::set(VERSION);
     help::answer_completion();
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     if arguments == ["help", "--all"] || arguments == ["--help", "--all"] {

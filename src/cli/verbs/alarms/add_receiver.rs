@@ -19,10 +19,10 @@ use crate::verbs::alarms::receivers::send_test;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, file_error, find_gateway, render, replace};
 use crate::verbs::reload;
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::fleet::Reloaded;
-use sensorctl_shell::api::warning::Warning;
-use sensorctl_shell::config::{NodeConfig, Overrides};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::fleet::Reloaded;
+use sensorctl_gateway::api::warning::Warning;
+use sensorctl_gateway::config::{NodeConfig, Overrides};
 
 const SECRET_BYTES_MAX: u64 = 4096;
 

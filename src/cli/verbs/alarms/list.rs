@@ -13,10 +13,10 @@ use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Ending, State};
-use sensorctl_shell::api::alarms::{AlarmRow, ToldRow, number_of};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::rules::SilenceRow;
-use sensorctl_shell::config::did_you_mean;
+use sensorctl_gateway::api::alarms::{AlarmRow, ToldRow, number_of};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::rules::SilenceRow;
+use sensorctl_gateway::config::did_you_mean;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -14,9 +14,9 @@ use crate::print::output::{Column, Format, number, or_dash, print_note, text, va
 use crate::print::{output, time};
 use crate::verbs::get::view::{gap_notes, print_notes};
 use sensorctl_core::ledger::rules::{ALARM, Table};
-use sensorctl_shell::api::backtest::{BacktestReport, BacktestRequest, Excursion};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::config::{load, rules};
+use sensorctl_gateway::api::backtest::{BacktestReport, BacktestRequest, Excursion};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::config::{load, rules};
 
 /// Request timeout. Years of many sensors take minutes.
 const TIMEOUT: Duration = Duration::from_secs(1800);

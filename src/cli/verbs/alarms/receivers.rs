@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{self, Column, text};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::rules::{ReceiverTest, ReceiverTests};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::rules::{ReceiverTest, ReceiverTests};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -13,9 +13,9 @@ use crate::print::time;
 use crate::verbs::alarms::list::is_number;
 use crate::verbs::selection;
 use sensorctl_core::spelling::written;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::rules::{NewSilence, RulesApplied};
-use sensorctl_shell::config::Span;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::rules::{NewSilence, RulesApplied};
+use sensorctl_gateway::config::Span;
 
 const TIMEOUT: Duration = Duration::from_secs(45);
 

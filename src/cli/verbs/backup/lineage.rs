@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::Hash;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_shell::api::endpoints;
+use sensorctl_gateway::api::endpoints;
 
 /// Whether the gateway's ledger, whose newest checkpoint is `latest`, continues that of `former`.
 pub(super) async fn continues(client: &Client, latest: &Document, former: &Document) -> Result<bool, CliError> {

@@ -34,11 +34,11 @@ use sensorctl_core::id::{GroupId, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::fleet::RosterBackup;
+use sensorctl_gateway::api::model::Status;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::fleet::RosterBackup;
-use sensorctl_shell::api::model::Status;
 
 const STAMP_LEAD_MAX: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(60);

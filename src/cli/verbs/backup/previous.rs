@@ -15,7 +15,7 @@ use sensorctl_core::id::{GroupId, Hash, RegionId, StoreId, Voter};
 use sensorctl_core::keeping::{Block, Keep};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_shell::api::fleet::RosterBackup;
+use sensorctl_gateway::api::fleet::RosterBackup;
 
 /// Whose history a backup has, also after the ledger was lost: the keys and stores of the gateways.
 pub(super) struct Identity {

@@ -20,10 +20,10 @@ use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::gap::Gap;
-use sensorctl_shell::api::model::{BlockChains, Status};
-use sensorctl_shell::api::rfc3339;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::gap::Gap;
+use sensorctl_gateway::api::model::{BlockChains, Status};
+use sensorctl_gateway::api::rfc3339;
 
 pub(super) struct RegionWriter<'a, W> {
     out: &'a mut Writer<W>,

@@ -11,8 +11,8 @@ use crate::print::output::{self, print_note};
 use crate::verbs::calibrate::{CalibrateArgs, TIMEOUT, date_text, record_keys};
 use crate::verbs::{rules, selection};
 use sensorctl_core::fusion::calibration::{REPLACED, date};
-use sensorctl_shell::api::calibrations::SensorRecords;
-use sensorctl_shell::api::endpoints;
+use sensorctl_gateway::api::calibrations::SensorRecords;
+use sensorctl_gateway::api::endpoints;
 
 /// A sensor that was moved or replaced.
 #[derive(Serialize)]

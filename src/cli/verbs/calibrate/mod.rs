@@ -28,10 +28,10 @@ use sensorctl_core::fusion::calibration::{PEERS, REFERENCE};
 use sensorctl_core::fusion::kind::{Kind, Measure};
 use sensorctl_core::fusion::params::SensorRule;
 use sensorctl_core::fusion::rejection::Rejection;
-use sensorctl_shell::api::calibrations::CalibrationRow;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{EstimateRow, Estimates};
-use sensorctl_shell::config::Span;
+use sensorctl_gateway::api::calibrations::CalibrationRow;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{EstimateRow, Estimates};
+use sensorctl_gateway::config::Span;
 
 pub(super) use crate::verbs::calibrate::changes::{follow_rename, note_record};
 pub use crate::verbs::calibrate::report::describe;

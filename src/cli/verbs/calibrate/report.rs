@@ -6,7 +6,7 @@ use crate::error::CliError;
 use crate::print::output;
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, two_digits, wide};
 use sensorctl_core::fusion::params::SensorRule;
-use sensorctl_shell::api::calibrations::CalibrationRow;
+use sensorctl_gateway::api::calibrations::CalibrationRow;
 
 /// The result of `calibrate`.
 #[derive(Serialize)]

@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::reading::note::Note;
-use sensorctl_shell::api::model::HistoryRow;
+use sensorctl_gateway::api::model::HistoryRow;
 
 /// A period of the history, cut into spans.
 #[derive(Clone, Copy)]

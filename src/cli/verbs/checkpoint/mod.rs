@@ -24,9 +24,9 @@ use crate::error::CliError;
 use crate::print::output::NONE;
 use crate::print::time;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::Status;
-use sensorctl_shell::api::request::Call;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::api::request::Call;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

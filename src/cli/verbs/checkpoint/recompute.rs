@@ -11,8 +11,8 @@ use sensorctl_core::ledger::document::{Document, DocumentError, Header};
 use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::Status;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::Status;
 
 /// Nodes to try per region: those that joined later never stored the readings.
 const TRIES: usize = 3;

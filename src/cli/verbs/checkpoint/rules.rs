@@ -8,7 +8,7 @@ use crate::verbs::checkpoint::TIMEOUT;
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::ledger::rules::RuleSet;
-use sensorctl_shell::api::endpoints;
+use sensorctl_gateway::api::endpoints;
 
 /// The body of a checkpoint's rules. `None` if it names none, or the gateway no longer keeps it.
 pub(crate) async fn fetch_rules(client: &Client, document: &Document) -> Result<Option<Body>, CliError> {

@@ -9,7 +9,7 @@ use crate::print::output::{Column, duration_ms, or_dash, text};
 use crate::print::{output, time};
 use crate::verbs::checkpoint::{Group, document, taken_at};
 use sensorctl_core::ledger::document::Header;
-use sensorctl_shell::api::rfc3339;
+use sensorctl_gateway::api::rfc3339;
 
 #[derive(Args)]
 pub(super) struct ShowArgs {

@@ -19,9 +19,9 @@ use sensorctl_core::fusion::document::verify_global;
 use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
 use sensorctl_core::ledger::document;
 use sensorctl_core::ledger::document::{Document, DocumentError};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::CheckpointRow;
-use sensorctl_shell::api::rfc3339;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::CheckpointRow;
+use sensorctl_gateway::api::rfc3339;
 
 #[derive(Args)]
 pub(super) struct VerifyArgs {

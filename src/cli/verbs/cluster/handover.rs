@@ -10,9 +10,9 @@ use crate::error::CliError;
 use sensorctl_core::id::StoreId;
 use sensorctl_core::keeping::TailPosition;
 use sensorctl_core::series;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{BlockHeaders, NodeStatus, Tails};
-use sensorctl_shell::api::request::Call;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{BlockHeaders, NodeStatus, Tails};
+use sensorctl_gateway::api::request::Call;
 
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -23,9 +23,9 @@ use sensorctl_runtime::history::lost;
 
 use sensorctl_core::ledger::document::Document;
 
+use sensorctl_gateway::api::{hash_or_index, rfc3339};
+use sensorctl_gateway::config::{NodeConfig, Overrides};
 use sensorctl_runtime::storage::{Opened, Recovery, Storage, Succession, hash_prefix};
-use sensorctl_shell::api::{hash_or_index, rfc3339};
-use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const LATEST: &str = "latest";
 const WITHOUT_STORE: &str =

@@ -14,9 +14,9 @@ use crate::verbs::cluster::{ClusterName, nodes, remove};
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::document::Document;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::fleet::AddRegion;
-use sensorctl_shell::api::model::Status;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::fleet::AddRegion;
+use sensorctl_gateway::api::model::Status;
 
 /// How long a document of the top or of a region may take to be committed, elections included.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);

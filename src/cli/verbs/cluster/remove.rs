@@ -19,8 +19,8 @@ use crate::print::output::printable;
 use crate::verbs::cluster::nodes::must_run_as_processes;
 use crate::verbs::cluster::{ClusterName, handover};
 use crate::verbs::status;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{GatewayKey, Status};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{GatewayKey, Status};
 
 /// How long a change of voters may take.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);

@@ -17,11 +17,11 @@ use crate::print::progress::Progress;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::node::overrides;
 use crate::verbs::status;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::config::NodeConfig;
+use sensorctl_gateway::preflight;
 use sensorctl_runtime::clock::Clock;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::Status;
-use sensorctl_shell::config::NodeConfig;
-use sensorctl_shell::preflight;
 
 /// Timeout for the cluster to become healthy after each restart.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -7,7 +7,7 @@ use crate::error::{CliError, Kind};
 use crate::local::process;
 use crate::verbs::cluster::ClusterName;
 use crate::verbs::status;
-use sensorctl_shell::api::model::{NodeStatus, OwnStatus};
+use sensorctl_gateway::api::model::{NodeStatus, OwnStatus};
 
 #[derive(Args)]
 pub(super) struct StatusArgs {

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
 use crate::verbs::cluster::ClusterName;
-use sensorctl_shell::text::counted;
+use sensorctl_gateway::text::counted;
 
 #[derive(Args)]
 pub(super) struct StopArgs {

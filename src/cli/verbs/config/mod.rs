@@ -15,9 +15,9 @@ use crate::print::output;
 use crate::print::output::print_note;
 use crate::signals::wait_for;
 use crate::verbs::node::overrides;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::config;
-use sensorctl_shell::config::{ConfigKind, NodeConfig, RawNode};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::config;
+use sensorctl_gateway::config::{ConfigKind, NodeConfig, RawNode};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -14,8 +14,8 @@ use crate::print::time::Since;
 use crate::print::{fields, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
 use crate::verbs::get::view::{gap_notes, print_notes};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{EstimateRow, PastEstimate, PastEstimates};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{EstimateRow, PastEstimate, PastEstimates};
 
 /// Request timeout. Long periods are read from disk.
 const TIMEOUT: Duration = Duration::from_secs(120);

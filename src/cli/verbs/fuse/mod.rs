@@ -27,9 +27,9 @@ use crate::verbs::fuse::subject::{Subject, is_automatic, is_single, replace_reje
 use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{ContributionRow, EstimateRow, Estimates};
-use sensorctl_shell::text::{and_more, first_few};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{ContributionRow, EstimateRow, Estimates};
+use sensorctl_gateway::text::{and_more, first_few};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -434,7 +434,7 @@ fn explained(estimates: &Estimates) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_shell::api::model::{FromRow, RejectedRow};
+    use sensorctl_gateway::api::model::{FromRow, RejectedRow};
 
     fn temp() -> EstimateRow {
         EstimateRow {

@@ -10,8 +10,8 @@ use crate::verbs::selection::{self, did_you_mean, similar};
 use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{EstimateRow, Estimates, RejectedRow};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{EstimateRow, Estimates, RejectedRow};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

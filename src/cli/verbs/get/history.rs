@@ -17,11 +17,11 @@ use crate::print::{output, time};
 use crate::verbs::get::json_document::JsonDocument;
 use crate::verbs::get::view::{View, print_notes};
 use crate::verbs::selection::Selection;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::history_csv;
-use sensorctl_shell::api::history_page::Page;
-use sensorctl_shell::api::model::{HistoryPage, HistoryRow};
-use sensorctl_shell::api::request::Call;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::history_csv;
+use sensorctl_gateway::api::history_page::Page;
+use sensorctl_gateway::api::model::{HistoryPage, HistoryRow};
+use sensorctl_gateway::api::request::Call;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::print::escape;
-use sensorctl_shell::api::model::HistoryPage;
+use sensorctl_gateway::api::model::HistoryPage;
 
 /// Where the rows begin in an indented page. Strings cannot contain it, since their line breaks are escaped.
 const ROWS_START: &str = "\n  \"rows\": [";

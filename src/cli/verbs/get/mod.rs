@@ -20,8 +20,8 @@ use crate::print::{fields, output, time};
 use crate::verbs::checkpoint::notes;
 use crate::verbs::get::history::PastArgs;
 use crate::verbs::selection::{self, suggestions};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{ReadingRow, Readings};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{ReadingRow, Readings};
 
 /// Maximum other regions listed with their reading counts.
 const REGIONS_LISTED: usize = 3;

@@ -15,7 +15,7 @@ use crate::print::time::Since;
 use crate::verbs::get::history::PastArgs;
 use crate::verbs::get::view::View;
 use crate::verbs::selection::Selection;
-use sensorctl_shell::api::model::HistoryRow;
+use sensorctl_gateway::api::model::HistoryRow;
 
 /// All values are held in memory, since the last one may add a column.
 const VALUES_MAX: usize = 5_000_000;

@@ -15,12 +15,12 @@ use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_core::series::Span;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::backtest::Gap;
-use sensorctl_shell::api::history_page::{Page, PageRow};
-use sensorctl_shell::api::model::HistoryRow;
-use sensorctl_shell::api::{endpoints, rfc3339};
-use sensorctl_shell::history::gaps::Gaps;
-use sensorctl_shell::text::first_few;
+use sensorctl_gateway::api::backtest::Gap;
+use sensorctl_gateway::api::history_page::{Page, PageRow};
+use sensorctl_gateway::api::model::HistoryRow;
+use sensorctl_gateway::api::{endpoints, rfc3339};
+use sensorctl_gateway::history::gaps::Gaps;
+use sensorctl_gateway::text::first_few;
 
 /// Maximum sensors or gaps in a note, and notes on gaps.
 const LISTED_MAX: usize = 10;

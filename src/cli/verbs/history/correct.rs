@@ -19,11 +19,11 @@ use crate::verbs::selection::suggestions;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::Declared;
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_shell::api::corrections::Correction;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::gap::Gap;
-use sensorctl_shell::api::model::HistoryRow;
-use sensorctl_shell::formats::json::PushReading;
+use sensorctl_gateway::api::corrections::Correction;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::gap::Gap;
+use sensorctl_gateway::api::model::HistoryRow;
+use sensorctl_gateway::formats::json::PushReading;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Maximum bytes per request. A request forwarded to another gateway is limited to 64 KiB.

@@ -9,7 +9,7 @@ use crate::verbs::checkpoint::CheckpointId;
 use sensorctl_core::id::{Hash, Voter};
 use sensorctl_core::series::Header;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::rfc3339;
+use sensorctl_gateway::api::rfc3339;
 
 /// A block that was altered or lost after sealing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -11,7 +11,7 @@ use crate::error::CliError;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::{self, Header, Series};
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::rfc3339;
+use sensorctl_gateway::api::rfc3339;
 
 /// Samples compared per pass, assuming they are spread evenly over time.
 const PART_SAMPLES: u64 = 500_000;

@@ -7,8 +7,8 @@ use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::Voter;
 use sensorctl_core::message::history::HistoryReturn;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::Status;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::Status;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -29,12 +29,12 @@ use sensorctl_core::series::{Header, Kind as Sort};
 use sensorctl_core::system::CORRECTION;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::corrections::CorrectionRecord;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::gap::Gap;
-use sensorctl_shell::api::model::{DamagedBlock, Status};
-use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::text::counted;
+use sensorctl_gateway::api::corrections::CorrectionRecord;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::gap::Gap;
+use sensorctl_gateway::api::model::{DamagedBlock, Status};
+use sensorctl_gateway::api::rfc3339;
+use sensorctl_gateway::text::counted;
 
 /// The ids that checkpoints have for the blocks of a chain, by number.
 type BlockIds = BTreeMap<u64, Vec<(Hash, CheckpointId)>>;

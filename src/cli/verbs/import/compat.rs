@@ -11,9 +11,9 @@ use crate::verbs::import::source::{Row, Source};
 use crate::verbs::import::{DISK_TIMEOUT, wall};
 use crate::verbs::put::lines;
 use sensorctl_core::reading::Quality;
-use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::formats::json::CLOCKS_SET;
-use sensorctl_shell::formats::logger::LoggerError;
+use sensorctl_gateway::api::rfc3339;
+use sensorctl_gateway::formats::json::CLOCKS_SET;
+use sensorctl_gateway::formats::logger::LoggerError;
 
 /// Rows per batch.
 const BATCH: usize = 1000;

@@ -11,8 +11,8 @@ use crate::verbs::import::source::{Row, Source};
 use crate::verbs::import::wall;
 use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
-use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::formats::logger::{LoggerError, MixedLabels};
+use sensorctl_gateway::api::rfc3339;
+use sensorctl_gateway::formats::logger::{LoggerError, MixedLabels};
 
 /// Maximum readings sorted per pass, 16 bytes each.
 const SORTED_MAX: u64 = 2_000_000;

@@ -12,8 +12,8 @@ use sensorctl_core::lookup::Lookup;
 use sensorctl_core::reading::Quality;
 use sensorctl_core::reading::note::Note;
 use sensorctl_core::series::Declared;
-use sensorctl_shell::api::model::HistoryRow;
-use sensorctl_shell::formats::logger::LoggerError;
+use sensorctl_gateway::api::model::HistoryRow;
+use sensorctl_gateway::formats::logger::LoggerError;
 
 /// The readings of each channel.
 pub(super) struct Imported(Lookup<String, Column>);

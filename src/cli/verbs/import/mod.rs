@@ -31,11 +31,11 @@ use crate::verbs::put::lines;
 use sensorctl_core::id::Channel;
 use sensorctl_core::series::Declared;
 use sensorctl_core::time::Wall;
+use sensorctl_gateway::api::import::ImportBatch;
+use sensorctl_gateway::api::model::StreamReply;
+use sensorctl_gateway::formats::logger::{LoggerError, Options, Settings};
+use sensorctl_gateway::formats::times::{Order, zone_named};
 use sensorctl_runtime::task;
-use sensorctl_shell::api::import::ImportBatch;
-use sensorctl_shell::api::model::StreamReply;
-use sensorctl_shell::formats::logger::{LoggerError, Options, Settings};
-use sensorctl_shell::formats::times::{Order, zone_named};
 
 use conflicts::CheckError;
 use imported::Imported;

@@ -17,7 +17,7 @@ use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::id::{Channel, Hash};
 use sensorctl_core::lookup::Lookup;
 use sensorctl_core::series::Declared;
-use sensorctl_shell::api::rfc3339;
+use sensorctl_gateway::api::rfc3339;
 
 /// What an import would write.
 #[derive(Serialize)]

@@ -6,11 +6,11 @@ use std::path::Path;
 use crate::verbs::import::latest_ms;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::ReadingError;
-use sensorctl_shell::formats::logger::{
+use sensorctl_gateway::formats::logger::{
     LeftOut, Logger, LoggerError, MixedLabels, Options, SkippedRows, UnreadableRow,
 };
 
-pub(super) use sensorctl_shell::formats::logger::Row;
+pub(super) use sensorctl_gateway::formats::logger::Row;
 
 /// Maximum columns listed in a remark.
 const LISTED_MAX: usize = 20;

@@ -7,11 +7,11 @@ use super::imported::Comparison;
 use super::source::Row;
 use super::*;
 use sensorctl_core::reading::{Quality, Reading};
-use sensorctl_shell::api::history_csv;
-use sensorctl_shell::api::import::ImportRequest;
-use sensorctl_shell::api::model::HistoryRow;
-use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::formats::json::read_line;
+use sensorctl_gateway::api::history_csv;
+use sensorctl_gateway::api::import::ImportRequest;
+use sensorctl_gateway::api::model::HistoryRow;
+use sensorctl_gateway::api::rfc3339;
+use sensorctl_gateway::formats::json::read_line;
 
 #[test]
 fn two_values_for_one_channel_and_time_name_the_column_that_tells_them_apart() {

@@ -11,7 +11,7 @@ use crate::verbs::import::imported::{Comparison, Imported};
 use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::plan::Plan;
 use crate::verbs::put::lines;
-use sensorctl_shell::api::model::HistoryRow;
+use sensorctl_gateway::api::model::HistoryRow;
 
 /// Strikes the readings out on the gateway that an import would write to.
 pub(super) async fn run(

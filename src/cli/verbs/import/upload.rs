@@ -14,9 +14,9 @@ use crate::error::{CliError, chain};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::import::{ImportBatch, ImportReply};
-use sensorctl_shell::api::model::StreamReply;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::import::{ImportBatch, ImportReply};
+use sensorctl_gateway::api::model::StreamReply;
 
 /// Request timeout, longer than the gateway's disk timeout.
 const TIMEOUT: Duration = Duration::from_secs(150);

@@ -12,13 +12,13 @@ use crate::error::{CliError, Kind, chain};
 use crate::local::keys;
 use crate::print::time;
 use sensorctl_core::roster::{NotAdmitted, Welcome};
+use sensorctl_gateway::config::{NodeConfig, joined};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
-use sensorctl_shell::config::{NodeConfig, joined};
 
 /// Time before the second try; it doubles up to [`WAIT_MAX`].
 const WAIT_MIN: Duration = Duration::from_secs(1);

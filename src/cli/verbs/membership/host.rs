@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use sysinfo::Networks;
 
-use sensorctl_shell::own_address::default_route_address;
+use sensorctl_gateway::own_address::default_route_address;
 
 /// An IP address or a DNS name.
 #[derive(Clone, Debug, PartialEq, Eq)]

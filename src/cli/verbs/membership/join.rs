@@ -19,12 +19,12 @@ use crate::verbs::membership::{Gateway, print_location, rejoin, staging_dir};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::Status;
 use sensorctl_runtime::access::{ClusterIdentity, Identity, Kind, Token};
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::Status;
 use std::path::{Path, PathBuf};
 
 /// How long the new gateway may take to meet the others.

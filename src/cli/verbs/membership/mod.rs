@@ -26,10 +26,10 @@ use crate::verbs::membership::host::Host;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::UplinkKind;
 use sensorctl_core::roster::{Roster, Welcome};
-use sensorctl_shell::api::fleet::RosterBackup;
-use sensorctl_shell::config::Span;
-use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
-use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
+use sensorctl_gateway::api::fleet::RosterBackup;
+use sensorctl_gateway::config::Span;
+use sensorctl_gateway::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
+use sensorctl_gateway::config::sources::{SourceConfig, SystemSource};
 
 /// Number of ports above the first to try.
 const PORTS_TRIED: u16 = 90;

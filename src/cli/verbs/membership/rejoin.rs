@@ -23,13 +23,13 @@ use sensorctl_core::id::{Channel, GroupId, NodeId, PersistSeq};
 use sensorctl_core::params::Params;
 use sensorctl_core::roster::{NotAdmitted, Restore, Roster, Welcome};
 use sensorctl_core::state::entry::{self, Entry, Key, KeyedEntry, Scope};
+use sensorctl_gateway::config::{NodeConfig, Overrides};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file::replace;
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport::{self, JoinError};
-use sensorctl_shell::config::{NodeConfig, Overrides};
 
 /// The cluster's answer to a gateway that joins again.
 pub(crate) struct Readmission {

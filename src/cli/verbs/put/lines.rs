@@ -25,14 +25,14 @@ use crate::print::output;
 use crate::verbs::put::duplicates::Duplicates;
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::time::Wall;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{RefusedLines, StreamReply};
+use sensorctl_gateway::api::request::{Call, Endpoint, Raw};
+use sensorctl_gateway::formats::arrival::Arrivals;
+use sensorctl_gateway::formats::json::{BATCH_MAX, untimed_channel, with_time};
+use sensorctl_gateway::formats::lines::{Line, Lines};
+use sensorctl_gateway::intake::wait_until;
 use sensorctl_runtime::runner::AskError;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{RefusedLines, StreamReply};
-use sensorctl_shell::api::request::{Call, Endpoint, Raw};
-use sensorctl_shell::formats::arrival::Arrivals;
-use sensorctl_shell::formats::json::{BATCH_MAX, untimed_channel, with_time};
-use sensorctl_shell::formats::lines::{Line, Lines};
-use sensorctl_shell::intake::wait_until;
 
 /// Bytes that are read at a time.
 const CHUNK_BYTES: usize = 64 * 1024;

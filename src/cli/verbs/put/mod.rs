@@ -19,9 +19,9 @@ use crate::print::output::{printable, value_text};
 use crate::values::{Measured, measured, number, seconds};
 use crate::verbs::put::duplicates::Duplicates;
 use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::PutReply;
-use sensorctl_shell::formats::json::{Given, PushReading};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::PutReply;
+use sensorctl_gateway::formats::json::{Given, PushReading};
 
 #[derive(Args)]
 pub struct PutArgs {

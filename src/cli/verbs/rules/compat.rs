@@ -3,9 +3,9 @@
 use crate::client::Client;
 use crate::error::CliError;
 use crate::verbs::rules::{change, parse};
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::rules::{AgreedRules, ReplaceRules, RulesApplied};
-use sensorctl_shell::config::rules::{self, RulesFile, saved};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::rules::{AgreedRules, ReplaceRules, RulesApplied};
+use sensorctl_gateway::config::rules::{self, RulesFile, saved};
 
 /// The agreed rules, below the header that says which saved rules they include.
 ///

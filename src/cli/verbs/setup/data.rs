@@ -19,13 +19,13 @@ use crate::verbs::setup::machine::{DATA_DIR, Machine};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::{Params, UplinkKind};
 use sensorctl_core::roster::{Assignment, Grant, Line, NotAdmitted, Welcome};
+use sensorctl_gateway::config::joined;
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file::sync_dir;
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
-use sensorctl_shell::config::joined;
 
 /// The name of a cluster that a gateway founds alone.
 const CLUSTER: &str = "sensors";

@@ -19,8 +19,8 @@ use crate::verbs::membership::host::Host;
 use crate::verbs::node;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
+use sensorctl_gateway::config::{NodeConfig, Overrides};
 use sensorctl_runtime::file::{Options, replace_with};
-use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const FOLDER: &str = "etc/sensorctl";
 const FILE: &str = "gateway.toml";

@@ -19,10 +19,10 @@ use crate::error::CliError;
 use crate::local::member::refuse_second_cluster;
 use crate::values;
 use crate::verbs::membership::host::Host;
+use sensorctl_gateway::config::NodeConfig;
 use sensorctl_runtime::access;
 use sensorctl_runtime::access::Token;
 use sensorctl_runtime::storage::Storage;
-use sensorctl_shell::config::NodeConfig;
 
 use account::Account;
 use data::DataDir;

@@ -13,7 +13,7 @@ use crate::client::{Client, Target};
 use crate::error::{CliError, Kind};
 use crate::verbs::restart::TURN_TIMEOUT;
 use crate::verbs::setup::machine::Machine;
-use sensorctl_shell::api::endpoints;
+use sensorctl_gateway::api::endpoints;
 
 const UNIT: &str = "sensorctl.service";
 /// The unit file, for machines where no package installed it.

@@ -19,10 +19,10 @@ use crate::values;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, render, replace};
 use crate::verbs::reload;
 use sensorctl_core::vec_map::VecSet;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::fleet::Reloaded;
-use sensorctl_shell::api::model::{ReadingRow, Readings};
-use sensorctl_shell::config::{RawNode, SourceConfig, load};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::fleet::Reloaded;
+use sensorctl_gateway::api::model::{ReadingRow, Readings};
+use sensorctl_gateway::config::{RawNode, SourceConfig, load};
 
 #[derive(Args)]
 pub(super) struct AddArgs {

@@ -21,8 +21,8 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, NONE, number, print_note, text};
 use crate::print::{output, skipped};
 use crate::values;
-use sensorctl_shell::api::model::SkippedInput;
-use sensorctl_shell::config::{ConfigError, load};
+use sensorctl_gateway::api::model::SkippedInput;
+use sensorctl_gateway::config::{ConfigError, load};
 
 use registers::Register;
 use trial::{Trial, WaitArgs};

@@ -4,11 +4,11 @@ use serde::Serialize;
 
 use crate::print::output;
 use crate::print::output::{Column, NONE, number, printable, text};
-use sensorctl_shell::config::sources::modbus::ModbusSource;
-use sensorctl_shell::formats::registers;
-use sensorctl_shell::formats::registers::{Order, Type};
-use sensorctl_shell::sensors::modbus;
-use sensorctl_shell::sensors::modbus::RegisterDump;
+use sensorctl_gateway::config::sources::modbus::ModbusSource;
+use sensorctl_gateway::formats::registers;
+use sensorctl_gateway::formats::registers::{Order, Type};
+use sensorctl_gateway::sensors::modbus;
+use sensorctl_gateway::sensors::modbus::RegisterDump;
 
 /// The contents of a register address.
 #[derive(Serialize)]
@@ -92,11 +92,11 @@ pub(super) fn short(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_shell::formats::registers::Table;
+    use sensorctl_gateway::formats::registers::Table;
 
     #[test]
     fn the_correct_register_type_is_among_the_candidates() {
-        let described = sensorctl_shell::config::sources::modbus::Register {
+        let described = sensorctl_gateway::config::sources::modbus::Register {
             holding: Some(7),
             channel: "boiler".into(),
             unit: "°C".into(),

@@ -15,9 +15,9 @@ use crate::verbs::gateway_file::API_TIMEOUT;
 use crate::verbs::rules;
 use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::fusion::params::GroupRule;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::ReadingRow;
-use sensorctl_shell::config::SourceConfig;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::ReadingRow;
+use sensorctl_gateway::config::SourceConfig;
 
 /// Quantities that a room's sensors share, unlike battery levels and loads.
 const CLIMATE: [&str; 3] = ["temperature", "humidity", "co2"];

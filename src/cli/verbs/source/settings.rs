@@ -5,7 +5,7 @@ use clap::builder::PossibleValuesParser;
 use toml::{Table, Value};
 
 use crate::error::CliError;
-use sensorctl_shell::config::SourceConfig;
+use sensorctl_gateway::config::SourceConfig;
 
 #[derive(Args)]
 pub(super) struct SettingsArgs {

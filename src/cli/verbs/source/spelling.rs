@@ -2,7 +2,7 @@
 
 use sensorctl_core::pattern::{Pattern, PatternError};
 use sensorctl_core::spelling::is_letter;
-use sensorctl_shell::formats::names::composed;
+use sensorctl_gateway::formats::names::composed;
 
 /// Reads `--channels` as a group writes it: without a gateway, and with `_` for what no channel can contain.
 pub(super) fn pattern(text: &str) -> Result<String, PatternError> {

@@ -17,13 +17,13 @@ use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::gateway_file::{API_TIMEOUT, api_in};
 use sensorctl_core::id::NodeId;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{SourceStatus, Sources};
+use sensorctl_gateway::config::SourceConfig;
+use sensorctl_gateway::config::units::UnitRules;
+use sensorctl_gateway::intake::{Sensed, SourceQuery};
+use sensorctl_gateway::sensors;
 use sensorctl_runtime::clock::Clock;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{SourceStatus, Sources};
-use sensorctl_shell::config::SourceConfig;
-use sensorctl_shell::config::units::UnitRules;
-use sensorctl_shell::intake::{Sensed, SourceQuery};
-use sensorctl_shell::sensors;
 
 const POLL: Duration = Duration::from_millis(200);
 /// Capacity of the readings queue.
@@ -248,7 +248,7 @@ mod tests {
 
     async fn tried(settings: &str, timeout: Option<Duration>) -> Source {
         let (configs, _) =
-            sensorctl_shell::config::load::parse_sources(&format!("[[sources]]\n{settings}"), Path::new("try.toml"))
+            sensorctl_gateway::config::load::parse_sources(&format!("[[sources]]\n{settings}"), Path::new("try.toml"))
                 .unwrap();
         Trial { config: &configs[0], timeout, room: None }.run(&UnitRules::default()).await
     }

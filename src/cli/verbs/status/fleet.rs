@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::print::order::natural;
 use crate::print::output::{self, Column, duration_ms, number, or_dash, text};
-use sensorctl_shell::api::model::{NodeStatus, RegionStatus, Status};
-use sensorctl_shell::api::uplink::UplinkStatus;
-use sensorctl_shell::text::first_few;
+use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
+use sensorctl_gateway::api::uplink::UplinkStatus;
+use sensorctl_gateway::text::first_few;
 
 /// Maximum number of regions for which all gateways are shown.
 const REGIONS_IN_FULL: usize = 8;

@@ -15,10 +15,10 @@ use crate::error::{CliError, Kind};
 use crate::poll;
 use crate::print::output::print_note;
 use crate::values::seconds;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{NodeStatus, Status};
-use sensorctl_shell::api::request::Call;
-use sensorctl_shell::api::warning::{self, Warning};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{NodeStatus, Status};
+use sensorctl_gateway::api::request::Call;
+use sensorctl_gateway::api::warning::{self, Warning};
 
 pub use show::print;
 pub(crate) use show::{alarms_line, notes};

@@ -10,8 +10,8 @@ use crate::print::order::natural;
 use crate::print::output::{Column, Format, duration_ms, number, or_dash, printable, size, text, until_full, wide};
 use crate::print::{fields, output, time, wrap};
 use crate::verbs::status::fleet;
-use sensorctl_shell::api::model::{NodeStatus, Status};
-use sensorctl_shell::text::{and_more, counted};
+use sensorctl_gateway::api::model::{NodeStatus, Status};
+use sensorctl_gateway::text::{and_more, counted};
 
 /// Maximum faulty sensors listed; `sensorctl sensors` lists all of a gateway.
 const FAULTS_LISTED: usize = 8;
@@ -231,7 +231,7 @@ fn neighbours_text(neighbours: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_shell::api::model::{CheckpointAge, ClusterRef, OwnStatus, RegionStatus};
+    use sensorctl_gateway::api::model::{CheckpointAge, ClusterRef, OwnStatus, RegionStatus};
 
     #[test]
     fn few_neighbours_are_named_and_the_others_counted() {

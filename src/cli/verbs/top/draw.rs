@@ -15,8 +15,8 @@ use crate::verbs::top::readings::Trend;
 use crate::verbs::top::{Focus, Top};
 use crate::verbs::{fuse, status};
 use sensorctl_core::vec_map::VecMap;
+use sensorctl_gateway::api::model::{EstimateRow, NodeStatus};
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_shell::api::model::{EstimateRow, NodeStatus};
 
 /// Maximum lines for problems.
 const REASONS_MAX: usize = 6;

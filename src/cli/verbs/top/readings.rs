@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::print::order::natural;
+use sensorctl_gateway::api::model::ReadingRow;
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_shell::api::model::ReadingRow;
 
 /// Values retained per channel, one for each column of its sparkline.
 pub(super) const MEMORY: usize = 24;

@@ -25,11 +25,11 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::print::time;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::model::{ApiError, ApiErrorBody};
-use sensorctl_shell::api::request;
-use sensorctl_shell::http::auth::origin::OriginCheck;
-use sensorctl_shell::http::page;
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::model::{ApiError, ApiErrorBody};
+use sensorctl_gateway::api::request;
+use sensorctl_gateway::http::auth::origin::OriginCheck;
+use sensorctl_gateway::http::page;
 
 /// How long a gateway may take to make a link.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -13,7 +13,7 @@ use crate::figure::{Figure, measured, memory, number, time};
 use crate::host::Host;
 use crate::stats::{Percentiles, integer_median, median};
 use sensorctl_cli::print::output::NONE;
-use sensorctl_shell::api::probes::TargetState;
+use sensorctl_gateway::api::probes::TargetState;
 use sensorctl_sim::crowd::Crossings;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

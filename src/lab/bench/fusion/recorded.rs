@@ -18,11 +18,11 @@ use sensorctl_core::fusion::partial::{Member, Terms};
 use sensorctl_core::fusion::robust;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::api::rfc3339;
-use sensorctl_shell::config::sources::ReplaySource;
-use sensorctl_shell::formats::value::ParsedValue;
-use sensorctl_shell::formats::{table, value};
-use sensorctl_shell::intake::recording::read_rows;
+use sensorctl_gateway::api::rfc3339;
+use sensorctl_gateway::config::sources::ReplaySource;
+use sensorctl_gateway::formats::value::ParsedValue;
+use sensorctl_gateway::formats::{table, value};
+use sensorctl_gateway::intake::recording::read_rows;
 
 /// Length of a window.
 pub(super) const WINDOW_MS: u64 = 300_000;

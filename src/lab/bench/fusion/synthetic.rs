@@ -7,9 +7,9 @@ use sensorctl_core::fusion::partial::Member;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::time::Wall;
-use sensorctl_shell::config::Span;
-use sensorctl_shell::config::sources::SimulatedSource;
-use sensorctl_shell::sensors::Simulated;
+use sensorctl_gateway::config::Span;
+use sensorctl_gateway::config::sources::SimulatedSource;
+use sensorctl_gateway::sensors::Simulated;
 
 /// Standard uncertainty of every simulated sensor.
 const SIGMA: f64 = 0.1;

@@ -30,6 +30,7 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_core::view::Liveness;
+use sensorctl_gateway::machine::process;
 use sensorctl_runtime::access::{Identity, Keyring};
 use sensorctl_runtime::clock::{Clock, machine_micros};
 use sensorctl_runtime::history::History;
@@ -37,7 +38,6 @@ use sensorctl_runtime::runner::{NodeHandle, Start};
 use sensorctl_runtime::storage::{Depth, Storage};
 use sensorctl_runtime::transport::{Listener, MemoryNet};
 use sensorctl_runtime::{entropy, history, runner, task};
-use sensorctl_shell::machine::process;
 
 /// How long the last updates may take to reach all gateways.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);

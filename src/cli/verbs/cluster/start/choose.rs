@@ -7,7 +7,7 @@ use crate::local::files;
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::cluster::start::StartArgs;
-use sensorctl_shell::config::{ClusterConfig, ConfigError};
+use sensorctl_gateway::config::{ClusterConfig, ConfigError};
 
 /// The configuration that the options ask for.
 pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {

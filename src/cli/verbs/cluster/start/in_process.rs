@@ -13,13 +13,13 @@ use sensorctl_core::id::RegionId;
 use sensorctl_core::params::CROWD;
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::config::{ClusterConfig, NodeConfig, Overrides};
+use sensorctl_gateway::gateway::{Gateway, SharedProcess};
 use sensorctl_runtime::storage::Depth;
 use sensorctl_runtime::telemetry;
 use sensorctl_runtime::telemetry::LogFormat;
 use sensorctl_runtime::transport::MemoryNet;
-use sensorctl_shell::api::model::Status;
-use sensorctl_shell::config::{ClusterConfig, NodeConfig, Overrides};
-use sensorctl_shell::gateway::{Gateway, SharedProcess};
 
 /// Open files of a gateway with in-memory links: its store, two listeners, and clients.
 const FILES_PER_GATEWAY: u64 = 8;

@@ -19,7 +19,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::cluster::start::prepare::Prepared;
-use sensorctl_shell::api::model::Status;
+use sensorctl_gateway::api::model::Status;
 
 #[derive(Args)]
 pub struct StartArgs {

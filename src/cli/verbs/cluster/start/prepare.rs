@@ -11,10 +11,10 @@ use crate::local::process::Processes;
 use crate::local::{keys, member};
 use crate::print::output::print_note;
 use crate::verbs::cluster::start::{StartArgs, choose, ports};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::config::cluster::BASE_PORT;
+use sensorctl_gateway::config::{ClusterConfig, NodeConfig, Overrides, SourceConfig};
 use sensorctl_runtime::access::seed;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::config::cluster::BASE_PORT;
-use sensorctl_shell::config::{ClusterConfig, NodeConfig, Overrides, SourceConfig};
 
 /// How long a gateway that was started by other means may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

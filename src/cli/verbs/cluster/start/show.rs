@@ -10,8 +10,8 @@ use crate::print::output::{duration_ms, print_note};
 use crate::print::progress::Progress;
 use crate::signals::terminated;
 use crate::verbs::status;
-use sensorctl_shell::api::model::Status;
-use sensorctl_shell::text::counted;
+use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::text::counted;
 
 /// Poll interval while the cluster runs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use crate::error::CliError;
 use crate::poll::until_every;
 use crate::print::progress::{Progress, bar};
 use crate::verbs::status;
-use sensorctl_shell::api::model::Status;
+use sensorctl_gateway::api::model::Status;
 
 /// How long a cluster may take to become healthy, and how much longer for each gateway.
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -14,8 +14,8 @@ use sensorctl_cli::client::Client;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{duration_ms, print_note};
 use sensorctl_core::probes::TIMEOUT_MAX;
-use sensorctl_shell::api::endpoints;
-use sensorctl_shell::api::probes::{ProbeRequest, ProbeResult, TargetState};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::probes::{ProbeRequest, ProbeResult, TargetState};
 
 use tally::Tally;
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::stats::Percentiles;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, text, wide};
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_shell::api::probes::TargetState;
+use sensorctl_gateway::api::probes::TargetState;
 
 /// Maximum gateways listed per line.
 const NAMES_MAX: usize = 20;

@@ -10,7 +10,7 @@ use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
 use crate::stats::{Percentiles, histogram, integer_median, record};
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_shell::api::probes::{ProbeArrival, ProbeTargets, TargetState};
+use sensorctl_gateway::api::probes::{ProbeArrival, ProbeTargets, TargetState};
 
 /// Times are capped at an hour, far beyond any timeout.
 const US_MAX: u64 = 3_600_000_000;
@@ -231,7 +231,7 @@ fn record_any(times: &mut Histogram<u64>, us: Option<u64>) {
 #[cfg(test)]
 pub(in crate::bench::convergence) mod tests {
     use super::*;
-    use sensorctl_shell::api::probes::ProbeTarget;
+    use sensorctl_gateway::api::probes::ProbeTarget;
 
     fn arrival(node: &str, from: Option<&str>, after_us: u64, error_us: u64) -> ProbeArrival {
         let region = node[..1].to_owned();
