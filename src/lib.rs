@@ -17,17 +17,13 @@
 #![warn(missing_docs)]
 
 pub mod docs;
-#[path = "root/library/mod.rs"]
-mod library;
-#[cfg(feature = "gateway")]
-#[path = "root/program/mod.rs"]
-mod program;
+mod root;
 
-pub use library::error::{Error, ErrorKind};
-pub use library::fusion::{Estimate, Status, fuse};
-pub use library::measurement::Measurement;
+pub use root::library::error::{Error, ErrorKind};
+pub use root::library::fusion::{Estimate, Status, fuse};
+pub use root::library::measurement::Measurement;
 #[cfg(feature = "gateway")]
-pub use library::{client::Client, gateway::Gateway, reading::Reading};
+pub use root::library::{client::Client, gateway::Gateway, reading::Reading};
 
 // The paths of released versions. They keep working, and are not part of the supported API.
 #[doc(hidden)]
@@ -41,6 +37,6 @@ pub use sensorctl_sim::released as sim;
 #[cfg(feature = "gateway")]
 #[doc(hidden)]
 pub mod cli {
-    pub use crate::program::{Cli, main};
+    pub use crate::root::program::{Cli, main};
     pub use sensorctl_cli::released::*;
 }

@@ -1,10 +1,11 @@
 //! `sensorctl`: see `sensorctl::cli`.
 
-#[path = "root/dns.rs"]
-mod dns;
+mod root {
+    pub(crate) mod dns;
+}
 
-/// What a node holds and sends is small and very much: with the system's allocator an update costs some 30 %
-/// more processor time.
+/// A node makes very many small allocations. With the system's allocator an update costs some 30 % more processor
+/// time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -19,6 +20,6 @@ static SMALL_PAGES: extern "C" fn() = {
 };
 
 fn main() -> std::process::ExitCode {
-    dns::stay_within_program();
+    root::dns::stay_within_program();
     sensorctl::cli::main()
 }
