@@ -52,6 +52,7 @@ pages! {
 
     api "reference/api.md"
     commands "reference/commands.md"
+    conditions "reference/conditions.md"
     estimates "reference/estimates.md"
     exit_codes "reference/exit-codes.md"
     glossary "reference/glossary.md"
@@ -60,6 +61,7 @@ pages! {
     outputs "reference/outputs.md"
     profiles "reference/profiles.md"
     receivers "reference/receivers.md"
+    security "reference/security.md"
     settings "reference/settings.md"
     sources "reference/sources.md"
     summaries "reference/summaries.md"
@@ -69,7 +71,6 @@ pages! {
     alarm_faults "developers/alarm-faults.md"
     architecture "developers/architecture.md"
     cluster_faults "developers/cluster-faults.md"
-    conditions "developers/conditions.md"
     decisions "developers/decisions.md"
     fusion_method "developers/fusion-method.md"
     history_faults "developers/history-faults.md"
@@ -78,7 +79,6 @@ pages! {
     packaging "developers/packaging.md"
     protocol "developers/protocol.md"
     scale "developers/scale.md"
-    security "developers/security.md"
     verification "developers/verification.md"
     wire "developers/wire.md"
 }
