@@ -169,10 +169,6 @@ mod tests {
             ("7d", None, "2024-10-27T12:00Z", "2024-10-24T00:00", 168),
             ("1d", None, "2024-10-27T12:00Z", "2024-10-27T00:00", 24),
         ] {
-            if zone.is_some_and(|zone| zone.contains('/') && TimeZone::get(zone).is_err()) {
-                eprintln!("SKIPPED {zone:?}: this machine has no time zones");
-                continue;
-            }
             let time = Wall::from_millis(time.parse::<Timestamp>().unwrap().as_millisecond() as u64);
             let (from, to) = Spans::parse(every, zone).unwrap().around(time);
             assert_eq!((&rfc3339(from)[..16], to.millis_after(from)), (start, hours * HOUR as i64), "{every} {zone:?}");

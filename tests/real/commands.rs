@@ -1,7 +1,6 @@
 //! Every command of the reference is run by some check. Here are those that no other test needs.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::process::Command;
 
@@ -65,7 +64,7 @@ fn one_gateway_is_inspected_with_the_rarer_commands() {
     let c = Cluster::of(1);
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     checkpoints_are_shown_and_compared(&c);
-    top_shows_a_reading_and_ends_with_q(&c, "hall/temp");
+    assert!(c.fails(2, &["top"]).contains("needs a terminal"));
     contexts_are_chosen_and_removed(&c);
 
     assert_eq!(c.ok(&["cluster", "logs", "gw-1", "-n", "2"]).lines().count(), 2);
@@ -73,6 +72,23 @@ fn one_gateway_is_inspected_with_the_rarer_commands() {
     assert_eq!(c.json(&["outputs", "list"])["outputs"], json!([]));
     c.ok(&["token", "admin"]);
     assert_eq!(c.json(&["token", "ls"])["tokens"][0]["may"], "admin");
+}
+
+#[test]
+#[ignore = "long"]
+fn top_shows_a_reading_and_ends_with_q() {
+    let c = Cluster::of(1);
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+    c.ok(&["put", "hall/temp", "21"]);
+
+    let top = c.command(&["top"]);
+    let mut python = Command::new("python3");
+    python.args(["-c", IN_TERMINAL, "hall/temp", &TIMEOUT.as_secs().to_string()]);
+    python.arg(top.get_program()).args(top.get_args());
+    python.env("SENSORCTL_HOME", c.home.path().join("home")).env_remove("SENSORCTL_NODE").env("TERM", "xterm");
+    let output = python.output().expect("the long tier needs python3");
+
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]
@@ -95,21 +111,6 @@ fn checkpoints_are_shown_and_compared(c: &Cluster) {
     let row = diff["differences"].as_array().unwrap().iter().find(|row| row["channel"] == "hall/temp").unwrap();
     assert!(row["change"] == "changed" && row["before"] == 20.0 && row["after"] == 21.0, "{row}");
     assert_eq!(c.json(&["checkpoint", "diff", &to, &to])["differences"], json!([]));
-}
-
-fn top_shows_a_reading_and_ends_with_q(c: &Cluster, channel: &str) {
-    assert!(c.fails(2, &["top"]).contains("needs a terminal"));
-    let top = c.command(&["top"]);
-    let mut python = Command::new("python3");
-    python
-        .args(["-c", IN_TERMINAL, channel, &TIMEOUT.as_secs().to_string()])
-        .arg(top.get_program())
-        .args(top.get_args());
-    python.env("SENSORCTL_HOME", c.home.path().join("home")).env_remove("SENSORCTL_NODE").env("TERM", "xterm");
-    match python.output() {
-        Err(error) if error.kind() == ErrorKind::NotFound => eprintln!("SKIPPED: there is no python3"),
-        output => assert!(output.as_ref().unwrap().status.success(), "{output:?}"),
-    }
 }
 
 fn contexts_are_chosen_and_removed(c: &Cluster) {

@@ -114,17 +114,15 @@ impl Drop for Unmounted {
 }
 
 #[test]
-#[ignore = "long"]
-fn a_full_disk_stops_the_node_and_says_so() {
+#[ignore = "needs the right to mount a small disk"]
+fn opt_in_a_full_disk_stops_the_node_and_says_so() {
     let c = Cluster::prepare();
     let disk = c.home.path().join("disk");
     fs::create_dir(&disk).unwrap();
     let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", "size=4m", "none"]).arg(&disk).output();
     let _unmounted = Unmounted(disk.clone());
-    if !mounted.is_ok_and(|output| output.status.success()) {
-        eprintln!("SKIPPED: no right to mount a small disk");
-        return;
-    }
+    assert!(mounted.is_ok_and(|output| output.status.success()), "no right to mount a small disk");
+
     let config = c.home.path().join("gw.toml");
     let text = format!(
         "[node]\nlisten = \"127.0.0.1:0\"\napi = \"\"\ndata_dir = \"{}\"\n[cluster.voters]\nmain = [\"gw-1\"]\n\

@@ -1,6 +1,5 @@
 //! The description of the wire format is enough for a peer in another language.
 
-use std::io::ErrorKind;
 use std::process::Command;
 
 use serde_json::Value;
@@ -8,14 +7,15 @@ use serde_json::Value;
 use crate::harness::Cluster;
 
 #[test]
+#[ignore = "long"]
 fn the_python_peer_sends_and_receives_a_reading() {
     let c = Cluster::of(1);
     c.ok(&["cluster", "start", "--detach", "--open", "--config", &c.file()]);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/wire/peer.py");
-    let output = match Command::new("python3").args([script, &c.peers[0], "test", "hall/temp", "21.5"]).output() {
-        Err(error) if error.kind() == ErrorKind::NotFound => return eprintln!("SKIPPED: there is no python3"),
-        output => output.unwrap(),
-    };
+
+    let output = Command::new("python3").args([script, &c.peers[0], "test", "hall/temp", "21.5"]).output();
+    let output = output.expect("the long tier needs python3");
+
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let received: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(received["origin"] == "gw-1" && received["value"]["value"].is_number(), "{received}");
