@@ -196,6 +196,8 @@ await check('an alarm is added, acknowledged on a phone, silenced, edited and de
   await tab.sees('Sensor gw-1:temp: offline for 1h.');
   await tab.click('Delete', 'frost');
   await tab.sees('No alarm is set up');
+  await tab.click('Events');
+  assert.match(await tab.sees('silenced "frost"'), /silenced "frost" from [^TZ]*\d\d:\d\d until [^TZ]*\d\d:\d\d, by/);
 });
 
 await check('a failing source, output and receiver are shown', async () => {

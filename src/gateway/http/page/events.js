@@ -4,13 +4,13 @@ import { ask } from './ask.js';
 import { make } from './dom.js';
 import { mark } from './marks.js';
 import { SPANS, link, spanMs } from './place.js';
-import { clock, day } from './words.js';
+import { clock, day, moment } from './words.js';
 
-/** A list of the newest `most` events. */
+/** A list of the newest `most` events. The RFC 3339 times in their texts become local times. */
 export function happened(events, most) {
   if (!events.length) return make('p', { class: 'soft' }, 'No events.');
   return make('ol', { class: 'events' }, events.slice(0, most).map(event => make('li', { 'data-key': event.id },
-    make('time', { datetime: event.time }, clock(event.time)), mark(event.level), make('span', {}, event.text))));
+    make('time', { datetime: event.time }, clock(event.time)), mark(event.level), make('span', {}, event.text.replace(/\d+-\d+-\d+T[\d:.]+Z/g, moment)))));
 }
 
 const EVENTS_MAX = 1000;
