@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
+use crate::alarm::evaluation::Findings;
+use crate::alarm::notification::{Notification, Receipt};
+use crate::alarm::rule::Checked;
+use crate::alarm::state::Alarms;
 use crate::consensus::{Encoder, Group, Names};
 use crate::cx::Cx;
 use crate::id::NodeId;
 use crate::node::Node;
 use crate::replica::{Replica, Share};
 use crate::state::entry::{Entry, Key};
+use crate::time::Wall;
 use crate::view::Liveness;
 use crate::writes::Writes;
 
@@ -15,11 +20,20 @@ pub use crate::*;
 
 pub mod alarm {
     pub use crate::alarm::*;
+    pub mod about {
+        pub use crate::alarm::about::{Observation as Sight, *};
+    }
     pub mod judge {
-        pub use crate::alarm::judge::{Delivery as Told, *};
+        pub use crate::alarm::state::{Delivery as Told, RESOLVED_RETENTION as KEPT, *};
+    }
+    pub mod look {
+        pub use crate::alarm::evaluation::{evaluate as look, *};
     }
     pub mod post {
-        pub use crate::alarm::post::{AlarmConfig as Said, Notification as Letter, *};
+        pub use crate::alarm::notification::{
+            AlarmConfig as Said, DELEGATED_MAX as ABROAD_MAX, Delegations as Letters, Notification as Letter,
+            Receipt as Mark, Receipts as Marks, *,
+        };
     }
 }
 
@@ -85,6 +99,45 @@ pub mod system {
 
 pub mod view {
     pub use crate::view::{Activity as Seen, *};
+}
+
+impl Alarms {
+    /// Another name for [`Alarms::advance`].
+    pub fn judge(&mut self, rules: &[Checked], found: Findings, now: Wall) {
+        self.advance(rules, found, now);
+    }
+
+    /// Acknowledges the alarm with this number. Returns false if no such alarm is firing.
+    pub fn see(&mut self, number: u64, now: Wall) -> bool {
+        self.acknowledge(number, None, now)
+    }
+
+    /// Another name for [`Alarms::notifications`].
+    pub fn letters<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = Notification> + 'a {
+        self.notifications(prefix)
+    }
+
+    /// Applies a gateway's receipt.
+    pub fn mark(&mut self, receipt: &Receipt) {
+        self.apply_receipts(std::slice::from_ref(receipt));
+    }
+
+    /// Another name for [`Alarms::has_updates_for`].
+    pub fn is_news_to(&self, document: &Self) -> bool {
+        self.has_updates_for(document)
+    }
+
+    /// Another name for [`Alarms::has_new_pending_for`].
+    pub fn waits_unlike(&self, document: &Self) -> bool {
+        self.has_new_pending_for(document)
+    }
+}
+
+impl Notification {
+    /// Another name for [`Notification::receipt`].
+    pub fn mark(&self, at: Wall, outcome: Result<(), String>) -> Receipt {
+        self.receipt(at, outcome)
+    }
 }
 
 impl Group {

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 use crate::fault::Fault;
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{Hash, PersistSeq, Voter};
 use sensorctl_core::message::content::Content;

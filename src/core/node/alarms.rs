@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alarm::incident::Incident;
-use crate::alarm::judge::Alarms;
-use crate::alarm::post::Notification;
+use crate::alarm::notification::Notification;
 use crate::alarm::rule::Checked;
+use crate::alarm::state::Alarms;
 use crate::alerting::{Alerting, Cluster, Fact, Inputs, Leadership, RegionState};
 use crate::consensus::Group;
 use crate::cx::Cx;
@@ -245,7 +245,7 @@ pub(super) fn has_undelivered(topology: Topology<'_>, alerting: &Alerting, now: 
     alerting
         .evaluated()
         .or(topology.committed_alarms())
-        .is_some_and(|alarms| alarms.fires_without_receivers() || alarms.has_unheard(now))
+        .is_some_and(|alarms| alarms.fires_without_receivers() || alarms.reaches_nobody(now))
         || reports_of_live_members(topology)
             .filter_map(|report| report.flaws)
             .any(|warnings| !warnings.undelivered.is_empty() && !warnings.reaches_others)

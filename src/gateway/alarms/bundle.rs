@@ -14,7 +14,10 @@ use sensorctl_core::vec_map::VecMap;
 /// Refused messages go last. Reordering is safe: the node queues only one message per subject at a time.
 pub(super) fn sort<T>(waiting: &mut [(Message, T)], failures: impl Fn(&Message) -> u32) {
     let mut of_rule: VecMap<String, usize> = VecMap::new();
-    waiting.iter().for_each(|(message, _)| *of_rule.entry(message.rule.clone()).or_default() += 1);
+    for (message, _) in waiting.iter() {
+        *of_rule.entry(message.rule.clone()).or_default() += 1;
+    }
+
     waiting.sort_by_cached_key(|(message, _)| {
         (failures(message), message.kind, Reverse(message.severity), of_rule[&message.rule])
     });

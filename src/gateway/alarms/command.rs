@@ -4,7 +4,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::Command;
+use tokio::process::{ChildStderr, Command};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::alarms::message::one_line;
@@ -32,6 +33,7 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().map_err(|error| CommandError::Spawn { program: program.to_owned(), error })?;
+
     let stdin = child.stdin.take();
     let stderr = child.stderr.take();
     let ended = async {
@@ -41,17 +43,8 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
         }
         child.wait().await
     };
-    // The program may leave a child behind that keeps writing, so its standard error is read for as long as it is open.
-    let (tail, mut excerpt) = tokio::sync::watch::channel(Vec::new());
-    sensorctl_runtime::task::spawn(async move {
-        let (Some(mut stderr), mut part) = (stderr, [0; 1024]) else { return };
-        while let Ok(read @ 1..) = stderr.read(&mut part).await {
-            tail.send_modify(|tail| {
-                tail.extend(&part[..read]);
-                tail.drain(..tail.len().saturating_sub(EXCERPT_MAX));
-            });
-        }
-    });
+    let mut excerpt = follow_stderr(stderr);
+
     match timeout(limit, ended).await {
         Err(_) => Err(CommandError::Timeout { program: program.to_owned(), limit_s: limit.as_secs() }),
         Ok(Err(error)) => Err(error.into()),
@@ -62,4 +55,21 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
             Err(CommandError::Failed { program: program.to_owned(), status, stderr: excerpt })
         }
     }
+}
+
+/// Keeps the last bytes of standard error. The program may leave a child behind that keeps writing, so it is read for
+/// as long as it is open.
+fn follow_stderr(stderr: Option<ChildStderr>) -> watch::Receiver<Vec<u8>> {
+    let (tail, excerpt) = watch::channel(Vec::new());
+    sensorctl_runtime::task::spawn(async move {
+        let Some(mut stderr) = stderr else { return };
+        let mut part = [0; 1024];
+        while let Ok(read @ 1..) = stderr.read(&mut part).await {
+            tail.send_modify(|tail| {
+                tail.extend(&part[..read]);
+                tail.drain(..tail.len().saturating_sub(EXCERPT_MAX));
+            });
+        }
+    });
+    excerpt
 }

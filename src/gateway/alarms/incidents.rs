@@ -20,6 +20,7 @@ pub(super) fn pagerduty(message: &Message, routing_key: Option<&str>) -> Value {
     if message.kind == Kind::Resolved {
         return event;
     }
+
     let fields = &message.fields;
     let source =
         ["sensor", "gateway", "other_region", "group", "region"].into_iter().find_map(|key| fields[key].as_str());
@@ -56,21 +57,14 @@ pub(super) fn alertmanager(message: &Message) -> Vec<Value> {
 /// One alert. Its labels identify it, so they hold nothing that changes while it fires.
 fn alert(message: &Message) -> Value {
     let fields = &message.fields;
-    let texts = |keys: &[&str]| -> Map<String, Value> {
-        let present = keys.iter().map(|key| (*key, &fields[*key])).filter(|(_, value)| !value.is_null());
-        present
-            .map(|(key, value)| {
-                (key.to_owned(), value.as_str().map_or_else(|| value.to_string(), str::to_owned).into())
-            })
-            .collect()
-    };
     let mut alert = json!({
-        "labels": texts(&["cluster", "region", "group", "quantity", "sensor", "gateway", "other_region", "severity", "key"]),
-        "annotations": texts(&["id", "cause", "value", "unit", "limit", "acknowledge"]),
+        "labels": texts(fields, &["cluster", "region", "group", "quantity", "sensor", "gateway", "other_region", "severity", "key"]),
+        "annotations": texts(fields, &["id", "cause", "value", "unit", "limit", "acknowledge"]),
     });
     alert["labels"]["alertname"] = message.rule.clone().into();
     alert["annotations"]["summary"] = message.title.clone().into();
     alert["annotations"]["description"] = format!("{}, {}", message.text, message.when).into();
+
     let now = Timestamp::now();
     let ends = match message.kind {
         Kind::Firing => now + FIRING_FOR,
@@ -81,8 +75,17 @@ fn alert(message: &Message) -> Value {
     let since = fields["since"].as_str().and_then(|since| since.parse().ok()).unwrap_or(now);
     alert["startsAt"] = since.min(now).to_string().into();
     alert["endsAt"] = ends.to_string().into();
+
     if let Some(link) = &message.link {
         alert["generatorURL"] = link.clone().into();
     }
     alert
+}
+
+/// The fields with these keys that are not null, each as a string.
+fn texts(fields: &Value, keys: &[&str]) -> Map<String, Value> {
+    let present = keys.iter().map(|key| (*key, &fields[*key])).filter(|(_, value)| !value.is_null());
+    present
+        .map(|(key, value)| (key.to_owned(), value.as_str().map_or_else(|| value.to_string(), str::to_owned).into()))
+        .collect()
 }

@@ -74,22 +74,25 @@ impl Mailer {
     ) -> Result<(), Refusal> {
         let partial = &mut progress.partial;
         let now_s = Timestamp::now().as_second();
-        let age = |since_s: i64| Duration::from_secs(now_s.abs_diff(since_s));
-        partial.retain(|_, it| age(it.since_s) < PARTIAL_RETAINED);
+        partial.retain(|_, message| Duration::from_secs(now_s.abs_diff(message.since_s)) < PARTIAL_RETAINED);
+
         let waiting = self.backlog.refusals(&send.name).await;
         let mut deferred = Vec::new();
         let mut rejected = BTreeMap::new();
         for to in &send.to {
-            let lacks = |message: &&Message| partial.get(&message.identity()).is_none_or(|it| !it.reached.contains(to));
-            let lacking: Vec<&Message> = messages.iter().copied().filter(lacks).collect();
+            let mut lacking = messages.to_vec();
+            lacking.retain(|message| partial.get(&message.identity()).is_none_or(|sent| !sent.reached.contains(to)));
             if lacking.is_empty() {
                 continue;
             }
+
             let mail = compose(send, &lacking);
+            // An address gets its mail in order, so this one waits behind its backlog.
             if let Some((refusal, _)) = waiting.get(to) {
                 deferred.push(Deferred { to: to.clone(), mail, refusal: refusal.clone() });
                 continue;
             }
+
             match submit(send, to, &mail).await {
                 Ok(()) => {
                     self.backlog.set_rejection(&send.name, to, None).await;
@@ -105,12 +108,15 @@ impl Mailer {
                 Err(Failure::Address { why, .. }) => deferred.push(Deferred { to: to.clone(), mail, refusal: why }),
             }
         }
-        if !messages.iter().all(|message| partial.contains_key(&message.identity())) {
+
+        let has_reached_somebody = messages.iter().all(|message| partial.contains_key(&message.identity()));
+        if !has_reached_somebody {
             let is_permanent = deferred.is_empty();
             // The notification stays due and may go to another gateway, so this one would not learn of a recovery.
-            rejected.extend(deferred.into_iter().map(|it| (it.to, it.refusal)));
+            rejected.extend(deferred.into_iter().map(|mail| (mail.to, mail.refusal)));
             return Err(Refusal { is_permanent, ..RefusedAddresses(rejected).to_string().into() });
         }
+
         for (to, why) in rejected {
             self.backlog.set_rejection(&send.name, &to, Some(why)).await;
         }
@@ -144,6 +150,7 @@ impl Mailer {
                 self.backlog.remove(&send.name, to, &mail).await;
             }
         }
+
         self.backlog.flush().await;
         has_sent
     }
@@ -171,6 +178,7 @@ pub(super) async fn adopt_backlog(backlog: &Backlog, sends: &[&SendConfig]) {
         let same = all.filter(|(_, other)| address(other) == address(to));
         same.min_by_key(|(name, other)| (*name != receiver, *other != to))
     };
+
     backlog.retain_progress(|receiver| sends.iter().any(|send| send.name == receiver)).await;
     backlog.reassign(successor).await;
     backlog.flush().await;

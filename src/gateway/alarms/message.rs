@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use crate::alarms::Names;
 use crate::api::rfc3339;
-use sensorctl_core::alarm::about::{About, Cause, Sight};
-use sensorctl_core::alarm::judge::{Alarm, Ending, State};
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::about::{About, Cause, Observation};
+use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::alarm::rule::Severity;
+use sensorctl_core::alarm::state::{Alarm, Ending, State};
 use sensorctl_core::id::Hash;
 use sensorctl_core::time::Wall;
 
@@ -151,11 +151,13 @@ impl Message {
         let observation = &notification.alarm.sight;
         let id = (!notification.id.is_empty()).then_some(notification.id.as_str());
         let region = notification.region.as_ref().map_or(names.own_region(), |region| region.as_str());
+
         let text = sentence(&notification.id, region, alarm, names);
         let text = if notification.unconfirmed { format!("{text}, unconfirmed") } else { text };
         let severity = alarm.severity.unwrap_or_default();
         let (kind, prefix) = kind_and_prefix(alarm);
         let title = one_line(&format!("{prefix}{}, {}", alarm.rule, names.place(region, &alarm.about)));
+
         let occasion = (kind == Kind::Single).then_some(alarm.since);
         let key = key_of(&json!([names.cluster(), region, alarm.rule, alarm.about.to_string(), occasion]));
         let time = if alarm.news <= 1 { alarm.rang } else { alarm.news_at };
@@ -191,6 +193,7 @@ impl Message {
             acknowledge,
         };
         let fields = serde_json::to_value(fields).expect("a message is JSON");
+
         let when = match alarm.over {
             Some(over) if observation.is_undated() => {
                 format!("at some time between {} and {}", context.clock(alarm.since), context.clock(over))
@@ -236,12 +239,14 @@ impl Message {
         let text = one_line(text);
         let title = format!("{name}, {gateway}");
         let key = key_of(&json!([context.names.cluster(), gateway, name]));
+
         let fields = json!({
             "schema": SCHEMA, "id": null, "number": null, "message": 1, "name": name, "state": state, "severity": severity,
             "text": text, "title": title, "key": key, "cluster": context.names.cluster(), "gateway": gateway,
             "region": context.names.own_region(), "cause": null, "value": null, "sigma": null, "unit": null, "limit": null,
             "since": time, "rang": time, "over": null, "time": time, "page": context.page,
         });
+
         let link = context.public_page.map(str::to_owned);
         Self {
             text,
@@ -290,30 +295,35 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
         (State::Over, Some(Ending::Gone | Ending::Unknown)) => Some("its subject is gone"),
         _ => alarm.sight.detail.as_deref(),
     };
+
     // An all-clear that was held back until another alarm followed says what was not sent meanwhile.
     let was_held = alarm.ended == Some(Ending::Replaced) && alarm.sight.cause.is_none();
     let unsent = if was_held { alarm.sight.detail.as_deref() } else { None };
     let why: String = unsent.into_iter().chain(why).map(|why| format!("; {}", plain(why))).collect();
+
     one_line(&format!("{}{why}; {}", headline(id, region, alarm, names), format!("{severity} alarm {id}").trim()))
 }
 
 /// What a locked phone shows: `cold store too warm: cold-store temp, 5.31 °C (limit 5)`.
 fn headline(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
-    let Sight { value, unit, cause, limit, .. } = &alarm.sight;
+    let Observation { value, unit, cause, limit, .. } = &alarm.sight;
     let (prefix, is_old) = match (kind_and_prefix(alarm), alarm.ended) {
         ((Kind::Resolved, _), Some(Ending::Replaced)) => ("Replaced: ", true),
         ((Kind::Resolved, _), Some(_)) => ("No longer watched: ", true),
         ((_, prefix), _) => (prefix, alarm.sight.is_outdated() || *cause == Some(Cause::Silent)),
     };
+
     // An id is a plain number if there is only one region. Only an unhealthy gateway is surely in the alarm's region: a
     // lost one may be reported by another.
-    let omits_region = id.parse::<u64>().is_ok() || alarm.about.gateway.is_some() && *cause != Some(Cause::Unhealthy);
+    let may_be_elsewhere = alarm.about.gateway.is_some() && *cause != Some(Cause::Unhealthy);
+    let omits_region = id.parse::<u64>().is_ok() || may_be_elsewhere;
     let place = if omits_region { names.subject(region, &alarm.about) } else { names.place(region, &alarm.about) };
+
     let unit = unit.as_deref().map(|unit| format!(" {}", plain(unit))).unwrap_or_default();
     let value = value.map(|value| format!("{}{}{unit}", if is_old { "last " } else { "" }, number(value, *limit)));
     let cause = cause.filter(|cause| !matches!(cause, Cause::Above | Cause::Below)).map(Cause::as_str);
     let parts: Vec<&str> =
-        [Some(place.as_str()), cause, value.as_deref()].into_iter().flatten().filter(|it| !it.is_empty()).collect();
+        [Some(place.as_str()), cause, value.as_deref()].into_iter().flatten().filter(|part| !part.is_empty()).collect();
     let limit = limit.map(|limit| format!(" (limit {limit})")).unwrap_or_default();
     one_line(&format!("{prefix}{}: {}{limit}", alarm.rule, parts.join(", ")))
 }
@@ -366,7 +376,7 @@ mod tests {
             (State::Ringing, Some(Cause::Unhealthy), "down: hub gw-2, unhealthy"),
         ] {
             let about = About { gateway: Some("gw-2".into()), ..About::default() };
-            let sight = Sight { cause, ..Sight::default() };
+            let sight = Observation { cause, ..Observation::default() };
             let alarm = Alarm { rule: "down".into(), state, about, sight, ..Alarm::default() };
             assert_eq!(headline("hub:1", "hub", &alarm, &Names::default()), expected);
         }
@@ -375,7 +385,13 @@ mod tests {
     #[test]
     fn a_sentence_is_one_line_and_a_removed_rule_is_no_all_clear() {
         let unit = Some("C\r\n<!channel>\u{1b}".into());
-        let sight = Sight { value: Some(30.0), unit, cause: Some(Cause::Above), limit: Some(5.0), ..Sight::default() };
+        let sight = Observation {
+            value: Some(30.0),
+            unit,
+            cause: Some(Cause::Above),
+            limit: Some(5.0),
+            ..Observation::default()
+        };
         let ended = Some(Ending::RuleRemoved);
         let alarm = Alarm { rule: "warm".into(), state: State::Over, sight, ended, ..Alarm::default() };
         assert_eq!(

@@ -18,7 +18,9 @@ mod stop;
 mod tests;
 mod web;
 
-use std::sync::{Arc, OnceLock};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -29,8 +31,8 @@ use tracing::{info, warn};
 
 use crate::config::receivers::Service;
 use crate::config::{NodeConfig, SendConfig};
-use sensorctl_core::alarm::judge::{Ending, State};
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
+use sensorctl_core::alarm::state::{Ending, State};
 use sensorctl_core::id::RegionId;
 use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::runner::{LiveRules, NodeHandle, Notify};
@@ -44,7 +46,7 @@ use queue::Receiver;
 pub use message::sentence;
 pub use names::Names;
 
-/// Prefixes of the names in a notifier's reports.
+/// Prefixes of the names of targets.
 const WATCHER: &str = "the heartbeat watcher";
 const RECEIVER: &str = "the receiver";
 /// Suffix of the names under which refusals of individual mail addresses are reported.
@@ -73,6 +75,29 @@ impl From<String> for Refusal {
     }
 }
 
+/// What a notifier reports on, since the node does not supervise it. `status` shows its name.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    /// A heartbeat watcher.
+    Watcher(String),
+    Receiver(String),
+    /// The individual addresses of a mail receiver.
+    Addresses(String),
+    /// The file of deferred mail.
+    Backlog,
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Watcher(name) => write!(f, "{WATCHER} {name:?}"),
+            Self::Receiver(name) => write!(f, "{RECEIVER} {name:?}"),
+            Self::Addresses(name) => write!(f, "{RECEIVER} {name:?} {ADDRESS}"),
+            Self::Backlog => f.write_str(BACKLOG),
+        }
+    }
+}
+
 /// Sends notifications to this gateway's receivers. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Notifier(Arc<Shared>);
@@ -88,9 +113,11 @@ struct Shared {
     public: Option<(String, LinkSigner)>,
     backlog: Backlog,
     report: OnceLock<Box<Report>>,
+    /// The targets that this notifier, or one that it replaces, has reported on.
+    reported: Arc<Mutex<BTreeSet<Target>>>,
 }
 
-/// Callback with the name of a target that the node does not supervise, and whether it was reached.
+/// Callback with the name of a [`Target`], and whether it was reached.
 type Report = dyn Fn(&str, Result<(), String>) + Send + Sync;
 
 impl Notifier {
@@ -110,12 +137,13 @@ impl Notifier {
 
     /// The same gateway's notifier for other receivers.
     pub(crate) fn with_receivers(&self, receivers: &[SendConfig]) -> Self {
-        let Shared { names, page, public, backlog, .. } = &*self.0;
+        let Shared { names, page, public, backlog, reported, .. } = &*self.0;
         let shared = Shared {
             names: names.clone(),
             page: page.clone(),
             public: public.clone(),
             backlog: backlog.clone(),
+            reported: reported.clone(),
             ..Shared::default()
         };
         Self::from_shared(shared, receivers.to_vec())
@@ -135,28 +163,32 @@ impl Notifier {
     ) -> Vec<JoinHandle<()>> {
         self.0.rules.get_or_init(|| node.rules().clone());
         self.0.report.get_or_init(|| Box::new(report));
+
         let mut tasks = Vec::new();
-        let sends = || self.0.receivers.iter().map(|receiver| &receiver.send);
-        let limited: Vec<_> = sends().filter_map(|send| Some((send.name.clone(), send.active_hours()?))).collect();
+        let sends = self.0.receivers.iter().map(|receiver| &receiver.send);
+        let limited: Vec<_> =
+            sends.clone().filter_map(|send| Some((send.name.clone(), send.active_hours()?))).collect();
         if !limited.is_empty() {
             tasks.push(task::spawn(hours::follow(node.clone(), limited)));
         }
         tasks.push(task::spawn(self.clone().retry_mail(node.clone())));
-        for send in sends() {
+
+        for send in sends {
             if send.kind == Some(Service::Alertmanager) {
                 tasks.push(task::spawn(self.clone().refresh_alerts(node.clone(), send.name.clone())));
             }
+
             let notifier = self.clone();
             let node = node.clone();
             let name = send.name.clone();
             if let Some(every) = send.heartbeat {
-                let report = move |outcome| notifier.report(&format!("{WATCHER} {name:?}"), outcome);
+                let report = move |outcome| notifier.report(Target::Watcher(name.clone()), outcome);
                 tasks.push(task::spawn(heartbeat::run(node, send.clone(), every.0, report)));
             } else if let Some(minute) = send.test_minute() {
                 tasks.push(task::spawn(async move {
                     while hours::next_start(&node, &minute).await {
                         if let Some(outcome) = notifier.test(&name, node.params().node.as_str()).await {
-                            notifier.report(&format!("{RECEIVER} {name:?}"), outcome);
+                            notifier.report(Target::Receiver(name.clone()), outcome);
                         }
                     }
                 }));
@@ -165,14 +197,19 @@ impl Notifier {
         tasks
     }
 
-    /// Whether a name is one that [`Notifier::follow`] reports.
-    pub(crate) fn reports(name: &str) -> bool {
-        name.starts_with(WATCHER) || name.starts_with(RECEIVER) || name == BACKLOG
+    /// The names of the targets whose problems end when this notifier replaces the one that has reported them.
+    pub(crate) fn stopped_targets(&self) -> Vec<String> {
+        let reported = self.0.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        reported.iter().filter(|target| !self.inherits(target)).map(Target::to_string).collect()
     }
 
-    /// Whether a name is that of a stored problem, which this notifier takes over from the one that it replaces.
-    pub(crate) fn inherits(&self, name: &str) -> bool {
-        self.mail_receivers().any(|receiver| name == BACKLOG || name == address_problem(receiver))
+    /// Whether a target's problem is stored with the deferred mail, so that this notifier takes it over.
+    fn inherits(&self, target: &Target) -> bool {
+        self.mail_receivers().any(|receiver| match target {
+            Target::Backlog => true,
+            Target::Addresses(name) => *name == receiver.send.name,
+            Target::Watcher(_) | Target::Receiver(_) => false,
+        })
     }
 
     /// Sends Alertmanager the ringing alarms again and again until the node stops, since it forgets them at a restart.
@@ -214,11 +251,13 @@ impl Notifier {
         let sends: Vec<&SendConfig> = self.mail_receivers().map(|receiver| &receiver.send).collect();
         mail::adopt_backlog(&self.0.backlog, &sends).await;
         self.report_damaged_backlog();
+
         // Report the known backlog before sending, so that an unresponsive mail server cannot delay the report after a
         // start or reload.
         for receiver in self.mail_receivers() {
             self.report_addresses(receiver).await;
         }
+
         for receiver in self.mail_receivers() {
             if receiver.mailer.send_deferred(&receiver.send).await {
                 self.report_reached(receiver).await;
@@ -234,12 +273,14 @@ impl Notifier {
         let to = notification.to.as_str();
         let receiver = self.receiver(to).ok_or_else(|| format!("this gateway has no [[send]] called {to:?}"))?;
         let message = self.message(notification, receiver);
+
         // A person would take the end of a replaced alarm for good news. Programs need it to close their incident.
         let is_person = !matches!(receiver.send.kind, None | Some(Service::PagerDuty | Service::Alertmanager));
         let is_misleading = is_person && notification.alarm.ended == Some(Ending::Replaced);
         if is_misleading || (message.kind == Kind::Resolved && receiver.send.send_resolved == Some(false)) {
             return Ok(());
         }
+
         let text = message.text.clone();
         receiver.send(message).await?;
         info!(alarm, to, "{text}");
@@ -262,26 +303,27 @@ impl Notifier {
 
     /// Reports that a receiver accepted a message, though perhaps not for all its addresses.
     async fn report_reached(&self, receiver: &Receiver) {
-        self.report(&format!("{RECEIVER} {:?}", receiver.send.name), Ok(()));
+        self.report(Target::Receiver(receiver.send.name.clone()), Ok(()));
         self.report_addresses(receiver).await;
     }
 
     async fn report_addresses(&self, receiver: &Receiver) {
         let outcome = receiver.mailer.check_addresses(&receiver.send).await.map_err(|error| error.to_string());
-        self.report(&address_problem(receiver), outcome);
+        self.report(Target::Addresses(receiver.send.name.clone()), outcome);
     }
 
     fn report_damaged_backlog(&self) {
         let problem = self.0.backlog.damaged_file().map(|path| {
             format!("the mail backlog was damaged; see what is left in {}, then delete that file", path.display())
         });
-        self.report(BACKLOG, problem.map_or(Ok(()), Err));
+        self.report(Target::Backlog, problem.map_or(Ok(()), Err));
     }
 
-    fn report(&self, what: &str, outcome: Result<(), String>) {
-        if let Some(report) = self.0.report.get() {
-            report(what, outcome);
-        }
+    fn report(&self, target: Target, outcome: Result<(), String>) {
+        let Some(report) = self.0.report.get() else { return };
+        let name = target.to_string();
+        self.0.reported.lock().unwrap_or_else(PoisonError::into_inner).insert(target);
+        report(&name, outcome);
     }
 
     fn message(&self, notification: &Notification, receiver: &Receiver) -> Message {
@@ -319,11 +361,6 @@ impl Notifier {
     fn receiver(&self, name: &str) -> Option<&Receiver> {
         self.0.receivers.iter().find(|receiver| receiver.send.name == name)
     }
-}
-
-/// The name under which the refused addresses of a receiver are reported.
-fn address_problem(receiver: &Receiver) -> String {
-    format!("{RECEIVER} {:?} {ADDRESS}", receiver.send.name)
 }
 
 impl Notify for Notifier {

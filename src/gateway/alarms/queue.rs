@@ -66,6 +66,13 @@ struct Pace {
     failures: VecMap<String, u32>,
 }
 
+impl Pace {
+    /// How often a message was refused.
+    fn failures_of(&self, message: &Message) -> u32 {
+        self.failures.get(&message.identity()).copied().unwrap_or_default()
+    }
+}
+
 impl Receiver {
     pub(super) fn new(send: SendConfig, backlog: Backlog) -> Self {
         Self {
@@ -90,6 +97,7 @@ impl Receiver {
         }
     }
 
+    /// Waits until the next request is allowed, and makes it.
     async fn send_next(&self, pace: &mut Pace) {
         match pace.not_before {
             Some(until) if until > Instant::now() + WAIT_MAX => return self.fail_all(Vec::new(), &pace.why),
@@ -99,29 +107,40 @@ impl Receiver {
         if bundle::is_bundled(&self.send) {
             sleep(BATCH_WINDOW).await;
         }
+
         let batch = self.take_batch(pace);
         if batch.is_empty() {
             return;
         }
+
         // Failing instead of waiting lets the alarm escalate. A new message is always tried.
         let backoff = self.waiting().backoff.clone();
-        if backoff.as_ref().is_some_and(|backoff| Instant::now() < backoff.end)
-            && batch.iter().all(|(message, _)| pace.failures.get(&message.identity()) >= Some(&WAITS_MAX))
-        {
+        let is_backing_off = backoff.as_ref().is_some_and(|backoff| Instant::now() < backoff.end);
+        if is_backing_off && batch.iter().all(|(message, _)| pace.failures_of(message) >= WAITS_MAX) {
             return self.fail_all(batch, &pace.why);
         }
+
         self.end_backoff();
-        let outcome = self.attempt(&batch.iter().map(|(message, _)| message).collect::<Vec<_>>()).await;
-        let Err(Refusal { why, retry_after, is_permanent }) = outcome else {
-            pace.limited = 0;
-            pace.is_slowed = pace.is_slowed && !self.waiting().messages.is_empty();
-            pace.not_before = (pace.is_slowed || self.send.kind.is_some()).then(|| Instant::now() + PACE);
-            for (message, done) in batch {
-                pace.failures.remove(&message.identity());
-                let _ = done.send(Ok(()));
-            }
-            return;
-        };
+        match self.attempt(&batch.iter().map(|(message, _)| message).collect::<Vec<_>>()).await {
+            Ok(()) => self.on_accepted(pace, batch),
+            Err(refusal) => self.on_refused(pace, batch, refusal, backoff),
+        }
+    }
+
+    fn on_accepted(&self, pace: &mut Pace, batch: Vec<Waiting>) {
+        pace.limited = 0;
+        pace.is_slowed = pace.is_slowed && !self.waiting().messages.is_empty();
+        pace.not_before = (pace.is_slowed || self.send.kind.is_some()).then(|| Instant::now() + PACE);
+
+        for (message, done) in batch {
+            pace.failures.remove(&message.identity());
+            let _ = done.send(Ok(()));
+        }
+    }
+
+    /// Queues the batch again after a rate limit, and otherwise fails it. `backoff` is the one before the request.
+    fn on_refused(&self, pace: &mut Pace, batch: Vec<Waiting>, refusal: Refusal, backoff: Option<Range<Instant>>) {
+        let Refusal { why, retry_after, is_permanent } = refusal;
         warn!(to = self.send.name, err = %why, "an alarm could not be sent and is tried again");
         pace.not_before = retry_after.map(|wait| Instant::now() + wait.clamp(PACE, RETRY_AFTER_MAX));
         pace.why = why.clone();
@@ -129,6 +148,7 @@ impl Receiver {
             let since = backoff.map_or_else(Instant::now, |backoff| backoff.start);
             self.waiting().backoff = Some(since..Instant::now() + since.elapsed().min(BACKOFF_MAX));
         }
+
         if retry_after.is_some() {
             pace.limited = pace.limited.saturating_add(1);
             pace.is_slowed = true;
@@ -136,10 +156,13 @@ impl Receiver {
                 return self.enqueue(batch);
             }
         }
+
         if pace.failures.len() > FAILURES_MAX {
             pace.failures.clear();
         }
-        batch.iter().for_each(|(message, _)| *pace.failures.entry(message.identity()).or_default() += 1);
+        for (message, _) in &batch {
+            *pace.failures.entry(message.identity()).or_default() += 1;
+        }
         self.fail_all(batch, &why);
     }
 
@@ -170,10 +193,10 @@ impl Receiver {
     fn take_batch(&self, pace: &Pace) -> Vec<Waiting> {
         let mut queue = self.waiting();
         if !queue.is_sorted {
-            let failures = |message: &Message| pace.failures.get(&message.identity()).copied().unwrap_or_default();
-            bundle::sort(queue.messages.make_contiguous(), failures);
+            bundle::sort(queue.messages.make_contiguous(), |message| pace.failures_of(message));
             queue.is_sorted = true;
         }
+
         let count = bundle::count_fitting(&self.send, queue.messages.iter().map(|(message, _)| message));
         let mut batch: Vec<_> = queue.messages.drain(..count).collect();
         // The first message gives the title, also if it was refused before.
@@ -183,10 +206,9 @@ impl Receiver {
 
     /// One failed request fails all queued messages, so an unreachable receiver gets one request per retry round.
     fn fail_all(&self, batch: Vec<Waiting>, why: &str) {
-        batch
-            .into_iter()
-            .chain(self.waiting().messages.drain(..))
-            .for_each(|(_, done)| drop(done.send(Err(why.to_owned()))));
+        for (_, done) in batch.into_iter().chain(self.waiting().messages.drain(..)) {
+            let _ = done.send(Err(why.to_owned()));
+        }
     }
 
     /// Makes one request with these messages, of which there is at least one.

@@ -26,10 +26,17 @@ pub(super) struct Body {
     pub headers: Vec<(&'static str, String)>,
 }
 
+impl Body {
+    fn json(text: String) -> Self {
+        Self { text, headers: vec![("content-type", JSON.to_owned())] }
+    }
+}
+
 /// The body with these messages. `token` is for a template that names it.
 pub(super) fn body(send: &SendConfig, messages: &[&Message], token: Option<&str>) -> Body {
     let lines: Vec<String> = messages.iter().map(|message| line(send.kind, message)).collect();
     let text = lines.join("\n");
+
     let json = match send.kind {
         Some(Service::Ntfy) => return Body { text, headers: ntfy_headers(messages) },
         Some(Service::PagerDuty) => incidents::pagerduty(messages[0], token),
@@ -44,18 +51,21 @@ pub(super) fn body(send: &SendConfig, messages: &[&Message], token: Option<&str>
         }
         Some(Service::Teams) => card(messages),
         Some(Service::Email) | None if send.body.is_empty() => fields(send, messages),
-        Some(Service::Email) | None => {
-            let mut fields = messages[0].fields.clone();
-            fields["text"] = text.into();
-            fields["token"] = token.into();
-            let is_resolved = messages[0].kind == Kind::Resolved && !send.body_resolved.is_empty();
-            let template = if is_resolved { &send.body_resolved } else { &send.body };
-            let given = send.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
-            let text = body_template::fill(template, &fields, given.map_or(JSON, |(_, value)| value));
-            return Body { text, headers: vec![("content-type", JSON.to_owned())] };
-        }
+        Some(Service::Email) | None => return Body::json(fill_template(send, messages[0], text, token)),
     };
-    Body { text: json.to_string(), headers: vec![("content-type", JSON.to_owned())] }
+    Body::json(json.to_string())
+}
+
+/// The receiver's own body, with the fields of the `first` message and the `text` of all.
+fn fill_template(send: &SendConfig, first: &Message, text: String, token: Option<&str>) -> String {
+    let mut fields = first.fields.clone();
+    fields["text"] = text.into();
+    fields["token"] = token.into();
+
+    let is_resolved = first.kind == Kind::Resolved && !send.body_resolved.is_empty();
+    let template = if is_resolved { &send.body_resolved } else { &send.body };
+    let content_type = send.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+    body_template::fill(template, &fields, content_type.map_or(JSON, |(_, value)| value))
 }
 
 /// What a plain webhook or a command gets.
@@ -121,18 +131,19 @@ fn priority(messages: &[&Message]) -> &'static str {
 
 /// An Adaptive Card for a workflow of Teams. A `TextRun` reads no Markdown, unlike a `TextBlock`.
 fn card(messages: &[&Message]) -> Value {
-    let block = |message: &&Message| {
-        let mut runs = vec![json!({ "type": "TextRun", "text": format!("{}, {}", line(None, message), message.when) })];
-        runs.extend(message.link.iter().map(|link| {
-            let open = json!({ "type": "Action.OpenUrl", "url": link });
-            json!({ "type": "TextRun", "text": format!(" {}", message.link_label()), "selectAction": open })
-        }));
-        json!({ "type": "RichTextBlock", "inlines": runs })
-    };
-    let card =
-        json!({ "type": "AdaptiveCard", "version": "1.2", "body": messages.iter().map(block).collect::<Vec<_>>() });
+    let blocks: Vec<_> = messages.iter().copied().map(card_block).collect();
+    let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": blocks });
     json!({
         "type": "message",
         "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }],
     })
+}
+
+fn card_block(message: &Message) -> Value {
+    let mut runs = vec![json!({ "type": "TextRun", "text": format!("{}, {}", line(None, message), message.when) })];
+    if let Some(link) = &message.link {
+        let open = json!({ "type": "Action.OpenUrl", "url": link });
+        runs.push(json!({ "type": "TextRun", "text": format!(" {}", message.link_label()), "selectAction": open }));
+    }
+    json!({ "type": "RichTextBlock", "inlines": runs })
 }

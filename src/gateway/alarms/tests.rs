@@ -12,9 +12,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 
 use super::*;
-use sensorctl_core::alarm::about::{Cause, Sight};
-use sensorctl_core::alarm::judge::{Alarm, State};
+use sensorctl_core::alarm::about::{Cause, Observation};
 use sensorctl_core::alarm::rule::Severity;
+use sensorctl_core::alarm::state::{Alarm, State};
 use sensorctl_core::id::NodeId;
 
 /// A name with the markup and mentions of all services.
@@ -59,7 +59,7 @@ fn notifier(settings: &str) -> Notifier {
 }
 
 fn notification(number: usize, rule: &str) -> Notification {
-    let sight = Sight { value: Some(9.0), cause: Some(Cause::Above), limit: Some(5.0), ..Sight::default() };
+    let sight = Observation { value: Some(9.0), cause: Some(Cause::Above), limit: Some(5.0), ..Observation::default() };
     let severity = (rule == NAME).then_some(Severity::Critical);
     let alarm = Alarm { rule: rule.into(), state: State::Ringing, sight, severity, ..Alarm::default() };
     let by = NodeId::new("gw-1").unwrap();
@@ -416,7 +416,7 @@ async fn a_permanent_refusal_lasts_until_the_address_takes_a_mail_or_is_removed(
         notifier.send_deferred_mail().await;
         let (name, why) = problems.lock().unwrap().pop_first().unwrap();
         assert!(why.starts_with("closed@example.org: ") && !why.contains("b@"), "{why}");
-        assert!(notifier.inherits(&name));
+        assert!(!notifier.stopped_targets().contains(&name));
     }
     start_mailing(dir.path(), port).send_deferred_mail().await;
     assert!(Backlog::open(dir.path()).is_empty().await);

@@ -49,24 +49,29 @@ impl WebClient {
         let url = address(send, token.as_deref())?;
         let mut secrets: Vec<String> =
             url.as_str().split(['/', '?', '&', '=', '@', ':']).skip(4).map(str::to_owned).collect();
+
         let method = if messages.is_some() { Method::POST } else { Method::GET };
         let mut request = self.client(send, &url).await?.request(method, url);
         if let Some(body) = messages.map(|messages| services::body(send, messages, token.as_deref())) {
-            request =
-                body.headers.into_iter().fold(request.body(body.text), |all, (name, value)| all.header(name, value));
+            request = request.body(body.text);
+            for (name, value) in body.headers {
+                request = request.header(name, value);
+            }
         }
+
         if !send.user.is_empty() {
             let password = send.credentials().password().map_err(RequestError::Secret)?;
             request = request.basic_auth(&send.user, Some(&password));
             secrets.push(password);
         }
-        let is_elsewhere =
+        let is_token_elsewhere =
             matches!(send.kind, Some(Service::Telegram | Service::PagerDuty)) || body_template::has_token(&send.body);
-        if !is_elsewhere && let Some(token) = token.as_ref() {
+        if !is_token_elsewhere && let Some(token) = token.as_ref() {
             request = request.bearer_auth(token);
         }
         let headers = headers(send)?;
         secrets.extend(headers.values().filter_map(|value| value.to_str().ok()).map(str::to_owned).chain(token));
+
         let answer = request.headers(headers).send().await.map_err(|error| explain(&error.without_url()))?;
         if answer.status().is_success() { Ok(()) } else { Err(refusal(answer, secrets).await) }
     }
@@ -115,8 +120,10 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, RequestError> 
         Some(Service::PagerDuty) if given.is_empty() => PAGERDUTY.to_owned(),
         _ => given,
     };
+
     let url = if is_web_address(&text) { text.parse::<Url>().ok() } else { None };
     let mut url = url.ok_or_else(|| RequestError::InvalidUrl { file: send.webhook_file.clone() })?;
+
     match send.kind {
         Some(Service::PagerDuty) if url.path() == "/" => url.set_path("/v2/enqueue"),
         Some(Service::Alertmanager) if !url.path().ends_with("/alerts") => {
@@ -137,11 +144,13 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, RequestError> 
 fn headers(send: &SendConfig) -> Result<HeaderMap, RequestError> {
     let given = send.headers.iter().map(|(name, value)| (name, Ok(value.clone())));
     let of_files = send.header_files.iter().map(|(name, file)| (name, SecretFormat::NonEmpty.read(file)));
-    let header = |(name, value): (&String, Result<String, SecretError>)| {
-        let both = name.parse::<HeaderName>().ok().zip(value?.parse::<HeaderValue>().ok());
-        both.ok_or_else(|| RequestError::InvalidHeader { name: name.to_owned() })
-    };
-    given.chain(of_files).map(header).collect()
+    given
+        .chain(of_files)
+        .map(|(name, value)| {
+            let both = name.parse::<HeaderName>().ok().zip(value?.parse::<HeaderValue>().ok());
+            both.ok_or_else(|| RequestError::InvalidHeader { name: name.to_owned() })
+        })
+        .collect()
 }
 
 async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
@@ -151,11 +160,13 @@ async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
     while let (true, Ok(Some(part))) = (body.len() < READ_MAX, answer.chunk().await) {
         body.extend(part);
     }
+
     // Discord and Telegram name the wait in the body, in seconds.
     let json: Value = serde_json::from_slice(&body).unwrap_or_default();
     let seconds = json["retry_after"].as_f64().or(json["parameters"]["retry_after"].as_f64());
     let in_body = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let by_default = (status == StatusCode::TOO_MANY_REQUESTS).then_some(RETRY_AFTER_DEFAULT);
+
     secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
     let content = secrets
@@ -163,6 +174,7 @@ async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
         .fold(String::from_utf8_lossy(&body).into_owned(), |content, secret| content.replace(secret, "…"));
     let content: String = one_line(content.trim()).chars().take(EXCERPT_MAX).collect();
     let why = format!("the webhook answers {status}{}{content}", if content.is_empty() { "" } else { ": " });
+
     let stated = in_header.or(in_body);
     let is_permanent = stated.is_none() && status.is_client_error() && status != StatusCode::REQUEST_TIMEOUT;
     Refusal { why, retry_after: stated.or(by_default), is_permanent }

@@ -4,9 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::rules::SilenceRow;
-use sensorctl_core::alarm::about::{About, Sight};
-use sensorctl_core::alarm::judge::{Ending, HANDLE_BIT, State as Ring};
+use sensorctl_core::alarm::about::{About, Observation};
 use sensorctl_core::alarm::rule::Severity;
+use sensorctl_core::alarm::state::{Ending, HANDLE_BIT, State as Ring};
 
 /// `GET /v1/alarms`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -63,7 +63,7 @@ pub struct AlarmRow {
     pub about: About,
     /// The last value, and the cause of the alarm.
     #[serde(flatten)]
-    pub sight: Sight,
+    pub sight: Observation,
     /// When the condition began.
     pub since: String,
     /// When the alarm fired.

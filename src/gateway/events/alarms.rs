@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::alarms::{Names, sentence};
 use crate::api::events::Event;
 use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::judge::{Alarm, Alarms, State};
+use sensorctl_core::alarm::state::{Alarm, Alarms, State};
 use sensorctl_core::spelling::written;
 use sensorctl_core::vec_map::VecMap;
 
@@ -14,40 +14,47 @@ const SEEN: &str = "alarm_seen";
 const RESOLVED: &str = "alarm_over";
 const SEEN_PREFIX: &str = "Acknowledged: ";
 
-/// The newest event and the firing cause of each alarm, by number.
 #[derive(Debug, Default)]
-pub(super) struct AlarmEvents(BTreeMap<u64, Event>, BTreeMap<u64, Cause>);
+pub(super) struct AlarmEvents {
+    /// The newest event of each alarm, and the cause for which it fires, by its number.
+    newest: BTreeMap<u64, Event>,
+    causes: BTreeMap<u64, Cause>,
+}
 
 impl AlarmEvents {
     /// Restores the state from past events, oldest first.
     pub(super) fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
         let numbered = events.filter_map(|event| Some((event.alarm.as_deref().and_then(number)?, event.clone())));
-        Self(numbered.collect(), BTreeMap::new())
+        Self { newest: numbered.collect(), causes: BTreeMap::new() }
     }
 
-    /// Takes a region's agreed alarms, and returns the events to emit. `before` is the prefix of each alarm number.
-    pub(super) fn update(&mut self, region: &str, before: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
+    /// Takes a region's agreed alarms, and returns the events to emit. `prefix` goes before each alarm number.
+    pub(super) fn update(&mut self, region: &str, prefix: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
         let mut new_events = Vec::new();
         let fired: VecMap<u64, &Alarm> =
             alarms.alarms.iter().filter_map(|alarm| Some((alarm.number?, alarm))).collect();
+
         for (number, alarm) in &fired {
-            let known = self.0.entry(*number).or_insert_with(|| {
-                let firing_event = firing_event(&format!("{before}{number}"), region, alarm, names);
+            let known = self.newest.entry(*number).or_insert_with(|| {
+                let firing_event = firing_event(&format!("{prefix}{number}"), region, alarm, names);
                 new_events.push(firing_event.clone());
                 firing_event
             });
             let id = known.alarm.clone().unwrap_or_default();
+
             let cause = if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.sight.cause } else { None };
-            let before = cause.and_then(|cause| self.1.insert(*number, cause));
+            let before = cause.and_then(|cause| self.causes.insert(*number, cause));
             if before.is_some_and(|before| Some(before) != cause) {
                 *known = firing_event(&id, region, alarm, names);
                 new_events.push(known.clone());
             }
+
             if alarm.seen.is_some() && known.kind == FIRING {
                 let mut event = next(known, SEEN);
                 event.text.extend(alarm.seen_by.iter().map(|by| format!("; acknowledged by {by}")));
                 new_events.push(event);
             }
+
             if alarm.state == State::Over && known.kind != RESOLVED {
                 next(known, RESOLVED);
                 known.text = sentence(&id, region, alarm, names);
@@ -55,14 +62,15 @@ impl AlarmEvents {
                 new_events.push(known.clone());
             }
         }
-        self.0.retain(|number, known| {
+
+        self.newest.retain(|number, known| {
             let is_present = fired.contains_key(number);
             if !is_present && known.kind != RESOLVED {
                 new_events.push(next(known, RESOLVED));
             }
             is_present
         });
-        self.1.retain(|number, _| fired.contains_key(number));
+        self.causes.retain(|number, _| fired.contains_key(number));
         new_events
     }
 }
@@ -112,7 +120,7 @@ fn next(known: &mut Event, kind: &str) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::alarm::about::{About, Sight};
+    use sensorctl_core::alarm::about::{About, Observation};
     use sensorctl_core::time::Wall;
 
     fn alarm(state: State, seen: bool) -> Alarms {
@@ -121,7 +129,12 @@ mod tests {
             about: About { sensor: Some("gw-1:cold/temp".into()), ..About::default() },
             state,
             since: Wall::default(),
-            sight: Sight { value: Some(6.5), cause: Some(Cause::Above), limit: Some(5.0), ..Sight::default() },
+            sight: Observation {
+                value: Some(6.5),
+                cause: Some(Cause::Above),
+                limit: Some(5.0),
+                ..Observation::default()
+            },
             number: (state != State::Waiting).then_some(7),
             rang: None,
             over: None,

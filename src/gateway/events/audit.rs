@@ -20,8 +20,6 @@ use sensorctl_core::vec_map::VecMap;
 
 /// How long to wait for the actor who closed or opened the cluster, which is recorded after the change itself.
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
-/// Separates an event's description from its actor.
-const ACTOR_SEPARATOR: &str = ", by ";
 
 /// Notes each change once.
 pub(crate) struct Audit {
@@ -32,10 +30,44 @@ pub(crate) struct Audit {
 struct State {
     /// The last roster whose changes are all logged.
     done: Option<Arc<Roster>>,
-    /// Time and text of logged changes, without the actor.
-    noted: BTreeSet<(String, String)>,
+    noted: BTreeSet<ChangeId>,
     /// Changes before this time are skipped: they may have been logged already, and then evicted from the full log.
     since: String,
+}
+
+/// What identifies a logged change. Its event has the actor too, and is stored as one text.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct ChangeId {
+    time: String,
+    what: String,
+}
+
+/// Separates an event's description from its actor.
+const ACTOR_SEPARATOR: &str = ", by ";
+
+impl ChangeId {
+    fn new(at: Wall, what: &str) -> Self {
+        // A token's name must not be mistaken for the end of the event's description.
+        Self { time: rfc3339(at), what: what.replace(ACTOR_SEPARATOR, " by ") }
+    }
+
+    /// Reads a stored event. `None` if it is not about a change.
+    fn parse(event: &Event) -> Option<Self> {
+        let (what, _) = event.text.split_once(ACTOR_SEPARATOR)?;
+        Some(Self { time: event.time.clone(), what: what.to_owned() })
+    }
+
+    /// The text of its event.
+    fn text(&self, actor: &str) -> String {
+        format!("{}{ACTOR_SEPARATOR}{actor}", self.what)
+    }
+}
+
+impl State {
+    /// Remembers a change. Returns true if it is yet to be logged.
+    fn insert(&mut self, id: &ChangeId) -> bool {
+        id.time >= self.since && self.noted.insert(id.clone())
+    }
 }
 
 /// One change, in words.
@@ -54,12 +86,8 @@ impl Audit {
     pub(crate) fn new(events: Events) -> Self {
         let before = events.list(|_| true);
         let since = if before.len() >= EVENTS_MAX { before.first().map(|first| first.time.clone()) } else { None };
-        let what = |text: &str| text.split(ACTOR_SEPARATOR).next().unwrap_or_default().to_owned();
-        let noted = before
-            .iter()
-            .filter(|event| event.text.contains(ACTOR_SEPARATOR))
-            .map(|event| (event.time.clone(), what(&event.text)));
-        let state = State { done: None, noted: noted.collect(), since: since.unwrap_or_default() };
+        let noted = before.iter().filter_map(ChangeId::parse).collect();
+        let state = State { done: None, noted, since: since.unwrap_or_default() };
         Self { events, state: Mutex::new(state) }
     }
 
@@ -70,6 +98,7 @@ impl Audit {
             return;
         }
         state.done = Some(roster.clone());
+
         let mut changes = changes(roster);
         changes.sort_by_key(|change| change.at);
         for Change { kind, what, at, on, actor, gateway } in changes {
@@ -77,19 +106,12 @@ impl Audit {
                 state.done = None;
                 continue;
             }
-            // A token's name must not be mistaken for the end of the event's description.
-            let time = rfc3339(at);
-            let what = what.replace(ACTOR_SEPARATOR, " by ");
-            if time < state.since || !state.noted.insert((time, what.clone())) {
-                continue;
+
+            let id = ChangeId::new(at, &what);
+            if state.insert(&id) {
+                let actor = actor.map_or_else(|| on.to_string(), |actor| format!("{actor} on {on}"));
+                self.log(kind, gateway, id.text(&actor), at);
             }
-            let text = actor.map_or_else(
-                || format!("{what}{ACTOR_SEPARATOR}{on}"),
-                |actor| format!("{what}{ACTOR_SEPARATOR}{actor} on {on}"),
-            );
-            info!(kind, "{text}");
-            let gateway = gateway.map(ToString::to_string);
-            self.events.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, at);
         }
     }
 
@@ -102,6 +124,7 @@ impl Audit {
             let gateway = line.place().map(|assignment| assignment.node.to_string());
             let key = gateway.as_ref().map(|node| format!("the key {} of {node}", id.short()));
             let Some(what) = key.or_else(|| Some(format!("token {}", token_name(id, line)?))) else { continue };
+
             let text = format!(
                 "{what} was removed at {}, but was valid here from the restore at {} until now; check the events since then",
                 rfc3339(*removed),
@@ -116,27 +139,25 @@ impl Audit {
     /// Notes that this gateway gives out its private key. Only its own trail has that: the roster never shrinks, and
     /// frequent backups would fill it.
     pub(crate) fn note_key_backup(&self, node: &NodeId, actor: &str, now: Wall) {
-        let kind = "access";
-        let text = format!("a backup with the private key of {node} was made{ACTOR_SEPARATOR}{actor} on {node}");
-        info!(kind, "{text}");
-        let gateway = Some(node.to_string());
-        self.events.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, now);
+        let id = ChangeId { time: rfc3339(now), what: format!("a backup with the private key of {node} was made") };
+        self.log("access", Some(node), id.text(&format!("{actor} on {node}")), now);
     }
 
     /// Notes the changes that are new in the history of these rules.
     pub(crate) fn note_rules(&self, rules: &RuleSet) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         for change in &rules.history {
-            let time = rfc3339(change.at);
-            let what = format!("rules {}: {}", change.number, change.what).replace(ACTOR_SEPARATOR, " by ");
-            if time >= state.since && state.noted.insert((time, what.clone())) {
-                let kind = "rules_changed";
-                let text = format!("{what}{ACTOR_SEPARATOR}{}", change.by);
-                info!(kind, "{text}");
-                self.events
-                    .note(Event { level: "info".into(), kind: kind.into(), text, ..Event::default() }, change.at);
+            let id = ChangeId::new(change.at, &format!("rules {}: {}", change.number, change.what));
+            if state.insert(&id) {
+                self.log("rules_changed", None, id.text(&change.by), change.at);
             }
         }
+    }
+
+    fn log(&self, kind: &str, gateway: Option<&NodeId>, text: String, at: Wall) {
+        info!(kind, "{text}");
+        let gateway = gateway.map(ToString::to_string);
+        self.events.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, at);
     }
 }
 
@@ -161,6 +182,7 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
     let actor = |action| roster.actor(action).map(str::to_owned);
     let tokens = roster.lines().flat_map(|(id, line)| line.used.keys().map(move |key| (key, (id, line))));
     let joined_with: VecMap<&Hash, (&Hash, &Line)> = tokens.collect();
+
     let mut changes = Vec::new();
     for (id, line) in roster.lines() {
         let gateway = line.place().map(|assignment| &assignment.node);
@@ -186,20 +208,23 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
             }
             _ => continue,
         };
+
         let by = token.or_else(|| actor(Action::Added(*id)));
         changes.push(Change { kind: created.0, what: created.1, at: line.at, on: &line.by, actor: by, gateway });
         if let Some(((kind, what), (at, on))) = removed.zip(line.removed.as_ref()) {
             changes.push(Change { kind, what, at: *at, on, actor: actor(Action::Removed(*id)), gateway });
         }
     }
+
     for (cluster, line) in roster.lines().filter(|(id, _)| roster.restore_of(**id).is_some()) {
         let what = format!("the cluster was restored with the id {}", cluster.short());
         changes.push(Change { kind: "restored", what, at: line.at, on: &line.by, actor: None, gateway: None });
     }
+
     for (before, line) in roster.closings().into_iter().enumerate() {
         let Grant::Closed(Closed { links, api }) = line.grant else { continue };
-        let word = |is_closed| if is_closed { "closed" } else { "open" };
-        let what = format!("links were set to {} and the API to {}", word(links), word(api));
+        let [links, api] = [links, api].map(|is_closed| if is_closed { "closed" } else { "open" });
+        let what = format!("links were set to {links} and the API to {api}");
         let actor = actor(Action::Closing(before));
         changes.push(Change { kind: "access", what, at: line.at, on: &line.by, actor, gateway: None });
     }

@@ -30,7 +30,7 @@ pub(super) struct Condition {
 }
 
 /// What is known of a condition.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct State {
     /// Whether its start was reported.
     is_reported: bool,
@@ -49,22 +49,24 @@ pub(super) struct Debouncer(BTreeMap<Key, State>);
 impl Debouncer {
     /// Restores the state from past events, oldest first.
     pub(super) fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
-        let started = || State { is_reported: true, due: Mono::NEVER, is_active: true, end_event: None, delay: GRACE };
-        Self(standing(events).into_iter().map(|event| (key(&event.kind, event), started())).collect())
+        let started = State { is_reported: true, due: Mono::NEVER, is_active: true, end_event: None, delay: GRACE };
+        Self(standing(events).into_iter().map(|event| (key(&event.kind, event), started.clone())).collect())
     }
 
     /// Takes all currently active conditions, and returns the events to emit.
     pub(super) fn evaluate(&mut self, now: Mono, active: Vec<Condition>) -> Vec<Event> {
         let mut new_events = Vec::new();
-        let mut over: Vec<Key> = self.0.keys().cloned().collect();
+        let mut inactive: Vec<Key> = self.0.keys().cloned().collect();
+
         for Condition { start_event, end_event: (kind, text), delay, covered } in active {
             let key = key(&start_event.kind, &start_event);
-            over.retain(|other| *other != key);
-            let fresh = || State { is_reported: false, due: now + delay, is_active: true, end_event: None, delay };
-            let state = self.0.entry(key).or_insert_with(fresh);
+            inactive.retain(|other| *other != key);
+            let fresh = State { is_reported: false, due: now + delay, is_active: true, end_event: None, delay };
+            let state = self.0.entry(key).or_insert(fresh);
             state.is_active = true;
             state.delay = delay;
             state.end_event = Some(Event { level: "good".into(), kind: kind.into(), text, ..start_event.clone() });
+
             if covered {
                 state.due = now + delay.max(GRACE);
             } else if !state.is_reported && now >= state.due {
@@ -72,18 +74,19 @@ impl Debouncer {
                 new_events.push(start_event);
             }
         }
-        for key in over {
+
+        for key in inactive {
             let Some(state) = self.0.get_mut(&key) else { continue };
-            if std::mem::replace(&mut state.is_active, false) {
+            if state.is_active {
+                state.is_active = false;
                 state.due = now + state.delay;
             }
-            if !state.is_reported || now >= state.due {
-                let state = self.0.remove(&key);
-                new_events.extend(
-                    state
-                        .filter(|state| state.is_reported)
-                        .map(|state| state.end_event.unwrap_or_else(|| over_by(&key))),
-                );
+
+            if !state.is_reported {
+                self.0.remove(&key);
+            } else if now >= state.due {
+                new_events.push(state.end_event.take().unwrap_or_else(|| end_after_restart(&key)));
+                self.0.remove(&key);
             }
         }
         new_events
@@ -121,7 +124,7 @@ fn key(kind: &str, event: &Event) -> Key {
 }
 
 /// The end event for a condition that began before a restart and has not been seen since.
-fn over_by((kind, [region, room, gateway, channel]): &Key) -> Event {
+fn end_after_restart((kind, [region, room, gateway, channel]): &Key) -> Event {
     let end = ENDS.iter().find(|(begin, _)| begin == kind).map_or("", |(_, end)| *end);
     let subject = channel.as_ref().or(gateway.as_ref()).or(room.as_ref()).or(region.as_ref());
     Event {

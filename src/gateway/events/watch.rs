@@ -50,29 +50,37 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let leaderships = before.into_iter().filter(|event| event.kind == "leader");
     let mut leaders: BTreeMap<String, String> =
         leaderships.filter_map(|event| Some((event.region?, event.gateway?))).collect();
+
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let agreed = |node: &Node| Some(node.group()?.committed()?.header().alarms.as_deref().cloned());
-        let known = move |node: &Node, now| (node.view(now), now, agreed(node), node.newest_rules().clone());
-        let Ok((view, now, alarms, rule_set)) = node.inspect(known).await else { return };
+        let inspected = node.inspect(|node: &Node, now| {
+            let agreed = node.group().and_then(|group| group.committed());
+            let alarms = agreed.map(|document| document.header().alarms.as_deref().cloned());
+            (node.view(now), now, alarms, node.newest_rules().clone())
+        });
+        let Ok((view, now, alarms, rule_set)) = inspected.await else { return };
         let rules = node.rules().get();
+
         let audit = audit.clone();
         offload(async move { audit.note_rules(&rule_set) }).await;
+
         let fusing = fuser.clone();
         let Ok(rooms) = offload(async move { all(&fusing).await }).await else { return };
         let mut active = of_gateways(&view);
         active.extend(of_saving(&node, &view, now));
         active.extend(of_sensors(&view, &rules, &rooms));
+
         let mut changed = new_leaders(&view, &mut leaders);
         changed.extend(new_top_leader(&view, &mut top_leader));
         changed.extend(of_deletions(&node));
         if let Some(alarms) = alarms {
             let region = node.params().region.as_str();
-            let before = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
-            changed.extend(alarm_events.update(region, &before, &alarms.unwrap_or_default(), &names.with_rules(rules)));
+            let prefix = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
+            changed.extend(alarm_events.update(region, &prefix, &alarms.unwrap_or_default(), &names.with_rules(rules)));
         }
+
         for event in changed.into_iter().chain(detector.evaluate(now.mono, active)) {
             // Now and then the file of events is written anew and synced.
             let events = events.clone();
@@ -130,7 +138,7 @@ fn of_gateways(view: &View) -> Vec<Condition> {
         .regions
         .iter()
         .filter(|region| RegionState::of(view, region) == RegionState::Unreachable)
-        .map(|r| &r.id)
+        .map(|region| &region.id)
         .collect();
     let regions = unreachable.iter().map(|region| Condition {
         start_event: event("bad", "region_lost", region, format!("{} cannot be reached", region_name(view, region))),
@@ -138,6 +146,7 @@ fn of_gateways(view: &View) -> Vec<Condition> {
         delay: REGION_LOST_AFTER,
         covered: false,
     });
+
     let lost = view.members.iter().filter(|member| member.liveness == Liveness::Dead);
     let gateways = lost.map(|member| {
         let node = &member.node;
@@ -158,10 +167,12 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Condition> {
     if view.cluster.is_none() || !view.in_region {
         return Vec::new();
     }
+
     let name = region_name(view, region);
     let has_leader = view.group.leader.is_some();
     let late = stale_after(node.params().consensus.checkpoint_interval).as_millis() as i64;
     let is_saved = view.group.checkpoint.as_ref().is_none_or(|saved| now.wall.millis_after(saved.taken_at) <= late);
+
     let leader = (!has_leader).then(|| Condition {
         start_event: event("bad", "no_leader", region, format!("{name} has no leader, and commits no checkpoints")),
         end_event: ("leader_back", format!("{name} has a leader again")),
@@ -184,6 +195,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
     let mut active = Vec::new();
     let mut seen = BTreeSet::new();
     let mut silent = BTreeMap::<&NodeId, Vec<Condition>>::new();
+
     for room in rooms {
         let subject = &room.estimate.subject;
         let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
@@ -197,9 +209,10 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
             text,
             ..Event::default()
         };
-        let contradict = room.estimate.status == Status::Inconsistent;
+
+        let is_contradiction = room.estimate.status == Status::Inconsistent;
         // Automatic groups may mix unrelated sensors, so their inconsistency is not reported.
-        if contradict && !is_automatic {
+        if is_contradiction && !is_automatic {
             active.push(Condition {
                 start_event: room_event(
                     "bad",
@@ -211,39 +224,49 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
                 covered: false,
             });
         }
+
         for part in &room.contributions {
             let Some(reason) = part.rejection().filter(|reason| *reason != Rejection::Copy) else { continue };
             // A sensor may be in several rooms.
             if !seen.insert(&part.sensor) {
                 continue;
             }
+
             let node = &part.sensor.node;
             let channel = part.sensor.channel.written().into_owned();
             let sensor = format!("{node} {channel}");
-            let of = |start_event: Event| Event {
+            let of_sensor = |start_event: Event| Event {
                 gateway: Some(node.to_string()),
                 channel: Some(channel.clone()),
                 ..start_event
             };
             let is_lost = !alive.contains(node);
+
             if reason == Rejection::Stale {
                 silent.entry(node).or_default().push(Condition {
-                    start_event: of(room_event("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
+                    start_event: of_sensor(room_event("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
                     end_event: ("sensor_back", format!("{name}: {sensor} is back online")),
                     delay: SUSPECT_AFTER,
                     covered: is_lost,
                 });
             }
+
             let why = why(part, reason, subject.unit.as_deref());
+            let is_in_contradiction = is_contradiction && reason == Rejection::Outlier;
             active.push(Condition {
-                start_event: of(room_event("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
+                start_event: of_sensor(room_event(
+                    "warn",
+                    "sensor_doubted",
+                    format!("{name}: {sensor} is rejected, {why}"),
+                )),
                 end_event: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
                 delay: SUSPECT_AFTER,
                 // A sensor that goes stale neither starts nor ends a rejection event.
-                covered: is_lost || reason == Rejection::Stale || (contradict && reason == Rejection::Outlier),
+                covered: is_lost || reason == Rejection::Stale || is_in_contradiction,
             });
         }
     }
+
     for (node, all) in silent {
         match all.len() {
             0..SILENT_TOGETHER => active.extend(all),

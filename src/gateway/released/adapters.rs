@@ -19,7 +19,7 @@ use crate::fusion::Fuser;
 use crate::status::health::Health;
 use crate::text::chain;
 use crate::tls::ca_file;
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::fusion::diagnosis::Peers;
 use sensorctl_core::fusion::estimate::{Estimate, Status};

@@ -202,7 +202,9 @@ impl Tasks {
         let Wiring { node, receivers, problems, .. } = &self.wiring;
         self.running().receiver_tasks.drain(..).for_each(|task| task.abort());
         let notifier = receivers.current().with_receivers(&config.sends);
-        problems.clear_ongoing(|name| Notifier::reports(name) && !notifier.inherits(name));
+        for name in notifier.stopped_targets() {
+            problems.end(&name);
+        }
         receivers.replace(notifier);
         // The task that follows the hours of receivers runs only if one has any. A node that has stopped needs no update.
         if config.sends.iter().all(|send| send.active_hours().is_none()) {

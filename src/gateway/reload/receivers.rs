@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::BoxFuture;
 
 use crate::alarms::Notifier;
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
 use sensorctl_runtime::runner::Notify;
 
 /// The current notifier. In-flight messages stay with the previous notifier. Cheap to clone.

@@ -59,11 +59,6 @@ impl Problems {
         self.lock().remove(problem);
     }
 
-    /// Clears the problems that would last until their task ends them, since those tasks were stopped.
-    pub(crate) fn clear_ongoing(&self, is_stopped: impl Fn(&str) -> bool) {
-        self.lock().retain(|name, (period, _)| period.end != Mono::NEVER || !is_stopped(name));
-    }
-
     /// A sentence for each problem that is currently reported.
     pub fn reasons(&self, now: Mono) -> Vec<String> {
         self.reasons_below("", now)

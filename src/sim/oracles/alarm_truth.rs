@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::oracles::OracleResult;
 use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::judge::{Alarm, Ending, State};
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
+use sensorctl_core::alarm::state::{Alarm, Ending, State};
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecMap;
 
@@ -168,7 +168,7 @@ impl AlarmTruth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::alarm::about::{About, Sight};
+    use sensorctl_core::alarm::about::{About, Observation};
 
     fn minute(minutes: u64) -> Wall {
         Wall::from_millis(minutes * 60_000)
@@ -177,7 +177,7 @@ mod tests {
     /// Whether an alarm about gateway 0 or its sensor, which gateway 1 sends at minute 60, has a cause.
     fn has_cause(truth: &AlarmTruth, cause: Cause, value: Option<f64>, since: u64) -> bool {
         let about = About { sensor: Some("s".into()), ..About::default() };
-        let sight = Sight { cause: Some(cause), value, ..Sight::default() };
+        let sight = Observation { cause: Some(cause), value, ..Observation::default() };
         let alarm = Alarm { about, sight, state: State::Ringing, since: minute(since), ..Alarm::default() };
         let [noticed_within, pause_min] = [60, 300].map(Duration::from_secs);
         let absence = Absence { now: minute(60), subjects: &[0], witnesses: &[0, 1], noticed_within, pause_min };

@@ -9,8 +9,8 @@ use crate::oracles::OracleResult;
 use crate::oracles::alarm_truth::AlarmTruth;
 use crate::oracles::rules::AgreedRules;
 use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::judge::{Alarm, Ending, State};
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
+use sensorctl_core::alarm::state::{Alarm, Ending, State};
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::time::Wall;
@@ -158,9 +158,9 @@ impl Alarms {
 mod tests {
     use super::*;
     use crate::oracles::samples::document;
-    use sensorctl_core::alarm::about::Sight;
-    use sensorctl_core::alarm::judge;
-    use sensorctl_core::alarm::judge::Delivery;
+    use sensorctl_core::alarm::about::Observation;
+    use sensorctl_core::alarm::state;
+    use sensorctl_core::alarm::state::Delivery;
     use sensorctl_core::id::NodeId;
     use sensorctl_core::ledger::document::Header;
 
@@ -170,7 +170,7 @@ mod tests {
             about: About::default(),
             state: State::Ringing,
             since: Wall::default(),
-            sight: Sight::default(),
+            sight: Observation::default(),
             number: Some(7),
             rang: None,
             over: None,
@@ -183,7 +183,7 @@ mod tests {
     }
 
     fn saying(index: u64, alarm: Alarm) -> Document {
-        let alarms = judge::Alarms { alarms: vec![alarm], ..judge::Alarms::default() };
+        let alarms = state::Alarms { alarms: vec![alarm], ..state::Alarms::default() };
         let sample = document(index, None, "a").header().clone();
         Document::seal(Header { alarms: Some(Box::new(alarms)), ..sample })
     }

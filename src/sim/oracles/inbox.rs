@@ -5,7 +5,7 @@
 use crate::clock::truth;
 use crate::oracles::OracleResult;
 use sensorctl_core::alarm::about::About;
-use sensorctl_core::alarm::judge::{Alarm, Ending, State};
+use sensorctl_core::alarm::state::{Alarm, Ending, State};
 use sensorctl_core::id::RegionId;
 use sensorctl_core::vec_map::VecMap;
 
@@ -164,12 +164,12 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::alarm::about::Sight;
+    use sensorctl_core::alarm::about::Observation;
 
     const SECOND: u64 = 1_000_000;
 
     fn message(state: State, value: f64) -> Alarm {
-        Alarm { state, sight: Sight { value: Some(value), ..Sight::default() }, ..Alarm::default() }
+        Alarm { state, sight: Observation { value: Some(value), ..Observation::default() }, ..Alarm::default() }
     }
 
     #[test]

@@ -80,6 +80,7 @@ impl AddReceiverArgs {
         let mut set = |key: &str, value: toml::Value| table.insert(key.to_owned(), value);
         let mut secrets = VecMap::new();
         let address = self.address.trim();
+
         match self.kind {
             ReceiverKind::Telegram => _ = set("chat", address.into()),
             ReceiverKind::Email => {
@@ -92,9 +93,12 @@ impl AddReceiverArgs {
             }
             _ => return Err(CliError::usage("the ADDRESS must be a URL that begins with https:// or http://")),
         }
+
         let kind = (self.kind != ReceiverKind::Webhook).then_some(kind);
         for (key, value) in [("kind", &kind), ("server", &self.server), ("user", &self.user)] {
-            value.as_deref().and_then(|value| set(key, value.into()));
+            if let Some(value) = value {
+                set(key, value.as_str().into());
+            }
         }
         if let Some(file) = &self.secret_file {
             secrets.insert(if self.user.is_some() { "password_file" } else { "token_file" }, read_secret(file)?);
@@ -106,6 +110,7 @@ impl AddReceiverArgs {
 pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliError> {
     let (mut table, secrets) = args.settings()?;
     let name = table["name"].as_str().unwrap_or_default().to_owned();
+
     let (path, client) = find_gateway(cx, args.config.as_deref()).await?;
     let client = client
         .ok_or_else(|| CliError::failed("the test needs a running gateway").hint("start it, and run this again"))?;
@@ -114,29 +119,32 @@ pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliE
         let why = format!("{} has a receiver called {name:?} already", path.display());
         return Err(CliError::failed(why).hint("choose another --name"));
     }
+
     let mut files = SecretFiles(Vec::new());
     for (key, secret) in secrets {
         table.insert(key.to_owned(), files.write(&path, &name, &secret)?.display().to_string().into());
     }
     let after = before.clone() + &render("send", &table);
     replace(&path, &before, &after)?;
+
     match reload_and_test(&client, &name, args.force).await {
         Ok(gateway) => {
             files.0.clear();
             print_note(&format!("{gateway} sends alarms to {name:?}, which is in {}", path.display()));
             let notes =
                 client.get(&endpoints::STATUS, API_TIMEOUT).await.map(|status| status.notes).unwrap_or_default();
-            notes
-                .iter()
-                .filter(|note| Warning::parse(note) == Some(Warning::SingleSender))
-                .for_each(|note| print_note(note));
+            for note in notes.iter().filter(|note| Warning::parse(note) == Some(Warning::SingleSender)) {
+                print_note(note);
+            }
             Ok(())
         }
         Err(error) => {
             if let Err(error) = replace(&path, &after, &before) {
+                // The file still names the secrets.
                 files.0.clear();
                 return Err(error);
             }
+
             // The gateway may run with the receiver by now. If it does not answer, that is the error already.
             let _ = reload_gateway(&client).await;
             Err(error.hint("the receiver was not added; --force keeps one whose test fails"))
@@ -147,7 +155,10 @@ pub(super) async fn run(cx: &Context, args: &AddReceiverArgs) -> Result<(), CliE
 /// Returns the name of the gateway.
 async fn reload_and_test(client: &Client, name: &str, force: bool) -> Result<String, CliError> {
     let Reloaded { node, warnings, .. } = reload_gateway(client).await?;
-    warnings.iter().for_each(|warning| print_note(warning));
+    for warning in &warnings {
+        print_note(warning);
+    }
+
     let tests = send_test(client, name).await?.tests;
     match tests.into_iter().find(|test| test.gateway == node).map(|test| test.failed) {
         Some(None) => print_note("a test message was sent"),
@@ -168,6 +179,7 @@ fn read_secret(file: &Path) -> Result<String, CliError> {
         if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(fs::File::open(file).map_err(failed)?) };
     let mut text = String::new();
     source.take(SECRET_BYTES_MAX + 1).read_to_string(&mut text).map_err(failed)?;
+
     let secret = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     if secret.is_empty() || text.len() as u64 > SECRET_BYTES_MAX {
         return Err(CliError::usage(format!("--secret-file must have between 1 and {SECRET_BYTES_MAX} bytes")));
@@ -183,6 +195,7 @@ impl SecretFiles {
     fn write(&mut self, config: &Path, receiver: &str, secret: &str) -> Result<PathBuf, CliError> {
         let data_dir = NodeConfig::load(config, &Overrides::default()).ok().and_then(|config| config.data_dir);
         let owner = data_dir.and_then(|dir| fs::metadata(dir).ok());
+
         let stem: String = receiver.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
         let mut number = 1;
         let path = loop {
@@ -192,6 +205,7 @@ impl SecretFiles {
             }
             number += 1;
         };
+
         let failed = |error: io::Error| file_error(&path, "written", &error);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map_err(failed)?;
         self.0.push(path.clone());

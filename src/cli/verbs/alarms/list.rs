@@ -12,7 +12,7 @@ use crate::print::output::{Column, NONE, duration_ms, or_dash, print_note, text,
 use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::judge::{Ending, State};
+use sensorctl_core::alarm::state::{Ending, State};
 use sensorctl_gateway::api::alarms::{AlarmRow, ToldRow, number_of};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::rules::SilenceRow;
@@ -33,26 +33,22 @@ pub(super) async fn run(cx: &Context) -> Result<(), CliError> {
     if list.rules == 0 && list.alarms.is_empty() {
         refuse_lost_store(&client).await?;
     }
-    let people = cx.format.is_for_people();
-    if !people || !list.alarms.is_empty() {
+
+    let is_for_people = cx.format.is_for_people();
+    if !is_for_people || !list.alarms.is_empty() {
         output::print_list(cx.format, &list, &list.alarms, COLUMNS)?;
     }
-    if people && list.rules == 0 {
-        print_note(
-            "there are no alarms: nobody is notified when something goes wrong. Add one on the page: `sensorctl web`",
-        );
-    } else if people && list.alarms.is_empty() && list.silent.is_empty() {
-        print_note("nothing rings");
-    }
-    if people {
-        for silence in list.silences.iter() {
-            let SilenceRow { id, alarm, comment, by, .. } = silence;
-            let about = silence.about.iter().map(|about| format!(" about {about:?}"));
-            let scope: String = about.chain(silence.region.iter().map(|region| format!(" in {region}"))).collect();
-            let from = time::date_time(&silence.from);
-            let until = time::date_time(&silence.until);
-            let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
-            print_note(&format!("silence {id}: {alarm:?}{scope} from {from} until {until}, by {by}{comment}"));
+
+    if is_for_people {
+        if list.rules == 0 {
+            print_note(
+                "there are no alarms: nobody is notified when something goes wrong. Add one on the page: `sensorctl web`",
+            );
+        } else if list.alarms.is_empty() && list.silent.is_empty() {
+            print_note("nothing rings");
+        }
+        for silence in &list.silences {
+            print_note(&describe_silence(silence));
         }
     }
     if list.omitted > 0 {
@@ -61,6 +57,7 @@ pub(super) async fn run(cx: &Context) -> Result<(), CliError> {
     if !list.silent.is_empty() {
         print_note(&format!("missing, because no gateway answers there: alarms of {}", list.silent.join(", ")));
     }
+
     if list.alarms.iter().any(|alarm| alarm.state == State::Ringing && alarm.seen.is_none() && !alarm.silenced) {
         Err(CliError::silent(Kind::Unhealthy))
     } else if !list.silent.is_empty() {
@@ -70,32 +67,44 @@ pub(super) async fn run(cx: &Context) -> Result<(), CliError> {
     }
 }
 
+fn describe_silence(silence: &SilenceRow) -> String {
+    let SilenceRow { id, alarm, comment, by, .. } = silence;
+    let about = silence.about.iter().map(|about| format!(" about {about:?}"));
+    let scope: String = about.chain(silence.region.iter().map(|region| format!(" in {region}"))).collect();
+    let from = time::date_time(&silence.from);
+    let until = time::date_time(&silence.until);
+    let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
+    format!("silence {id}: {alarm:?}{scope} from {from} until {until}, by {by}{comment}")
+}
+
 pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if is_number(&args.id) {
         return acknowledge(&client, &args.id).await;
     }
+
     let list = client.get(&endpoints::ALARMS, TIMEOUT).await?;
-    let ringing = || list.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
-    let ids: Vec<&str> =
-        ringing().filter(|alarm| alarm.name == args.id).filter_map(|alarm| alarm.id.as_deref()).collect();
+    let firing = list.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+    let named: Vec<&AlarmRow> = firing.clone().filter(|alarm| alarm.name == args.id).collect();
+    let ids: Vec<&str> = named.iter().filter_map(|alarm| alarm.id.as_deref()).collect();
     for id in &ids {
         acknowledge(&client, id).await?;
     }
+
     // The alarms of a lost region are listed by their senders.
     let mut unknown = list.silent.clone();
-    unknown
-        .retain(|region| list.omitted > 0 || !ringing().any(|alarm| alarm.region == *region && alarm.name == args.id));
+    unknown.retain(|region| list.omitted > 0 || !named.iter().any(|alarm| alarm.region == *region));
     if !unknown.is_empty() {
         let why = format!("no answer from {}: not all alarms there are acknowledged", unknown.join(", "));
         return Err(CliError::unreachable(why).hint("the gateway that has sent them knows all: ask it with --node"));
     }
-    if ids.is_empty() && ringing().any(|alarm| alarm.name == args.id) {
+
+    if ids.is_empty() && !named.is_empty() {
         let why = format!("{:?} rings in a region without a leader, and cannot be acknowledged yet", args.id);
         return Err(CliError::unreachable(why).hint("`sensorctl status` shows which gateways are missing"));
     }
     if ids.is_empty() {
-        let names: Vec<&str> = ringing().map(|alarm| alarm.name.as_str()).collect();
+        let names: Vec<&str> = firing.map(|alarm| alarm.name.as_str()).collect();
         let why = format!("no alarm called {:?} is ringing{}", args.id, did_you_mean(&args.id, &names));
         return Err(CliError::usage(why).hint("`sensorctl alarms` lists names and numbers"));
     }
@@ -159,18 +168,20 @@ const COLUMNS: &[Column<AlarmRow>] = &[
     wide(text("severity", |row| row.severity.as_str().to_owned())),
     wide(text("because", |row| {
         let limit = row.sight.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
-        let detail = row.sight.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
+        let detail = row.sight.detail.as_deref().map(|detail| format!(": {detail}")).unwrap_or_default();
         or_dash(row.sight.cause.map(|cause| format!("{}{limit}{detail}", cause.as_str())))
     })),
     wide(text("told", |row| {
-        let one = |told: &ToldRow| match (&told.failed, &told.by) {
-            (Some(why), _) => format!("{}: {why}", told.to),
-            (None, Some(by)) => format!("{} by {by}", told.to),
-            (None, None) if row.silenced => format!("{}: silenced", told.to),
-            (None, None) => {
-                format!("{}: waits for a running gateway, for its hours, or for the value to settle", told.to)
-            }
-        };
-        row.told.iter().map(one).collect::<Vec<_>>().join(", ")
+        row.told.iter().map(|delivery| describe_delivery(delivery, row.silenced)).collect::<Vec<_>>().join(", ")
     })),
 ];
+
+fn describe_delivery(delivery: &ToldRow, is_silenced: bool) -> String {
+    let to = &delivery.to;
+    match (&delivery.failed, &delivery.by) {
+        (Some(why), _) => format!("{to}: {why}"),
+        (None, Some(by)) => format!("{to} by {by}"),
+        (None, None) if is_silenced => format!("{to}: silenced"),
+        (None, None) => format!("{to}: waits for a running gateway, for its hours, or for the value to settle"),
+    }
+}

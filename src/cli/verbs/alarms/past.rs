@@ -55,6 +55,7 @@ pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
         CliError::failed("this gateway cannot try alarms: it runs an older version, or keeps no history")
             .hint("upgrade it, or ask another one with --node")
     })?;
+
     show(cx, &report)?;
     if !report.silent.is_empty() {
         print_note(&format!("missing from the history: readings of {}", report.silent.join(", ")));
@@ -72,10 +73,11 @@ fn read(path: &Path) -> Result<BacktestRequest, CliError> {
                 CliError::new(Kind::Config, if rules::is_rules_file(path) { as_rules } else { error }.to_string())
             })?;
             let keys = alarms.iter().filter_map(|alarm| serde_json::to_value(alarm.rule()).ok()?.as_object().cloned());
-            let table = |keys| Table { kind: ALARM.into(), regions: Default::default(), keys, saved: None };
-            (keys.map(table).collect(), fusion.map(|fusion| fusion.params().clone()))
+            let tables = keys.map(|keys| Table { kind: ALARM.into(), regions: Default::default(), keys, saved: None });
+            (tables.collect(), fusion.map(|fusion| fusion.params().clone()))
         }
     };
+
     if tables.iter().all(|table| table.kind != ALARM) {
         return Err(CliError::new(Kind::Config, format!("{}: there is no [[alarm]] in it", path.display())));
     }
@@ -96,6 +98,7 @@ fn show(cx: &Context, report: &BacktestReport) -> Result<(), CliError> {
     } else if !rows.is_empty() || !cx.format.is_for_people() {
         output::print(cx.format, report, rows, COLUMNS)?;
     }
+
     if cx.format.is_for_people() && report.unmatched.is_empty() && report.silent.is_empty() {
         let times = match rows.len() {
             0 => "nothing would have rung".to_owned(),
@@ -104,6 +107,7 @@ fn show(cx: &Context, report: &BacktestReport) -> Result<(), CliError> {
         };
         print_note(&format!("{times} from {} to {}", time::second(&report.since), time::second(&report.until)));
     }
+
     print_notes(cx.format, &[report.notes.clone(), gap_notes(&report.gaps)].concat());
     for name in &report.unmatched {
         print_note(&format!(

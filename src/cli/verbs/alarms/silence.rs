@@ -50,9 +50,8 @@ pub(super) struct UnsilenceArgs {
 
 /// Parses the start time. Elsewhere a duration means a time in the past, which makes no sense for a silence.
 fn start(text: &str) -> Result<Timestamp, String> {
-    let time = Some(text)
-        .filter(|text| text.parse::<Span>().is_err() && text.parse::<jiff::Span>().is_err())
-        .and_then(|text| time::moment(text).ok());
+    let is_duration = text.parse::<Span>().is_ok() || text.parse::<jiff::Span>().is_ok();
+    let time = if is_duration { None } else { time::moment(text).ok() };
     time.ok_or_else(|| format!("{text:?} is not a time; write 14:30, 2026-01-31 or 2026-01-31T14:30"))
 }
 
@@ -66,6 +65,7 @@ pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliErro
         None => None,
     };
     let wanted = NewSilence { alarm, about, region, from, for_ms, comment: comment.unwrap_or_default() };
+
     let applied = match client.try_command(&endpoints::BEGIN_SILENCE.body(&wanted), TIMEOUT).await {
         // A rule with a numeric name takes precedence.
         Err(error) if error.is("not_found") && is_number(&wanted.alarm) => {
@@ -74,6 +74,7 @@ pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliErro
         }
         outcome => outcome?,
     };
+
     let id = applied.number;
     report(cx, &applied, &format!("silence {id} lasts {duration}; `sensorctl alarms unsilence {id}` ends it"))
 }
@@ -88,6 +89,7 @@ async fn subject(client: &Client, text: String) -> Result<String, CliError> {
     if client.get(&endpoints::FUSE, TIMEOUT).await?.estimates.iter().any(|row| row.group == text) {
         return Ok(text);
     }
+
     let selected = selection::resolve(client, &text, None).await?;
     if selected.room().is_none() && !selection::exists(client, &selected).await.unwrap_or(false) {
         print_note(&format!("warning: nothing is called {text}{}", selection::suggestions(client, &text).await));
@@ -116,15 +118,19 @@ pub(super) async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliErro
             list.silences.iter().filter(|silence| silence.alarm == args.id).map(|silence| silence.id).collect()
         }
     };
+
     let mut last = None;
     for id in &ids {
         last = Some(client.command(&endpoints::END_SILENCE.at(id), TIMEOUT).await?);
     }
-    let missing =
-        || CliError::usage(format!("there is no silence of {:?}", args.id)).hint("`sensorctl alarms` lists them");
+    let Some(last) = last else {
+        let why = format!("there is no silence of {:?}", args.id);
+        return Err(CliError::usage(why).hint("`sensorctl alarms` lists them"));
+    };
+
     let lines: Vec<String> =
         ids.iter().map(|id| format!("silence {id} has ended; alarms that still fire are sent now")).collect();
-    report(cx, &last.ok_or_else(missing)?, &lines.join("\n"))
+    report(cx, &last, &lines.join("\n"))
 }
 
 fn report(cx: &Context, applied: &RulesApplied, words: &str) -> Result<(), CliError> {

@@ -1,6 +1,7 @@
 //! The subject of an alarm, and what was observed about that subject.
 
 use std::fmt;
+use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
@@ -8,14 +9,6 @@ use crate::id::{Channel, NodeId};
 use crate::spelling::written;
 use crate::state::entry::Key;
 
-/// The detail of an alarm that has lost its value.
-const NO_VALUE: &str = "when last known; there is no reliable value now";
-/// The detail of an observation that stands for several excursions.
-pub(crate) const SEVERAL_TIMES: &str = "several times";
-/// The detail of an excursion of which only the earliest start and the latest end are known.
-pub(crate) const DURATION_UNKNOWN: &str = "duration unknown, since the readings have waited at the broker";
-/// The detail by which released versions mark an excursion whose times they have estimated.
-pub(crate) const TIME_UNCERTAIN: &str = "the time is uncertain, since the readings have waited at the broker";
 /// The length to which a detail is cut.
 pub(crate) const DETAIL_CHARS_MAX: usize = 200;
 
@@ -112,10 +105,10 @@ impl Cause {
 }
 
 /// An observation of a rule's subject.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct Sight {
+#[serde(default, rename = "Sight")]
+pub struct Observation {
     /// Its value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<f64>,
@@ -133,10 +126,11 @@ pub struct Sight {
     pub limit: Option<f64>,
     /// More about the cause, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub detail: Option<String>,
+    #[cfg_attr(feature = "schemars", schemars(with = "Option<String>"))]
+    pub detail: Option<Detail>,
 }
 
-impl Sight {
+impl Observation {
     /// How many alarms this observation stands for: one, unless it is an overflow.
     pub(crate) fn alarm_count(&self) -> f64 {
         if self.cause == Some(Cause::Overflow) { self.value.unwrap_or(1.0) } else { 1.0 }
@@ -147,25 +141,99 @@ impl Sight {
         Some((self.value? - self.limit?).abs())
     }
 
+    /// Whether the value is further from the limit than that of `other`. Any value is further than none.
+    pub(crate) fn is_worse_than(&self, other: &Self) -> bool {
+        self.excess().is_some_and(|excess| other.excess().is_none_or(|other| excess > other))
+    }
+
     /// Notes that there is no value now, and why.
     pub(crate) fn mark_outdated(&mut self, why: Option<&str>) {
-        self.detail = Some(why.map_or_else(|| NO_VALUE.to_owned(), |why| format!("{NO_VALUE}: {why}")));
+        let text = why.map_or_else(|| NO_VALUE.to_owned(), |why| format!("{NO_VALUE}: {why}"));
+        self.detail = Some(Detail::Outdated(text));
     }
 
     /// Whether the value is the last one that was known, since there is none now.
     #[doc(hidden)]
     pub fn is_outdated(&self) -> bool {
-        self.detail.as_ref().is_some_and(|detail| detail.starts_with(NO_VALUE))
+        matches!(self.detail, Some(Detail::Outdated(_)))
     }
 
     /// Whether the times of its alarm are only bounds.
     #[doc(hidden)]
     pub fn is_undated(&self) -> bool {
-        self.detail.as_deref() == Some(DURATION_UNKNOWN)
+        self.detail == Some(Detail::DurationUnknown)
+    }
+
+    /// Whether it stands for several excursions.
+    pub(crate) fn is_summary(&self) -> bool {
+        self.detail == Some(Detail::SeveralTimes)
     }
 
     /// Whether a measured value is beyond a limit.
     pub(crate) fn is_beyond_limit(&self) -> bool {
         matches!(self.cause, Some(Cause::Above | Cause::Below))
+    }
+}
+
+// The simulator hashes this output, so it has the released name.
+impl fmt::Debug for Observation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sight")
+            .field("value", &self.value)
+            .field("sigma", &self.sigma)
+            .field("unit", &self.unit)
+            .field("cause", &self.cause)
+            .field("limit", &self.limit)
+            .field("detail", &self.detail.as_deref())
+            .finish()
+    }
+}
+
+/// More about an observation. It is stored and sent as its text, which only `From<String>` parses.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum Detail {
+    /// The observation stands for several excursions.
+    SeveralTimes,
+    /// Only the earliest start and the latest end of the excursion are known.
+    DurationUnknown,
+    /// A released version has estimated the times of the excursion.
+    TimeUncertain,
+    /// The value is the last one that was known. The text says so, and why there is none now.
+    Outdated(String),
+    /// A text for people, on which no decision depends.
+    Text(String),
+}
+
+/// The beginning of [`Detail::Outdated`].
+const NO_VALUE: &str = "when last known; there is no reliable value now";
+
+impl Deref for Detail {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        match self {
+            Self::SeveralTimes => "several times",
+            Self::DurationUnknown => "duration unknown, since the readings have waited at the broker",
+            Self::TimeUncertain => "the time is uncertain, since the readings have waited at the broker",
+            Self::Outdated(text) | Self::Text(text) => text,
+        }
+    }
+}
+
+impl From<String> for Detail {
+    fn from(text: String) -> Self {
+        if text.starts_with(NO_VALUE) {
+            return Self::Outdated(text);
+        }
+
+        let fixed = [Self::SeveralTimes, Self::DurationUnknown, Self::TimeUncertain];
+        fixed.into_iter().find(|detail| **detail == text).unwrap_or(Self::Text(text))
+    }
+}
+
+impl From<Detail> for String {
+    fn from(detail: Detail) -> Self {
+        detail.to_string()
     }
 }

@@ -1,16 +1,16 @@
 //! Makes alarms of the episodes that were found outside the table (W12).
 //!
 //! An alarm remembers the id of its episode. Times are compared only where two finders can see the same condition: for
-//! a device with several readers, for late readings, and for an alarm that the owner has raised itself.
+//! a device with several readers, for late readings, and for an alarm that the evaluator has raised itself.
 
-use crate::alarm::about::{About, SEVERAL_TIMES, Sight};
+use crate::alarm::about::{About, Observation};
 use crate::alarm::episode::Episode;
-use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State, end, fire, resolve};
-use crate::alarm::look::is_still_beyond;
+use crate::alarm::evaluation::is_still_beyond;
 use crate::alarm::rule::Checked;
+use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, fire, resolve};
 use crate::time::Wall;
 
-/// An episode, and what the owner knows about it.
+/// An episode, and what the evaluator knows about it.
 pub(crate) struct Report<'a> {
     pub rule: &'a Checked,
     pub episode: Episode,
@@ -117,7 +117,7 @@ impl Alarms {
     /// end could be taken for an all-clear that nobody can give.
     pub(crate) fn adopt_whole(&mut self, report: &Report<'_>, is_silenced: impl Fn(&Alarm, Wall) -> bool, now: Wall) {
         let Episode { about, since, until, peak, resolved, .. } = &report.episode;
-        let is_single = peak.detail.as_deref() != Some(SEVERAL_TIMES);
+        let is_single = !peak.is_summary();
         if (is_single && self.alarms.iter().any(|it| report.has_ended_as(it)))
             || !is_still_beyond(report.rule, about, peak)
         {
@@ -128,7 +128,7 @@ impl Alarms {
         }
         let receivers = self.receivers_of(report.rule.rule());
         let active = self.alarms.iter().position(|it| it.is_on() && report.is_about(it));
-        // An alarm begins when the owner sees a reading, which may be long after that reading's time.
+        // An alarm begins when the evaluator sees a reading, which may be long after that reading's time.
         let goes_on = report.episode.valid.is_some_and(|valid| now <= valid);
         if let Some(alarm) = active.map(|at| &mut self.alarms[at])
             && is_single
@@ -148,7 +148,8 @@ impl Alarms {
         alarm = Alarm { state: State::Over, over: Some(*until), news_at: Some(now), ..alarm };
         match resolved.clone().filter(|_| active.is_none_or(|at| self.alarms[at].state == State::Waiting)) {
             Some(sight) => {
-                alarm.last_wrong = Some(std::mem::replace(&mut alarm.sight, Sight { limit: peak.limit, ..sight }));
+                alarm.last_wrong =
+                    Some(std::mem::replace(&mut alarm.sight, Observation { limit: peak.limit, ..sight }));
                 alarm.news += 1;
             }
             None => alarm.ended = Some(Ending::Past),

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::alarm::about::{About, SEVERAL_TIMES, Sight};
-use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
-use crate::alarm::post::Mark;
+use crate::alarm::about::{About, Detail, Observation};
+use crate::alarm::notification::Receipt;
+use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
 
 impl Alarms {
     /// The alarms with a due notification, by rule, subject and receiver, each in the order of their starts.
@@ -28,7 +28,7 @@ impl Alarms {
     }
 
     /// Applies the receipt of a summary to the alarms before the one at `index`, whose number the summary had.
-    pub(super) fn settle_summarized(&mut self, index: usize, mark: &Mark) {
+    pub(super) fn settle_summarized(&mut self, index: usize, mark: &Receipt) {
         let (earlier, [last, ..]) = self.alarms.split_at_mut(index) else { return };
         let is_summarized = |alarm: &&mut Alarm| {
             (&alarm.rule, &alarm.about, alarm.violation().cause) == (&last.rule, &last.about, last.violation().cause)
@@ -76,7 +76,7 @@ fn summary(missed: &[&Alarm], last: &Alarm) -> Alarm {
     Alarm {
         since: missed.iter().map(|alarm| alarm.since).fold(last.since, Ord::min),
         over: missed.iter().filter_map(|alarm| alarm.over).max(),
-        sight: Sight { detail: Some(SEVERAL_TIMES.to_owned()), ..worst.clone() },
+        sight: Observation { detail: Some(Detail::SeveralTimes), ..worst.clone() },
         ended: Some(Ending::Past),
         last_wrong: None,
         ..last.clone()

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::judge::{Alarm, Alarms, Delivery};
+use crate::alarm::state::{Alarm, Alarms, Delivery};
 use crate::id::{Channel, ClusterId};
 use crate::state::entry::Value;
 use crate::time::Wall;
@@ -53,7 +53,7 @@ impl Alarms {
                 let Some(number) = alarm.number.filter(|it| it > self.carried.get(&cluster).unwrap_or(&0)) else {
                     continue;
                 };
-                if awaits_rules && !self.counting().contains_key(alarm.rule.as_str()) {
+                if awaits_rules && !self.rules_by_name().contains_key(alarm.rule.as_str()) {
                     return;
                 }
                 self.carried.insert(cluster, number);
@@ -68,7 +68,7 @@ impl Alarms {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::judge::State;
+    use crate::alarm::state::State;
     use crate::id::Hash;
 
     #[test]

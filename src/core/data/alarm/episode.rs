@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, DURATION_UNKNOWN, SEVERAL_TIMES, Sight, TIME_UNCERTAIN};
-use crate::alarm::judge::{Alarm, State, is_zero, next_state};
-use crate::alarm::look::{Finding, Findings, Scene, Verdict, look, of_groups_with, of_reading};
+use crate::alarm::about::{About, Detail, Observation};
+use crate::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate, of_groups_with, of_reading};
 use crate::alarm::queued;
 use crate::alarm::rule::{Checked, group_names};
+use crate::alarm::state::{Alarm, State, is_zero, next_state};
 use crate::fusion::groups::Groups;
 use crate::fusion::params::Rules;
 use crate::id::{NodeId, RegionId};
@@ -31,10 +31,10 @@ pub(crate) struct Episode {
     /// Its end. While it goes on, the time of its last reading beyond the limit.
     pub until: Wall,
     /// The value that was furthest beyond the limit.
-    pub peak: Sight,
+    pub peak: Observation,
     /// The value that ended it, if that is an all-clear.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub resolved: Option<Sight>,
+    pub resolved: Option<Observation>,
     /// The id under which its start was listed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start: Option<u64>,
@@ -79,7 +79,7 @@ impl Episode {
 
     /// Whether it is about a group, and its times are not estimated.
     pub(crate) fn is_of_timed_group(&self) -> bool {
-        self.about.group.is_some() && self.peak.detail.as_deref() != Some(TIME_UNCERTAIN)
+        self.about.group.is_some() && self.peak.detail != Some(Detail::TimeUncertain)
     }
 
     /// Whether it has fired, and nobody has been given it yet.
@@ -96,14 +96,14 @@ impl Episode {
                 last.resolved = None;
                 last.raise_peak(self.peak);
                 last.earliest = last.earliest.or(self.earliest);
-                let detail = if last.earliest.is_some() { DURATION_UNKNOWN } else { SEVERAL_TIMES };
-                last.peak.detail = Some(detail.to_owned());
+                let detail = if last.earliest.is_some() { Detail::DurationUnknown } else { Detail::SeveralTimes };
+                last.peak.detail = Some(detail);
             }
             None => episodes.push(self),
         }
     }
 
-    fn raise_peak(&mut self, other: Sight) {
+    fn raise_peak(&mut self, other: Observation) {
         if other.excess() > self.peak.excess() || other.limit != self.peak.limit {
             self.peak = other;
         }
@@ -218,13 +218,13 @@ impl Series {
         let past = std::mem::take(&mut self.ended);
 
         self.check_groups(limits, groups, current);
-        // These keep `valid`, by which the owner sees that they go on.
+        // These keep `valid`, by which the evaluator sees that they go on.
         for episode in self.open.values_mut().filter(|episode| episode.is_due()) {
             self.ended.push(episode.clone());
             episode.is_reported = true;
         }
 
-        // The owner has the current readings too, and finds the episodes that begin in them.
+        // The evaluator has the current readings too, and finds the episodes that begin in them.
         let is_new = |episode: &Episode| current.first().is_some_and(|(_, first)| first.time <= episode.since);
         self.ended.retain(|episode| !is_new(episode));
         for episode in self.open.values_mut().filter(|episode| is_new(episode)) {
@@ -245,7 +245,7 @@ impl Series {
 
     /// Ends the episodes in queued readings whose subjects are no longer beyond their limits in the `newest` readings.
     pub(crate) fn check_newest(&mut self, limits: &Limits, newest: &[(Key, Reading)], now: Wall) {
-        for ((at, about), finding) in look(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }) {
+        for ((at, about), finding) in evaluate(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }) {
             let rule = &limits.rules[at];
             let subject = (rule.rule().name.clone(), about);
             if self.open.get(&subject).is_some_and(|episode| episode.is_ended_by(&finding))
@@ -376,7 +376,7 @@ impl Series {
             episode.since = *episode.earliest.get_or_insert(episode.since);
             episode.until = latest;
             episode.is_pending = latest < episode.since + rule.delay();
-            episode.peak.detail = Some(DURATION_UNKNOWN.to_owned());
+            episode.peak.detail = Some(Detail::DurationUnknown);
         }
         self.close(episode);
     }

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, SEVERAL_TIMES, Sight};
-use crate::alarm::judge::{ALARMS_MAX, Alarm, Alarms, Ending, State};
-use crate::alarm::look::Findings;
+use crate::alarm::about::{About, Detail, Observation};
+use crate::alarm::evaluation::Findings;
 use crate::alarm::rule::Checked;
+use crate::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State};
 use crate::time::Wall;
 
 /// Messages wait from this many ends within the window on.
@@ -48,7 +48,7 @@ pub struct Flapping {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Unsent {
     count: u64,
-    worst: Sight,
+    worst: Observation,
 }
 
 /// What is noted before an evaluation is applied, to see afterwards what has changed.
@@ -173,7 +173,7 @@ impl Flapping {
         first.hovers = false;
         first.held.clear();
         if let Some(unsent) = self.unsent.take() {
-            first.sight.detail = Some(unsent.describe());
+            first.sight.detail = Some(unsent.describe().into());
         }
         for alarm in released {
             // Only a value that has flapped was acknowledged.
@@ -218,7 +218,7 @@ impl Flapping {
             first.sight = alarm.sight.clone();
             let unsent = self.unsent.get_or_insert_default();
             unsent.count += 1;
-            if is_worse(alarm.violation(), &unsent.worst) {
+            if alarm.violation().is_worse_than(&unsent.worst) {
                 unsent.worst = alarm.violation().clone();
             }
         }
@@ -268,10 +268,10 @@ impl Unsent {
 fn merge_past(waiting: &mut Alarm, alarm: &mut Alarm) {
     waiting.since = waiting.since.min(alarm.since);
     waiting.over = waiting.over.max(alarm.over);
-    if is_worse(&alarm.sight, &waiting.sight) {
+    if alarm.sight.is_worse_than(&waiting.sight) {
         waiting.sight = alarm.sight.clone();
     }
-    waiting.sight.detail = Some(SEVERAL_TIMES.to_owned());
+    waiting.sight.detail = Some(Detail::SeveralTimes);
     alarm.told.retain(|to, _| !waiting.held.contains(to));
 }
 
@@ -286,10 +286,6 @@ fn count(times: &mut Vec<Wall>, now: Wall) -> bool {
 /// Whether a time is near `now`. One far ahead is from a wrong clock, and must not hold anything.
 fn is_within(time: Wall, length: Duration, now: Wall) -> bool {
     Duration::from_millis(now.millis_after(time).unsigned_abs()) < length
-}
-
-fn is_worse(observation: &Sight, other: &Sight) -> bool {
-    observation.excess().is_some_and(|excess| other.excess().is_none_or(|other| excess > other))
 }
 
 /// Whether an ended alarm is about a door, a leak or another sensor that shows only 0 and 1.

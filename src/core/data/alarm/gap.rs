@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::alarm::about::DETAIL_CHARS_MAX;
-use crate::alarm::look::Scene;
+use crate::alarm::evaluation::Scene;
 use crate::alarm::rule::Checked;
 use crate::reading::{Quality, Reading};
 use crate::spelling::written;

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a limit keeps its unit when sensors with other units join, and when the limit is edited.
 
-use crate::alarm::about::Sight;
-use crate::alarm::look::Findings;
+use crate::alarm::about::Observation;
+use crate::alarm::evaluation::Findings;
 use crate::alarm::rule::Checked;
 use crate::fusion::units::{self, Conversion};
 
@@ -23,12 +23,12 @@ impl Checked {
 
 /// Converts an observation to the unit of the rule's limits. The result has no value if the rule states a unit and the
 /// conversion is impossible.
-pub(super) fn convert(rule: &Checked, observation: Sight, is_difference: bool) -> Sight {
+pub(super) fn convert(rule: &Checked, observation: Observation, is_difference: bool) -> Observation {
     let stated = rule.rule().unit.as_ref();
     let Some(from) = observation.unit.as_deref() else { return observation };
     let Some(to) = stated.or_else(|| rule.units.iter().find(|to| is_convertible(from, to))) else { return observation };
     match Conversion::between(Some(from), to).map(|conversion| conversion.for_differences(is_difference)) {
-        Ok(conversion) => Sight {
+        Ok(conversion) => Observation {
             value: observation.value.map(|value| conversion.value(value)).filter(|value| value.is_finite()),
             sigma: observation.sigma.map(|sigma| conversion.sigma(sigma)).filter(|sigma| sigma.is_finite()),
             unit: Some(to.clone()),
@@ -36,7 +36,7 @@ pub(super) fn convert(rule: &Checked, observation: Sight, is_difference: bool) -
         },
         Err(_) => {
             let detail = format!("the limit is in {to} and the value in {from}");
-            Sight { unit: Some(to.clone()), detail: Some(detail), ..Sight::default() }
+            Observation { unit: Some(to.clone()), detail: Some(detail.into()), ..Observation::default() }
         }
     }
 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State, end, resolve};
+use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, resolve};
 use crate::time::Wall;
 
 /// A table may begin its own alarm for a condition this long before it learns of the other side's.
@@ -197,7 +197,7 @@ impl Alarm {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::about::Sight;
+    use crate::alarm::about::Observation;
 
     fn at(second: u64) -> Wall {
         Wall::from_millis(second * 1000)
@@ -275,7 +275,7 @@ mod tests {
     fn only_an_end_after_the_start_of_an_alarm_closes_it() {
         for (over, alarms_after) in [(at(2), 2), (at(4), 1)] {
             let ended = Alarm { state: State::Over, over: Some(over), news: 2, ..firing(1, &[("a", 1)]) };
-            let ended = Alarm { last_wrong: Some(Sight::default()), ..ended };
+            let ended = Alarm { last_wrong: Some(Observation::default()), ..ended };
             let mut alarms = Alarms { alarms: vec![ended], last: 1, ..Alarms::default() };
             alarms.merge(firing(3, &[("a", 1)]), at(5));
             assert_eq!(alarms.alarms.len(), alarms_after, "{over:?}");

@@ -4,13 +4,13 @@
 //!
 //! - [`about`]: the subject of an alarm.
 //! - [`rule`]: rules and their validation.
-//! - [`look`]: evaluates the rules at one instant.
-//! - [`judge`]: the state machine of pending, firing and resolved alarms.
+//! - [`evaluation`]: evaluates the rules at one instant.
+//! - [`state`]: the state machine of pending, firing and resolved alarms.
 //! - `episode`: cuts a series of readings into excursions.
 //! - `adoption`: makes alarms of them.
-//! - [`post`]: notifications, their senders and receipts.
+//! - [`notification`]: notifications, their senders and receipts.
 //! - `routing`: which receivers an alarm goes to, with their hours and escalation.
-//! - `backlog`: what a receiver that is behind gets next.
+//! - `backlog`: the notifications that wait for a receiver, and which one it gets next.
 //! - `carried`: alarms that go on in a restored cluster.
 //! - `incident`: what a gateway knows about an alarm and documents may lack.
 //! - `merge`: brings such alarms into a table.
@@ -25,13 +25,13 @@
 
 pub mod about;
 pub mod rule;
-pub mod look;
+pub mod evaluation;
 pub(crate) mod incident;
 pub(crate) mod merge;
-pub mod judge;
+pub mod state;
 pub(crate) mod episode;
 pub(crate) mod adoption;
-pub mod post;
+pub mod notification;
 mod routing;
 mod backlog;
 #[doc(hidden)]
@@ -50,3 +50,5 @@ pub mod silence;
 pub use contradiction::SEEN_WITHIN;
 #[doc(hidden)]
 pub use gap::RETRY_MAX;
+#[doc(hidden)]
+pub use {evaluation as look, notification as post, state as judge};

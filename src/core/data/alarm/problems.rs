@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::gap;
-use crate::alarm::judge::{Alarm, State};
 use crate::alarm::rule::Checked;
+use crate::alarm::state::{Alarm, State};
 use crate::time::Wall;
 
 /// Maximum number of problems that an alarm remembers.

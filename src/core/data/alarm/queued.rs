@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::alarm::look::{Finding, Scene, Verdict};
+use crate::alarm::evaluation::{Finding, Scene, Verdict};
 use crate::reading::note::Note;
 use crate::reading::{Quality, Reading};
 use crate::state::entry::Key;

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
-use crate::alarm::post::{AlarmConfig, ReceiverStates, SendFailure};
+use crate::alarm::notification::{AlarmConfig, ReceiverStates, SendFailure};
 use crate::alarm::rule::Rule;
+use crate::alarm::state::{Alarm, Alarms, Delivery, State};
 use crate::id::NodeId;
 use crate::time::Wall;
 use crate::vec_map::{VecMap, VecSet};
@@ -40,7 +40,7 @@ impl Alarms {
         let mut alarms = std::mem::take(&mut self.alarms);
         let senders = Senders::new(&self.said, alive, reports);
         let rules: VecMap<_, _> =
-            self.counting().into_iter().map(|(name, rule)| (name, (rule, self.receivers_of(rule)))).collect();
+            self.rules_by_name().into_iter().map(|(name, rule)| (name, (rule, self.receivers_of(rule)))).collect();
         for alarm in alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
             if !alarm.is_provisional()
                 && let Some((rule, first)) = rules.get(alarm.rule.as_str())
@@ -81,7 +81,7 @@ impl Alarms {
     }
 
     /// Whether a firing alarm cannot reach a receiver, and reaches no other.
-    pub(crate) fn has_unheard(&self, now: Wall) -> bool {
+    pub(crate) fn reaches_nobody(&self, now: Wall) -> bool {
         self.alarms.iter().filter(|alarm| alarm.state == State::Ringing && !alarm.silenced).any(|alarm| {
             let failed: Vec<&String> = undelivered(alarm, now).map(|(to, _)| to).collect();
             // A merge may have brought the receipt of an earlier alarm, whose end the receiver has got since.

@@ -133,8 +133,8 @@ pub struct RuleError {
 #[derive(Clone, Debug)]
 pub struct Checked {
     rule: Arc<Rule>,
-    pub(super) of: Arc<Of>,
-    pub(super) wrong: Wrong,
+    pub(super) selector: Arc<Selector>,
+    pub(super) condition: Condition,
     /// Whether its subject must exist in the evaluating region. With several regions it may be in another.
     pub(super) is_expected: bool,
     /// Whether it is an agreed rule that names the regions in which it applies.
@@ -151,7 +151,7 @@ impl PartialEq for Checked {
 
 /// What a rule watches.
 #[derive(Clone, Debug)]
-pub(super) enum Of {
+pub(super) enum Selector {
     Groups(Names),
     Sensors(Pattern),
     Gateways(Names),
@@ -160,7 +160,7 @@ pub(super) enum Of {
 
 /// A rule's condition.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Wrong {
+pub(super) enum Condition {
     /// A value beyond one of the limits. `until` is the threshold at which it resolves.
     Beyond {
         above: Option<f64>,
@@ -206,18 +206,19 @@ impl Rule {
     /// Checks the rule and reads its patterns.
     pub fn check(self) -> Result<Checked, RuleError> {
         self.check_texts()?;
-        let of = self.of()?;
-        let wrong = self.wrong()?;
-        match (&of, wrong) {
-            (Of::Groups(_), Wrong::Beyond { .. } | Wrong::Disagree) => {}
-            (Of::Sensors(_), Wrong::Beyond { .. } | Wrong::Silent) => {}
-            (Of::Gateways(_) | Of::Regions(_), Wrong::Lost) | (Of::Gateways(_), Wrong::Unhealthy) => {}
-            (Of::Groups(_), _) => {
+        let selector = self.selector()?;
+        let condition = self.condition()?;
+        match (&selector, condition) {
+            (Selector::Groups(_), Condition::Beyond { .. } | Condition::Disagree) => {}
+            (Selector::Sensors(_), Condition::Beyond { .. } | Condition::Silent) => {}
+            (Selector::Gateways(_) | Selector::Regions(_), Condition::Lost)
+            | (Selector::Gateways(_), Condition::Unhealthy) => {}
+            (Selector::Groups(_), _) => {
                 return Err(refuse("group", "needs above, below or when = \"disagree\""));
             }
-            (Of::Sensors(_), _) => return Err(refuse("sensor", "needs above, below or when = \"silent\"")),
-            (Of::Gateways(_), _) => return Err(refuse("gateway", "needs when = \"lost\" or \"unhealthy\"")),
-            (Of::Regions(_), _) => return Err(refuse("region", "needs when = \"lost\"")),
+            (Selector::Sensors(_), _) => return Err(refuse("sensor", "needs above, below or when = \"silent\"")),
+            (Selector::Gateways(_), _) => return Err(refuse("gateway", "needs when = \"lost\" or \"unhealthy\"")),
+            (Selector::Regions(_), _) => return Err(refuse("region", "needs when = \"lost\"")),
         }
         if self.quantity.is_some() && self.group.is_none() {
             return Err(refuse("quantity", "belongs to group alone; a sensor has only one"));
@@ -228,7 +229,7 @@ impl Rule {
         if self.seen_for_ms.is_some_and(|time| time < 60_000) {
             return Err(refuse("seen_for", "is too short; it must be 1m or more"));
         }
-        if self.unit.is_some() && !matches!(wrong, Wrong::Beyond { .. }) {
+        if self.unit.is_some() && !matches!(condition, Condition::Beyond { .. }) {
             return Err(refuse("unit", "needs above or below"));
         }
         if self.unit.as_ref().is_some_and(|unit| unit.trim().is_empty()) {
@@ -237,8 +238,8 @@ impl Rule {
         self.check_escalation()?;
         Ok(Checked {
             rule: self.into(),
-            of: of.into(),
-            wrong,
+            selector: selector.into(),
+            condition,
             is_expected: true,
             is_regional: false,
             units: Vec::new(),
@@ -285,14 +286,14 @@ impl Rule {
         Ok(())
     }
 
-    fn of(&self) -> Result<Of, RuleError> {
+    fn selector(&self) -> Result<Selector, RuleError> {
         match (&self.group, &self.sensor, &self.gateway, &self.region) {
-            (Some(group), None, None, None) => Ok(Of::Groups(Names::parse("group", group)?)),
+            (Some(group), None, None, None) => Ok(Selector::Groups(Names::parse("group", group)?)),
             (None, Some(sensor), None, None) => Pattern::parse(sensor)
-                .map(Of::Sensors)
+                .map(Selector::Sensors)
                 .map_err(|error| refuse("sensor", format!("is refused: {error}"))),
-            (None, None, Some(gateway), None) => Ok(Of::Gateways(Names::parse("gateway", gateway)?)),
-            (None, None, None, Some(region)) => Ok(Of::Regions(Names::parse("region", region)?)),
+            (None, None, Some(gateway), None) => Ok(Selector::Gateways(Names::parse("gateway", gateway)?)),
+            (None, None, None, Some(region)) => Ok(Selector::Regions(Names::parse("region", region)?)),
             (None, None, None, None) => {
                 Err(refuse("group", "is missing; an alarm needs a group, a sensor, a gateway or a region"))
             }
@@ -300,7 +301,7 @@ impl Rule {
         }
     }
 
-    fn wrong(&self) -> Result<Wrong, RuleError> {
+    fn condition(&self) -> Result<Condition, RuleError> {
         let &Self { above, below, until, when, .. } = self;
         for (key, limit) in [("above", above), ("below", below), ("until", until)] {
             if limit.is_some_and(|limit| !limit.is_finite()) {
@@ -329,15 +330,15 @@ impl Rule {
             Some(_) if above.is_some() || below.is_some() => {
                 Err(refuse("when", "cannot stand beside above or below; write two alarms"))
             }
-            Some(When::Silent) => Ok(Wrong::Silent),
-            Some(When::Disagree) => Ok(Wrong::Disagree),
-            Some(When::Lost) => Ok(Wrong::Lost),
-            Some(When::Unhealthy) => Ok(Wrong::Unhealthy),
+            Some(When::Silent) => Ok(Condition::Silent),
+            Some(When::Disagree) => Ok(Condition::Disagree),
+            Some(When::Lost) => Ok(Condition::Lost),
+            Some(When::Unhealthy) => Ok(Condition::Unhealthy),
             Some(When::Unknown) => Err(refuse("when", "must be \"silent\", \"disagree\", \"lost\" or \"unhealthy\"")),
             None if above.is_none() && below.is_none() => {
                 Err(refuse("above", "is missing; set the condition with above, below or when"))
             }
-            None => Ok(Wrong::Beyond { above, below, until }),
+            None => Ok(Condition::Beyond { above, below, until }),
         }
     }
 }
@@ -356,14 +357,14 @@ impl Checked {
     /// The rule's subject if it names exactly one, which may not exist.
     pub fn one(&self) -> Option<About> {
         let Rule { sensor, quantity, .. } = &*self.rule;
-        match &*self.of {
-            Of::Groups(names) => {
+        match &*self.selector {
+            Selector::Groups(names) => {
                 Some(About { group: Some(names.one.clone()?), quantity: quantity.clone(), ..About::default() })
             }
-            Of::Gateways(names) => Some(About { gateway: Some(names.one.clone()?), ..About::default() }),
+            Selector::Gateways(names) => Some(About { gateway: Some(names.one.clone()?), ..About::default() }),
             // The evaluation of regions reports missing ones itself.
-            Of::Regions(_) => None,
-            Of::Sensors(_) => {
+            Selector::Regions(_) => None,
+            Selector::Sensors(_) => {
                 let is_one = |text: &&String| text.contains(':') && !text.contains(['*', '?', '[']);
                 Some(About { sensor: Some(sensor.as_ref().filter(is_one)?.clone()), ..About::default() })
             }
@@ -374,7 +375,8 @@ impl Checked {
     /// region if the rule names a gateway for which `is_here` returns true.
     #[doc(hidden)]
     pub fn among_regions(self, is_here: impl Fn(&str) -> bool) -> Self {
-        let is_expected = matches!(&*self.of, Of::Sensors(pattern) if pattern.only_node().is_some_and(is_here));
+        let is_expected =
+            matches!(&*self.selector, Selector::Sensors(pattern) if pattern.only_node().is_some_and(is_here));
         Self { is_expected, ..self }
     }
 
@@ -385,23 +387,23 @@ impl Checked {
 
     /// Whether it compares values with a limit.
     pub(crate) fn has_limit(&self) -> bool {
-        matches!(self.wrong, Wrong::Beyond { .. })
+        matches!(self.condition, Condition::Beyond { .. })
     }
 
     /// Whether a subject in this region fits its pattern.
     #[doc(hidden)]
     pub fn matches(&self, region: &RegionId, about: &About) -> bool {
-        match &*self.of {
-            Of::Groups(_) => match (&about.group, &about.quantity) {
+        match &*self.selector {
+            Selector::Groups(_) => match (&about.group, &about.quantity) {
                 (Some(group), Some(quantity)) => self.watches_group(group, true, quantity),
                 _ => false,
             },
-            Of::Sensors(pattern) => {
+            Selector::Sensors(pattern) => {
                 let key = about.sensor.as_deref().and_then(|sensor| sensor.split_once(':'));
                 key.is_some_and(|(node, channel)| pattern.matches(region.as_str(), node, &written(channel)))
             }
-            Of::Gateways(names) => about.gateway.as_deref().is_some_and(|name| names.matches(name)),
-            Of::Regions(names) => about.other_region.as_deref().is_some_and(|name| names.matches(name)),
+            Selector::Gateways(names) => about.gateway.as_deref().is_some_and(|name| names.matches(name)),
+            Selector::Regions(names) => about.other_region.as_deref().is_some_and(|name| names.matches(name)),
         }
     }
 
@@ -420,35 +422,35 @@ impl Checked {
         fusion: &Rules,
         groups: &[Cow<'_, str>],
     ) -> bool {
-        match &*self.of {
-            Of::Sensors(pattern) => pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()),
-            Of::Groups(names) => {
+        match &*self.selector {
+            Selector::Sensors(pattern) => pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()),
+            Selector::Groups(names) => {
                 fusion.params().derived.iter().any(|rule| names.matches(&rule.name))
                     || names.one.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
                     || names.one.as_deref() == Some(region.as_str())
                     || groups.iter().any(|name| names.matches(name))
             }
-            Of::Gateways(_) | Of::Regions(_) => false,
+            Selector::Gateways(_) | Selector::Regions(_) => false,
         }
     }
 
     /// Whether it needs estimates of groups.
     pub fn watches_groups(&self) -> bool {
-        matches!(*self.of, Of::Groups(_))
+        matches!(*self.selector, Selector::Groups(_))
     }
 
     /// Whether the rule watches this quantity of a group. A group without a rule is named after its region, and needs
     /// an exact match.
     #[doc(hidden)]
     pub fn watches_group(&self, name: &str, has_rule: bool, quantity: &str) -> bool {
-        let Of::Groups(names) = &*self.of else { return false };
+        let Selector::Groups(names) = &*self.selector else { return false };
         let is_named = if has_rule { names.matches(name) } else { names.one.as_deref() == Some(name) };
         is_named && self.rule.quantity.as_deref().is_none_or(|wanted| is_meant(wanted, quantity))
     }
 
     /// Whether it watches gateways or regions, and needs no readings.
     pub fn watches_gateways(&self) -> bool {
-        matches!(*self.of, Of::Gateways(_) | Of::Regions(_))
+        matches!(*self.selector, Selector::Gateways(_) | Selector::Regions(_))
     }
 }
 

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use crate::alarm::about::Cause;
+use crate::alarm::evaluation::Verdict;
 use crate::alarm::incident::Incident;
-use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
-use crate::alarm::look::Verdict;
-use crate::alarm::post::{Mark, Marks};
+use crate::alarm::notification::{Receipt, Receipts};
+use crate::alarm::state::{Alarm, Alarms, Delivery, State};
 use crate::alerting::Inputs;
 use crate::alerting::shared_backlog::SharedBacklog;
 use crate::id::NodeId;
@@ -31,7 +31,7 @@ pub(super) struct Branch {
     /// The last alarm number in documents when the branch began.
     last_agreed: u64,
     /// What this gateway has sent since the last evaluation.
-    pub sent: Vec<Mark>,
+    pub sent: Vec<Receipt>,
     /// The ids of the listed episodes that have reached all their receivers, each with its gateway.
     pub delivered: BTreeSet<(u64, NodeId)>,
     shared_backlog: SharedBacklog,
@@ -59,7 +59,7 @@ impl Branch {
     }
 
     /// Before an evaluation is applied: takes the receipts, and distrusts what a minority cannot know.
-    pub(super) fn prepare(&mut self, now: Now, receipts: Marks, evaluation: &mut Looked) {
+    pub(super) fn prepare(&mut self, now: Now, receipts: Receipts, evaluation: &mut Looked) {
         self.shared_backlog.repeat_newer_alarms(&mut self.alarms, now);
         // A minority may lack the sensors that triggered an agreed alarm, so a partial group does not resolve it.
         let agreed = self.alarms.alarms.iter().filter(|alarm| alarm.is_on() && self.is_agreed(alarm));
@@ -73,7 +73,7 @@ impl Branch {
             }
         }
         let agreed = receipts.marks.into_iter().filter(|mark| mark.number <= self.last_agreed);
-        self.alarms.mark_all(&agreed.chain(receipts.unconfirmed).chain(self.sent.drain(..)).collect::<Vec<_>>());
+        self.alarms.apply_receipts(&agreed.chain(receipts.unconfirmed).chain(self.sent.drain(..)).collect::<Vec<_>>());
         let delivered = self.alarms.alarms.iter().filter(|alarm| alarm.is_delivered());
         self.delivered.extend(delivered.filter_map(|it| Some((it.episode?, it.about.sensor_key()?.origin))));
         while self.delivered.len() > DELIVERED_MAX {
@@ -91,7 +91,7 @@ impl Branch {
         undelivered.retain(|receiver, _| deliveries(receiver));
         self.flaws = (!undelivered.is_empty()).then(|| RuleWarnings {
             undelivered: RuleWarnings::listed(undelivered),
-            reaches_others: !self.alarms.has_unheard(now),
+            reaches_others: !self.alarms.reaches_nobody(now),
             ..RuleWarnings::default()
         });
     }

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::judge::{Ending, State};
-use crate::alarm::post::{ABROAD_MAX, Letters, Mark, Marks, Notification};
+use crate::alarm::notification::{DELEGATED_MAX, Delegations, Notification, Receipt, Receipts};
+use crate::alarm::state::{Ending, State};
 use crate::alerting::branch::Branch;
 use crate::alerting::receivers::Receivers;
 use crate::alerting::{Fact, Inputs, Leadership};
@@ -42,7 +42,7 @@ pub(super) struct Dispatcher {
     in_flight: BTreeSet<DeliveryId>,
     /// In-flight deliveries whose receiver was reported as failing.
     retried: BTreeSet<DeliveryId>,
-    receipts: BTreeMap<DeliveryId, Receipt>,
+    receipts: BTreeMap<DeliveryId, StoredReceipt>,
     /// The receipts that the alarm's region has not recorded yet.
     unrecorded: BTreeSet<DeliveryId>,
     pub receivers: Receivers,
@@ -68,8 +68,8 @@ struct DeliveryId {
 }
 
 #[derive(Debug)]
-struct Receipt {
-    mark: Mark,
+struct StoredReceipt {
+    mark: Receipt,
     last_needed: Option<Mono>,
 }
 
@@ -174,7 +174,8 @@ impl Dispatcher {
         if outcome.is_err() {
             return;
         }
-        self.receipts.insert(id.clone(), Receipt { mark: notification.mark(now.wall, Ok(())), last_needed: None });
+        self.receipts
+            .insert(id.clone(), StoredReceipt { mark: notification.receipt(now.wall, Ok(())), last_needed: None });
         if id.is_unconfirmed && id.region.is_none() {
             return;
         }
@@ -188,7 +189,7 @@ impl Dispatcher {
     }
 
     /// Restores the receipts that this gateway published before its start.
-    pub(crate) fn recall(&mut self, earlier: Marks) {
+    pub(crate) fn recall(&mut self, earlier: Receipts) {
         for (is_unconfirmed, marks) in [(false, earlier.marks), (true, earlier.unconfirmed)] {
             for mark in marks {
                 let id = DeliveryId {
@@ -197,7 +198,7 @@ impl Dispatcher {
                     number: mark.number,
                     receiver: mark.to.clone(),
                 };
-                self.receipts.entry(id).or_insert(Receipt { mark, last_needed: None });
+                self.receipts.entry(id).or_insert(StoredReceipt { mark, last_needed: None });
             }
         }
     }
@@ -233,7 +234,8 @@ impl Dispatcher {
 
     fn publish_receipts(&self, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         // Agreed receipts may stay in the entry. Unconfirmed ones could be misattributed to the next leaderless period.
-        let has_unconfirmed = || inputs.replica.system(inputs.me()).is_some_and(|it: Marks| !it.unconfirmed.is_empty());
+        let has_unconfirmed =
+            || inputs.replica.system(inputs.me()).is_some_and(|it: Receipts| !it.unconfirmed.is_empty());
         if !self.unrecorded.is_empty() || has_unconfirmed() {
             inputs.publish_if_changed(&self.unrecorded_receipts(), facts);
         }
@@ -241,12 +243,12 @@ impl Dispatcher {
 
     /// The unrecorded receipts that fit into an entry, the newest first: a site that is cut off records none for a long
     /// time.
-    fn unrecorded_receipts(&self) -> Marks {
+    fn unrecorded_receipts(&self) -> Receipts {
         let mut unrecorded: Vec<_> =
             self.unrecorded.iter().filter_map(|id| Some((id, &self.receipts.get(id)?.mark))).collect();
         unrecorded.sort_by_key(|(_, mark)| std::cmp::Reverse(mark.at));
-        let fitting = Marks::first(&unrecorded.iter().map(|(_, mark)| (*mark).clone()).collect::<Vec<_>>());
-        let mut marks = Marks::default();
+        let fitting = Receipts::first(&unrecorded.iter().map(|(_, mark)| (*mark).clone()).collect::<Vec<_>>());
+        let mut marks = Receipts::default();
         for ((id, _), mark) in unrecorded.into_iter().zip(fitting.marks) {
             if id.is_unconfirmed {
                 marks.unconfirmed.push(mark);
@@ -275,7 +277,7 @@ fn due(inputs: &Inputs<'_>, unconfirmed: Option<&Branch>, is_current: bool) -> (
     let prefix = if inputs.has_other_regions { format!("{}:", inputs.params.region) } else { String::new() };
     // The newest agreed notification of each delivery that a gateway of this region sends, also without a leader.
     let mut agreed = BTreeMap::new();
-    for notification in inputs.committed.letters(&prefix) {
+    for notification in inputs.committed.notifications(&prefix) {
         let is_own = notification.by == *inputs.me();
         if inputs.cluster.is_remote(&notification.by) {
             if inputs.leadership == Leadership::Own {
@@ -291,7 +293,7 @@ fn due(inputs: &Inputs<'_>, unconfirmed: Option<&Branch>, is_current: bool) -> (
         }
     }
     let Some(unconfirmed) = unconfirmed else { return (own, remote) };
-    for mut notification in unconfirmed.alarms.letters(&prefix) {
+    for mut notification in unconfirmed.alarms.notifications(&prefix) {
         if !unconfirmed.is_agreed(&notification.alarm) {
             notification.id.clear();
         } else if agreed.get(&DeliveryId::of(&notification)) >= Some(&notification.alarm.news) {
@@ -319,11 +321,11 @@ fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, fac
         ranked.push((*count, Notification { region: Some(inputs.params.region.clone()), ..notification }));
     }
     ranked.sort_by_key(|(rank, _)| *rank);
-    let first = ranked.into_iter().take(ABROAD_MAX).map(|(_, notification)| notification);
+    let first = ranked.into_iter().take(DELEGATED_MAX).map(|(_, notification)| notification);
     let (unconfirmed, letters) = first.partition(|notification| notification.unconfirmed);
-    let mut request = Letters { letters, unconfirmed };
+    let mut request = Delegations { letters, unconfirmed };
     // Do not republish over a metered uplink if only the measured values have changed.
-    if let Some(before) = inputs.replica.system::<Letters>(inputs.me()) {
+    if let Some(before) = inputs.replica.system::<Delegations>(inputs.me()) {
         let identity = |it: &Notification| (DeliveryId::of(it), it.by.clone(), it.alarm.rang, it.alarm.news);
         if before.unconfirmed.iter().map(identity).eq(request.unconfirmed.iter().map(identity)) {
             request.unconfirmed = before.unconfirmed;
@@ -338,7 +340,7 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
         return Vec::new();
     }
     let mut requested = Vec::new();
-    for (origin, request) in inputs.replica.system_values::<Letters>() {
+    for (origin, request) in inputs.replica.system_values::<Delegations>() {
         // A leader that has died cannot withdraw its requests, and its claim may expire before they do.
         let is_superseded = |region: &RegionId| {
             let term = inputs.replica.system(origin).map(|claim: LeaderClaim| claim.term);

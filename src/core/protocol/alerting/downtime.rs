@@ -1,13 +1,13 @@
 //! Follows the pending alarms of groups through the backlog of this gateway's downtime (W11).
 //!
-//! The owner has only the newest reading of each sensor, so it cannot see that a value was good in between.
+//! The evaluator has only the newest reading of each sensor, so it cannot see that a value was good in between.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::episode::{Episode, Series};
-use crate::alarm::judge::{Alarm, Alarms, State};
+use crate::alarm::state::{Alarm, Alarms, State};
 use crate::alerting::Inputs;
 use crate::alerting::members::RECEIVED_WITHIN;
 use crate::time::Wall;
@@ -18,7 +18,7 @@ const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
 /// What a gateway lists about its backlog.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct BacklogReport {
+pub(super) struct UploadReport {
     /// When it began to arrive, while pending alarms are being checked against it.
     pub checking_since: Option<Wall>,
     /// When late readings of groups last arrived, or at most [`RECEIVED_WITHIN`] earlier.
@@ -31,7 +31,7 @@ pub(super) struct BacklogReport {
     pub lapsed: Vec<Episode>,
 }
 
-impl BacklogReport {
+impl UploadReport {
     pub(super) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -43,7 +43,7 @@ pub(super) struct Downtime {
     interrupted: Vec<Episode>,
     /// Those that the upload continues, each with the start of its episode in the series.
     continued: Vec<(Episode, Wall)>,
-    pub report: BacklogReport,
+    pub report: UploadReport,
 }
 
 impl Downtime {

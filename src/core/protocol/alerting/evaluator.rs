@@ -8,9 +8,9 @@ use std::time::Duration;
 use crate::alarm::carried;
 use crate::alarm::episode::Episode;
 use crate::alarm::flapping;
-use crate::alarm::judge::{Alarm, Alarms, Ending};
-use crate::alarm::post::{Mark, Marks};
+use crate::alarm::notification::{Receipt, Receipts};
 use crate::alarm::rule::{Checked, When};
+use crate::alarm::state::{Alarm, Alarms, Ending};
 use crate::alerting::branch::{Branch, has_evidence};
 use crate::alerting::incidents::Incidents;
 use crate::alerting::intake::Intake;
@@ -151,7 +151,7 @@ impl Evaluator {
 
     fn follow_leadership(&mut self, now: Mono, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         if let Some(branch) = &mut self.branch {
-            branch.alarms.mark_all(&std::mem::take(&mut branch.sent));
+            branch.alarms.apply_receipts(&std::mem::take(&mut branch.sent));
         }
         if inputs.leadership == Leadership::None {
             self.expired_until = now + EXPIRED_RETAINED;
@@ -247,14 +247,14 @@ impl Evaluator {
         let Some(alarms) = &mut self.leading else { return };
         let mut warnings = warnings(inputs, alarms, &evaluation);
         warnings.overdue = overdue(&mut self.unmatched_since, &warnings, &evaluation.rules, now.mono);
-        alarms.mark_all(&receipts(inputs).marks);
+        alarms.apply_receipts(&receipts(inputs).marks);
         apply(alarms, inputs, &self.presence, &intake, replayed, evaluation, now.wall);
         warnings.undelivered = RuleWarnings::listed(alarms.undelivered(now.wall));
-        warnings.reaches_others = !warnings.undelivered.is_empty() && !alarms.has_unheard(now.wall);
+        warnings.reaches_others = !warnings.undelivered.is_empty() && !alarms.reaches_nobody(now.wall);
         self.flaws = Some(warnings);
-        if alarms.is_news_to(inputs.accepted) {
+        if alarms.has_updates_for(inputs.accepted) {
             facts.push(Fact::CheckpointNow);
-        } else if alarms.waits_unlike(inputs.accepted) || alarms.remembers_more_than(inputs.accepted) {
+        } else if alarms.has_new_pending_for(inputs.accepted) || alarms.remembers_more_than(inputs.accepted) {
             facts.push(Fact::CheckpointSoon);
         }
     }
@@ -277,7 +277,7 @@ fn merge(alarms: &mut Alarms, inputs: &Inputs<'_>, incidents: &Incidents, now: W
     requests.sort_by_key(|(writer, incident)| (*writer, incident.request));
     for of_writer in requests.chunk_by(|(a, _), (b, _)| a == b) {
         for (writer, incident) in of_writer {
-            if awaits_rules && !alarms.counting().contains_key(incident.alarm.rule.as_str()) {
+            if awaits_rules && !alarms.rules_by_name().contains_key(incident.alarm.rule.as_str()) {
                 break;
             }
             alarms.merge_incident(writer, incident, now);
@@ -336,7 +336,7 @@ fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluatio
         }
         (presence.is_removed(inputs, &alarm.about) || is_sensor_removed(inputs, alarm)).then_some(Ending::Gone)
     });
-    alarms.judge(&rules, found, at);
+    alarms.advance(&rules, found, at);
 }
 
 /// Whether the alarm is about a sensor that an operator has had forgotten, or whose gateway has left the region.
@@ -357,10 +357,10 @@ fn route(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, after: u
 }
 
 /// The receipts that gateways have published for this region. Each region has numbers of its own.
-fn receipts(inputs: &Inputs<'_>) -> Marks {
-    let mut all = Marks::default();
-    for (node, marks) in inputs.replica.system_values::<Marks>() {
-        let is_ours = |mark: &Mark| match &mark.region {
+fn receipts(inputs: &Inputs<'_>) -> Receipts {
+    let mut all = Receipts::default();
+    for (node, marks) in inputs.replica.system_values::<Receipts>() {
+        let is_ours = |mark: &Receipt| match &mark.region {
             Some(region) => *region == inputs.params.region,
             None => !inputs.cluster.is_remote(node),
         };

@@ -2,18 +2,18 @@
 //!
 //! A sensor's readings form one series, whatever their age. Those older than its newest reading, and late readings
 //! of groups, form a second series, which gives alarms about the past. If a group's excursion goes on after a backlog,
-//! that series also tells the owner when it began. Queued readings have no times, so `queue` takes its place for them.
+//! that series also tells the evaluator when it began. Queued readings have no times, so `queue` takes its place for them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, SEVERAL_TIMES};
+use crate::alarm::about::{About, Cause};
 use crate::alarm::episode::{Episode, Limits, Series};
-use crate::alarm::judge::Alarms;
-use crate::alarm::look::ARCHIVE_AGE;
+use crate::alarm::evaluation::ARCHIVE_AGE;
 use crate::alarm::queued;
 use crate::alarm::rule::Checked;
+use crate::alarm::state::Alarms;
 use crate::alerting::Inputs;
 use crate::alerting::downtime::Downtime;
 use crate::alerting::members::Members;
@@ -29,7 +29,7 @@ use crate::vec_map::VecSet;
 /// A reading is late if it is older than this when it arrives.
 const LATE_MIN: Duration = Duration::from_secs(10);
 /// The time that sources have after a start to deliver the readings of the downtime.
-pub(super) const BACKLOG_GRACE: Duration = Duration::from_secs(10);
+pub(super) const UPLOAD_GRACE: Duration = Duration::from_secs(10);
 /// After a sensor's backlog, its current readings continue the episodes of its groups for this long.
 const BACKLOG_FOLLOWED: Duration = Duration::from_secs(10);
 /// Maximum number of readings that wait, and of those evaluated per tick.
@@ -237,7 +237,7 @@ impl Finder {
             self.downtime.on_document(inputs.committed);
         }
         let Some(limits) = &self.limits else { return };
-        let is_starting = now.mono < *self.first_tick.get_or_insert(now.mono) + BACKLOG_GRACE;
+        let is_starting = now.mono < *self.first_tick.get_or_insert(now.mono) + UPLOAD_GRACE;
         self.live.tick(limits, now.wall, |episode| !is_starting || self.started <= episode.until);
         let is_gone = |key: Key| inputs.replica.get(&key).is_none();
         self.live.give_up(|it| it.valid < Some(now.wall) && it.about.sensor_key().is_none_or(is_gone));
@@ -300,7 +300,7 @@ impl Finder {
         let followed: VecSet<Key> = self.live.open.values().filter_map(|it| it.about.sensor_key()).collect();
         for (key, entry) in inputs.replica.of_origin(inputs.me()).map(|(key, entry)| (key.to_key(), entry)) {
             let reading = limits.watch(&key, false).then(|| entry.value.reading()).flatten().map(queued::as_state);
-            // A peer may have returned an earlier reading whose alarm was sent. Otherwise the owner raises it.
+            // A peer may have returned an earlier reading whose alarm was sent. Otherwise the evaluator raises it.
             let reading = reading.filter(|it| inputs.started <= it.time || followed.contains(&key));
             if let Some(reading) = reading.filter(|it| it.time <= now.wall && now.wall < limits.expiry(&key, it)) {
                 self.live.check_sensor(&limits, &key, &reading, now.wall);
@@ -332,7 +332,7 @@ impl Finder {
     fn note_alarms(&mut self, committed: &Alarms) {
         for alarm in committed.alarms.iter().filter(|it| it.rang.is_some() && it.violation().is_beyond_limit()) {
             let Some((number, until)) = alarm.number.zip(alarm.evidence.or(alarm.over)) else { continue };
-            // If readings lag, the owner begins the alarm of a group after their times.
+            // If readings lag, the evaluator begins the alarm of a group after their times.
             let since = alarm.since.min(until);
             let times = (alarm.rule.clone(), alarm.about.clone(), alarm.violation().cause, since, until);
             self.alarmed.insert(number, times);
@@ -382,7 +382,7 @@ impl Finder {
             current.retain(|(_, reading)| newest < Some(reading.time));
             current.sort_by_key(|(_, reading)| reading.time);
             ongoing = self.late.finish_upload(limits, groups, &current, now.wall);
-            let is_first = self.first_tick.is_none_or(|start| first < start + BACKLOG_GRACE);
+            let is_first = self.first_tick.is_none_or(|start| first < start + UPLOAD_GRACE);
             self.downtime.on_evaluated(&self.late, is_first, now.wall);
             self.live.report(|it| it.valid <= Some(now.wall));
         }
@@ -395,7 +395,7 @@ impl Finder {
             let past = std::mem::take(&mut self.past).into_iter().filter(|it| !was_raised(&self.alarmed, it));
             past.for_each(|episode| episode.merge_into(&mut self.past));
             self.ended.append(&mut self.past);
-            // These are not merged with earlier ones, since the owner drops those that it fires for.
+            // These are not merged with earlier ones, since the evaluator drops those that it fires for.
             ongoing.retain(|it| !is_alarmed(&self.alarmed, it) && !was_raised(&self.alarmed, it));
             self.ended.extend(ongoing.into_iter().map(|episode| Episode { resolved: None, ..episode }));
             let has_more = !self.uploaded.is_empty() || !self.queue.readings.is_empty();
@@ -432,9 +432,9 @@ fn is_alarmed(alarmed: &Alarmed, episode: &Episode) -> bool {
     })
 }
 
-/// Whether a committed alarm began during a single episode. The owner raises one while the sensor's gateway is down.
+/// Whether a committed alarm began during a single episode. The evaluator raises one while the sensor's gateway is down.
 fn was_raised(alarmed: &Alarmed, episode: &Episode) -> bool {
-    episode.peak.detail.as_deref() != Some(SEVERAL_TIMES)
+    !episode.peak.is_summary()
         && alarmed.values().any(|(rule, about, cause, since, _)| {
             (rule, about, *cause) == (&episode.rule, &episode.about, episode.peak.cause)
                 && (episode.since..=episode.until).contains(since)

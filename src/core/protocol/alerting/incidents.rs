@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use crate::alarm::about::About;
 use crate::alarm::incident::Incident;
-use crate::alarm::judge::{Alarm, Ending, State};
 use crate::alarm::merge::HANDOVER;
-use crate::alarm::post::Notification;
+use crate::alarm::notification::Notification;
+use crate::alarm::state::{Alarm, Ending, State};
 use crate::alerting::branch::{has_evidence, restart_of_subject};
 use crate::alerting::evaluator::UNCONFIRMED_AFTER;
 use crate::alerting::listing::Room;
@@ -119,7 +119,7 @@ impl Incidents {
         let is_doubtful = notification.unconfirmed || overtaken_at.is_some();
         let incident = Incident {
             epoch: if is_doubtful { None } else { number.map(|number| number / ALARM_SPAN) },
-            // The owner of an alarm with a number may have ended it meanwhile.
+            // The evaluator of an alarm with a number may have ended it meanwhile.
             may_be_overtaken: is_doubtful && !notification.id.is_empty(),
             is_region_lost: state == State::Ringing
                 && notification.region.as_ref().is_some_and(|it| self.lost.contains(it)),

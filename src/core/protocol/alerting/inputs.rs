@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::alarm::judge::{Alarm, Alarms};
-use crate::alarm::post::AlarmConfig;
+use crate::alarm::notification::AlarmConfig;
 use crate::alarm::rule::Checked;
+use crate::alarm::state::{Alarm, Alarms};
 use crate::alerting::Fact;
 use crate::fusion::params::Rules;
 use crate::id::{Index, NodeId, RegionId, Voter};

@@ -1,6 +1,6 @@
-//! Brings the episodes that the region's gateways list into the owner's table (W12).
+//! Brings the episodes that the region's gateways list into the evaluator's table (W12).
 //!
-//! The owner still compares each sensor's newest reading with its limits. That shows pending alarms and current values,
+//! The evaluator still compares each sensor's newest reading with its limits. That shows pending alarms and current values,
 //! and raises the alarm of a gateway that is too old to list it, or cannot.
 
 use std::collections::BTreeMap;
@@ -9,13 +9,13 @@ use std::time::Duration;
 use crate::alarm::about::About;
 use crate::alarm::adoption::Report;
 use crate::alarm::episode::Episode;
-use crate::alarm::judge::{Alarm, Alarms, State};
-use crate::alarm::look::{Finding, Verdict};
+use crate::alarm::evaluation::{Finding, Verdict};
 use crate::alarm::rule::Checked;
+use crate::alarm::state::{Alarm, Alarms, State};
 use crate::alerting::Inputs;
 use crate::alerting::downtime::{began_with, has_lapsed};
-use crate::alerting::finder::BACKLOG_GRACE;
-use crate::alerting::listing::Missed;
+use crate::alerting::finder::UPLOAD_GRACE;
+use crate::alerting::listing::EpisodeList;
 use crate::id::NodeId;
 use crate::system::Feature;
 use crate::time::Wall;
@@ -25,7 +25,7 @@ use crate::work::Looked;
 /// What the gateways list at one evaluation.
 pub(super) struct Intake<'a> {
     inputs: &'a Inputs<'a>,
-    listed: Vec<(&'a NodeId, Missed)>,
+    listed: Vec<(&'a NodeId, EpisodeList)>,
     /// All names of each device that several gateways read.
     aliases: BTreeMap<About, Vec<About>>,
 }
@@ -49,7 +49,7 @@ impl<'a> Intake<'a> {
             }
         }
         let is_local = |node: &NodeId| inputs.info(node).is_some_and(|info| info.region == inputs.params.region);
-        let listed = inputs.replica.system_values::<Missed>().filter(|(node, _)| is_local(node)).collect();
+        let listed = inputs.replica.system_values::<EpisodeList>().filter(|(node, _)| is_local(node)).collect();
         Self { inputs, listed, aliases }
     }
 
@@ -108,11 +108,11 @@ impl<'a> Intake<'a> {
     /// only on a reading since then, or on its backlog. A group's alarm also waits while any gateway checks its backlog.
     fn await_backlog(&self, alarms: &Alarms, evaluation: &mut Looked) {
         let now = evaluation.at;
-        let started = Some(self.inputs.started).filter(|start| (*start..*start + BACKLOG_GRACE).contains(&now));
+        let started = Some(self.inputs.started).filter(|start| (*start..*start + UPLOAD_GRACE).contains(&now));
         // Another gateway's clock may be ahead.
         let checking = self.listed.iter().filter_map(|(_, missed)| missed.backlog.checking_since);
         let checking_since =
-            checking.filter(|since| (*since - BACKLOG_GRACE..*since + BACKLOG_GRACE).contains(&now)).max();
+            checking.filter(|since| (*since - UPLOAD_GRACE..*since + UPLOAD_GRACE).contains(&now)).max();
         if started.or(checking_since).is_none() {
             return;
         }
@@ -139,7 +139,7 @@ impl<'a> Intake<'a> {
 
     /// Adopts the records that the table lacks, in their order.
     fn adopt_listed(&self, alarms: &mut Alarms, rules: &[Checked], now: Wall) {
-        for (node, Missed { episodes, starts, .. }) in &self.listed {
+        for (node, EpisodeList { episodes, starts, .. }) in &self.listed {
             let adopted = alarms.backfilled.get(*node).copied().unwrap_or_default();
             let ended: VecSet<u64> = episodes.iter().filter_map(|(_, episode)| episode.start).collect();
             let mut records: Vec<_> = episodes.iter().chain(starts).filter(|(id, _)| *id > adopted).collect();
@@ -157,7 +157,7 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Adopts what a new owner has found in recent readings, and what the gateways list.
+    /// Adopts what a new evaluator has found in recent readings, and what the gateways list.
     pub(super) fn adopt(
         &self,
         alarms: &mut Alarms,

@@ -1,4 +1,4 @@
-//! `@missed`: the episodes that this gateway has found, for the owner of its region's alarms and for its own disk (W12).
+//! `@missed`: the episodes that this gateway has found, for the evaluator of its region's alarms and for its own disk (W12).
 //!
 //! Starts and ends form a log with rising ids. A record stays until a committed document has its id, or until a
 //! minority has delivered its episode. So every table can be brought up to date from the document that it begins with.
@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{Cause, Sight};
+use crate::alarm::about::{Cause, Observation};
 use crate::alarm::episode::Episode;
-use crate::alerting::downtime::BacklogReport;
+use crate::alerting::downtime::UploadReport;
 use crate::alerting::finder::Finder;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::NodeId;
@@ -33,7 +33,7 @@ const REFRESHED_AFTER: Duration = Duration::from_secs(60);
 /// The value of the entry. Older versions know only `episodes` and `open`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Missed {
+pub(super) struct EpisodeList {
     /// The log: episodes that have ended, and those that have fired and went on.
     pub episodes: Vec<(u64, Episode)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -51,18 +51,18 @@ pub(super) struct Missed {
     pub late: Vec<Episode>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cut: bool,
-    #[serde(skip_serializing_if = "BacklogReport::is_empty")]
-    pub backlog: BacklogReport,
+    #[serde(skip_serializing_if = "UploadReport::is_empty")]
+    pub backlog: UploadReport,
     /// The episodes of any gateway that it has delivered without a leader.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     sent: BTreeSet<(u64, NodeId)>,
 }
 
-impl system::SystemChannel for Missed {
+impl system::SystemChannel for EpisodeList {
     const NAME: &'static str = system::MISSED;
 }
 
-impl Missed {
+impl EpisodeList {
     /// The entry without what changes at every reading.
     fn outline(&self) -> Self {
         let mut outline = self.clone();
@@ -93,7 +93,7 @@ pub(super) struct Listing {
     waiting: Vec<Episode>,
     /// The episodes that this gateway's branch has delivered.
     pub delivered: BTreeSet<(u64, NodeId)>,
-    published: Missed,
+    published: EpisodeList,
     published_at: Mono,
     /// Whether the disk has to get the entry at the next tick, and not only with the next readings.
     is_urgent: bool,
@@ -101,7 +101,7 @@ pub(super) struct Listing {
 
 impl Listing {
     /// Restores what was listed before this start.
-    pub(super) fn recall(&mut self, earlier: Missed, finder: &mut Finder) {
+    pub(super) fn recall(&mut self, earlier: EpisodeList, finder: &mut Finder) {
         self.published = earlier.clone();
         self.log.extend(earlier.episodes.into_iter().chain(earlier.starts));
         self.last = self.log.keys().copied().chain(earlier.last).fold(self.last, u64::max);
@@ -149,7 +149,7 @@ impl Listing {
 
     /// The next leader would send again what a minority has delivered.
     fn drop_delivered(&mut self, inputs: &Inputs<'_>, finder: &Finder) {
-        let sent = inputs.replica.system_values::<Missed>().flat_map(|(_, missed)| missed.sent);
+        let sent = inputs.replica.system_values::<EpisodeList>().flat_map(|(_, missed)| missed.sent);
         let mut done: BTreeSet<u64> = sent.filter(|(_, node)| node == inputs.me()).map(|(id, _)| id).collect();
         done.retain(|id| finder.live.open.values().all(|episode| episode.start != Some(*id)));
         self.log.retain(|id, episode| !done.contains(&episode.start.unwrap_or(*id)));
@@ -168,7 +168,7 @@ impl Listing {
     pub(super) fn refresh(&mut self, now: Mono, inputs: &Inputs<'_>, finder: &Finder, facts: &mut Vec<Fact>) {
         let entry = self.entry(finder);
         let is_due = match inputs.entry(inputs.me(), system::MISSED) {
-            None => entry != Missed::default(),
+            None => entry != EpisodeList::default(),
             Some(_) if entry.outline() != self.published.outline() || entry.interrupts(&self.published) => true,
             Some(stored) => self.published_at + REFRESHED_AFTER <= now && stored.value != Value::of(&entry),
         };
@@ -180,7 +180,7 @@ impl Listing {
         }
     }
 
-    fn publish(&mut self, now: Mono, entry: Missed, facts: &mut Vec<Fact>) {
+    fn publish(&mut self, now: Mono, entry: EpisodeList, facts: &mut Vec<Fact>) {
         let before = &self.published;
         // The start of an episode too: a checkpoint may store its readings, and they are not checked again after a crash.
         let has_more = entry.open.len() > before.open.len() || entry.ongoing.len() > before.ongoing.len();
@@ -189,7 +189,7 @@ impl Listing {
         (self.published, self.published_at) = (entry, now);
     }
 
-    fn entry(&self, finder: &Finder) -> Missed {
+    fn entry(&self, finder: &Finder) -> EpisodeList {
         let mut room = Room(ENDED_BYTES_MAX);
         // A log that was restored from two entries may be too long for one.
         let log = self.log.iter().take_while(|record| room.take(record)).map(|(id, it)| (*id, it.clone()));
@@ -202,7 +202,7 @@ impl Listing {
         open.extend(room.fill(counted(unlisted.filter(|episode| episode.start.is_none())).values()));
         let ongoing = room.fill(finder.live.open.values());
         let backlog = &finder.downtime.report;
-        Missed {
+        EpisodeList {
             episodes,
             starts,
             last: (self.last > 0).then_some(self.last),
@@ -210,7 +210,7 @@ impl Listing {
             is_cut: ongoing.len() < finder.live.open.len(),
             ongoing,
             sent: room.fill(self.delivered.iter().rev()).into_iter().collect(),
-            backlog: BacklogReport { lapsed: room.fill(backlog.lapsed.iter()), ..*backlog },
+            backlog: UploadReport { lapsed: room.fill(backlog.lapsed.iter()), ..*backlog },
             late: room.fill(finder.late.open.values()),
         }
     }
@@ -223,7 +223,7 @@ fn counted<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeMap<&'a str,
         let summary = summaries.entry(episode.rule.as_str()).or_insert_with(|| Episode {
             rule: episode.rule.clone(),
             since: episode.since,
-            peak: Sight { cause: Some(Cause::Overflow), ..Sight::default() },
+            peak: Observation { cause: Some(Cause::Overflow), ..Observation::default() },
             ..Episode::default()
         });
         summary.since = summary.since.min(episode.since);

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::incident::Incident;
-use crate::alarm::judge::{Alarms, HANDLE_BIT, repeat};
-use crate::alarm::post::Notification;
+use crate::alarm::notification::Notification;
+use crate::alarm::state::{Alarms, HANDLE_BIT, repeat};
 use crate::alerting::Inputs;
 use crate::id::{NodeId, RegionId};
 use crate::time::Wall;
@@ -64,7 +64,7 @@ pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: W
 pub(super) fn due(inputs: &Inputs<'_>, tables: &BTreeMap<RegionId, Alarms>) -> Vec<Notification> {
     let mut due = Vec::new();
     for (region, table) in tables {
-        for mut notification in table.letters(&format!("{region}:")).filter(|it| it.by == *inputs.me()) {
+        for mut notification in table.notifications(&format!("{region}:")).filter(|it| it.by == *inputs.me()) {
             if notification.alarm.number >= Some(HANDLE_BIT) {
                 notification.id.clear();
             }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::alarm::episode::Limits;
 use crate::alarm::queued;
 use crate::alerting::Inputs;
-use crate::alerting::listing::Missed;
+use crate::alerting::listing::EpisodeList;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, NodeId};
 use crate::reading::Reading;
@@ -104,7 +104,7 @@ impl Members {
     fn without_backlog(&self, from: Wall, limits: &Limits, inputs: &Inputs<'_>) -> Vec<(Key, Reading)> {
         let received: BTreeMap<&NodeId, Wall> = inputs
             .replica
-            .system_values::<Missed>()
+            .system_values::<EpisodeList>()
             .filter_map(|(node, missed)| Some((node, missed.backlog.received? + RECEIVED_WITHIN)))
             .collect();
 
@@ -114,7 +114,7 @@ impl Members {
             let received = if node == inputs.me() { self.received.get(&key.channel) } else { received.get(node) };
             // A dead gateway may deliver its backlog when it is back.
             let may_have_backlog = received.is_some_and(|time| from <= *time) || !inputs.is_alive(node);
-            // While its gateway ran, the owner has evaluated whatever else the sensor has shown.
+            // While its gateway ran, the evaluator has evaluated whatever else the sensor has shown.
             let has_run = inputs.info(node).is_some_and(|info| info.start.wall() <= from);
 
             !may_have_backlog && (has_run || is_within_ttl(key, reading, from, limits))

@@ -4,15 +4,15 @@
 //!
 //! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
-//! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the owner adopts them.
+//! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the evaluator adopts them.
 //! - [`downtime`]: what the backlog of a restart says about the pending alarms of groups.
 //! - [`queue`]: what the readings that a broker has queued say about the past.
 //! - [`members`]: the other sensors of the groups that an upload is about.
 //! - [`reread`]: the readings that a source repeats after a restart.
-//! - [`replay`]: the readings that the previous owner may not have seen.
+//! - [`replay`]: the readings that the previous evaluator may not have seen.
 //! - [`branch`]: the table of a gateway without a leader.
 //! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
-//! - [`incidents`]: what this gateway knows and documents may lack, for the owner to merge.
+//! - [`incidents`]: what this gateway knows and documents may lack, for the evaluator to merge.
 //! - [`lost_regions`]: repeats and escalates the alarms of regions in which no gateway runs.
 //! - [`shared_backlog`]: resolutions that both sides of a split may send.
 //!
@@ -39,8 +39,8 @@ mod shared_backlog;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::alarm::incident::Incident;
-use crate::alarm::judge::{Alarm, Alarms};
-use crate::alarm::post::{AlarmConfig, Notification, ReceiverStates};
+use crate::alarm::notification::{AlarmConfig, Notification, ReceiverStates};
+use crate::alarm::state::{Alarm, Alarms};
 use crate::cx::Cx;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::ledger::rules_report::RuleWarnings;
@@ -164,7 +164,7 @@ impl Alerting {
             && notification.unconfirmed
             && notification.region.is_none()
         {
-            branch.sent.push(notification.mark(now.wall, Ok(())));
+            branch.sent.push(notification.receipt(now.wall, Ok(())));
         }
         self.dispatcher.on_sent(now, notification, outcome, &mut self.facts);
     }

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Sight};
+use crate::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
+use crate::alarm::evaluation::{Finding, Findings, Verdict};
 use crate::alarm::gap;
-use crate::alarm::judge::{Alarm, Alarms};
-use crate::alarm::look::{Finding, Findings, Verdict};
-use crate::alarm::post::ReceiverStates;
+use crate::alarm::notification::ReceiverStates;
 use crate::alarm::problems::ProblemId;
 use crate::alarm::rule::{Checked, When};
+use crate::alarm::state::{Alarm, Alarms};
 use crate::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::id::{NodeId, RegionId};
 use crate::ledger::rules_report::RulesReport;
@@ -139,7 +139,7 @@ impl Presence {
     /// Adjusts the findings about gateways and regions for subjects whose status is unknown, and for losses that
     /// another region reports.
     pub(super) fn apply(&self, rules: &[Checked], found: &mut Findings) {
-        let unknown = Finding::new(Verdict::Unknown, Sight::default());
+        let unknown = Finding::new(Verdict::Unknown, Observation::default());
         for ((at, about), finding) in found.iter_mut().filter(|((at, _), _)| rules[*at].watches_gateways()) {
             if rules[*at].rule().when == Some(When::Unhealthy) {
                 *finding = gateway_of(about).and_then(|node| self.health.get(&node)).unwrap_or(&unknown).clone();
@@ -458,9 +458,9 @@ impl Survey<'_> {
         let finding = if !problems.is_empty() {
             self.unhealthy(node, problems)
         } else if !is_failing && self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), delay) {
-            Finding::new(Verdict::Right, Sight::default())
+            Finding::new(Verdict::Right, Observation::default())
         } else {
-            Finding::new(Verdict::Between, Sight::default())
+            Finding::new(Verdict::Between, Observation::default())
         };
         self.result.health.insert(node.clone(), finding);
     }
@@ -482,7 +482,11 @@ impl Survey<'_> {
         }
 
         let texts: Vec<String> = problems.into_iter().map(|(_, text)| text).collect();
-        let observation = Sight { cause: Some(Cause::Unhealthy), detail: Some(listed(&texts)), ..Sight::default() };
+        let observation = Observation {
+            cause: Some(Cause::Unhealthy),
+            detail: Some(listed(&texts).into()),
+            ..Observation::default()
+        };
         let grace = graces.values().copied().min().unwrap_or_default();
         let awaits_retry = grace > gap::grace(None);
         Finding { problems: graces, grace, awaits_retry, ..Finding::new(Verdict::Wrong, observation) }

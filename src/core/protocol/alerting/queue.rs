@@ -1,4 +1,4 @@
-//! Finds what the owner cannot see in the readings that a broker has queued: it has only the newest ones (W11).
+//! Finds what the evaluator cannot see in the readings that a broker has queued: it has only the newest ones (W11).
 //!
 //! These are the ended excursions of groups, and the good values that have interrupted an alarm. The excursions of a
 //! single sensor, and the alarms that they have raised, are left to the finder's live series.
@@ -6,15 +6,15 @@
 use std::time::Duration;
 
 use crate::alarm::episode::{Episode, Limits, Series};
-use crate::alarm::judge::{Alarms, State};
 use crate::alarm::queued;
+use crate::alarm::state::{Alarms, State};
 use crate::alerting::Inputs;
 use crate::alerting::members::{self, Members};
 use crate::reading::Reading;
 use crate::state::entry::Key;
 use crate::time::Wall;
 
-/// An excursion is followed for this long after the owner should have fired its alarm.
+/// An excursion is followed for this long after the evaluator should have fired its alarm.
 const FOLLOWED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ impl Queue {
         interrupted
     }
 
-    /// Follows the excursions that went on at the end of an upload, until they end or the owner fires their alarms.
+    /// Follows the excursions that went on at the end of an upload, until they end or the evaluator fires their alarms.
     pub(super) fn follow(&mut self, limits: &Limits, inputs: &Inputs<'_>, now: Wall) {
         self.series.open.retain(|_, episode| {
             let mut firing = inputs.committed.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
@@ -76,7 +76,7 @@ impl Queue {
     }
 }
 
-/// The alarms about limits that the owner has raised itself. The excursions of firing ones are no news.
+/// The alarms about limits that the evaluator has raised itself. The excursions of firing ones are no news.
 fn active_episodes(committed: &Alarms) -> Vec<Episode> {
     let active = committed.alarms.iter().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit());
     active

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::post::{FAILED_CHARS_MAX, Marks, ReceiverStates, SendFailure};
+use crate::alarm::notification::{FAILED_CHARS_MAX, Receipts, ReceiverStates, SendFailure};
 use crate::alerting::Inputs;
 use crate::time::{Mono, Now};
 
@@ -61,7 +61,7 @@ impl Receivers {
     pub(super) fn review(&mut self, inputs: &Inputs<'_>) {
         self.failing.retain(|name, _| inputs.params.alarms.sends.contains(name));
         for (name, Failing { last, .. }) in self.failing.iter_mut().filter(|(_, it)| !it.last.is_bypassed) {
-            let others = inputs.replica.system_values::<Marks>().filter(|(node, _)| *node != inputs.me());
+            let others = inputs.replica.system_values::<Receipts>().filter(|(node, _)| *node != inputs.me());
             let mut receipts = others.flat_map(|(_, it)| it.marks.into_iter().chain(it.unconfirmed));
             last.is_bypassed = receipts.any(|it| it.to == *name && it.failed.is_none() && it.at > last.at);
         }

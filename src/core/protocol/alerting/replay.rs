@@ -1,12 +1,12 @@
-//! The recent readings of groups, which a new owner evaluates first: the previous one may not have seen them (W11).
+//! The recent readings of groups, which a new evaluator evaluates first: the previous one may not have seen them (W11).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::alarm::episode::{Episode, Limits, Series};
-use crate::alarm::judge::Alarms;
 use crate::alarm::queued;
+use crate::alarm::state::Alarms;
 use crate::alerting::Inputs;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, NodeId};

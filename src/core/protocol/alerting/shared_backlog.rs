@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::about::About;
-use crate::alarm::judge::{Alarm, Alarms, State};
+use crate::alarm::state::{Alarm, Alarms, State};
 use crate::time::{Mono, Now};
 use crate::vec_map::VecSet;
 

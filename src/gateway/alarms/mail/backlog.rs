@@ -222,6 +222,7 @@ impl Backlog {
                 }
             }
         }
+
         for (receiver, addresses) in std::mem::take(&mut queues.receivers) {
             for (to, queue) in addresses {
                 let next = successor(&receiver, &to);

@@ -74,14 +74,12 @@ impl Backtest {
         let delay = rules.iter().map(|(rule, _)| rule.delay()).max().unwrap_or_default();
         let since = Span::Hour.start(self.period.start - WARM_UP - delay);
         let until = self.period.end;
-        let spans = |length: Duration| Some(Spans::fixed(length.as_millis() as u64));
-        let cursor = |every, limit| Cursor::new(patterns, since..until, every, limit);
-        let mut hours = cursor(spans(HOUR), PAGE_SUMMARIES);
-        let mut parts = cursor(spans(PART), PAGE_SUMMARIES);
+        let mut hours = Cursor::new(patterns, since..until, spans(HOUR), PAGE_SUMMARIES);
+        let mut parts = Cursor::new(patterns, since..until, spans(PART), PAGE_SUMMARIES);
         let mut run = Run {
             backtest: self,
             rules,
-            readings: cursor(None, PAGE_READINGS),
+            readings: Cursor::new(patterns, since..until, None, PAGE_READINGS),
             gaps: Gaps::new(self.period.clone(), spans(HOUR)),
             regional: BTreeMap::new(),
             trials: Vec::new(),
@@ -99,8 +97,9 @@ impl Backtest {
             let hour = first.time..until.min(first.time + HOUR);
             let all = run.register(rows);
             let unsettled = run.skip(&hour, rows, &all);
-            let is_unsettled = |row: &PageRow| run.trials_of(row).iter().any(|index| unsettled.contains(index));
-            if rows.iter().any(|row| row.template.count > Some(DENSE_COUNT) && is_unsettled(row)) {
+
+            let mut dense = rows.iter().filter(|row| row.template.count.is_some_and(|count| count > DENSE_COUNT));
+            if dense.any(|row| run.trials_of(row).iter().any(|index| unsettled.contains(index))) {
                 while let rows @ [first, ..] = &parts.next(source, &hour).await?[..] {
                     let part = first.time..until.min(first.time + PART);
                     let unsettled = run.skip(&part, rows, &unsettled);
@@ -109,7 +108,9 @@ impl Backtest {
             } else {
                 run.replay(source, &hour, &unsettled).await?;
             }
-            if report.rang.len() + run.trials.iter().map(|it| it.excursions.len()).sum::<usize>() > EXCURSIONS_MAX {
+
+            let found: usize = run.trials.iter().map(|trial| trial.excursions.len()).sum();
+            if report.rang.len() + found > EXCURSIONS_MAX {
                 break;
             }
         }
@@ -132,12 +133,17 @@ impl Backtest {
             && summary.excluded == Some(0)
             && (summary.marked.is_none() || summary.marked == summary.count)
             && matches!(summary.summary.as_deref(), Some("mean" | "increase" | "sum"));
+
         let record = self.sensors.record(row)?;
         let pause_max = self.ttl(&record);
         let last = record.last_at(record.valid_until? - pause_max);
         let extremes = [summary.min?, summary.max?];
         (is_steady && span.contains(&last.time)).then(|| Steady { key: record.key(), extremes, last, pause_max })
     }
+}
+
+fn spans(length: Duration) -> Option<Spans> {
+    Some(Spans::fixed(length.as_millis() as u64))
 }
 
 /// Indices of trials.
@@ -203,37 +209,47 @@ impl Run<'_> {
         for record in rows.iter().filter(|row| self.is_new(row)).filter_map(|row| self.backtest.sensors.record(row)) {
             new.entry(record.region.clone()).or_default().push(record);
         }
-        new.iter().for_each(|(region, records)| self.add_sensors(region, records));
+        for (region, records) in &new {
+            self.add_sensors(region, records);
+        }
+
         let mut all = Trials::new();
         for row in rows {
             let trials = self.trials_of(row);
-            if !trials.is_empty() {
-                self.gaps.add(row);
+            if trials.is_empty() {
+                continue;
             }
+
+            self.gaps.add(row);
             if row.time + HOUR > self.backtest.period.start {
                 let name = || format!("{}:{}", row.template.node, row.template.channel);
-                let is_watched = !trials.is_empty();
-                self.struck.extend((is_watched && row.template.struck.is_some()).then(name));
-                self.expiring.extend((is_watched && row.template.inferred_interval_s.is_some()).then(name));
+                self.struck.extend(row.template.struck.is_some().then(name));
+                self.expiring.extend(row.template.inferred_interval_s.is_some().then(name));
             }
             all.extend(trials);
         }
         all
     }
 
+    /// Puts sensors of one region into the trials of their subjects, and begins the trials that are new.
     fn add_sensors(&mut self, region: &RegionId, records: &[Record]) {
         let Backtest { fusion, period, .. } = self.backtest;
         let readings: Vec<_> = records.iter().map(|record| (record.key(), record.reading.clone())).collect();
         let mut groups = Groups::new(fusion.clone());
-        readings.iter().for_each(|(key, reading)| groups.put(region, &key.origin, &key.channel, reading));
+        for (key, reading) in &readings {
+            groups.put(region, &key.origin, &key.channel, reading);
+        }
+
         let mut trials = vec![Vec::new(); records.len()];
         for (number, (rule, regions)) in self.rules.iter().enumerate() {
             if !regions.is_empty() && !regions.contains(region) {
                 continue;
             }
+
             // All trials of a rule compare in the unit of its first sensors.
             let rule = self.regional.entry((number, region.clone())).or_insert_with(|| rule.clone());
-            trial::look(rule, fusion, region, records[0].reading.time, &readings);
+            trial::evaluate_rule(rule, fusion, region, records[0].reading.time, &readings);
+
             for (record, trials) in records.iter().zip(&mut trials) {
                 for subject in subjects(rule, &groups, region, &record.sensor, &record.reading) {
                     trials.push(*self.indices.entry((number, region.clone(), subject.clone())).or_insert_with(|| {
@@ -249,6 +265,7 @@ impl Run<'_> {
                 }
             }
         }
+
         for (Record { sensor, reading, .. }, trials) in records.iter().zip(trials) {
             let channels = self.sensors.entry(sensor.node.to_string()).or_default();
             let registered = channels.entry(sensor.channel.written().into_owned()).or_default();
@@ -294,7 +311,9 @@ impl Run<'_> {
                     trial.advance(row.time);
                     if let Some(length) = stored_length(&row.template) {
                         self.has_rollups |= row.time + length > self.backtest.period.start;
-                        stand_ins(&record, length).for_each(|reading| trial.push(record.key(), reading));
+                        for reading in stand_ins(&record, length) {
+                            trial.push(record.key(), reading);
+                        }
                     } else {
                         trial.push(record.key(), record.reading);
                     }
@@ -396,6 +415,7 @@ fn subjects(
     if !rule.watches_groups() {
         return [Subject::Sensor(reading.device.as_deref().map_or_else(|| key.to_string(), str::to_owned))].into();
     }
+
     for (key, _) in groups.of(sensor) {
         let name = key.rule.clone().unwrap_or_else(|| region.to_string());
         if rule.watches_group(&name, key.rule.is_some(), &key.quantity) {

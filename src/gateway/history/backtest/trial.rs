@@ -9,10 +9,10 @@ use std::time::Duration;
 use crate::api::backtest::Excursion;
 use crate::api::rfc3339;
 use sensorctl_core::alarm::SEEN_WITHIN;
-use sensorctl_core::alarm::about::{About, Cause, Sight};
-use sensorctl_core::alarm::judge::{Alarm, Alarms, State, due};
-use sensorctl_core::alarm::look::{Finding, Findings, Scene, Verdict, look_with_units};
+use sensorctl_core::alarm::about::{About, Cause, Observation};
+use sensorctl_core::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate_with_units};
 use sensorctl_core::alarm::rule::{Checked, Rule, When};
+use sensorctl_core::alarm::state::{Alarm, Alarms, State, due};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::RegionId;
 use sensorctl_core::reading::Reading;
@@ -45,7 +45,7 @@ pub(super) struct Steady {
 #[derive(Default)]
 struct Course {
     /// When a value first crossed the limit, and the worst since.
-    beyond: Option<(Wall, Sight)>,
+    beyond: Option<(Wall, Observation)>,
     /// For a group: the worst reading of a single sensor on each side of the limits.
     of_sensors: BTreeMap<Cause, f64>,
     unmeasured_ms: u64,
@@ -86,7 +86,7 @@ impl Course {
         }
     }
 
-    fn is_exceeded_by(&self, sight: &Sight) -> bool {
+    fn is_exceeded_by(&self, sight: &Observation) -> bool {
         let worst = self.beyond.as_ref().map(|(_, worst)| worst).filter(|worst| worst.cause == sight.cause);
         match sight.cause {
             Some(Cause::Above) => worst.is_none_or(|worst| sight.value > worst.value),
@@ -179,25 +179,30 @@ impl Trial {
     /// Goes on to `end` without single readings, if none within these extremes could change an alarm or its worst
     /// value. Returns false, and changes nothing, if one might.
     pub(super) fn skip(&mut self, end: Wall, spans: &[&Steady]) -> bool {
-        let continues = |(key, reading): &(Key, Reading)| match spans.iter().find(|span| span.key == *key) {
-            Some(Steady { last, pause_max, .. }) => {
-                (reading.quality, &reading.unit, &reading.quantity) == (last.quality, &last.unit, &last.quantity)
-                    && self.validity(key, last) >= *pause_max
-                    && reading.time + self.validity(key, reading) > self.at
-            }
-            None => reading.time + self.validity(key, reading) < self.at,
-        };
         let is_settled = self.subject != Subject::Derived
             && self.queue.range(..end).next().is_none()
             && self.alarms.alarms.iter().all(|alarm| alarm.state != State::Waiting)
             && spans.iter().all(|span| self.readings.iter().any(|(key, _)| *key == span.key))
-            && self.readings.iter().all(continues);
+            && self.readings.iter().all(|(key, reading)| self.continues_in(spans, key, reading));
         if !is_settled || !self.scenarios(spans).iter().all(|values| self.is_unchanged_by(end, spans, values)) {
             return false;
         }
+
         self.queue.insert(end - MILLISECOND, spans.iter().map(|span| (span.key.clone(), span.last.clone())).collect());
         self.deadline = None;
         true
+    }
+
+    /// Whether a sensor stays as its last reading has left it: current and with the same attributes, or expired.
+    fn continues_in(&self, spans: &[&Steady], key: &Key, reading: &Reading) -> bool {
+        let expiry = reading.time + self.validity(key, reading);
+        let Some(Steady { last, pause_max, .. }) = spans.iter().find(|span| span.key == *key) else {
+            return expiry < self.at;
+        };
+
+        (reading.quality, &reading.unit, &reading.quantity) == (last.quality, &last.unit, &last.quantity)
+            && self.validity(key, last) >= *pause_max
+            && expiry > self.at
     }
 
     /// The values of these sensors that are most likely to change the outcome: all at either extreme of any, and as far
@@ -206,6 +211,7 @@ impl Trial {
         let before = self.readings.iter().filter(|(key, _)| spans.iter().any(|span| span.key == *key));
         let values = before.filter_map(|(_, reading)| reading.value).chain(spans.iter().flat_map(|span| span.extremes));
         let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), value| (low.min(value), high.max(value)));
+
         let mut scenarios = vec![vec![low; spans.len()], vec![high; spans.len()]];
         if spans.len() > 1 {
             let shares = (0..spans.len()).map(|index| index as f64 / (spans.len() - 1) as f64);
@@ -221,8 +227,9 @@ impl Trial {
         for (span, value) in spans.iter().zip(values) {
             set(&mut readings, span.key.clone(), Reading { value: Some(*value), time: end, ..span.last.clone() });
         }
+
         let found = self.findings(end, &readings);
-        let is_worse = |about: &About, sight: &Sight| {
+        let is_worse = |about: &About, sight: &Observation| {
             let Some(course) = self.courses.get(about) else { return false };
             let mut sensors = self.sensors_beyond(sight, end, &readings).into_iter();
             course.is_exceeded_by(sight) || sensors.any(|(cause, value)| course.is_exceeded_by_sensor(cause, value))
@@ -233,14 +240,14 @@ impl Trial {
 
     /// The usable values of a group's sensors that are beyond a limit, in the unit of the group's observation. Switches
     /// have no unit, and their limit is about their number.
-    fn sensors_beyond(&self, group: &Sight, at: Wall, readings: &[(Key, Reading)]) -> Vec<(Cause, f64)> {
+    fn sensors_beyond(&self, group: &Observation, at: Wall, readings: &[(Key, Reading)]) -> Vec<(Cause, f64)> {
         if !matches!(self.subject, Subject::Group(_)) || group.unit.is_none() {
             return Vec::new();
         }
         let sensor = Some("**".to_owned());
         let rule = Rule { group: None, quantity: None, sensor, unit: group.unit.clone(), ..self.rule.rule().clone() };
         let Ok(mut rule) = rule.check() else { return Vec::new() };
-        let found = look(&mut rule, &self.fusion, &self.region, at, readings).into_values();
+        let found = evaluate_rule(&mut rule, &self.fusion, &self.region, at, readings).into_values();
         found.filter_map(|Finding { sight, .. }| sight.cause.zip(sight.limit.and(sight.value))).collect()
     }
 
@@ -256,7 +263,7 @@ impl Trial {
     }
 
     fn findings(&mut self, at: Wall, readings: &[(Key, Reading)]) -> Findings {
-        let mut found = look(&mut self.rule, &self.fusion, &self.region, at, readings);
+        let mut found = evaluate_rule(&mut self.rule, &self.fusion, &self.region, at, readings);
         // These sensors may also be a part of other groups.
         found.retain(|(_, about), _| match &self.subject {
             Subject::Sensor(_) => true,
@@ -270,9 +277,11 @@ impl Trial {
         let readings = std::mem::take(&mut self.readings);
         let found = self.findings(at, &readings);
         self.readings = readings;
+
         self.at = at;
         self.outcomes = found.values().map(outcome).collect();
-        self.alarms.judge(slice::from_ref(&self.rule), found.clone(), at);
+        self.alarms.advance(slice::from_ref(&self.rule), found.clone(), at);
+
         self.deadline = self.next_deadline(&found);
         if at >= self.since {
             self.record(at);
@@ -312,12 +321,14 @@ impl Trial {
                     }
                 }
             }
+
             if let Some(number) = alarm.number {
                 let mut sight = alarm.violation().clone();
                 if course.beyond.is_none() && matches!(sight.cause, Some(Cause::Above | Cause::Below)) {
                     // Its value is from before the period.
-                    sight = Sight { cause: Some(Cause::CannotTell), unit: sight.unit, ..Sight::default() };
+                    sight = Observation { cause: Some(Cause::CannotTell), unit: sight.unit, ..Observation::default() };
                 }
+
                 let start = course.beyond.as_ref().map_or(alarm.since, |(first, _)| *first).max(self.since);
                 let from = alarm.rang.unwrap_or(at).max(self.since);
                 let excursion = self.excursions.entry(number).or_insert_with(|| Excursion {
@@ -332,6 +343,7 @@ impl Trial {
                     unit: sight.unit.clone(),
                     ..Excursion::default()
                 });
+
                 sight.cause.map(Cause::as_str).unwrap_or_default().clone_into(&mut excursion.cause);
                 excursion.until = alarm.over.map(rfc3339);
                 excursion.rang_ms = at.millis_after(from).unsigned_abs();
@@ -340,6 +352,7 @@ impl Trial {
                 excursion.unmeasured_ms = if is_silent { excursion.duration_ms } else { course.unmeasured_ms };
                 excursion.worst = course.worst();
             }
+
             if alarm.is_on() {
                 self.courses.insert(alarm.about.clone(), course);
             }
@@ -348,7 +361,7 @@ impl Trial {
 }
 
 /// Evaluates one rule for these readings. A limit without a unit takes theirs.
-pub(super) fn look(
+pub(super) fn evaluate_rule(
     rule: &mut Checked,
     rules: &Rules,
     region: &RegionId,
@@ -356,7 +369,7 @@ pub(super) fn look(
     readings: &[(Key, Reading)],
 ) -> Findings {
     let scene = Scene { at, region, rules, readings, gateways: &BTreeMap::new(), regions: &BTreeMap::new() };
-    look_with_units(slice::from_mut(rule), &scene)
+    evaluate_with_units(slice::from_mut(rule), &scene)
 }
 
 fn outcome(finding: &Finding) -> (Verdict, Option<Cause>) {

@@ -20,7 +20,7 @@ use crate::http::auth::access::Caller;
 use crate::http::routes::alarms;
 use crate::http::state::Api;
 use crate::http::{relay, remote};
-use sensorctl_core::alarm::judge::{self, Alarm};
+use sensorctl_core::alarm::state::{Alarm, State as AlarmState};
 use sensorctl_core::id::NodeId;
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -60,7 +60,7 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
             None => return unavailable(),
         },
     };
-    let ringing = rows.into_iter().filter(|row| row.state == judge::State::Ringing);
+    let ringing = rows.into_iter().filter(|row| row.state == AlarmState::Ringing);
     let mut ringing = ringing.map(|row| (alarm_of(&row), row));
     let fired = rfc3339(linked.fired);
     // An unconfirmed alarm fires at another time on each gateway, and again when it gets a number.

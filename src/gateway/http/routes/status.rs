@@ -26,7 +26,7 @@ use crate::http::routes::{calibrations, disk};
 use crate::http::state::Api;
 use crate::status::{members, reasons};
 use crate::text::first_few;
-use sensorctl_core::alarm::post::AlarmConfig;
+use sensorctl_core::alarm::notification::AlarmConfig;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::ledger::rules_report::RulesReport;
 use sensorctl_core::roster::Roster;

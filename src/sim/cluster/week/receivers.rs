@@ -14,8 +14,8 @@ use crate::oracles::alarm_truth::Absence;
 use crate::oracles::inbox::Inbox;
 use crate::queue::SimEvent;
 use sensorctl_core::alarm::about::{About, Cause};
-use sensorctl_core::alarm::judge::{Alarm, Ending, State};
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
+use sensorctl_core::alarm::state::{Alarm, Ending, State};
 use sensorctl_core::event::{Command, Event};
 
 /// The receiver of all alarms. It is down at times.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::alarm::flapping::Before;
-use crate::alarm::judge::{Alarm, Alarms};
+use crate::alarm::state::{Alarm, Alarms};
 use State::{Over, Ringing};
 
 /// Writes each value and waits. Returns what the receiver has got.
@@ -151,7 +151,7 @@ fn an_all_clear_that_a_released_version_holds_is_sent() {
     let due = [14, 16].map(|minute| {
         let before = Before::new(&alarms, &rules, &BTreeMap::new());
         alarms.hold_flapping(&rules, &before, Wall::from_millis(minute * 60_000));
-        alarms.letters("").count()
+        alarms.notifications("").count()
     });
     assert_eq!(due, [0, 1]);
 }

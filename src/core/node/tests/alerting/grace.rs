@@ -143,7 +143,7 @@ fn a_further_problem_is_named_although_the_first_is_long() {
     let mut detail = |problems: &[&str]| {
         report(&mut fleet, problems);
         fleet.world.pass(SECONDS(60));
-        fleet.world.told.last().unwrap().1.alarm.sight.detail.clone().unwrap()
+        fleet.world.told.last().unwrap().1.alarm.sight.detail.as_deref().unwrap().to_owned()
     };
     assert_eq!(detail(&[&long]), long);
     let both = detail(&[&long, "its disk is full"]);

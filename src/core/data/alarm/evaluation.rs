@@ -4,10 +4,10 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::about::{About, Cause, Observation};
 use crate::alarm::contradiction::Contradiction;
 use crate::alarm::problems::ProblemId;
-use crate::alarm::rule::{Checked, Of, Wrong};
+use crate::alarm::rule::{Checked, Condition, Selector};
 use crate::alarm::{gap, limit_units, queued, readers};
 use crate::fusion::derived::Operation;
 use crate::fusion::estimate::{Contribution, Estimate, Status};
@@ -61,7 +61,7 @@ pub struct Finding {
     /// Whether the subject satisfies the rule.
     pub verdict: Verdict,
     /// The observation of the subject.
-    pub sight: Sight,
+    pub sight: Observation,
     /// When the violation began, if known.
     pub since: Option<Wall>,
     /// The time of the supporting readings. Readings older than an alarm's own do not resolve it.
@@ -92,7 +92,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub(crate) fn new(verdict: Verdict, observation: Sight) -> Self {
+    pub(crate) fn new(verdict: Verdict, observation: Observation) -> Self {
         Self {
             verdict,
             sight: observation,
@@ -113,10 +113,14 @@ impl Finding {
     }
 
     /// The finding about a subject that should exist and has no reading. `last` is what was last known of it.
-    pub(super) fn missing(last: &Sight) -> Self {
+    pub(super) fn missing(last: &Observation) -> Self {
         let cause = last.cause.filter(|cause| matches!(cause, Cause::Silent | Cause::Lost));
-        let detail = cause.is_none().then(|| "there is no reading".to_owned());
-        blamed(Sight { unit: last.unit.clone(), detail, ..Sight::default() }, cause.unwrap_or(Cause::CannotTell), None)
+        let detail = cause.is_none().then(|| "there is no reading".to_owned().into());
+        violation(
+            Observation { unit: last.unit.clone(), detail, ..Observation::default() },
+            cause.unwrap_or(Cause::CannotTell),
+            None,
+        )
     }
 
     /// Sets the evidence. With `must_be_new`, the reading that an alarm fired on does not resolve that alarm.
@@ -130,7 +134,7 @@ impl Finding {
 pub type Findings = BTreeMap<(usize, About), Finding>;
 
 /// Evaluates the rules for all their subjects.
-pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
+pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     let mut found = Findings::new();
     let mut unitless = Vec::new();
     let mut add = |at: usize, about: About, finding: Finding| {
@@ -173,7 +177,8 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                 finding.failed_member = has_failed.then(grace);
                 if estimate.status != Status::Ok {
                     let why = if is_contradiction(&estimate) { "the sensors differ: " } else { "" };
-                    let described = gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}"));
+                    let described =
+                        gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}").into());
                     finding.sight.detail = finding.sight.detail.or(described);
                 }
                 if finding.sight.value.is_none() {
@@ -205,9 +210,9 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
         }
     }
     for (at, rule) in rules.iter().enumerate() {
-        match &*rule.of {
-            Of::Groups(_) => {}
-            Of::Sensors(pattern) => {
+        match &*rule.selector {
+            Selector::Groups(_) => {}
+            Selector::Sensors(pattern) => {
                 let region = scene.region.as_str();
                 let is_watched = |key: &Key| pattern.matches(region, key.origin.as_str(), &key.channel.written());
                 let watched = scene.readings.iter().filter(|(key, _)| is_watched(key));
@@ -217,15 +222,15 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                     add(at, About::of_sensor(key), finding);
                 }
             }
-            Of::Gateways(names) => {
+            Selector::Gateways(names) => {
                 for (node, is_lost) in scene.gateways.iter().filter(|(node, _)| names.matches(node.as_str())) {
                     let about = About { gateway: Some(node.to_string()), ..About::default() };
-                    let observation = Sight { cause: is_lost.then_some(Cause::Lost), ..Sight::default() };
+                    let observation = Observation { cause: is_lost.then_some(Cause::Lost), ..Observation::default() };
                     let verdict = if *is_lost { Verdict::Wrong } else { Verdict::Right };
                     add(at, about, Finding::new(verdict, observation));
                 }
             }
-            Of::Regions(names) => {
+            Selector::Regions(names) => {
                 let matching = scene.regions.iter().filter(|(region, _)| names.matches(region.as_str()));
                 let matching = matching.map(|(region, is_lost)| (region.to_string(), is_lost.then_some(Cause::Lost)));
                 let exists = |name: &String| scene.regions.keys().any(|region| region.as_str() == name);
@@ -237,7 +242,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                         Some(_) if scene.begins_for_regions() => Verdict::Wrong,
                         Some(_) => Verdict::Between,
                     };
-                    let observation = Sight { cause, ..Sight::default() };
+                    let observation = Observation { cause, ..Observation::default() };
                     add(at, about, Finding::new(verdict, observation));
                 }
             }
@@ -249,11 +254,13 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     found
 }
 
-/// Like [`look`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
+pub(crate) use evaluate_with_units as look_with_units;
+
+/// Like [`evaluate`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
 #[doc(hidden)]
-pub fn look_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
-    let found = look(rules, scene);
-    if limit_units::fix(rules, &found) { look(rules, scene) } else { found }
+pub fn evaluate_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {
+    let found = evaluate(rules, scene);
+    if limit_units::fix(rules, &found) { evaluate(rules, scene) } else { found }
 }
 
 /// Whether the sensors of an estimate contradict each other. An extreme is also inconsistent if a sensor is beyond its
@@ -291,7 +298,7 @@ fn contradicted_until(
             Some(Operation::Maximum) => last.cause == Some(Cause::Above),
             Some(Operation::Minimum) => last.cause == Some(Cause::Below),
             Some(_) => false,
-            None => rule.wrong == Wrong::Disagree || last.is_beyond_limit(),
+            None => rule.condition == Condition::Disagree || last.is_beyond_limit(),
         };
         if contradicts {
             let ttl_ms = scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s);
@@ -317,16 +324,16 @@ fn newest_readings(groups: &Groups) -> BTreeMap<&GroupKey, Wall> {
 /// Adds the subjects whose last readings have `expired`. Their alarms become pending, so documents record them from
 /// then on.
 pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Findings) {
-    for ((at, about), last) in look(rules, expired) {
-        let finding = match rules[at].wrong {
+    for ((at, about), last) in evaluate(rules, expired) {
+        let finding = match rules[at].condition {
             // The sensor has been silent since its last reading. That reading must not resolve the alarm when its
             // gateway republishes it.
-            Wrong::Silent => {
+            Condition::Silent => {
                 let margin = Duration::from_millis(u64::from(last.verdict != Verdict::Wrong));
-                blamed(last.sight, Cause::Silent, last.evidence.map(|time| time + margin))
+                violation(last.sight, Cause::Silent, last.evidence.map(|time| time + margin))
             }
-            Wrong::Beyond { .. } => Finding::missing(&last.sight),
-            Wrong::Disagree | Wrong::Lost | Wrong::Unhealthy => continue,
+            Condition::Beyond { .. } => Finding::missing(&last.sight),
+            Condition::Disagree | Condition::Lost | Condition::Unhealthy => continue,
         };
         found.entry((at, about)).or_insert(finding);
     }
@@ -440,17 +447,17 @@ impl Scene<'_> {
 
 fn of_group<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Contribution]) -> Finding {
     let is_sure = estimate.status == Status::Ok;
-    let observation = Sight {
+    let observation = Observation {
         value: if is_sure { estimate.value } else { None },
         sigma: if is_sure { estimate.sigma } else { None },
         unit: estimate.subject.unit.clone(),
-        ..Sight::default()
+        ..Observation::default()
     };
-    match (rule.wrong, estimate.status) {
-        (Wrong::Disagree, Status::Inconsistent) => blamed(observation, Cause::Disagree, None),
-        (Wrong::Disagree, Status::Ok) => Finding::new(Verdict::Right, observation),
+    match (rule.condition, estimate.status) {
+        (Condition::Disagree, Status::Inconsistent) => violation(observation, Cause::Disagree, None),
+        (Condition::Disagree, Status::Ok) => Finding::new(Verdict::Right, observation),
         // No sensors are left to disagree.
-        (Wrong::Disagree, Status::Insufficient) => Finding::new(Verdict::Between, observation),
+        (Condition::Disagree, Status::Insufficient) => Finding::new(Verdict::Between, observation),
         (_, Status::Inconsistent) if estimate.kind == Kind::Amount && estimate.derived.is_none() => {
             of_differing(rule, estimate, parts(), &observation)
         }
@@ -459,8 +466,8 @@ fn of_group<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Co
 }
 
 /// The finding for sensors that contradict each other. It has a value if it is the same whichever of them is right.
-fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], blank: &Sight) -> Finding {
-    let of = |value| measured(rule, Sight { value, ..blank.clone() }, estimate.is_difference());
+fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], blank: &Observation) -> Finding {
+    let of = |value| measured(rule, Observation { value, ..blank.clone() }, estimate.is_difference());
     let Some(interval) = estimate.interval else { return of(None) };
     let voters = parts.iter().filter(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
     let values: Vec<f64> =
@@ -482,19 +489,19 @@ fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], bla
 
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let speaks = reading.value.is_some() && reading.quality != Quality::Bad;
-    let observation = Sight { unit: reading.unit.clone(), ..Sight::default() };
-    let known = || Sight { value: scene.value(key, reading), sigma: reading.sigma, ..observation.clone() };
-    let unknown = || Sight { detail: Some(gap::describe(key, reading, scene)), ..observation.clone() };
+    let observation = Observation { unit: reading.unit.clone(), ..Observation::default() };
+    let known = || Observation { value: scene.value(key, reading), sigma: reading.sigma, ..observation.clone() };
+    let unknown = || Observation { detail: Some(gap::describe(key, reading, scene).into()), ..observation.clone() };
     let heard = || Finding::new(Verdict::Right, known());
     let is_current = || scene.is_current(key, reading);
     let measured = |rule, observation| measured(rule, observation, units::names_difference(key.channel.as_str()));
     let grace = gap::grace(reading.retry_s);
-    let finding = match rule.wrong {
-        Wrong::Silent if !speaks => Finding { grace, ..blamed(unknown(), Cause::Silent, None) },
-        Wrong::Silent if rule.delay().is_zero() && is_current() => heard(),
+    let finding = match rule.condition {
+        Condition::Silent if !speaks => Finding { grace, ..violation(unknown(), Cause::Silent, None) },
+        Condition::Silent if rule.delay().is_zero() && is_current() => heard(),
         // The last reading shows since when the sensor is silent, so the alarm need not wait.
-        Wrong::Silent if scene.is_within(reading, rule.rule().for_ms.max(1)) => heard(),
-        Wrong::Silent => blamed(known(), Cause::Silent, Some(reading.time)),
+        Condition::Silent if scene.is_within(reading, rule.rule().for_ms.max(1)) => heard(),
+        Condition::Silent => violation(known(), Cause::Silent, Some(reading.time)),
         _ if reading.usable_value().is_some() && is_current() => measured(rule, known()),
         _ if is_current() && shows_excursion(rule, key, reading, scene) => {
             Finding { grace: Duration::ZERO, ..measured(rule, unknown()) }
@@ -502,45 +509,46 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
         _ => Finding { grace, ..measured(rule, unknown()) },
     };
     let awaits_retry = reading.retry_s.is_some_and(gap::is_soon);
-    Finding { awaits_retry, ..finding }.measured_at(reading.time, rule.wrong == Wrong::Silent)
+    Finding { awaits_retry, ..finding }.measured_at(reading.time, rule.condition == Condition::Silent)
 }
 
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.
 fn shows_excursion(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
-    let shown = Sight { value: scene.value(key, reading), unit: reading.unit.clone(), ..Sight::default() };
+    let shown = Observation { value: scene.value(key, reading), unit: reading.unit.clone(), ..Observation::default() };
     reading.quality != Quality::Bad
         && measured(rule, shown, units::names_difference(key.channel.as_str())).sight.is_beyond_limit()
 }
 
 /// Whether a value is beyond a limit in the rule's unit too. Its finder may not have known which unit the region chose.
-pub(super) fn is_still_beyond(rule: &Checked, about: &About, observation: &Sight) -> bool {
+pub(super) fn is_still_beyond(rule: &Checked, about: &About, observation: &Observation) -> bool {
     let is_difference = about.sensor_key().is_some_and(|key| units::names_difference(key.channel.as_str()));
     about.sensor.is_none()
         || !observation.is_beyond_limit()
         || observation.unit.as_ref().is_none_or(|unit| rule.units.is_empty() || rule.units.contains(unit))
-        || measured(rule, Sight { cause: None, ..observation.clone() }, is_difference).sight.cause == observation.cause
+        || measured(rule, Observation { cause: None, ..observation.clone() }, is_difference).sight.cause
+            == observation.cause
 }
 
 /// Compares a value with the limits. Without a value the cause is `CannotTell`.
-fn measured(rule: &Checked, observation: Sight, is_difference: bool) -> Finding {
-    let Wrong::Beyond { above, below, until } = rule.wrong else {
+fn measured(rule: &Checked, observation: Observation, is_difference: bool) -> Finding {
+    let Condition::Beyond { above, below, until } = rule.condition else {
         return Finding::new(Verdict::Between, observation);
     };
     let observation = limit_units::convert(rule, observation, is_difference);
-    let Some(value) = observation.value else { return blamed(observation, Cause::CannotTell, None) };
+    let Some(value) = observation.value else { return violation(observation, Cause::CannotTell, None) };
     let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
     if above.is_some_and(|limit| value > limit) {
-        blamed(Sight { limit: above, ..observation }, Cause::Above, None)
+        violation(Observation { limit: above, ..observation }, Cause::Above, None)
     } else if below.is_some_and(|limit| value < limit) {
-        blamed(Sight { limit: below, ..observation }, Cause::Below, None)
+        violation(Observation { limit: below, ..observation }, Cause::Below, None)
     } else {
         Finding::new(if is_back { Verdict::Right } else { Verdict::Between }, observation)
     }
 }
 
-fn blamed(observation: Sight, cause: Cause, since: Option<Wall>) -> Finding {
+fn violation(observation: Observation, cause: Cause, since: Option<Wall>) -> Finding {
     let grace = if matches!(cause, Cause::CannotTell | Cause::Silent) { gap::grace(None) } else { Duration::ZERO };
-    Finding { since, grace, ..Finding::new(Verdict::Wrong, Sight { cause: Some(cause), ..observation }) }
+    Finding { since, grace, ..Finding::new(Verdict::Wrong, Observation { cause: Some(cause), ..observation }) }
 }
 
 #[cfg(test)]
@@ -569,7 +577,7 @@ mod tests {
         let regions = regions.map(|(name, is_lost)| (RegionId::new(name).unwrap(), is_lost)).into();
         let scene = Scene { at: NOW, region: &region, rules: &rules, readings, gateways: &gateways, regions: &regions };
         let checked = Rule { name: "n".into(), ..rule }.check().unwrap();
-        let found = look(&[checked], &scene).into_iter();
+        let found = evaluate(&[checked], &scene).into_iter();
         found.map(|((_, about), finding)| (about.to_string(), finding.verdict, finding.sight.cause)).collect()
     }
 
@@ -689,7 +697,8 @@ mod tests {
             let rule = Rule { name: "n".into(), below: Some(9.0), unit: Some(unit.into()), ..Rule::default() };
             let derived = Rule { group: Some("spread".into()), ..rule.clone() };
             let checked = [derived, Rule { sensor: Some("delta_t".into()), ..rule }].map(|rule| rule.check().unwrap());
-            let found: Vec<f64> = look(&checked, &scene).values().filter_map(|finding| finding.sight.value).collect();
+            let found: Vec<f64> =
+                evaluate(&checked, &scene).values().filter_map(|finding| finding.sight.value).collect();
             assert!(found.len() == 2 && found.iter().all(|found| (found - value).abs() < 1e-9), "{found:?}");
             assert!((checked[0].limits_in(Some("°C"), true)[1].unwrap() - limit_in_celsius).abs() < 1e-9);
         }
@@ -715,7 +724,7 @@ mod tests {
         let scene =
             Scene { at: NOW, region: &ulm, rules: &rules, readings: &[], gateways: &gateways, regions: &regions };
         let checked = Rule { name: "n".into(), ..rule("bremen") }.check().unwrap();
-        let verdicts: Vec<_> = look(&[checked], &scene).into_values().map(|finding| finding.verdict).collect();
+        let verdicts: Vec<_> = evaluate(&[checked], &scene).into_values().map(|finding| finding.verdict).collect();
         assert_eq!(verdicts, [Verdict::Between]);
     }
 }

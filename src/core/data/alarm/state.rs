@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, Cause, Sight};
+use crate::alarm::about::{About, Cause, Observation};
+use crate::alarm::evaluation::{Finding, Findings, Verdict};
 use crate::alarm::flapping::{Flapping, Subject};
 use crate::alarm::gap;
-use crate::alarm::look::{Finding, Findings, Verdict};
-use crate::alarm::post::AlarmConfig;
+use crate::alarm::notification::AlarmConfig;
 use crate::alarm::rule::{Checked, Severity};
 use crate::id::{ClusterId, NodeId};
 use crate::state::entry::Value;
@@ -27,9 +27,9 @@ pub const ALARMS_MAX: usize = 512;
 const RESERVED_PER_RULE: usize = 4;
 /// How long a resolved alarm is kept to notify a receiver that is not configured on any gateway. For configured
 /// receivers there is no limit.
-pub const KEPT: Duration = Duration::from_secs(2 * 3600);
+pub const RESOLVED_RETENTION: Duration = Duration::from_secs(2 * 3600);
 
-/// The owner waits this much longer than `for` until it fires an alarm that the sensor's gateway should have listed.
+/// The evaluator waits this much longer than `for` until it fires an alarm that the sensor's gateway should have listed.
 const FINDER_GRACE: Duration = Duration::from_secs(10);
 /// Set in each [`Alarm::handle`], and in no number.
 #[doc(hidden)]
@@ -98,7 +98,7 @@ pub struct Alarm {
     /// When the condition began.
     pub since: Wall,
     /// The latest observation.
-    pub sight: Sight,
+    pub sight: Observation,
     /// Its number, assigned when it fires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
@@ -140,7 +140,7 @@ pub struct Alarm {
     pub was_beyond_limit: bool,
     /// After it ends: the last violating observation, for receivers not yet notified of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_wrong: Option<Sight>,
+    pub last_wrong: Option<Observation>,
     /// Why it ended, if not by a good value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Ending>,
@@ -291,7 +291,7 @@ impl Alarm {
 
     /// The last observation that violated its rule.
     #[doc(hidden)]
-    pub fn violation(&self) -> &Sight {
+    pub fn violation(&self) -> &Observation {
         self.last_wrong.as_ref().unwrap_or(&self.sight)
     }
 
@@ -325,7 +325,7 @@ impl Alarm {
     fn is_retained(&self, receivers: &BTreeSet<&String>, now: Wall) -> bool {
         let Some(ended) = self.news_at.or(self.over) else { return false };
         let mut unsent = self.told.iter().filter(|(_, delivery)| delivery.news < self.news);
-        unsent.any(|(to, _)| receivers.contains(to) || now < ended + KEPT)
+        unsent.any(|(to, _)| receivers.contains(to) || now < ended + RESOLVED_RETENTION)
             || (self.ended.is_some() && now < ended + ENDING_LISTED_FOR)
     }
 
@@ -353,7 +353,7 @@ impl Alarm {
 
 impl Alarms {
     /// Advances the alarms to `now`, given the rules' findings.
-    pub fn judge(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
+    pub fn advance(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
         let indices: VecMap<&str, usize> =
             rules.iter().enumerate().map(|(at, rule)| (rule.rule().name.as_str(), at)).collect();
         self.keep_subject_names(rules, &mut found, now);
@@ -363,7 +363,7 @@ impl Alarms {
         for (at, rule) in rules.iter().enumerate().filter(|(at, _)| !finding.contains(at) && !ringing.contains(at)) {
             // The rule names a single subject, which does not exist.
             if rule.is_expected {
-                found.extend(rule.one().map(|about| ((at, about), Finding::missing(&Sight::default()))));
+                found.extend(rule.one().map(|about| ((at, about), Finding::missing(&Observation::default()))));
             }
         }
         let wrong: VecSet<usize> =
@@ -495,10 +495,13 @@ impl Alarms {
     fn count_omitted(&mut self, rules: &[Checked], omitted: &[Vec<Duration>], now: Wall) {
         for (rule, graces) in rules.iter().zip(omitted) {
             let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
-            let observation =
-                Sight { value: Some(graces.len() as f64), cause: Some(Cause::Overflow), ..Sight::default() };
+            let observation = Observation {
+                value: Some(graces.len() as f64),
+                cause: Some(Cause::Overflow),
+                ..Observation::default()
+            };
             let finding = match graces.iter().min() {
-                None => Finding::new(Verdict::Right, Sight::default()),
+                None => Finding::new(Verdict::Right, Observation::default()),
                 Some(&grace) => Finding {
                     grace,
                     awaits_retry: grace > gap::grace(None),
@@ -538,7 +541,7 @@ impl Alarms {
                 since: alarm.since,
                 rang: alarm.rang,
                 severity: alarm.severity,
-                sight: Sight { cause: Some(Cause::Overflow), ..Sight::default() },
+                sight: Observation { cause: Some(Cause::Overflow), ..Observation::default() },
                 ..Alarm::default()
             });
             *summary.sight.value.get_or_insert(0.0) += alarm.sight.alarm_count();
@@ -588,10 +591,6 @@ impl Alarms {
     }
 
     /// Acknowledges the alarm with this number. Returns false if no such alarm is firing.
-    pub fn see(&mut self, number: u64, now: Wall) -> bool {
-        self.acknowledge(number, None, now)
-    }
-
     pub(crate) fn acknowledge(&mut self, number: u64, by: Option<String>, now: Wall) -> bool {
         let ringing = self.alarms.iter_mut().find(|alarm| alarm.fires_as(number));
         let Some(alarm) = ringing else { return false };
@@ -658,8 +657,8 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             // It still fires for the earlier cause.
             let cause = alarm.sight.cause;
             let limit = alarm.sight.limit;
-            let detail = rule.rule().until.map(|until| format!("not yet back at {until}"));
-            alarm.sight = Sight { cause, limit, detail, ..finding.sight };
+            let detail = rule.rule().until.map(|until| format!("not yet back at {until}").into());
+            alarm.sight = Observation { cause, limit, detail, ..finding.sight };
             alarm.unsure = None;
         }
         Verdict::Wrong if is_ringing && !alarm.is_provisional() && finding.sight.cause != alarm.sight.cause => {
@@ -768,9 +767,9 @@ fn note_lost_value(alarm: &mut Alarm, rule: &Checked, finding: &Finding, now: Wa
 }
 
 /// Ends a firing alarm with an all-clear.
-pub(super) fn resolve(alarm: &mut Alarm, observation: Sight, evidence: Option<Wall>, now: Wall) {
+pub(super) fn resolve(alarm: &mut Alarm, observation: Observation, evidence: Option<Wall>, now: Wall) {
     end(alarm, None, now);
-    alarm.sight = Sight { limit: alarm.sight.limit, ..observation };
+    alarm.sight = Observation { limit: alarm.sight.limit, ..observation };
     alarm.evidence = evidence.map(|time| time.min(now));
 }
 

@@ -21,7 +21,7 @@ fn cold() -> About {
 
 fn found(verdict: Verdict, value: Option<f64>) -> Findings {
     let cause = (verdict == Verdict::Wrong).then_some(if value.is_some() { Cause::Above } else { Cause::CannotTell });
-    Findings::from([((0, cold()), Finding::new(verdict, Sight { value, cause, ..Sight::default() }))])
+    Findings::from([((0, cold()), Finding::new(verdict, Observation { value, cause, ..Observation::default() }))])
 }
 
 /// What is shown of the only alarm: its state and number.
@@ -39,8 +39,8 @@ fn an_alarm_waits_rings_and_is_over() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
     let mut go = |minute, verdict, value| {
         let before = alarms.clone();
-        alarms.judge(&rules, found(verdict, Some(value)), at(minute));
-        (shown(&alarms), alarms.waits_unlike(&before), alarms.is_news_to(&before))
+        alarms.advance(&rules, found(verdict, Some(value)), at(minute));
+        (shown(&alarms), alarms.has_new_pending_for(&before), alarms.has_updates_for(&before))
     };
     assert_eq!(go(0, Verdict::Right, 3.0), (None, false, false));
     assert_eq!(go(1, Verdict::Wrong, 5.3), (Some((State::Waiting, None)), true, false));
@@ -57,12 +57,12 @@ fn an_alarm_waits_rings_and_is_over() {
 #[test]
 fn what_cannot_be_told_is_never_quiet() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
-    alarms.judge(&rules, found(Verdict::Wrong, None), at(0));
+    alarms.advance(&rules, found(Verdict::Wrong, None), at(0));
     // The group has no sensors any more.
-    alarms.judge(&rules, Findings::new(), at(10));
+    alarms.advance(&rules, Findings::new(), at(10));
     assert_eq!(shown(&alarms), Some((State::Ringing, Some(1))));
     assert_eq!(alarms.alarms[0].sight.cause, Some(Cause::CannotTell));
-    alarms.judge(&rules, found(Verdict::Between, Some(4.8)), at(11));
+    alarms.advance(&rules, found(Verdict::Between, Some(4.8)), at(11));
     assert_eq!(shown(&alarms), Some((State::Over, Some(1))), "no limit was crossed, so `until` does not apply");
 }
 
@@ -71,7 +71,7 @@ fn until_applies_if_the_limit_was_crossed_before_the_value_went_missing() {
     let states_after = |findings: &[(Verdict, Option<f64>)]| {
         let (rules, mut alarms) = (checked(warm()), Alarms::default());
         let states = (0..).zip(findings).map(|(step, (verdict, value))| {
-            alarms.judge(&rules, found(*verdict, *value), at(10 * step));
+            alarms.advance(&rules, found(*verdict, *value), at(10 * step));
             alarms = Value::of(&alarms).read().unwrap();
             shown(&alarms).map(|(state, _)| state)
         });
@@ -95,14 +95,14 @@ fn until_applies_if_the_limit_was_crossed_before_the_value_went_missing() {
 #[test]
 fn a_thing_that_a_rule_names_and_nobody_has_rings_until_it_is_there() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
-    alarms.judge(&rules, Findings::new(), at(0));
-    alarms.judge(&rules, Findings::new(), at(10));
+    alarms.advance(&rules, Findings::new(), at(0));
+    alarms.advance(&rules, Findings::new(), at(10));
     assert_eq!(shown(&alarms), Some((State::Ringing, Some(1))));
-    alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(11));
+    alarms.advance(&rules, found(Verdict::Right, Some(3.0)), at(11));
     assert_eq!(shown(&alarms), Some((State::Over, Some(1))));
     let many = checked(Rule { group: Some("*".into()), ..warm() });
     let mut none = Alarms::default();
-    none.judge(&many, Findings::new(), at(0));
+    none.advance(&many, Findings::new(), at(0));
     assert_eq!(shown(&none), None, "a pattern may match nothing");
 }
 
@@ -110,8 +110,8 @@ fn a_thing_that_a_rule_names_and_nobody_has_rings_until_it_is_there() {
 fn an_acknowledged_alarm_about_a_missing_subject_that_its_rule_names_does_not_come_back() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
     for minute in [0, 10, 11, 12, 30, 40] {
-        alarms.judge(&rules, Findings::new(), at(minute));
-        alarms.see(1, at(minute));
+        alarms.advance(&rules, Findings::new(), at(minute));
+        alarms.acknowledge(1, None, at(minute));
     }
     assert_eq!((shown(&alarms), alarms.alarms[0].news), (Some((State::Ringing, Some(1))), 1));
 }
@@ -119,17 +119,17 @@ fn an_acknowledged_alarm_about_a_missing_subject_that_its_rule_names_does_not_co
 #[test]
 fn an_alarm_about_what_is_gone_ends_when_somebody_has_seen_it() {
     let (rules, mut alarms) = (checked(Rule { group: Some("*".into()), ..warm() }), Alarms::default());
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
-    assert!(!alarms.see(1, at(1)), "it does not ring yet");
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(10));
-    assert!(alarms.see(1, at(11)));
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(12));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
+    assert!(!alarms.acknowledge(1, None, at(1)), "it does not ring yet");
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(10));
+    assert!(alarms.acknowledge(1, None, at(11)));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(12));
     assert_eq!(shown(&alarms), Some((State::Ringing, Some(1))), "seen is not over");
-    alarms.judge(&rules, Findings::new(), at(13));
-    alarms.judge(&rules, Findings::new(), at(14));
+    alarms.advance(&rules, Findings::new(), at(13));
+    alarms.advance(&rules, Findings::new(), at(14));
     assert_eq!(shown(&alarms), Some((State::Ringing, Some(1))), "nobody has seen that it is missing");
-    assert!(alarms.see(1, at(15)));
-    alarms.judge(&rules, Findings::new(), at(16));
+    assert!(alarms.acknowledge(1, None, at(15)));
+    alarms.advance(&rules, Findings::new(), at(16));
     assert_eq!(alarms.alarms[0].ended, Some(Ending::Gone));
 }
 
@@ -141,7 +141,7 @@ fn only_a_reading_that_is_not_older_than_the_alarm_resolves_it() {
     let states = steps.map(|(verdict, measured)| {
         let mut found = found(verdict, Some(6.0));
         found.values_mut().for_each(|finding| finding.evidence = Some(at(measured)));
-        alarms.judge(&rules, found, at(9));
+        alarms.advance(&rules, found, at(9));
         alarms.alarms[0].state
     });
     assert_eq!(states, [State::Ringing, State::Ringing, State::Ringing, State::Over]);
@@ -152,8 +152,8 @@ fn an_acknowledgement_expires_if_the_rule_says_so() {
     let rules = checked(Rule { for_ms: 0, seen_for_ms: Some(60 * MINUTE), ..warm() });
     let mut alarms = Alarms::default();
     let notifications = [0, 59, 60].map(|minute| {
-        alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(minute));
-        alarms.see(1, at(minute));
+        alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(minute));
+        alarms.acknowledge(1, None, at(minute));
         alarms.alarms[0].news
     });
     assert_eq!(notifications, [1, 1, 2]);
@@ -164,11 +164,11 @@ fn unsent_alarms_wait_for_weeks_and_those_without_room_are_counted() {
     let rule = Rule { for_ms: 0, ..warm() };
     let (mut alarms, there) = with_receiver(&rule);
     let rules = checked(rule);
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
     alarms.address(&there);
-    alarms.judge(&rules, found(Verdict::Right, Some(1.0)), at(1));
+    alarms.advance(&rules, found(Verdict::Right, Some(1.0)), at(1));
     alarms.alarms = vec![alarms.alarms[0].clone(); 1100];
-    alarms.judge(&rules, found(Verdict::Right, Some(1.0)), at(30 * 24 * 60));
+    alarms.advance(&rules, found(Verdict::Right, Some(1.0)), at(30 * 24 * 60));
     let (summary, single) = alarms.alarms.split_first().unwrap();
     assert_eq!((summary.sight.value, single.len()), (Some(512.0), 1100 - 512));
     assert!(summary.told["duty"].news < summary.news);
@@ -177,9 +177,9 @@ fn unsent_alarms_wait_for_weeks_and_those_without_room_are_counted() {
 #[test]
 fn an_alarm_ends_with_its_rule() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(10));
-    alarms.judge(&[], Findings::new(), at(11));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(10));
+    alarms.advance(&[], Findings::new(), at(11));
     assert_eq!(shown(&alarms), Some((State::Over, Some(1))));
     assert_eq!(alarms.alarms[0].ended, Some(Ending::RuleRemoved));
 }
@@ -188,10 +188,10 @@ fn an_alarm_ends_with_its_rule() {
 fn a_crossed_limit_replaces_an_acknowledged_alarm_without_a_value_at_once() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
     for minute in [0, 10] {
-        alarms.judge(&rules, found(Verdict::Wrong, None), at(minute));
+        alarms.advance(&rules, found(Verdict::Wrong, None), at(minute));
     }
-    assert!(alarms.see(1, at(10)));
-    alarms.judge(&rules, found(Verdict::Wrong, Some(13.0)), at(11));
+    assert!(alarms.acknowledge(1, None, at(10)));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(13.0)), at(11));
     let [old, new] = &alarms.alarms[..] else { panic!("{alarms:?}") };
     assert_eq!(old.ended, Some(Ending::Replaced));
     assert_eq!((new.state, new.number, new.sight.cause, new.seen), (State::Ringing, Some(2), Some(Cause::Above), None));
@@ -201,12 +201,12 @@ fn a_crossed_limit_replaces_an_acknowledged_alarm_without_a_value_at_once() {
 fn an_alarm_that_loses_its_value_stays_acknowledged_and_says_so_once_after_the_delay() {
     let (rules, mut alarms) = (checked(warm()), Alarms::default());
     for minute in [0, 10] {
-        alarms.judge(&rules, found(Verdict::Wrong, Some(13.0)), at(minute));
+        alarms.advance(&rules, found(Verdict::Wrong, Some(13.0)), at(minute));
     }
-    alarms.see(1, at(10));
+    alarms.acknowledge(1, None, at(10));
     let steps = [(12, None), (13, Some(13.0)), (14, None), (24, None), (25, Some(13.0)), (26, None), (40, None)];
     let revisions = steps.map(|(minute, value)| {
-        alarms.judge(&rules, found(Verdict::Wrong, value), at(minute));
+        alarms.advance(&rules, found(Verdict::Wrong, value), at(minute));
         let Alarm { sight, seen, news, .. } = &alarms.alarms[0];
         assert_eq!((sight.cause, sight.is_outdated(), seen.is_some()), (Some(Cause::Above), value.is_none(), true));
         *news
@@ -220,7 +220,7 @@ fn in_one_region_of_several_only_what_belongs_there_is_missed() {
     let rules = [warm(), of_sensor("here:temp"), of_sensor("there:temp")];
     let rules = rules.map(|rule| rule.check().unwrap().among_regions(|node| node == "here"));
     let mut alarms = Alarms::default();
-    alarms.judge(&rules, Findings::new(), at(0));
+    alarms.advance(&rules, Findings::new(), at(0));
     assert_eq!(alarms.alarms.iter().map(|alarm| alarm.rule.as_str()).collect::<Vec<_>>(), ["here:temp"]);
 }
 
@@ -234,10 +234,10 @@ fn with_receiver(rule: &Rule) -> (Alarms, [NodeId; 1]) {
 /// Sends all that is due, one message at a time.
 fn deliver(alarms: &mut Alarms) -> Vec<(String, State, Option<f64>)> {
     let next = || {
-        let mut letters: Vec<_> = alarms.letters("").collect();
+        let mut letters: Vec<_> = alarms.notifications("").collect();
         assert!(letters.len() <= 1, "{letters:?}");
         let letter = letters.pop()?;
-        alarms.mark(&letter.mark(at(9), Ok(())));
+        alarms.apply_receipts(&[letter.receipt(at(9), Ok(()))]);
         Some((letter.id, letter.alarm.state, letter.alarm.sight.value))
     };
     std::iter::from_fn(next).collect()
@@ -248,7 +248,7 @@ fn a_receiver_that_was_away_gets_the_messages_about_one_thing_in_order() {
     let rule = Rule { for_ms: 0, ..warm() };
     let (mut alarms, there) = with_receiver(&rule);
     for (minute, verdict, value) in [(0, Verdict::Wrong, 9.0), (1, Verdict::Right, 1.0), (2, Verdict::Wrong, 10.0)] {
-        alarms.judge(&checked(rule.clone()), found(verdict, Some(value)), at(minute));
+        alarms.advance(&checked(rule.clone()), found(verdict, Some(value)), at(minute));
         alarms.address(&there);
     }
     let expected = [("1", State::Ringing, 9.0), ("1", State::Over, 1.0), ("2", State::Ringing, 10.0)];
@@ -262,7 +262,7 @@ fn a_receiver_that_is_behind_gets_the_end_that_it_lacks_a_summary_and_the_newest
     for (minute, value) in (0..).zip([6.0, 1.0, 7.0, 1.0, 30.0, 1.0, 8.0, 1.0, 14.0]) {
         let mut found = found(if value > 5.0 { Verdict::Wrong } else { Verdict::Right }, Some(value));
         found.values_mut().for_each(|finding| finding.sight.limit = Some(5.0));
-        alarms.judge(&checked(rule.clone()), found, at(minute));
+        alarms.advance(&checked(rule.clone()), found, at(minute));
         alarms.address(&there);
         if minute == 0 {
             deliver(&mut alarms);
@@ -279,7 +279,7 @@ fn a_silence_holds_back_messages_and_what_outlasts_it_is_sent() {
     let about = Some("co*".into());
     let silences = [Silence { alarm: "*".into(), about, from: at(0), until: at(5), ..Silence::default() }];
     let mut go = |minute, verdict| {
-        alarms.judge(&checked(rule.clone()), found(verdict, Some(9.0)), at(minute));
+        alarms.advance(&checked(rule.clone()), found(verdict, Some(9.0)), at(minute));
         alarms.silence(&silences, &RegionId::new("main").unwrap(), at(minute));
         alarms.address(&there);
         deliver(&mut alarms).len()
@@ -294,14 +294,14 @@ fn an_alarm_that_was_due_before_a_silence_is_sent_with_its_end() {
     let (mut alarms, there) = with_receiver(&rule);
     let silences = [Silence { alarm: "*".into(), from: at(1), until: at(5), ..Silence::default() }];
     for (minute, verdict) in [(0, Verdict::Wrong), (1, Verdict::Wrong), (2, Verdict::Right)] {
-        alarms.judge(&checked(rule.clone()), found(verdict, Some(9.0)), at(minute));
+        alarms.advance(&checked(rule.clone()), found(verdict, Some(9.0)), at(minute));
         alarms.silence(&silences, &RegionId::new("main").unwrap(), at(minute));
         alarms.address(&there);
     }
     for state in [State::Ringing, State::Over] {
-        let notification = alarms.letters("").next().unwrap();
+        let notification = alarms.notifications("").next().unwrap();
         assert_eq!(notification.alarm.state, state);
-        alarms.mark(&notification.mark(at(3), Ok(())));
+        alarms.apply_receipts(&[notification.receipt(at(3), Ok(()))]);
     }
 }
 
@@ -309,32 +309,32 @@ fn an_alarm_that_was_due_before_a_silence_is_sent_with_its_end() {
 fn it_is_told_again_until_somebody_has_seen_it() {
     let (rules, mut alarms) = (checked(Rule { repeat_ms: Some(60 * MINUTE), ..warm() }), Alarms::default());
     let go = |alarms: &mut Alarms, minute| {
-        alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(minute));
+        alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(minute));
         alarms.alarms[0].news
     };
     assert_eq!([0, 10, 69, 70, 71, 130].map(|minute| go(&mut alarms, minute)), [0, 1, 1, 2, 2, 3]);
-    alarms.see(1, at(131));
+    alarms.acknowledge(1, None, at(131));
     assert_eq!(go(&mut alarms, 500), 3);
 }
 
 #[test]
 fn an_end_is_kept_until_it_is_told_and_a_new_alarm_has_a_number_of_its_own() {
     let (rules, mut alarms) = (checked(Rule { for_ms: 0, ..warm() }), Alarms::default());
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
     alarms.alarms[0].told.insert("duty".into(), Delivery::default());
-    alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(1));
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(2));
+    alarms.advance(&rules, found(Verdict::Right, Some(3.0)), at(1));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(2));
     let states = |alarms: &Alarms| alarms.alarms.iter().map(|alarm| (alarm.state, alarm.number)).collect::<Vec<_>>();
     assert_eq!(states(&alarms), [(State::Over, Some(1)), (State::Ringing, Some(2))]);
     alarms.alarms[0].told.insert("duty".into(), Delivery { news: 2, ..Delivery::default() });
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(3));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(3));
     assert_eq!(states(&alarms), [(State::Ringing, Some(2))]);
     // No gateway has this receiver.
     alarms.alarms[0].told.insert("nobody".into(), Delivery::default());
-    alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(4));
-    alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(123));
+    alarms.advance(&rules, found(Verdict::Right, Some(3.0)), at(4));
+    alarms.advance(&rules, found(Verdict::Right, Some(3.0)), at(123));
     assert_eq!(states(&alarms), [(State::Over, Some(2))]);
-    alarms.judge(&rules, found(Verdict::Right, Some(3.0)), at(124));
+    alarms.advance(&rules, found(Verdict::Right, Some(3.0)), at(124));
     assert_eq!(states(&alarms), []);
 }
 
@@ -343,10 +343,10 @@ fn a_silence_that_began_long_ago_rings_at_once() {
     let silent =
         Rule { sensor: Some("gw-1:temp".into()), when: Some(When::Silent), group: None, above: None, ..warm() };
     let (rules, mut alarms) = (checked(silent), Alarms::default());
-    let sight = Sight { cause: Some(Cause::Silent), ..Sight::default() };
+    let sight = Observation { cause: Some(Cause::Silent), ..Observation::default() };
     let about = About { sensor: Some("gw-1:temp".into()), ..About::default() };
     let finding = Finding { since: Some(at(0)), ..Finding::new(Verdict::Wrong, sight) };
-    alarms.judge(&rules, Findings::from([((0, about), finding)]), at(10));
+    alarms.advance(&rules, Findings::from([((0, about), finding)]), at(10));
     assert_eq!((shown(&alarms), alarms.alarms[0].since), (Some((State::Ringing, Some(1))), at(0)));
 }
 
@@ -354,18 +354,18 @@ fn a_silence_that_began_long_ago_rings_at_once() {
 fn alarms_without_room_ring_as_one_and_leave_room_for_other_rules() {
     let mut rules = checked(Rule { group: Some("*".into()), ..warm() });
     rules.extend(checked(Rule { name: "boiler".into(), group: Some("b*".into()), for_ms: 0, ..warm() }));
-    let sight = Sight { value: Some(6.0), cause: Some(Cause::Above), ..Sight::default() };
+    let sight = Observation { value: Some(6.0), cause: Some(Cause::Above), ..Observation::default() };
     let finding = Finding::new(Verdict::Wrong, sight);
     let about = |n: usize| About { group: Some(format!("cold-{n}")), ..About::default() };
     let many: Findings = (0..ALARMS_MAX + 3).map(|n| ((0, about(n)), finding.clone())).collect();
     let mut alarms = Alarms::default();
-    alarms.judge(&rules, many.clone(), at(0));
+    alarms.advance(&rules, many.clone(), at(0));
     assert_eq!((alarms.alarms.len(), alarms.omitted), (ALARMS_MAX + 1, 3));
     let more: Findings = many.into_iter().chain([((1, cold()), finding)]).collect();
-    alarms.judge(&rules, more.clone(), at(1));
+    alarms.advance(&rules, more.clone(), at(1));
     let ringing = alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
     assert_eq!(ringing.map(|alarm| alarm.rule.as_str()).collect::<Vec<_>>(), ["boiler"]);
-    alarms.judge(&rules, more, at(10));
+    alarms.advance(&rules, more, at(10));
     let overflow = alarms.alarms.iter().find(|alarm| alarm.is_overflow()).unwrap();
     assert_eq!((overflow.state, overflow.sight.value), (State::Ringing, Some(3.0)));
 }
@@ -373,7 +373,7 @@ fn alarms_without_room_ring_as_one_and_leave_room_for_other_rules() {
 #[test]
 fn documents_read_back_what_they_say() {
     let (rules, mut alarms) = (checked(Rule { for_ms: 0, ..warm() }), Alarms::default());
-    alarms.judge(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
+    alarms.advance(&rules, found(Verdict::Wrong, Some(6.0)), at(0));
     let text = serde_json::to_string(&alarms).unwrap();
     assert_eq!(serde_json::from_str::<Alarms>(&text).unwrap(), alarms, "{text}");
     let newer = text.replace("ringing", "snoozed").replace("\"above\"", "\"beyond\"");
@@ -386,7 +386,7 @@ fn a_firing_alarm_keeps_its_severity() {
     let mut alarms = Alarms::default();
     for (minute, severity) in [(0, Severity::Info), (10, Severity::Warning), (11, Severity::Critical)] {
         let rules = checked(Rule { severity: Some(severity), ..warm() });
-        alarms.judge(&rules, found(Verdict::Wrong, Some(9.0)), at(minute));
+        alarms.advance(&rules, found(Verdict::Wrong, Some(9.0)), at(minute));
     }
     assert_eq!(alarms.alarms[0].severity, Some(Severity::Warning));
 }

@@ -9,17 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::backlog;
-use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
 use crate::alarm::rule::{Checked, Rule};
+use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
 use crate::id::{NodeId, RegionId};
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::time::Wall;
 use crate::vec_map::VecMap;
 
+pub(crate) use {Delegations as Letters, Receipts as Marks};
+
 /// Maximum number of rules of all gateways together.
 const RULES_MAX: usize = 256;
 /// Maximum number of pending notifications delegated to other regions. Together they fit into one value.
-pub const ABROAD_MAX: usize = 32;
+pub const DELEGATED_MAX: usize = 32;
 /// Maximum number of characters that are kept of the reason why a message could not be sent.
 pub(crate) const FAILED_CHARS_MAX: usize = 300;
 
@@ -71,19 +73,19 @@ pub struct AlarmConfig {
 /// `@told`: receipts for the notifications that a gateway has sent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Marks {
+pub struct Receipts {
     /// Receipts that documents may not have yet.
-    pub marks: Vec<Mark>,
+    pub marks: Vec<Receipt>,
     /// Receipts for other regions that have no leader. Older versions must not mistake them for agreed ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unconfirmed: Vec<Mark>,
+    pub unconfirmed: Vec<Receipt>,
 }
 
-impl Marks {
+impl Receipts {
     /// The longest prefix of `marks` that fits into a value.
-    pub fn first(marks: &[Mark]) -> Self {
+    pub fn first(marks: &[Receipt]) -> Self {
         let mut room = VALUE_BYTES_MAX - r#"{"marks":[],"unconfirmed":[]}"#.len();
-        let fits = |mark: &&Mark| {
+        let fits = |mark: &&Receipt| {
             let left = room.checked_sub(Value::of(mark).as_str().len() + 1);
             room = left.unwrap_or_default();
             left.is_some()
@@ -94,7 +96,7 @@ impl Marks {
 
 /// A receipt for a notification that was sent or given up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct Receipt {
     /// The region of its alarm, if that is not the one of the gateway that was to send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<RegionId>,
@@ -121,7 +123,7 @@ pub struct Mark {
 /// `@tell`: notifications that a region cannot send itself, and delegates to gateways of other regions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Letters {
+pub struct Delegations {
     /// Notifications to send now.
     pub letters: Vec<Notification>,
     /// Notifications from a region without a leader. Older versions, which would resend them forever, skip this field.
@@ -150,13 +152,13 @@ pub struct Notification {
 
 impl Notification {
     /// Creates the receipt for this outcome.
-    pub fn mark(&self, at: Wall, outcome: Result<(), String>) -> Mark {
+    pub fn receipt(&self, at: Wall, outcome: Result<(), String>) -> Receipt {
         let Alarm { number, news, .. } = self.alarm;
         let region = self.region.clone();
         let to = self.to.clone();
         let failed = outcome.err().map(|why| why.chars().take(FAILED_CHARS_MAX).collect());
         let since = (self.alarm.ended == Some(Ending::Past)).then_some(self.alarm.since);
-        Mark { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang, since }
+        Receipt { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang, since }
     }
 
     /// Whether both notifications are for the same alarm and receiver.
@@ -168,7 +170,7 @@ impl Notification {
     }
 }
 
-impl Mark {
+impl Receipt {
     /// Whether this receipt is for `notification`, or for a later one to the same receiver.
     pub fn covers(&self, notification: &Notification) -> bool {
         let is_same = Some(self.number) == notification.alarm.number
@@ -208,7 +210,7 @@ impl Alarms {
     }
 
     /// The effective rules by name.
-    pub(crate) fn counting(&self) -> BTreeMap<&str, &Rule> {
+    pub(crate) fn rules_by_name(&self) -> BTreeMap<&str, &Rule> {
         let all = self.rules_of_files().chain(self.agreed.iter().map(Checked::rule));
         all.map(|rule| (rule.name.as_str(), rule)).collect()
     }
@@ -226,12 +228,7 @@ impl Alarms {
         newest.into_values().map(|(_, rule)| rule).take(RULES_MAX)
     }
 
-    /// Applies a gateway's receipt.
-    pub fn mark(&mut self, mark: &Mark) {
-        self.mark_all(std::slice::from_ref(mark));
-    }
-
-    pub(crate) fn mark_all(&mut self, marks: &[Mark]) {
+    pub(crate) fn apply_receipts(&mut self, marks: &[Receipt]) {
         let indices: VecMap<_, _> = self.alarms.iter().map(|alarm| alarm.number).zip(0..).collect();
         let mut summaries = Vec::new();
         for mark in marks {
@@ -250,7 +247,7 @@ impl Alarms {
     ///
     /// A receiver gets one notification per subject at a time: firing before resolution, and resolution before the next
     /// alarm of the same rule and subject.
-    pub fn letters<'a>(&'a self, before: &'a str) -> impl Iterator<Item = Notification> + 'a {
+    pub fn notifications<'a>(&'a self, before: &'a str) -> impl Iterator<Item = Notification> + 'a {
         let notification = |((.., to), backlog): ((_, _, &String), Vec<&Alarm>)| {
             let by = backlog[0].told[to].by.clone()?;
             let alarm = backlog::next_message(&backlog, to);
@@ -263,7 +260,7 @@ impl Alarms {
     }
 
     /// Whether `document` lacks changes that others wait for: assigned or completed notifications.
-    pub fn is_news_to(&self, document: &Self) -> bool {
+    pub fn has_updates_for(&self, document: &Self) -> bool {
         let [ours, theirs] = [self, document].map(|alarms| {
             let fired = alarms.alarms.iter().filter(|alarm| alarm.number.is_some());
             fired.map(|alarm| (alarm.number, alarm.news, &alarm.told, alarm.seen, alarm.silenced))
@@ -272,7 +269,7 @@ impl Alarms {
     }
 
     /// Whether there is a pending alarm that `document` lacks.
-    pub fn waits_unlike(&self, document: &Self) -> bool {
+    pub fn has_new_pending_for(&self, document: &Self) -> bool {
         let waiting = |alarms: &Self| {
             let waiting = alarms.alarms.iter().filter(|alarm| alarm.state == State::Waiting);
             waiting.map(|alarm| (alarm.rule.clone(), alarm.about.clone(), alarm.since)).collect::<BTreeSet<_>>()
@@ -294,7 +291,7 @@ impl Alarms {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::about::{About, Sight};
+    use crate::alarm::about::{About, Observation};
     use crate::alarm::incident::Incident;
 
     fn node(name: &str) -> NodeId {
@@ -320,7 +317,7 @@ mod tests {
             about: About::default(),
             state: State::Ringing,
             since: at(0),
-            sight: Sight::default(),
+            sight: Observation::default(),
             number: Some(1),
             rang: Some(at(0)),
             over: None,
@@ -343,7 +340,7 @@ mod tests {
     fn one_gateway_sends_each_message_and_another_only_if_that_one_is_gone() {
         let both = |rule| ringing([("a", said(1, vec![rule], &["duty"])), ("b", said(1, vec![], &["boss", "duty"]))]);
         let to = |alarms: &Alarms, name: &str| {
-            let own = alarms.letters("").filter(|letter| letter.by == node(name));
+            let own = alarms.notifications("").filter(|letter| letter.by == node(name));
             own.map(|letter| letter.to).collect::<Vec<_>>()
         };
         let mut alarms = both(rule(5.0, &["duty"]));
@@ -352,15 +349,15 @@ mod tests {
         alarms.address(&[node("b")]);
         assert_eq!((to(&alarms, "a"), to(&alarms, "b")), (vec![], vec!["duty".to_owned()]));
         let before = alarms.clone();
-        let letter = alarms.letters("hamburg:").next().unwrap();
+        let letter = alarms.notifications("hamburg:").next().unwrap();
         assert_eq!(letter.id, "hamburg:1");
-        let mark = letter.mark(at(3), Ok(()));
+        let mark = letter.receipt(at(3), Ok(()));
         assert!(mark.covers(&letter));
         let abroad = Notification { region: Some(RegionId::new("bremen").unwrap()), ..letter.clone() };
         assert!(!mark.covers(&abroad) && !letter.is_like(&abroad), "each region has an alarm 1");
-        alarms.mark(&mark);
+        alarms.apply_receipts(&[mark]);
         assert_eq!(to(&alarms, "b"), [""; 0]);
-        assert!(alarms.is_news_to(&before) && !alarms.is_news_to(&alarms.clone()));
+        assert!(alarms.has_updates_for(&before) && !alarms.has_updates_for(&alarms.clone()));
         let mut all = both(rule(5.0, &[]));
         all.address(&[node("a"), node("b")]);
         assert_eq!((to(&all, "a"), to(&all, "b")), (vec!["duty".to_owned()], vec!["boss".to_owned()]));
@@ -374,7 +371,7 @@ mod tests {
             let agreed = agreed.into_iter().map(|rule| rule.check().unwrap()).collect();
             let mut alarms = Alarms { agreed, ..ringing([("a", new.clone()), ("b", old.clone())]) };
             alarms.address(&[node("a"), node("b")]);
-            alarms.letters("").map(|letter| letter.to).collect::<Vec<_>>()
+            alarms.notifications("").map(|letter| letter.to).collect::<Vec<_>>()
         };
         assert_eq!(to(Vec::new()), ["bert"]);
         assert_eq!(to(vec![rule(5.0, &[])]), both);
@@ -402,19 +399,19 @@ mod tests {
         let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
         alarms.route(&[node("a")], &[(node("a"), off)].into(), at(0));
-        assert_eq!(alarms.letters("").count(), 0);
+        assert_eq!(alarms.notifications("").count(), 0);
         alarms.address(&[node("a")]);
-        assert_eq!(alarms.letters("").count(), 1);
+        assert_eq!(alarms.notifications("").count(), 1);
     }
 
     #[test]
     fn a_receiver_is_not_woken_outside_its_hours_after_its_gateway_was_away() {
         let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         alarms.address(&[node("b")]);
-        alarms.judge(&[], BTreeMap::new(), at(5));
+        alarms.advance(&[], BTreeMap::new(), at(5));
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
         alarms.route(&[node("a")], &[(node("a"), off)].into(), at(6));
-        assert_eq!(alarms.letters("").count(), 0);
+        assert_eq!(alarms.notifications("").count(), 0);
     }
 
     #[test]
@@ -423,10 +420,10 @@ mod tests {
         let alarm = Alarm { number: None, ..alarms.alarms[0].clone() };
         let region = RegionId::new("main").unwrap();
         alarms.merge_incident(&node("a"), &Incident::new(&region, "day", &Alarm { rang: Some(at(1)), ..alarm }), at(1));
-        alarms.judge(&[], BTreeMap::new(), at(5));
+        alarms.advance(&[], BTreeMap::new(), at(5));
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
         alarms.route(&[node("a")], &[(node("a"), off)].into(), at(6));
-        assert_eq!(alarms.letters("").map(|it| it.alarm.state).collect::<Vec<_>>(), [State::Over]);
+        assert_eq!(alarms.notifications("").map(|it| it.alarm.state).collect::<Vec<_>>(), [State::Over]);
     }
 
     #[test]
@@ -435,16 +432,16 @@ mod tests {
             let rule = Rule { escalate: vec!["boss".into()], escalate_after_ms: Some(900_000), ..rule(5.0, &[]) };
             let mut alarms = ringing([("a", said(1, vec![rule], &["boss", "duty"])), ("b", AlarmConfig::default())]);
             alarms.address(&[node("a")]);
-            let first = alarms.letters("").next().unwrap();
+            let first = alarms.notifications("").next().unwrap();
             if is_delivered {
-                alarms.mark(&first.mark(at(1), Ok(())));
+                alarms.apply_receipts(&[first.receipt(at(1), Ok(()))]);
             }
             if is_acknowledged {
-                alarms.see(1, at(2));
+                alarms.acknowledge(1, None, at(2));
             }
             (3..1000).find(|second| {
                 alarms.route(&[node("a")], &BTreeMap::new(), at(*second));
-                alarms.letters("").any(|letter| letter.to == "boss")
+                alarms.notifications("").any(|letter| letter.to == "boss")
             })
         };
         assert_eq!(escalates_at(false, false), Some(60));
@@ -455,9 +452,9 @@ mod tests {
     #[test]
     fn an_acknowledged_alarm_is_not_sent_to_the_next_shift() {
         let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
-        alarms.see(1, at(1));
+        alarms.acknowledge(1, None, at(1));
         alarms.address(&[node("a")]);
-        assert_eq!(alarms.letters("").count(), 0);
+        assert_eq!(alarms.notifications("").count(), 0);
     }
 
     #[test]
