@@ -93,12 +93,13 @@ impl FromStr for Threshold {
     type Err = ThresholdError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let form = || ThresholdError::Syntax(text.to_owned());
-        let at = text.find(['<', '>']).ok_or_else(form)?;
+        let syntax_error = || ThresholdError::Syntax(text.to_owned());
+        let at = text.find(['<', '>']).ok_or_else(syntax_error)?;
         let (metric, rest) = text.split_at(at);
         let above = rest.starts_with('>');
         let rest = &rest[1..];
         let (inclusive, value) = rest.strip_prefix('=').map_or((false, rest), |value| (true, value));
+
         let value = value.trim();
         let unit_at = value.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(value.len());
         let (number, unit) = value.split_at(unit_at);
@@ -109,10 +110,11 @@ impl FromStr for Threshold {
             "%" => 0.01,
             other => return Err(ThresholdError::Unit { unit: other.to_owned(), text: text.to_owned() }),
         };
-        let bound = number.parse::<f64>().map_err(|_| form())? * factor;
+        let bound = number.parse::<f64>().map_err(|_| syntax_error())? * factor;
+
         let metric = metric.trim().to_owned();
         if metric.is_empty() {
-            return Err(form());
+            return Err(syntax_error());
         }
         Ok(Self { metric, above, inclusive, bound, text: text.to_owned() })
     }

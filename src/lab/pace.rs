@@ -29,11 +29,11 @@ pub(crate) fn minimize_timer_slack() {
 /// # Panics
 /// If `work` panics.
 pub(crate) async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let paced = move || {
+    let thread = task::spawn_blocking(move || {
         minimize_timer_slack();
         work()
-    };
-    task::spawn_blocking(paced).await.expect("the pacing thread does not panic")
+    });
+    thread.await.expect("the pacing thread does not panic")
 }
 
 #[cfg(test)]

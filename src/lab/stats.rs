@@ -19,14 +19,20 @@ pub(crate) struct Percentiles {
 impl Percentiles {
     /// The percentiles of a histogram.
     pub(crate) fn of(times: &Histogram<u64>) -> Self {
-        let at = |quantile| times.value_at_quantile(quantile);
-        Self { p50_us: at(0.5), p90_us: at(0.9), p99_us: at(0.99), max_us: times.max() }
+        Self {
+            p50_us: times.value_at_quantile(0.5),
+            p90_us: times.value_at_quantile(0.9),
+            p99_us: times.value_at_quantile(0.99),
+            max_us: times.max(),
+        }
     }
 
     /// The percentiles of these times.
     pub(crate) fn of_values(times_us: impl IntoIterator<Item = u64>) -> Self {
         let mut times = histogram();
-        times_us.into_iter().for_each(|us| record(&mut times, us));
+        for us in times_us {
+            record(&mut times, us);
+        }
         Self::of(&times)
     }
 
@@ -56,10 +62,14 @@ pub(crate) struct PercentilesMs {
 impl PercentilesMs {
     /// Percentiles of these times in ms.
     pub(crate) fn of(ms: impl Iterator<Item = f64>) -> Self {
-        let Percentiles { p50_us, p99_us, max_us, .. } = Percentiles::of_values(ms.map(|ms| (ms * 1000.0) as u64));
-        let ms = |us: u64| us as f64 / 1000.0;
-        Self { p50_ms: ms(p50_us), p99_ms: ms(p99_us), max_ms: ms(max_us) }
+        let Percentiles { p50_us, p99_us, max_us, .. } = Percentiles::of_values(ms.map(whole_us));
+        Self { p50_ms: p50_us as f64 / 1000.0, p99_ms: p99_us as f64 / 1000.0, max_ms: max_us as f64 / 1000.0 }
     }
+}
+
+/// A time in ms as whole µs.
+pub(crate) fn whole_us(ms: f64) -> u64 {
+    (ms * 1000.0) as u64
 }
 
 /// The median; for an even count, the upper of the two middle values.
@@ -72,6 +82,12 @@ pub(crate) fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
 /// The [`median`] of counts or times; zero if there are none.
 pub(crate) fn integer_median(values: impl IntoIterator<Item = u64>) -> u64 {
     median(values.into_iter().map(|value| value as f64)).unwrap_or(0.0) as u64
+}
+
+/// When the update with this number, or else the next newer one, arrived. `arrivals` are numbers with their times, in
+/// ascending order.
+pub(crate) fn first_arrival(arrivals: &[(u64, u64)], number: u64) -> Option<u64> {
+    Some(arrivals.get(arrivals.partition_point(|(other, _)| *other < number))?.1)
 }
 
 /// An auto-resizing histogram of times in µs, with three significant digits.

@@ -73,30 +73,36 @@ impl Conn {
         Self { addr, login, sender: None }
     }
 
+    /// The open connection, or a new one.
     async fn sender(&mut self) -> Result<&mut SendRequest<Body>, RequestError> {
         let is_open = match &mut self.sender {
             Some(sender) => sender.ready().await.is_ok(),
             None => false,
         };
         if !is_open {
-            let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.addr)).await;
-            let stream = stream.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)?;
-            let _ = stream.set_nodelay(true);
-            let stream = match &self.login {
-                Some((_, tls)) => {
-                    // Gateways are identified by key, so the server name does not matter.
-                    let secured =
-                        timeout(CONNECT_TIMEOUT, tls.connect("gateway".try_into().expect("a name"), stream)).await;
-                    Either::Right(secured.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)?)
-                }
-                None => Either::Left(stream),
-            };
-            let (sender, connection) =
-                http1::handshake(TokioIo::new(stream)).await.map_err(|_| RequestError::Connection)?;
-            task::spawn(connection);
-            self.sender = Some(sender);
+            self.sender = Some(self.connect().await?);
         }
         Ok(self.sender.as_mut().expect("the connection was just opened"))
+    }
+
+    /// Opens a connection, with TLS if the cluster is closed.
+    async fn connect(&self) -> Result<SendRequest<Body>, RequestError> {
+        let stream = within_connect_timeout(TcpStream::connect(&self.addr)).await?;
+        let _ = stream.set_nodelay(true);
+
+        let stream = match &self.login {
+            Some((_, tls)) => {
+                // Gateways are identified by key, so the server name does not matter.
+                let name = "gateway".try_into().expect("a name");
+                Either::Right(within_connect_timeout(tls.connect(name, stream)).await?)
+            }
+            None => Either::Left(stream),
+        };
+
+        let (sender, connection) =
+            http1::handshake(TokioIo::new(stream)).await.map_err(|_| RequestError::Connection)?;
+        task::spawn(connection);
+        Ok(sender)
     }
 
     /// Sends a request. Returns the status of the answer, and its body as it arrives.
@@ -106,12 +112,12 @@ impl Conn {
         path: &str,
         body: Body,
     ) -> Result<(StatusCode, BodyDataStream), RequestError> {
-        let request = Request::builder().method(method).uri(path).header(header::HOST, &self.addr);
-        let request = self
-            .login
-            .iter()
-            .fold(request, |request, (token, _)| request.header(header::AUTHORIZATION, format!("Bearer {token}")));
+        let mut request = Request::builder().method(method).uri(path).header(header::HOST, &self.addr);
+        if let Some((token, _)) = &self.login {
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
         let request = request.body(body).expect("method, path and host are well formed");
+
         let answer = self.sender().await?.send_request(request).await.map_err(|_| RequestError::Connection)?;
         Ok((answer.status(), Body::new(answer.into_body()).into_data_stream()))
     }
@@ -131,6 +137,7 @@ impl Conn {
             }
             if status.is_success() { Ok(()) } else { Err(RequestError::of(status)) }
         };
+
         let outcome = timeout(limit, response).await.unwrap_or(Err(RequestError::Timeout));
         if matches!(outcome, Err(RequestError::Timeout | RequestError::Connection)) {
             // The late answer must not be taken for the answer to the next request.
@@ -157,6 +164,10 @@ impl Conn {
         self.sender = None;
         if received? { Ok(()) } else { Err(RequestError::Connection) }
     }
+}
+
+async fn within_connect_timeout<T>(step: impl Future<Output = std::io::Result<T>>) -> Result<T, RequestError> {
+    timeout(CONNECT_TIMEOUT, step).await.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)
 }
 
 /// Server-sent events, one at a time.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use hyper::Method;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::Interval;
 
 use crate::load::conn::{Conn, Login, RequestError};
 use crate::load::schedule::{Kind, Op, Plan};
@@ -129,6 +130,7 @@ pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> 
     for addr in &job.watched {
         watchers.push(Watcher::start(addr, job.login.clone(), job.base).await?);
     }
+
     let begun_us = machine_micros() + LEAD_TIME_US;
     let (sender, mut received) = mpsc::unbounded_channel();
     let mut queues = Vec::new();
@@ -143,6 +145,7 @@ pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> 
     }
     drop(sender);
     let pacing = dispatch_on_schedule(job, queues, begun_us, stop.clone());
+
     let mut stats = Stats::new(job.plan.lateness_allowed_us());
     let mut acked = Vec::new();
     while let Some(outcome) = received.recv().await {
@@ -154,6 +157,7 @@ pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> 
         live.recent.lock().expect("the lock is not poisoned").push(outcome);
     }
     pacing.await.expect("the pacing thread does not panic");
+
     acked.sort_by_key(|op| op.first);
     let (seen, gaps) = collect(watchers, &last_of_each_channel(job, &acked), begun_us).await;
     Ok(RunResult { stats, acked, seen, gaps })
@@ -230,12 +234,13 @@ fn body(job: &Job, op: &Op) -> Vec<u8> {
     let note = if job.payload > 0 { format!(",\"note\":\"{}\"", "x".repeat(job.payload)) } else { String::new() };
     // Equal names on several gateways would make groups whose sensors disagree.
     let folder = if job.is_diagnosed { format!("target-{}/", op.target) } else { String::new() };
-    let reading = |number: u64| {
+
+    let readings = (op.first..op.first + op.batch as u64).map(|number| {
         let channel = job.channel(number);
         let value = job.base + number;
         format!("{{\"channel\":\"{CHANNELS}/{folder}{channel}\",\"value\":{value}{note}}}")
-    };
-    let readings: Vec<String> = (op.first..op.first + op.batch as u64).map(reading).collect();
+    });
+    let readings: Vec<String> = readings.collect();
     format!("[{}]", readings.join(",")).into_bytes()
 }
 
@@ -258,21 +263,37 @@ impl Watcher {
         let opened = conn.events(&format!("/v1/watch?pattern={CHANNELS}/**")).await;
         let mut events = opened
             .map_err(|problem| CliError::unreachable(format!("{addr} cannot be watched: {}", problem.as_str())))?;
+
         let seen = Arc::new(Mutex::new(WatchedSoFar::default()));
         let task = task::spawn({
             let seen = seen.clone();
             async move {
                 // Keep the connection open as long as this task runs.
                 let _conn = conn;
-                while events.next(|event| note(&seen, event, base)).await {}
+                while events.next(|event| record_event(&seen, event, base)).await {}
             }
         });
         Ok(Self { seen, task })
     }
+
+    /// Waits until the gateway has shown all of these readings.
+    async fn wait_for(&self, mut missing: HashSet<u64>, poll_timer: &mut Interval) {
+        let mut checked = 0;
+        while !missing.is_empty() {
+            {
+                let watched = self.seen.lock().expect("the lock is not poisoned");
+                for (number, _) in &watched.seen[checked..] {
+                    missing.remove(number);
+                }
+                checked = watched.seen.len();
+            }
+            poll_timer.tick().await;
+        }
+    }
 }
 
 /// Records an event of a watched gateway: a reading, or a count of missed changes.
-fn note(watched: &Mutex<WatchedSoFar>, event: &str, base: u64) {
+fn record_event(watched: &Mutex<WatchedSoFar>, event: &str, base: u64) {
     let at = machine_micros();
     let mut watched = watched.lock().expect("the lock is not poisoned");
     if let Some(number) = number_in(event).and_then(|value| (value as u64).checked_sub(base)) {
@@ -300,29 +321,21 @@ async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> 
     let caught_up = async {
         let mut poll_timer = tokio::time::interval(Duration::from_millis(5));
         for watcher in &watchers {
-            let mut missing = last.clone();
-            let mut checked_at = 0;
-            while !missing.is_empty() {
-                {
-                    let watched = watcher.seen.lock().expect("the lock is not poisoned");
-                    watched.seen[checked_at..].iter().for_each(|(number, _)| {
-                        missing.remove(number);
-                    });
-                    checked_at = watched.seen.len();
-                }
-                poll_timer.tick().await;
-            }
+            watcher.wait_for(last.clone(), &mut poll_timer).await;
         }
     };
     // Readings that have not arrived by then count as unseen.
     let _ = tokio::time::timeout(SEEN_TIMEOUT, caught_up).await;
+
     let mut gaps = 0;
     let mut all = Vec::new();
     for watcher in watchers {
         watcher.task.abort();
         let mut watched = std::mem::take(&mut *watcher.seen.lock().expect("the lock is not poisoned"));
         gaps += watched.gaps;
-        watched.seen.iter_mut().for_each(|(_, at)| *at = at.saturating_sub(begun_us));
+        for (_, at) in &mut watched.seen {
+            *at = at.saturating_sub(begun_us);
+        }
         all.push(watched.seen);
     }
     (all, gaps)
@@ -337,9 +350,9 @@ mod tests {
         let event =
             "event: reading\ndata: {\"node\":\"gw-1\",\"channel\":\"sensorctl-load/1\",\"value\":1042.0,\"unit\":null}";
         let watched = Mutex::new(WatchedSoFar::default());
-        note(&watched, event, 1000);
-        note(&watched, "event: missed\ndata: 7", 1000);
-        note(&watched, &event.replace("1042", "12"), 1000);
+        record_event(&watched, event, 1000);
+        record_event(&watched, "event: missed\ndata: 7", 1000);
+        record_event(&watched, &event.replace("1042", "12"), 1000);
         let watched = watched.into_inner().unwrap();
         assert_eq!(
             (watched.seen[0].0, watched.seen.len(), watched.gaps),

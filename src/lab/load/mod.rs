@@ -107,6 +107,13 @@ pub struct LoadArgs {
     hdr: Option<PathBuf>,
 }
 
+impl LoadArgs {
+    /// The rates at the start and at the end.
+    fn ramp(&self) -> Ramp {
+        self.ramp.unwrap_or(Ramp { from: self.rate, to: self.rate })
+    }
+}
+
 #[derive(Serialize)]
 struct Report {
     schema: &'static str,
@@ -208,48 +215,59 @@ pub(crate) fn run(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
 
 async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
     check(&args)?;
-    let (status, job) = job(cx, &args).await?;
-    let stop = Arc::new(AtomicBool::new(false));
-    task::spawn({
-        let stop = stop.clone();
-        async move {
-            let _ = tokio::signal::ctrl_c().await;
-            stop.store(true, Ordering::Relaxed);
-        }
-    });
-    let mut steps = Vec::new();
-    let mut search = args.find_max.as_ref().map(|_| Search::new(args.rate));
-    let mut job = job;
+    let (status, mut job) = job(cx, &args).await?;
+    let stop = stop_on_ctrl_c();
     let (mut result, mut report) = run_once(&args, &status, &job, &stop).await?;
-    while let (Some(search), Some(bound)) = (&mut search, &args.find_max) {
-        let why = failing(&report, bound);
-        steps.push(Step {
-            rate: job.plan.ramp.to,
-            held: why.is_none(),
-            why: why.clone().unwrap_or_default(),
-            p99_us: report.latency.p99_us,
-        });
-        eprintln!("{:>9.0}/s {}", job.plan.ramp.to, why.as_deref().unwrap_or("holds"));
-        search.tried(why.is_none());
-        if report.interrupted {
-            break;
+
+    if let Some(bound) = &args.find_max {
+        let mut search = Search::new(args.rate);
+        let mut steps = Vec::new();
+        loop {
+            let why = failing(&report, bound);
+            let held = why.is_none();
+            eprintln!("{:>9.0}/s {}", job.plan.ramp.to, why.as_deref().unwrap_or("holds"));
+            steps.push(Step {
+                rate: job.plan.ramp.to,
+                held,
+                why: why.unwrap_or_default(),
+                p99_us: report.latency.p99_us,
+            });
+            search.tried(held);
+            if report.interrupted {
+                break;
+            }
+
+            let Some(rate) = search.next() else { break };
+            job.plan.ramp = Ramp { from: rate, to: rate };
+            // Late readings of the last step must not count for the next one.
+            job.base += 1 << 32;
+            (result, report) = run_once(&args, &status, &job, &stop).await?;
         }
-        let Some(rate) = search.next() else { break };
-        job.plan.ramp = Ramp { from: rate, to: rate };
-        job.base += 1 << 32;
-        (result, report) = run_once(&args, &status, &job, &stop).await?;
+        report.max_rate = Some(search.found());
+        report.steps = steps;
     }
-    report.max_rate = search.map(|search| search.found());
-    report.steps = steps;
+
     if let Some(path) = &args.hdr {
         write_hdr(path, &result, &job)?;
     }
     show(cx, &report)?;
     remove_channels(cx, &args).await?;
+
     if report.interrupted {
         return Err(CliError::silent(ErrorKind::Interrupted));
     }
     check_thresholds(&args, &report)
+}
+
+/// A flag that Ctrl-C sets.
+fn stop_on_ctrl_c() -> Arc<AtomicBool> {
+    let stop = Arc::new(AtomicBool::new(false));
+    let flag = stop.clone();
+    task::spawn(async move {
+        let _ = tokio::signal::ctrl_c().await;
+        flag.store(true, Ordering::Relaxed);
+    });
+    stop
 }
 
 /// Forgets the channels that the run has written. The measurement stays valid even if the gateway refuses.
@@ -260,6 +278,7 @@ async fn remove_channels(cx: &Context, args: &LoadArgs) -> Result<(), CliError> 
     } else {
         args.targets.iter().map(|node| format!("{node}:{pattern}")).collect()
     };
+
     let client = cx.client()?;
     for pattern in patterns {
         if let Err(error) = forget_matching(&client, &pattern).await {
@@ -273,7 +292,7 @@ async fn remove_channels(cx: &Context, args: &LoadArgs) -> Result<(), CliError> 
 }
 
 fn check(args: &LoadArgs) -> Result<(), CliError> {
-    let (from, to) = args.ramp.map_or((args.rate, args.rate), |ramp| (ramp.from, ramp.to));
+    let Ramp { from, to } = args.ramp();
     let seconds = args.duration.as_secs_f64();
     for (what, value, lo, hi) in [
         ("the rate", from.max(to), 0.1, 10e6),
@@ -286,6 +305,7 @@ fn check(args: &LoadArgs) -> Result<(), CliError> {
             return Err(CliError::usage(format!("{what} is {value}; it must be between {lo} and {hi}")));
         }
     }
+
     figure::check(&args.threshold, FIGURES)?;
     figure::check(args.find_max.as_slice(), FIGURES)
 }
@@ -294,43 +314,30 @@ fn check(args: &LoadArgs) -> Result<(), CliError> {
 async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
     let client = cx.client()?;
     let status = client.get(&endpoints::STATUS, STATUS_TIMEOUT).await?;
+
     // Proxying through another gateway would add that hop to the measurement.
     let alive: Vec<_> = status.nodes.iter().filter(|node| node.is_alive()).collect();
     let probes: Vec<_> = alive.iter().map(|node| client.direct_addr(&status, node)).collect();
     let addrs: Vec<Option<String>> = stream::iter(probes).buffered(PROBES_AT_ONCE).collect().await;
     let apis: VecMap<&str, &str> =
         alive.iter().zip(&addrs).filter_map(|(node, addr)| Some((node.id.as_str(), addr.as_deref()?))).collect();
-    let unwatched = status.nodes.iter().filter(|node| !node.has_left() && !apis.contains_key(node.id.as_str()));
-    let unwatched = unwatched.map(|node| node.id.clone()).collect();
-    let mut targets = Vec::new();
-    for name in &args.targets {
-        let known = apis.keys().copied().collect::<Vec<_>>().join(", ");
-        let api = apis.get(name.as_str()).ok_or_else(|| {
-            CliError::usage(format!(
-                "--targets {name}: no gateway with this name is alive with an API that can be reached from here"
-            ))
-            .hint(format!("the gateways are {known}"))
-        })?;
-        targets.push((*api).to_owned());
-    }
-    if targets.is_empty() {
-        targets = apis.values().map(|api| (*api).to_owned()).collect();
-    }
-    if targets.is_empty() {
-        return Err(CliError::unreachable("no gateway is alive with an API that can be reached from here"));
-    }
+
+    let targets = target_addrs(&args.targets, &apis)?;
     let leader = status.leader.as_deref().and_then(|leader| apis.get(leader));
     let leader = targets.iter().position(|target| Some(&target.as_str()) == leader);
-    let ramp = args.ramp.unwrap_or(Ramp { from: args.rate, to: args.rate });
+
+    let watched = if args.no_watch { Vec::new() } else { apis.values().map(|api| (*api).to_owned()).collect() };
+    let unwatched = status.nodes.iter().filter(|node| !node.has_left() && !apis.contains_key(node.id.as_str()));
+    let unwatched = unwatched.map(|node| node.id.clone()).collect();
+
     let plan = Plan {
-        ramp,
+        ramp: args.ramp(),
         duration: args.duration,
         batch: args.batch as usize,
         mix: args.mix.clone(),
         targets: targets.len(),
         seed: args.seed,
     };
-    let watched = if args.no_watch { Vec::new() } else { apis.values().map(|api| (*api).to_owned()).collect() };
     // Larger than the numbers of all earlier runs, and small enough to be exact as a JSON number.
     let base = Clock::default().now().wall.as_millis() / 1000 % 100_000 * (1 << 36);
     let job = Job {
@@ -351,6 +358,29 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
     Ok((status, job))
 }
 
+/// The API addresses of the gateways with these names; of all gateways in `apis` if no name is given.
+fn target_addrs(names: &[String], apis: &VecMap<&str, &str>) -> Result<Vec<String>, CliError> {
+    let mut targets = Vec::new();
+    for name in names {
+        let Some(api) = apis.get(name.as_str()) else {
+            let known = apis.keys().copied().collect::<Vec<_>>().join(", ");
+            let why = format!(
+                "--targets {name}: no gateway with this name is alive with an API that can be reached from here"
+            );
+            return Err(CliError::usage(why).hint(format!("the gateways are {known}")));
+        };
+        targets.push((*api).to_owned());
+    }
+
+    if targets.is_empty() {
+        targets = apis.values().map(|api| (*api).to_owned()).collect();
+    }
+    if targets.is_empty() {
+        return Err(CliError::unreachable("no gateway is alive with an API that can be reached from here"));
+    }
+    Ok(targets)
+}
+
 /// Does one run, with a progress bar.
 async fn run_once(
     args: &LoadArgs,
@@ -369,11 +399,10 @@ async fn run_once(
     watching.abort();
     bar.finish_and_clear();
     let result = result?;
-    let seconds = (result.stats.last_us as f64 / 1e6).max(1e-3).max(if stop.load(Ordering::Relaxed) {
-        0.0
-    } else {
-        job.plan.duration.as_secs_f64()
-    });
+
+    // The rate is averaged over at least the planned time, unless the run was interrupted.
+    let planned_s = if stop.load(Ordering::Relaxed) { 0.0 } else { job.plan.duration.as_secs_f64() };
+    let seconds = (result.stats.last_us as f64 / 1e6).max(1e-3).max(planned_s);
     let convergence = (!job.watched.is_empty())
         .then(|| stats::convergence(&result.acked, &result.seen, result.gaps, |op, number| job.key(op, number)).0);
     let stats = &result.stats;
@@ -416,7 +445,9 @@ async fn animate(bar: ProgressBar, live: Arc<Live>) {
         poll_timer.tick().await;
         let recent = std::mem::take(&mut *live.recent.lock().expect("the lock is not poisoned"));
         let now_us = machine_micros();
-        let seconds = (now_us - std::mem::replace(&mut last_us, now_us)).max(1) as f64 / 1e6;
+        let seconds = (now_us - last_us).max(1) as f64 / 1e6;
+        last_us = now_us;
+
         let mut times = histogram();
         let mut done = 0u64;
         let mut failed = 0u64;
@@ -429,6 +460,7 @@ async fn animate(bar: ProgressBar, live: Arc<Live>) {
                 Err(_) => failed += 1,
             }
         }
+
         bar.set_position(live.done.load(Ordering::Relaxed));
         let p99 = duration_us(times.value_at_quantile(0.99));
         bar.set_message(format!("{:.0}/s, p99 {p99}, {failed} failed", done as f64 / seconds));
@@ -443,14 +475,14 @@ impl Report {
 
     /// The times until all watched gateways had a reading, if there are any and none was unseen.
     fn to_all(&self) -> Option<&Latency> {
-        recorded(&self.convergence.as_ref().filter(|it| it.unseen == 0)?.to_all)
+        recorded(&self.convergence.as_ref().filter(|convergence| convergence.unseen == 0)?.to_all)
     }
 
     /// Why the figures are invalid for the requested rate; `None` if they are valid.
     fn invalid_reason(&self) -> Option<String> {
-        let why =
-            || format!("the rate was not reached: {} of {} requests were sent late", self.missed_sends, self.requests);
-        (!self.kept_schedule).then(why)
+        (!self.kept_schedule).then(|| {
+            format!("the rate was not reached: {} of {} requests were sent late", self.missed_sends, self.requests)
+        })
     }
 }
 
@@ -462,6 +494,7 @@ fn failing(report: &Report, bound: &Threshold) -> Option<String> {
     if let Some(why) = report.invalid_reason() {
         return Some(why);
     }
+
     let name = bound.metric();
     let is_kept = figure::value(FIGURES, name, report).is_some_and(|value| bound.is_met_by(value));
     (!is_kept).then(|| format!("{name} is {}, not {bound}", figure::render(FIGURES, name, report)))
@@ -473,6 +506,7 @@ fn check_thresholds(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
     let failed = report.failed() - report.errors.get("redirect").copied().unwrap_or(0);
     let failures = (failed > 0 && !judges_errors)
         .then(|| format!("{failed} requests failed; allow some with --threshold 'errors<0.01'"));
+
     let mut missed = Vec::new();
     for threshold in &args.threshold {
         let is_about_all = threshold.metric().starts_with("convergence") || threshold.metric() == "unseen";
@@ -483,6 +517,7 @@ fn check_thresholds(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
         missed.extend(figure::missed(std::slice::from_ref(threshold), FIGURES, &[measured]));
     }
     verdict(&missed)?;
+
     if !report.unwatched.is_empty() {
         eprintln!(
             "not watched, since they are offline or their API cannot be reached from here: {}",
@@ -501,6 +536,7 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
     if !cx.format.is_for_people() {
         return Ok(());
     }
+
     let errors: Vec<String> = report.errors.iter().map(|(kind, n)| counted(*n, &format!("{kind} error"))).collect();
     let errors = if errors.is_empty() { "no errors".to_owned() } else { errors.join(", ") };
     eprintln!(
@@ -511,15 +547,18 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
         report.rate,
         counted(report.missed_sends, "request")
     );
+
     if let Some(why) = report.invalid_reason() {
         eprintln!("{why}. The figures are those of a lower rate");
     }
-    if let Some(c) = report.convergence.as_ref().filter(|c| c.unseen > 0 || c.gaps > 0) {
+    if let Some(Convergence { unseen, watched, gaps, .. }) = report.convergence
+        && (unseen > 0 || gaps > 0)
+    {
         eprintln!(
-            "{} acknowledged readings did not reach all {} gateways in time; {} changes were too fast to be observed",
-            c.unseen, c.watched, c.gaps
+            "{unseen} acknowledged readings did not reach all {watched} gateways in time; {gaps} changes were too fast to be observed"
         );
     }
+
     match report.max_rate {
         Some(Some(rate)) => {
             eprintln!("the highest rate that holds is {rate:.0}/s, found in {} steps", report.steps.len())
@@ -540,6 +579,7 @@ fn render(report: &Report, wide: bool) -> String {
             lines.push((format!("{kind}, since it was due"), latency));
         }
     }
+
     if let Some(convergence) = &report.convergence {
         let reached = match report.unwatched.len() {
             0 if convergence.watched == 1 => "reached the gateway".to_owned(),
@@ -551,18 +591,20 @@ fn render(report: &Report, wide: bool) -> String {
         lines.push((reached, &convergence.to_all));
         lines.push(("reached the first of them".to_owned(), &convergence.to_first));
     }
+
     output::table(&columns(), &lines, wide)
 }
 
 /// Writes three histograms to a file: corrected latency, uncorrected latency, and time until all gateways were reached.
 fn write_hdr(path: &std::path::Path, result: &RunResult, job: &Job) -> Result<(), CliError> {
-    let wrong = |error: &dyn std::error::Error| CliError::because(path.display().to_string(), error);
-    let mut file = std::fs::File::create(path).map_err(|error| wrong(&error))?;
+    let file_error = |error: std::io::Error| CliError::because(path.display().to_string(), &error);
+    let mut file = std::fs::File::create(path).map_err(file_error)?;
     let mut serializer = V2DeflateSerializer::new();
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment("times in us, by sensorctl load")
         .begin_log_with(&mut file, &mut serializer)
-        .map_err(|error| wrong(&error))?;
+        .map_err(file_error)?;
+
     let (_, to_all) = stats::convergence(&result.acked, &result.seen, result.gaps, |op, number| job.key(op, number));
     let histograms: [(&str, &Histogram<u64>); 3] =
         [("corrected", &result.stats.corrected), ("uncorrected", &result.stats.uncorrected), ("convergence", &to_all)];

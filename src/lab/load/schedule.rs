@@ -36,9 +36,12 @@ impl FromStr for Ramp {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (from, to) = text.split_once("..").ok_or_else(|| ParseError::NotARange(text.to_owned()))?;
-        let rate = |text: &str| text.trim().parse::<f64>().map_err(|error| ParseError::Number(text.to_owned(), error));
-        Ok(Self { from: rate(from)?, to: rate(to)? })
+        Ok(Self { from: parse_rate(from)?, to: parse_rate(to)? })
     }
+}
+
+fn parse_rate(text: &str) -> Result<f64, ParseError> {
+    text.trim().parse().map_err(|error| ParseError::Number(text.to_owned(), error))
 }
 
 impl fmt::Display for Ramp {
@@ -106,18 +109,19 @@ impl FromStr for Mix {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let part = |part: &str| {
+        let mut parts = Vec::new();
+        for part in text.split(',') {
             let (name, share) = part.trim().split_once('=').unwrap_or((part.trim(), "1"));
             let kind = Kind::ALL.into_iter().find(|kind| kind.as_str() == name);
             let kind = kind.ok_or_else(|| ParseError::UnknownKind(name.to_owned()))?;
+
             let share: f64 = share.parse().map_err(|error| ParseError::Number(part.to_owned(), error))?;
-            if share.is_finite() && share >= 0.0 {
-                Ok((kind, share))
-            } else {
-                Err(ParseError::InvalidShare(part.to_owned()))
+            if !share.is_finite() || share < 0.0 {
+                return Err(ParseError::InvalidShare(part.to_owned()));
             }
-        };
-        let parts = text.split(',').map(part).collect::<Result<Vec<_>, Self::Err>>()?;
+            parts.push((kind, share));
+        }
+
         if parts.iter().map(|(_, share)| share).sum::<f64>() > 0.0 { Ok(Self(parts)) } else { Err(ParseError::AllZero) }
     }
 }
@@ -171,18 +175,21 @@ impl Plan {
         let plan = self.clone();
         let mut rng = Rng::new(self.seed);
         let total_s = self.duration.as_secs_f64();
-        let all = self.ramp.readings(self.duration);
-        let mut shares = 0u64;
+        let readings = self.ramp.readings(self.duration);
+        let mut scheduled = 0u64;
         let mut first = 0u64;
+
         std::iter::from_fn(move || {
-            if shares >= all {
+            if scheduled >= readings {
                 return None;
             }
-            let due_us = (plan.ramp.due_s(shares as f64, total_s) * 1e6) as u64;
+
+            let due_us = (plan.ramp.due_s(scheduled as f64, total_s) * 1e6) as u64;
             let kind = plan.mix.draw(&mut rng);
             let batch = if kind == Kind::Put { plan.batch } else { 0 };
             let op = Op { due_us, kind, target: rng.below(plan.targets), first, batch };
-            shares += batch.max(1) as u64;
+
+            scheduled += batch.max(1) as u64;
             first += batch as u64;
             Some(op)
         })
@@ -201,8 +208,8 @@ mod tests {
     use super::*;
 
     fn plan(ramp: &str, mix: &str, batch: usize) -> Plan {
-        let (ramp, mix) = (ramp.parse().unwrap(), mix.parse().unwrap());
-        Plan { ramp, duration: Duration::from_secs(10), batch, mix, targets: 3, seed: 1 }
+        let ramp = ramp.parse().unwrap();
+        Plan { ramp, duration: Duration::from_secs(10), batch, mix: mix.parse().unwrap(), targets: 3, seed: 1 }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::load::conn::RequestError;
 use crate::load::schedule::{Kind, Op};
-use crate::stats::{histogram, record};
+use crate::stats::{first_arrival, histogram, record};
 use sensorctl_core::vec_map::VecMap;
 
 /// Percentiles of times in µs; zeros without samples.
@@ -31,13 +31,12 @@ pub(super) struct Latency {
 impl Latency {
     /// The percentiles of a histogram.
     pub(super) fn of(times: &Histogram<u64>) -> Self {
-        let at = |quantile| times.value_at_quantile(quantile);
         Self {
             count: times.len(),
-            p50_us: at(0.5),
-            p90_us: at(0.9),
-            p99_us: at(0.99),
-            p999_us: at(0.999),
+            p50_us: times.value_at_quantile(0.5),
+            p90_us: times.value_at_quantile(0.9),
+            p99_us: times.value_at_quantile(0.99),
+            p999_us: times.value_at_quantile(0.999),
             max_us: times.max(),
         }
     }
@@ -118,6 +117,7 @@ impl Stats {
         self.missed += u64::from(*sent_us > op.due_us + self.lateness_allowed_us);
         self.last_us = self.last_us.max(*done_us);
         self.last_sent_us = self.last_sent_us.max(*sent_us);
+
         match result {
             Ok(()) => {
                 self.ok += weight;
@@ -158,27 +158,28 @@ pub(super) fn convergence(
     gaps: u64,
     key: impl Fn(&Op, u64) -> u64,
 ) -> (Convergence, Histogram<u64>) {
+    let keys: HashMap<u64, u64> = acked.iter().flat_map(|op| readings(op).map(|n| (n, key(op, n)))).collect();
+    let watchers: Vec<HashMap<u64, Arrivals>> = seen.iter().map(|seen| in_order(seen, &keys)).collect();
+
     let mut to_all = histogram();
     let mut to_first = histogram();
     let mut result = Convergence { watched: seen.len(), gaps, ..Convergence::default() };
-    let keys: HashMap<u64, u64> = acked.iter().flat_map(|op| readings(op).map(|n| (n, key(op, n)))).collect();
-    let by_key: Vec<HashMap<u64, Arrivals>> = seen.iter().map(|seen| in_order(seen, &keys)).collect();
-    for (op, number) in acked.iter().flat_map(|op| readings(op).map(move |number| (op, number))) {
-        let at = |reported: &HashMap<u64, Arrivals>| {
-            let reported = reported.get(&keys[&number])?;
-            Some(reported.get(reported.partition_point(|(other, _)| *other < number))?.1.saturating_sub(op.due_us))
-        };
-        let times: Option<Vec<u64>> = by_key.iter().map(at).collect();
-        match times.as_deref().map(|times| (times.iter().max(), times.iter().min())) {
-            Some((Some(last), Some(first))) => {
+    for op in acked {
+        for number in readings(op) {
+            let arrivals = watchers.iter().map(|by_key| first_arrival(by_key.get(&keys[&number])?, number));
+            let Some(arrivals) = arrivals.collect::<Option<Vec<u64>>>() else {
+                result.unseen += 1;
+                continue;
+            };
+
+            if let (Some(first), Some(last)) = (arrivals.iter().min(), arrivals.iter().max()) {
                 result.seen_by_all += 1;
-                record(&mut to_all, *last);
-                record(&mut to_first, *first);
+                record(&mut to_all, last.saturating_sub(op.due_us));
+                record(&mut to_first, first.saturating_sub(op.due_us));
             }
-            Some(_) => {}
-            None => result.unseen += 1,
         }
     }
+
     result.to_all = Latency::of(&to_all);
     result.to_first = Latency::of(&to_first);
     (result, to_all)

@@ -36,7 +36,10 @@ pub(crate) fn curves(runs: &[Run], is_sweep: bool) -> Vec<Curve<'_>> {
             None => all.push(Curve { name, runs: vec![run] }),
         }
     }
-    all.iter_mut().for_each(|curve| curve.runs.sort_by_key(|run| run.setting.nodes));
+
+    for curve in &mut all {
+        curve.runs.sort_by_key(|run| run.setting.nodes);
+    }
     all
 }
 
@@ -53,6 +56,7 @@ fn name(run: &Run, is_sweep: bool) -> String {
         Transport::Sim => write!(name, "full nodes in virtual time, {}/s", s.rate),
         real => write!(name, "{}, {}/s", real.as_str(), s.rate),
     };
+
     if s.place_count() > 1 && s.transport.is_virtual() {
         let _ = write!(name, ", places {} ms apart", s.far_ms);
     } else if s.transport.is_virtual() {
@@ -91,9 +95,9 @@ pub(super) fn chart(curves: &[Curve<'_>], width: usize) -> Option<String> {
     curves.iter().find(|curve| curve.runs.len() > 1)?;
     let columns = width.saturating_sub(MARGINS).clamp(*COLUMNS.start(), *COLUMNS.end());
 
-    let runs = || curves.iter().take(MARKS.len()).flat_map(|curve| &curve.runs);
-    let x = Axis::log(runs().map(|run| run.setting.nodes as f64), "", trim);
-    let y = Axis::log(runs().flat_map(|run| [run.to_all.p50_us as f64, run.to_all.p99_us as f64]), "", us);
+    let runs: Vec<_> = curves.iter().take(MARKS.len()).flat_map(|curve| &curve.runs).collect();
+    let x = Axis::log(runs.iter().map(|run| run.setting.nodes as f64), "", trim);
+    let y = Axis::log(runs.iter().flat_map(|run| [run.to_all.p50_us as f64, run.to_all.p99_us as f64]), "", us);
     let column = |nodes: f64| (x.fraction(nodes) * (columns - 1) as f64).round() as usize;
     let row = |time: f64| ((1.0 - y.fraction(time)) * (ROWS - 1) as f64).round() as usize;
     let cells = |curve: &Curve<'_>, pick| -> Vec<(usize, usize)> {
@@ -105,7 +109,9 @@ pub(super) fn chart(curves: &[Curve<'_>], width: usize) -> Option<String> {
     for (curve, &mark) in curves.iter().zip(MARKS) {
         let medians = cells(curve, |run| run.to_all.p50_us);
         let capital = mark.to_ascii_uppercase();
-        medians.windows(2).for_each(|pair| draw_line(&mut grid, pair[0], pair[1]));
+        for pair in medians.windows(2) {
+            draw_line(&mut grid, pair[0], pair[1]);
+        }
         for (points, mark) in [(medians, mark), (cells(curve, |run| run.to_all.p99_us), capital)] {
             for (column, row) in points {
                 let cell = &mut grid[row][column];
@@ -114,6 +120,7 @@ pub(super) fn chart(curves: &[Curve<'_>], width: usize) -> Option<String> {
         }
         let _ = write!(legend, "\n{mark} p50, {capital} p99: {}", curve.label());
     }
+
     if grid.iter().any(|row| row.contains(&SHARED)) {
         let _ = write!(legend, "\n{SHARED} several points");
     }
@@ -130,7 +137,7 @@ pub(super) fn chart(curves: &[Curve<'_>], width: usize) -> Option<String> {
         let _ = writeln!(text, "{}", format!("{label:>8} {edge}{}", String::from_iter(cells)).trim_end());
     }
 
-    let mut sizes: Vec<usize> = runs().map(|run| run.setting.nodes).collect();
+    let mut sizes: Vec<usize> = runs.iter().map(|run| run.setting.nodes).collect();
     sizes.sort_unstable();
     let mut labels = String::new();
     for nodes in sizes {
@@ -141,16 +148,16 @@ pub(super) fn chart(curves: &[Curve<'_>], width: usize) -> Option<String> {
             labels = format!("{labels:begin$}{label}");
         }
     }
+
     Some(format!("{text}{:8} └{}\n{:>8}  {labels}{legend}", "", "─".repeat(columns), "gateways"))
 }
 
 /// Fills the empty cells between two points, of which `from` is the left one.
 fn draw_line(grid: &mut [Vec<char>], from: (usize, usize), to: (usize, usize)) {
-    let row = |column: usize| {
+    #[expect(clippy::needless_range_loop, reason = "the index is a coordinate")]
+    for column in from.0 + 1..to.0 {
         let share = (column - from.0) as f64 / (to.0 - from.0) as f64;
-        (from.1 as f64 + share * (to.1 as f64 - from.1 as f64)).round() as usize
-    };
-    for (column, row) in (from.0 + 1..to.0).map(|column| (column, row(column))) {
+        let row = (from.1 as f64 + share * (to.1 as f64 - from.1 as f64)).round() as usize;
         if grid[row][column] == ' ' {
             grid[row][column] = LINE;
         }
@@ -165,7 +172,8 @@ mod tests {
 
     fn run(nodes: usize, regions: usize, p50_us: u64) -> Run {
         let mut run = Run::of(Setting { nodes, regions, rate: 100.0, ..Setting::default() }, 0, 0, &[]);
-        (run.to_all.p50_us, run.to_all.p99_us) = (p50_us, 3 * p50_us);
+        run.to_all.p50_us = p50_us;
+        run.to_all.p99_us = 3 * p50_us;
         run
     }
 

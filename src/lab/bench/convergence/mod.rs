@@ -28,8 +28,7 @@ use sensorctl_cli::print::wrap;
 use sensorctl_cli::values::seconds;
 use sensorctl_runtime::task;
 
-use phases::Phases;
-use real::RunOptions;
+use phases::{Phases, RunOptions};
 use result::{FIGURES, Report, Run};
 use setting::{Setting, Transport};
 
@@ -179,6 +178,7 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
     args.sweep |= args.compare;
     figure::check(&args.threshold, FIGURES)?;
     let baseline = args.baseline.as_deref().map(table::read_baseline).transpose()?;
+
     let host = Host::here();
     let (runs, closed) = if args.live {
         let (run, closed) = live::measure(driver, live::Plan::new(args.writes, &args.rate.0, args.timeout)?).await?;
@@ -186,6 +186,7 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
     } else {
         (measure_all(driver, &args).await?, args.closed)
     };
+
     let schema = "sensorctl/bench-convergence/v1".to_owned();
     let history = args.history && !args.live;
     let report = Report { schema, seed: args.seed, host, history, closed, sweep: args.sweep, runs };
@@ -200,6 +201,7 @@ pub(super) async fn run(driver: &Driver<'_>, mut args: ConvergenceArgs) -> Resul
             "To compare flat with regions as the cluster grows: sensorctl bench convergence --compare".to_owned(),
         );
     }
+
     driver.finish(Outcome {
         document: &report,
         rows: &report.runs,
@@ -249,6 +251,7 @@ fn partition(args: &ConvergenceArgs) -> Result<Option<Duration>, CliError> {
     if args.nodes.0.contains(&1) {
         return Err(CliError::usage("one gateway cannot be split").hint("with --partition, take --nodes 2 or more"));
     }
+
     Ok(Some(Duration::from_secs_f64(seconds)))
 }
 
@@ -259,10 +262,19 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
         let in_regions: Vec<Setting> = settings.iter().filter_map(Setting::in_regions).collect();
         settings = settings.iter().map(Setting::at_places_of_regions).chain(in_regions).collect();
     }
-    settings.iter().try_for_each(|setting| setting.check()).map_err(|error| CliError::usage(error.to_string()))?;
+    for setting in &settings {
+        setting.check().map_err(|error| CliError::usage(error.to_string()))?;
+    }
+    warn_of_unused_options(args, &settings);
+    Ok(settings)
+}
+
+/// Warns about each option that has no effect with these settings.
+fn warn_of_unused_options(args: &ConvergenceArgs, settings: &[Setting]) {
     let shapes_links = (args.link_ms, args.far_ms, args.jitter) != (LINK_MS, FAR_MS, JITTER)
         || args.loss.0.iter().any(|loss| *loss > 0.0);
     let any = |is: fn(Transport) -> bool| settings.iter().any(|setting| is(setting.transport));
+
     if shapes_links && !any(Transport::is_virtual) {
         print_note("warning: --loss, --link-ms, --far-ms and --jitter have no effect here; add --transport sim");
     }
@@ -278,7 +290,6 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
     if args.processes.is_some() && !any(|transport| transport == Transport::Tcp) {
         print_note("warning: --processes has no effect without --transport tcp");
     }
-    Ok(settings)
 }
 
 async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Run {
@@ -293,6 +304,7 @@ async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) 
     } else {
         real::measure(setting, options, progress).await
     };
+
     // A failed setting does not abort a sweep.
     progress.set_position(begun + Phases { setting, options }.steps());
     measured.unwrap_or_else(|error| Run::failed(setting, error.message))
@@ -302,12 +314,14 @@ fn check_thresholds(report: &Report, args: &ConvergenceArgs) -> Result<(), CliEr
     if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
         live::show::verdict(run, live)?;
     }
-    let measured = report.runs.iter().map(|run| {
-        let setting = run.setting.to_string();
-        let invalid_reason = run.caveat();
-        Measured { setting, of: run, invalid_reason }
+
+    let measured = report.runs.iter().map(|run| Measured {
+        setting: run.setting.to_string(),
+        of: run,
+        invalid_reason: run.caveat(),
     });
     verdict(&figure::missed(&args.threshold, FIGURES, &measured.collect::<Vec<_>>()))?;
+
     let failed = report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.failed.as_ref()?)));
     let failed: Vec<String> = failed.collect();
     if failed.is_empty() { Ok(()) } else { Err(CliError::unreachable(failed.join("\n"))) }

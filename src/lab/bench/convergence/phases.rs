@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-use crate::bench::convergence::real;
-use crate::bench::convergence::real::RunOptions;
 use crate::bench::convergence::setting::{Setting, Transport};
 use sensorctl_cli::print::output::duration_ms;
+use sensorctl_core::params::CROWD;
 
 /// A simulation of more gateways than this is sampled, unless `--full` is given. Joining and the first reading of each
 /// writer cost the square of the number of gateways.
@@ -18,6 +17,29 @@ const SAMPLE_MAX: usize = 50;
 const WRITES_PER_PHASE: u64 = 200;
 /// For the progress bar, a write in real time counts like a simulated one among this many gateways.
 const REAL_WRITE_STEPS: u64 = 100;
+
+/// How much is measured for each setting.
+#[derive(Clone, Copy, Default)]
+pub(super) struct RunOptions {
+    /// Number of updates in each repetition.
+    pub writes: u64,
+    /// Number of repetitions.
+    pub repetitions: usize,
+    /// Seed from which the gateway of each update is drawn.
+    pub seed: u64,
+    /// True if plain TCP is measured too, for comparison.
+    pub raw: bool,
+    /// True if gateways with a process and a disk of their own keep a history.
+    pub history: bool,
+    /// True if the cluster is closed.
+    pub closed: bool,
+    /// True if all gateways of a large simulation join and write.
+    pub full: bool,
+    /// True if each repetition simulates a new cluster, with the next seed.
+    pub new_overlays: bool,
+    /// For how long each simulated cluster is split after it was measured.
+    pub partition: Option<Duration>,
+}
 
 /// What a run does.
 #[derive(Clone, Copy)]
@@ -55,7 +77,7 @@ impl Phases {
 
     /// Number of writes before a cluster is measured.
     pub(super) fn warm_up(&self) -> u64 {
-        real::warm_up(&self.setting, self.writers())
+        warm_up(&self.setting, self.writers())
     }
 
     /// Number of clusters that are started, and the repetitions in each.
@@ -110,7 +132,7 @@ impl Phases {
             parts.push(format!("a partition of {}", duration_ms(partition.as_millis() as u64)));
         }
         if !setting.transport.is_virtual() {
-            let scheduled = real::scheduled_time(setting, *options);
+            let scheduled = scheduled_time(setting, *options);
             parts.push(format!("about {} after the start", duration_ms(scheduled.as_secs().max(1) * 1000)));
         }
         format!("plan: {setting}: {}", parts.join(", "))
@@ -151,6 +173,71 @@ impl Phase<'_> {
             self.reach(waited.div_duration_f64(expected));
         }
     }
+}
+
+/// Each repetition alternates between the cluster and plain TCP this many times, so that other load on the machine
+/// disturbs both equally.
+const TURNS: u64 = 4;
+/// The number of rounds in a large cluster, where switching takes as long as a round. The repetitions still alternate.
+const LARGE_CLUSTER_TURNS: u64 = 1;
+/// One in this many updates is also sent over plain TCP.
+pub(super) const RAW_SHARE: u64 = 4;
+/// Maximum plain TCP frames in one repetition, summed over all receivers.
+const RAW_FRAMES_MAX: u64 = 20_000;
+/// Minimum number of writes before the measurement begins. With many gateways there are more, since the first updates
+/// of each origin do not count.
+pub(super) const WARM_UP: u64 = 100;
+/// Maximum updates per second that may arrive during the warm-up, summed over all gateways.
+const WARM_UP_DELIVERIES: f64 = 30_000.0;
+/// Above this many deliveries per second, gateways on one machine keep up only by using one shared broadcast tree. They
+/// then build no per-origin trees, so the warm-up begins at once and may run faster.
+const SHARED_DELIVERIES: f64 = 60_000.0;
+/// Maximum updates per second that may arrive during such a warm-up.
+const SHARED_WARM_UP_DELIVERIES: f64 = 100_000.0;
+/// Time until the gateways have chosen their neighbours, if there are too many to be linked with all others.
+const SETTLE: Duration = Duration::from_secs(5);
+
+/// The time for which a run's writes are scheduled, from the cluster's start on.
+fn scheduled_time(setting: &Setting, options: RunOptions) -> Duration {
+    let warm_up_s = warm_up(setting, setting.nodes) as f64 / warm_up_rate(setting);
+    let measured = options.writes * options.repetitions as u64;
+
+    let turns = turns(setting);
+    let plain_per_turn = if options.raw { plain_count(setting, options.writes / turns / RAW_SHARE) } else { 0 };
+    let plain = plain_per_turn * turns * options.repetitions as u64;
+
+    settle_time(setting) + Duration::from_secs_f64(warm_up_s + (measured + plain) as f64 / setting.rate)
+}
+
+/// Time until the neighbour sets are stable. Before that, new links have no prunes yet.
+pub(super) fn settle_time(setting: &Setting) -> Duration {
+    if setting.nodes > setting.degree + 1 && !shares_a_tree(setting) { SETTLE } else { Duration::ZERO }
+}
+
+pub(super) fn turns(setting: &Setting) -> u64 {
+    if setting.nodes > CROWD { LARGE_CLUSTER_TURNS } else { TURNS }
+}
+
+/// Number of plain TCP frames for a round that requests this many.
+pub(super) fn plain_count(setting: &Setting, wanted: u64) -> u64 {
+    wanted.min(RAW_FRAMES_MAX / turns(setting) / setting.nodes as u64).max(2)
+}
+
+/// Number of updates in the warm-up: at least two of each writer. The first one goes over all links, and builds the
+/// writer's broadcast tree. On a shared tree one is enough.
+fn warm_up(setting: &Setting, writers: usize) -> u64 {
+    WARM_UP.max(if shares_a_tree(setting) { 1 } else { 2 } * writers as u64)
+}
+
+/// Updates per second in the warm-up. They are fewer than later, since the first update of an origin costs several
+/// times as much as the others.
+pub(super) fn warm_up_rate(setting: &Setting) -> f64 {
+    let deliveries = if shares_a_tree(setting) { SHARED_WARM_UP_DELIVERIES } else { WARM_UP_DELIVERIES };
+    setting.rate.min(deliveries / setting.nodes as f64)
+}
+
+fn shares_a_tree(setting: &Setting) -> bool {
+    !setting.transport.is_virtual() && setting.nodes > CROWD && setting.rate * setting.nodes as f64 > SHARED_DELIVERIES
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-use crate::bench::convergence::phases::{Phase, Phases};
+use crate::bench::convergence::phases::{
+    Phase, Phases, RAW_SHARE, RunOptions, WARM_UP, plain_count, settle_time, turns, warm_up_rate,
+};
 use crate::bench::convergence::result::{Repetition, Run, is_on_schedule};
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
@@ -14,100 +16,13 @@ use crate::bench::pool::plan::{Hosting, PoolPlan, Schedule, Traffic};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
 use sensorctl_cli::print::output::print_note;
-use sensorctl_core::params::{CROWD, ConsensusParams};
+use sensorctl_core::params::ConsensusParams;
 use sensorctl_runtime::clock::machine_micros;
 
-/// How much is measured for each setting.
-#[derive(Clone, Copy, Default)]
-pub(super) struct RunOptions {
-    /// Number of updates in each repetition.
-    pub writes: u64,
-    /// Number of repetitions.
-    pub repetitions: usize,
-    /// Seed from which the gateway of each update is drawn.
-    pub seed: u64,
-    /// True if plain TCP is measured too, for comparison.
-    pub raw: bool,
-    /// True if gateways with a process and a disk of their own keep a history.
-    pub history: bool,
-    /// True if the cluster is closed.
-    pub closed: bool,
-    /// True if all gateways of a large simulation join and write.
-    pub full: bool,
-    /// True if each repetition simulates a new cluster, with the next seed.
-    pub new_overlays: bool,
-    /// For how long each simulated cluster is split after it was measured.
-    pub partition: Option<Duration>,
-}
-
-/// Each repetition alternates between the cluster and plain TCP this many times, so that other load on the machine
-/// disturbs both equally.
-const TURNS: u64 = 4;
-/// The number of rounds in a large cluster, where switching takes as long as a round. The repetitions still alternate.
-const LARGE_CLUSTER_TURNS: u64 = 1;
-/// One in this many updates is also sent over plain TCP.
-const RAW_SHARE: u64 = 4;
-/// Maximum plain TCP frames in one repetition, summed over all receivers.
-const RAW_FRAMES_MAX: u64 = 20_000;
-/// Minimum number of writes before the measurement begins. With many gateways there are more, since the first updates
-/// of each origin do not count.
-const WARM_UP: u64 = 100;
-/// Maximum updates per second that may arrive during the warm-up, summed over all gateways.
-const WARM_UP_DELIVERIES: f64 = 30_000.0;
-/// Above this many deliveries per second, gateways on one machine keep up only by using one shared broadcast tree. They
-/// then build no per-origin trees, so the warm-up begins at once and may run faster.
-const SHARED_DELIVERIES: f64 = 60_000.0;
-/// Maximum updates per second that may arrive during such a warm-up.
-const SHARED_WARM_UP_DELIVERIES: f64 = 100_000.0;
-/// Time until the gateways have chosen their neighbours, if there are too many to be linked with all others.
-const SETTLE: Duration = Duration::from_secs(5);
 /// Time to send a command to all workers before its first write is due.
 const LEAD_TIME_US: u64 = 50_000;
 /// Added to that for each gateway, whose counters a worker reads first.
 const LEAD_TIME_US_PER_NODE: u64 = 100;
-
-/// The time for which a run's writes are scheduled, from the cluster's start on.
-pub(super) fn scheduled_time(setting: &Setting, options: RunOptions) -> Duration {
-    let warm_up_s = warm_up(setting, setting.nodes) as f64 / warm_up_rate(setting);
-    let measured = options.writes * options.repetitions as u64;
-
-    let turns = turns(setting);
-    let plain_per_turn = if options.raw { plain_count(setting, options.writes / turns / RAW_SHARE) } else { 0 };
-    let plain = plain_per_turn * turns * options.repetitions as u64;
-
-    settle_time(setting) + Duration::from_secs_f64(warm_up_s + (measured + plain) as f64 / setting.rate)
-}
-
-/// Time until the neighbour sets are stable. Before that, new links have no prunes yet.
-fn settle_time(setting: &Setting) -> Duration {
-    if setting.nodes > setting.degree + 1 && !shares_a_tree(setting) { SETTLE } else { Duration::ZERO }
-}
-
-fn turns(setting: &Setting) -> u64 {
-    if setting.nodes > CROWD { LARGE_CLUSTER_TURNS } else { TURNS }
-}
-
-/// Number of plain TCP frames for a round that requests this many.
-fn plain_count(setting: &Setting, wanted: u64) -> u64 {
-    wanted.min(RAW_FRAMES_MAX / turns(setting) / setting.nodes as u64).max(2)
-}
-
-/// Number of updates in the warm-up: at least two of each writer. The first one goes over all links, and builds the
-/// writer's broadcast tree. On a shared tree one is enough.
-pub(crate) fn warm_up(setting: &Setting, writers: usize) -> u64 {
-    WARM_UP.max(if shares_a_tree(setting) { 1 } else { 2 } * writers as u64)
-}
-
-/// Updates per second in the warm-up. They are fewer than later, since the first update of an origin costs several
-/// times as much as the others.
-pub(crate) fn warm_up_rate(setting: &Setting) -> f64 {
-    let deliveries = if shares_a_tree(setting) { SHARED_WARM_UP_DELIVERIES } else { WARM_UP_DELIVERIES };
-    setting.rate.min(deliveries / setting.nodes as f64)
-}
-
-fn shares_a_tree(setting: &Setting) -> bool {
-    !setting.transport.is_virtual() && setting.nodes > CROWD && setting.rate * setting.nodes as f64 > SHARED_DELIVERIES
-}
 
 /// The time between checkpoints, in both layouts.
 pub(super) fn checkpoint_ms(setting: &Setting) -> u64 {
@@ -134,8 +49,8 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
         closed: options.closed,
         ..PoolPlan::processes(setting.nodes)
     };
-    let instead = "raise it with `ulimit -Hn` as an administrator, or take --transport memory";
-    open_files::allow(files(&setting, options)).map_err(|error| error.hint(instead))?;
+    let hint = "raise it with `ulimit -Hn` as an administrator, or take --transport memory";
+    open_files::allow(files(&setting, options)).map_err(|error| error.hint(hint))?;
 
     let starting = Phases { setting, options }.begin_waiting(progress, "starting");
     let reach = starting.reporter();
@@ -146,6 +61,7 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
     let mut bench = Bench { pool, setting, seed: options.seed, first: 0, frame_bytes: 0, raw: options.raw };
     let measured = bench.repetitions(options, progress).await;
     bench.pool.stop().await;
+
     let repetitions = measured?;
     let run = Run::of(setting, bench.frame_bytes, options.writes, &repetitions);
     Ok(if bench.setting.rate < setting.rate { run.lowered_to(bench.setting.rate) } else { run })
@@ -156,6 +72,7 @@ fn files(setting: &Setting, options: RunOptions) -> u64 {
     if setting.transport == Transport::Memory {
         return 0;
     }
+
     let nodes = (setting.nodes / setting.processes.max(1)) as u64;
     // A node keeps about as many links as its degree; joining takes more for a moment.
     let links = nodes * (setting.degree as u64 + 2).min(setting.nodes as u64 - 1);
@@ -163,10 +80,12 @@ fn files(setting: &Setting, options: RunOptions) -> u64 {
     256 + nodes + links + plain
 }
 
+/// A running cluster that is being measured.
 struct Bench {
     pool: WorkerPool,
     setting: Setting,
     seed: u64,
+    /// Number of the next update.
     first: u64,
     /// Size of a SENSOR_UPDATE with one update, measured in the warm-up.
     frame_bytes: usize,
@@ -195,6 +114,7 @@ impl Bench {
             if let Some(repetitions) = self.at_rate(options, lower.is_some(), progress).await? {
                 return Ok(repetitions);
             }
+
             let rate = lower.unwrap_or(self.setting.rate);
             progress.suspend(|| print_note(&format!("{}: too many writes began late; trying {rate}/s", self.setting)));
             self.setting.rate = rate;
@@ -220,6 +140,7 @@ impl Bench {
                     let phase = Phases { setting: self.setting, options }.begin(progress, &name, count);
                     self.turn(count, &mut repetition, &phase).await?;
                 }
+
                 let late = repetitions.iter().chain([&repetition]).map(|repetition| repetition.missed).sum();
                 if may_give_up && !is_on_schedule(late, options.writes * options.repetitions as u64) {
                     return Ok(None);
@@ -230,20 +151,23 @@ impl Bench {
         Ok(Some(repetitions))
     }
 
+    /// Writes `count` updates and then a share of them over plain TCP. Adds both results to `repetition`.
     async fn turn(&mut self, count: u64, repetition: &mut Repetition, phase: &Phase<'_>) -> Result<(), CliError> {
         let schedule = self.schedule(count);
         let shares = self.push_on(schedule, phase).await?;
-        let regions = |index| self.pool.plan().region_of(index);
+
         repetition.received.add(&received(&shares));
         repetition.cpu_us = Some(repetition.cpu_us.unwrap_or(0) + shares.iter().map(|share| share.cpu_us).sum::<u64>());
         repetition.rss_kib = shares.iter().map(|share| share.rss_kib).sum();
         repetition.missed += shares.iter().map(|share| share.missed).sum::<u64>();
         repetition.used_shared_tree |= shares.iter().any(|share| share.used_shared_tree);
+
         let behind: usize = shares.iter().map(|share| share.behind.len()).sum();
-        let notes: Vec<_> = shares.into_iter().flat_map(|share| share.notes).collect();
-        let times = Times::of(schedule, &notes, regions);
-        let times = times.map_err(|error| CliError::unreachable(format!("{error}; {behind} nodes were behind")))?;
+        let logs: Vec<_> = shares.into_iter().flat_map(|share| share.notes).collect();
+        let times = Times::of(schedule, &logs, |index| self.pool.plan().region_of(index))
+            .map_err(|error| CliError::unreachable(format!("{error}; {behind} nodes were behind")))?;
         repetition.times.add(&times);
+
         if self.raw {
             for share in self.plain(plain_count(&self.setting, count / RAW_SHARE)).await? {
                 repetition.raw.extend(share.latencies_us);

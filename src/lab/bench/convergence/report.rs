@@ -9,7 +9,6 @@ use crate::bench::convergence::table;
 use crate::bench::html::{Chart, Page};
 use crate::bench::svg;
 use crate::bench::svg::{Axis, Line, percent, trim, us};
-use crate::stats::Percentiles;
 use sensorctl_cli::print::output::text;
 use sensorctl_core::vec_map::VecSet;
 
@@ -23,6 +22,7 @@ const METHOD: &str = "Writes were due at fixed times whether or not earlier ones
 pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
     let mut page = Page::new("convergence", "How long until every node holds an update");
     page.paragraph(&lead(report));
+
     let live = report.runs.first().and_then(|run| Some((run, run.live.as_ref()?)));
     for line in live.iter().flat_map(|(run, live)| show::missing(run, live)) {
         page.warning(&format!("Missing from the figures, {line}"));
@@ -35,8 +35,10 @@ pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
     for note in report.runs.iter().filter_map(|run| run.overload(report.host.cores)) {
         page.paragraph(&note);
     }
+
     page.tiles(tiles(report));
     page.charts(&charts(report, baseline));
+
     let columns = [vec![text("setting", setting_text)], table::measured(&report.runs)].concat();
     let rows = report.runs.iter().map(|run| (run, baseline.and_then(|baseline| table::baseline_run(baseline, run))));
     page.compared_table(&columns, rows);
@@ -44,6 +46,7 @@ pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
         let columns = [vec![text("healing", setting_text)], table::filled(table::HEALING, &report.runs)].concat();
         page.table(&columns, &report.runs);
     }
+
     for note in report.runs.iter().filter_map(table::sample_note).collect::<VecSet<String>>() {
         page.paragraph(&note);
     }
@@ -76,10 +79,12 @@ fn tiles(report: &Report) -> Vec<(String, String)> {
     measured.sort_by_key(|run| Reverse(run.setting.nodes));
     let mut listed: Vec<&Run> = measured.first().into_iter().chain(measured.last()).copied().collect();
     listed.dedup_by(|a, b| std::ptr::eq(*a, *b));
+
     let mut tiles = Vec::new();
     for run in listed {
         let setting = run.as_run();
         tiles.push((run.render("p99"), format!("p99 to all, {setting}; the median is {}", run.render("p50"))));
+
         if let Some(live) = &run.live {
             tiles.push((format!("± {}", run.render("error_p99")), "error bound of that p99".to_owned()));
             let answered = format!("{} of {}", setting.nodes - live.missing.len(), setting.nodes);
@@ -88,6 +93,7 @@ fn tiles(report: &Report) -> Vec<(String, String)> {
                 tiles.push((us(link.p50_us as f64), format!("slowest link, {} to {}", link.from, link.to)));
             }
         }
+
         if run.ratio_p50.is_some() {
             let accepted = run.render("accepted_p50");
             let what = format!("{accepted} from accepted to all against {}, medians, {setting}", run.render("raw_p50"));
@@ -160,11 +166,12 @@ fn by_nodes(lines: &[Line]) -> String {
 }
 
 fn distribution(curve: &Curve<'_>) -> Chart {
-    let line = |(i, run): (usize, &&Run)| {
+    let mut lines = Vec::new();
+    for (i, run) in curve.runs.iter().enumerate() {
         let points = run.cdf.iter().map(|(us, share)| (*us as f64, *share));
-        Line::new(format!("N = {}", run.setting.nodes), i, points).without_dots()
-    };
-    let lines: Vec<Line> = curve.runs.iter().enumerate().map(line).collect();
+        lines.push(Line::new(format!("N = {}", run.setting.nodes), i, points).without_dots());
+    }
+
     let x = Axis::log(svg::xs(&lines), "time to all nodes", us);
     let svg = svg::lines(&x, &Axis::fixed(0.0, 1.0, "share of updates", percent), &lines);
     let title = format!("Distribution of the time to all nodes: {}", curve.label());
@@ -175,11 +182,14 @@ fn distribution(curve: &Curve<'_>) -> Chart {
 const REGION_BARS_MAX: usize = 8;
 
 fn slowest_regions(live: &Live) -> Chart {
-    let mut regions: Vec<_> = live.regions.iter().filter_map(|it| Some((it.region.clone(), it.to_all?))).collect();
+    let mut regions: Vec<_> = live.regions.iter().filter_map(|row| Some((row.region.clone(), row.to_all?))).collect();
     regions.sort_by_key(|(_, times)| Reverse(times.p99_us));
-    let bar =
-        |(name, times): (String, Percentiles)| (name, vec![times.p50_us as f64, (times.p99_us - times.p50_us) as f64]);
-    let bars: Vec<_> = regions.into_iter().take(REGION_BARS_MAX).map(bar).collect();
+    let bars: Vec<_> = regions
+        .into_iter()
+        .take(REGION_BARS_MAX)
+        .map(|(name, times)| (name, vec![times.p50_us as f64, (times.p99_us - times.p50_us) as f64]))
+        .collect();
+
     let note = format!("Median, and p99 above it, of the {REGION_BARS_MAX} slowest regions at most.");
     Chart::new("Time to all nodes of a region", svg::bars("time", us, &["p50", "from p50 to p99"], &bars), &note)
 }
@@ -194,15 +204,18 @@ const KINDS: &[(&str, &str)] = &[
 ];
 
 fn traffic(curve: &Curve<'_>) -> Chart {
-    let bar = |run: &&Run| {
+    let mut bars = Vec::new();
+    for run in &curve.runs {
         let mut values = vec![0.0; KINDS.len() + 1];
         for (kind, traffic) in &run.traffic {
-            values[KINDS.iter().position(|(known, _)| known == kind).unwrap_or(KINDS.len())] += traffic.bytes;
+            let part = KINDS.iter().position(|(known, _)| known == kind).unwrap_or(KINDS.len());
+            values[part] += traffic.bytes;
         }
-        (format!("N = {}", run.setting.nodes), values)
-    };
+        bars.push((format!("N = {}", run.setting.nodes), values));
+    }
+
     let parts: Vec<&str> = KINDS.iter().map(|(_, name)| *name).chain(["the rest"]).collect();
-    let svg = svg::bars("bytes per node and update", bytes, &parts, &curve.runs.iter().map(bar).collect::<Vec<_>>());
+    let svg = svg::bars("bytes per node and update", bytes, &parts, &bars);
     let note =
         "All frames, by type: heartbeats, repair and consensus are included, and weigh more when updates are rare.";
     Chart::new(format!("Bytes received per node and update: {}", curve.label()), svg, note)
@@ -229,7 +242,9 @@ mod tests {
         let setting =
             Setting { transport: Transport::Memory, nodes, regions: 1, degree: 6, rate: 100.0, ..Setting::default() };
         let mut repetition = Repetition::default();
-        (1..=100).for_each(|us| repetition.times.to_all.record(us * nodes as u64).unwrap());
+        for us in 1..=100 {
+            repetition.times.to_all.record(us * nodes as u64).unwrap();
+        }
         Run::of(setting, 200, 100, &[repetition])
     }
 

@@ -139,8 +139,8 @@ impl BetweenPlaces {
             return None;
         }
 
-        let direct = |repetition: &Repetition| Percentiles::of_values(repetition.direct_us.iter().copied());
-        let each_direct: Vec<Percentiles> = repetitions.iter().map(direct).collect();
+        let each_direct: Vec<Percentiles> =
+            repetitions.iter().map(|repetition| Percentiles::of_values(repetition.direct_us.iter().copied())).collect();
         let updates: usize = repetitions.iter().map(|repetition| repetition.direct_us.len()).sum();
         let bytes: u64 = repetitions.iter().map(|repetition| repetition.crossings.bytes).sum();
         let readings: u64 = repetitions.iter().map(|repetition| repetition.crossings.readings).sum();
@@ -341,17 +341,22 @@ impl Run {
         let median_of = |pick: fn(&Repetition) -> &hdrhistogram::Histogram<u64>| {
             Percentiles::median(&repetitions.iter().map(|r| Percentiles::of(pick(r))).collect::<Vec<_>>())
         };
-        let per = (writes * setting.nodes as u64).max(1) as f64;
+        let node_updates = (writes * setting.nodes as u64).max(1) as f64;
         let per_update = |count: fn(&Repetition) -> Option<u64>| {
-            median(repetitions.iter().filter_map(count).map(|count| count as f64 / per))
+            median(repetitions.iter().filter_map(count).map(|count| count as f64 / node_updates))
         };
+
         let missed_sends = repetitions.iter().map(|r| r.missed).sum();
         let all_writes = (writes * repetitions.len() as u64).max(1);
         let raw = raw_percentiles(repetitions);
         let accepted_to_all = median_of(|r| &r.times.accepted_to_all);
         let regional = setting.regions > 1 && !repetitions.is_empty();
+
         let mut total = Times::default();
-        repetitions.iter().for_each(|r| total.add(&r.times));
+        for repetition in repetitions {
+            total.add(&repetition.times);
+        }
+
         Self {
             setting,
             frame_bytes,
@@ -371,7 +376,7 @@ impl Run {
             each_to_all: repetitions.iter().map(|r| Percentiles::of(&r.times.to_all)).collect(),
             data_messages_per_node_update: per_update(|r| Some(r.received.of("SENSOR_UPDATE").0)).unwrap_or(0.0),
             bytes_per_node_update: per_update(|r| Some(r.received.bytes())).unwrap_or(0.0),
-            traffic: traffic(repetitions, per),
+            traffic: traffic(repetitions, node_updates),
             cpu_us_per_node_update: per_update(|r| r.cpu_us),
             shared_tree: repetitions.iter().any(|r| r.used_shared_tree),
             rss_per_node_kib: repetitions.iter().filter_map(|r| r.rss_kib).max().map(|kib| kib / setting.nodes as u64),
@@ -409,6 +414,7 @@ impl Run {
         if let Some(why) = &self.failed {
             return Some(why.clone());
         }
+
         let writes = self.writes * self.repetitions as u64;
         let why = format!(
             "did not keep its schedule at any rate: {} of {writes} writes began late; take fewer gateways or a quieter machine",
@@ -422,41 +428,49 @@ impl Run {
         let setting = self.as_run();
         let busy_us = self.cpu_us_per_node_update? * setting.rate * setting.nodes as f64;
         let utilization = (busy_us / 1e6 / cores.max(1) as f64).min(1.0);
-        let saturated = format!("the processors were saturated ({:.0}% busy)", utilization * 100.0);
-        let tree = "the gateways used the shared tree, which a fleet on separate machines does not".to_owned();
-        let causes = [(utilization >= SATURATED).then_some(saturated), self.shared_tree.then_some(tree)];
-        let causes: Vec<String> = causes.into_iter().flatten().collect();
-        (!causes.is_empty()).then(|| {
-            format!(
-                "{setting}: {}; `sensorctl bench convergence --transport sim --nodes {} --regions {}` simulates \
-                 separate machines",
-                causes.join(", and "),
-                setting.nodes,
-                setting.regions
-            )
-        })
+
+        let mut causes = Vec::new();
+        if utilization >= SATURATED {
+            causes.push(format!("the processors were saturated ({:.0}% busy)", utilization * 100.0));
+        }
+        if self.shared_tree {
+            causes.push("the gateways used the shared tree, which a fleet on separate machines does not".to_owned());
+        }
+        if causes.is_empty() {
+            return None;
+        }
+
+        Some(format!(
+            "{setting}: {}; `sensorctl bench convergence --transport sim --nodes {} --regions {}` simulates \
+             separate machines",
+            causes.join(", and "),
+            setting.nodes,
+            setting.regions
+        ))
     }
 
     /// Why the figures are invalid for the requested setting; `None` if they are valid.
     pub(crate) fn caveat(&self) -> Option<String> {
-        let lowered = |rate| format!("more than 1% of the writes began late, so it was measured at {rate}/s");
-        self.invalid_reason().or(self.lowered_rate.map(lowered))
+        self.invalid_reason().or_else(|| {
+            Some(format!("more than 1% of the writes began late, so it was measured at {}/s", self.lowered_rate?))
+        })
     }
 }
 
 fn raw_percentiles(repetitions: &[Repetition]) -> Option<Percentiles> {
-    let value_of = |r: &Repetition| Percentiles::of_values(r.raw.iter().copied());
-    let measured: Vec<Percentiles> = repetitions.iter().filter(|r| !r.raw.is_empty()).map(value_of).collect();
+    let with_raw = repetitions.iter().filter(|r| !r.raw.is_empty());
+    let measured: Vec<Percentiles> = with_raw.map(|r| Percentiles::of_values(r.raw.iter().copied())).collect();
     (!measured.is_empty()).then(|| Percentiles::median(&measured))
 }
 
-fn traffic(repetitions: &[Repetition], per: f64) -> BTreeMap<String, PerNodeUpdate> {
+/// Mean traffic by message type. `node_updates` is the number of gateways times the updates of one repetition.
+fn traffic(repetitions: &[Repetition], node_updates: f64) -> BTreeMap<String, PerNodeUpdate> {
     let sum = Traffic::sum(repetitions.iter().map(|r| &r.received));
-    let per = per * repetitions.len().max(1) as f64;
-    let each = |(kind, (messages, bytes)): (String, (u64, u64))| {
-        (kind, PerNodeUpdate { messages: messages as f64 / per, bytes: bytes as f64 / per })
-    };
-    sum.0.into_iter().map(each).collect()
+    let count = node_updates * repetitions.len().max(1) as f64;
+    let means = sum.0.into_iter().map(|(kind, (messages, bytes))| {
+        (kind, PerNodeUpdate { messages: messages as f64 / count, bytes: bytes as f64 / count })
+    });
+    means.collect()
 }
 
 /// Points of a distribution. There are more of them for the longest times.

@@ -116,7 +116,8 @@ impl Setting {
 
     /// This flat setting on the network of [`Setting::in_regions`].
     pub(super) fn at_places_of_regions(&self) -> Self {
-        let places = if self.transport == Transport::Sim { self.in_regions().map(|it| it.regions) } else { None };
+        let places =
+            if self.transport == Transport::Sim { self.in_regions().map(|setting| setting.regions) } else { None };
         Self { places, ..*self }
     }
 
@@ -158,6 +159,10 @@ impl Setting {
 
     /// Checks that a run with these settings is possible.
     pub(super) fn check(&self) -> Result<(), SettingError> {
+        if self.transport == Transport::Model && self.regions > 1 {
+            return Err(SettingError::ModelWithRegions);
+        }
+
         let nodes_max = match self.transport {
             Transport::Tcp | Transport::Memory | Transport::Sim => 10_000.0,
             Transport::Model | Transport::Live => 5_000_000.0,
@@ -174,9 +179,6 @@ impl Setting {
             ("payload", self.payload as f64, 0.0, 250.0),
             ("processes", self.processes as f64, 0.0, 64.0),
         ];
-        if self.transport == Transport::Model && self.regions > 1 {
-            return Err(SettingError::ModelWithRegions);
-        }
         for (name, value, lo, hi) in ranges {
             if !(lo..=hi).contains(&value) {
                 return Err(SettingError::OutOfRange { name, value, lo, hi });
@@ -202,12 +204,15 @@ pub(super) fn grid(args: &ConvergenceArgs) -> Vec<Setting> {
             settings = combine(&settings, &args.payload, |it, payload| Setting { payload, ..it });
         }
         settings = combine(&settings, &args.rate, |it, rate| Setting { rate, ..it });
-        let processes = |nodes| match (transport, args.processes) {
-            (Transport::Tcp, Some(0)) => nodes,
-            (Transport::Tcp, Some(processes)) => processes.min(nodes),
-            _ => 0,
-        };
-        all.extend(combine(&settings, &args.nodes, |it, nodes| Setting { nodes, processes: processes(nodes), ..it }));
+
+        all.extend(combine(&settings, &args.nodes, |setting, nodes| {
+            let processes = match (transport, args.processes) {
+                (Transport::Tcp, Some(0)) => nodes,
+                (Transport::Tcp, Some(processes)) => processes.min(nodes),
+                _ => 0,
+            };
+            Setting { nodes, processes, ..setting }
+        }));
     }
     all
 }
@@ -233,10 +238,10 @@ impl<T: FromStr<Err: fmt::Display>> FromStr for List<T> {
     type Err = ListError<T::Err>;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let value = |part: &str| {
+        let values = text.split(',').map(|part| {
             part.trim().replace('_', "").parse().map_err(|error| ListError { part: part.to_owned(), error })
-        };
-        text.split(',').map(value).collect::<Result<Vec<T>, _>>().map(Self)
+        });
+        values.collect::<Result<Vec<T>, _>>().map(Self)
     }
 }
 

@@ -21,10 +21,6 @@ fn setting_columns(runs: &[Run]) -> Vec<Column<Run>> {
         let is_swept = runs.iter().any(|run| column.text(run) != column.text(&runs[0]));
         if is_swept { column } else { wide(column) }
     };
-    let rate = number("rate", |run: &Run| match run.setting.transport {
-        Transport::Model => NONE.to_owned(),
-        _ => format!("{}/s", run.as_run().rate),
-    });
 
     let mut columns: Vec<Column<Run>> = vec![
         text("transport", |run| run.setting.transport.as_str().to_owned()),
@@ -32,7 +28,10 @@ fn setting_columns(runs: &[Run]) -> Vec<Column<Run>> {
         number("regions", |run| run.setting.regions.to_string()),
         wide_unless_swept(number("processes", |run| chosen(run, run.setting.processes))),
         wide_unless_swept(number("degree", |run| chosen(run, run.setting.degree))),
-        rate,
+        number("rate", |run| match run.setting.transport {
+            Transport::Model => NONE.to_owned(),
+            _ => format!("{}/s", run.as_run().rate),
+        }),
         wide_unless_swept(number("payload", |run| chosen(run, run.setting.payload))),
     ];
     if runs.iter().any(|run| run.setting.loss > 0.0) {
@@ -189,7 +188,26 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
         return show::notes(run, live);
     }
+
     let mut notes = vec![report.host.line()];
+    notes.extend(column_notes(report));
+
+    let mut differences: Vec<String> = report.runs.iter().map(|run| differences(report, &run.setting)).collect();
+    differences.extend(report.runs.iter().filter_map(sample_note));
+    differences.sort();
+    differences.dedup();
+    notes.extend(differences);
+
+    notes.extend(report.runs.iter().filter_map(|run| model_note(report, run)));
+    notes.extend(report.runs.iter().filter_map(regions_note));
+    notes.extend(report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.caveat()?))));
+    notes.extend(report.runs.iter().filter_map(|run| run.overload(report.host.cores)));
+    notes
+}
+
+/// Explains the columns that the table has.
+fn column_notes(report: &Report) -> Vec<String> {
+    let mut notes = Vec::new();
     if let Some(run) = report.runs.iter().find(|run| run.failed.is_none()) {
         let has_accepted = report.runs.iter().any(|run| !run.setting.transport.is_virtual());
         notes.push(format!(
@@ -200,6 +218,7 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
             if has_accepted { " ACCEPTED counts from when the first gateway held it." } else { "" }
         ));
     }
+
     if report.runs.iter().any(|run| matches!(run.overlays, Some(2..))) {
         notes.push("Each repetition drew a new cluster. RANGE is from the fastest to the slowest, in ms.".into());
     }
@@ -210,6 +229,7 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
                 .into(),
         );
     }
+
     if report.runs.iter().any(|run| run.raw_tcp.is_some()) {
         notes.push("RATIO is ACCEPTED P50 divided by PLAIN TCP, the median from a send to as many receivers.".into());
     }
@@ -221,37 +241,35 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
             run.setting.far_ms
         ));
     }
-    let mut differences: Vec<String> = report.runs.iter().map(|run| differences(report, &run.setting)).collect();
-    differences.extend(report.runs.iter().filter_map(sample_note));
-    differences.sort();
-    differences.dedup();
-    notes.extend(differences);
-    for model in report.runs.iter().filter(|run| run.setting.transport == Transport::Model) {
-        let full = report.runs.iter().find(|run| is_full_twin(run, model));
-        if let Some(full) = full.filter(|full| full.invalid_reason().is_none()) {
-            let ours = model.to_all.p50_us;
-            let theirs = full.to_all.p50_us.max(1);
-            let ratio = ours as f64 / theirs as f64;
-            notes.push(format!("N={}: the model's P50 TO ALL is {ratio:.2} times that of sim", model.setting.nodes));
-        }
-    }
-    for run in &report.runs {
-        if run.invalid_reason().is_none()
-            && let Some((own, others)) = run.own_region.zip(run.other_regions)
-        {
-            notes.push(format!(
-                "{}: own region p50 {} p99 {}, other regions p50 {} p99 {}",
-                run.as_run(),
-                duration_us(own.p50_us),
-                duration_us(own.p99_us),
-                duration_us(others.p50_us),
-                duration_us(others.p99_us)
-            ));
-        }
-    }
-    notes.extend(report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.caveat()?))));
-    notes.extend(report.runs.iter().filter_map(|run| run.overload(report.host.cores)));
     notes
+}
+
+/// Compares a run of the model with the simulation of the same settings; `None` for other runs, or without one.
+fn model_note(report: &Report, model: &Run) -> Option<String> {
+    if model.setting.transport != Transport::Model {
+        return None;
+    }
+
+    let full = report.runs.iter().find(|run| is_full_twin(run, model)).filter(|run| run.invalid_reason().is_none())?;
+    let ratio = model.to_all.p50_us as f64 / full.to_all.p50_us.max(1) as f64;
+    Some(format!("N={}: the model's P50 TO ALL is {ratio:.2} times that of sim", model.setting.nodes))
+}
+
+/// The times to the writer's region and to the others; `None` unless the run has both.
+fn regions_note(run: &Run) -> Option<String> {
+    if run.invalid_reason().is_some() {
+        return None;
+    }
+
+    let (own, others) = run.own_region.zip(run.other_regions)?;
+    Some(format!(
+        "{}: own region p50 {} p99 {}, other regions p50 {} p99 {}",
+        run.as_run(),
+        duration_us(own.p50_us),
+        duration_us(own.p99_us),
+        duration_us(others.p50_us),
+        duration_us(others.p99_us)
+    ))
 }
 
 /// Says how a large simulation was shortened.
@@ -278,6 +296,7 @@ fn differences(report: &Report, setting: &Setting) -> String {
                 [(report.closed, ", no TLS"), (has_disk, ", no disk"), (has_disk && report.history, ", no history")];
             let lacking: String = parts.iter().filter(|(is_there, _)| !is_there).map(|(_, text)| *text).collect();
             let checkpoints = format!("a checkpoint every {} s{lacking}", real::checkpoint_ms(setting) / 1000);
+
             if factor > 1 {
                 format!(
                     "{transport} N={}: heartbeats and timeouts {factor} times as long, {checkpoints}",

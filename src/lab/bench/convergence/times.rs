@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::Schedule;
-use crate::stats::{histogram, record};
+use crate::stats::{first_arrival, histogram, record};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::vec_map::VecMap;
 
@@ -62,38 +62,44 @@ impl Times {
     /// Computes the times from a schedule and from what each gateway recorded.
     pub(crate) fn of(
         schedule: Schedule,
-        notes: &[ArrivalLog],
+        logs: &[ArrivalLog],
         region_of: impl Fn(usize) -> usize,
     ) -> Result<Self, NotReceived> {
-        let received: Vec<(usize, ByWriter)> = notes.iter().map(|notes| (notes.node_index, by_writer(notes))).collect();
+        let received: Vec<(usize, ByWriter)> = logs.iter().map(|log| (log.node_index, by_writer(log))).collect();
         let mut times = Self { heat: HeatMap::new(schedule.nodes), ..Self::default() };
         let mut arrivals = Vec::with_capacity(received.len());
+
         for (update, writer, due) in schedule.updates() {
             arrivals.clear();
             let mut accepted = due;
-            let mut own = due;
-            let mut others = due;
-            for (index, received) in &received {
+            let mut last_in_region = due;
+            let mut last_elsewhere = due;
+
+            for &(node_index, ref received) in &received {
                 let seen = received.get(&writer).map(Vec::as_slice).unwrap_or_default();
-                let arrival = seen.get(seen.partition_point(|(other, _)| *other < update));
-                let at = arrival.ok_or(NotReceived { update, node_index: *index })?.1;
-                times.heat.note(writer, *index, at.saturating_sub(due));
-                let last = if region_of(*index) == region_of(writer) { &mut own } else { &mut others };
-                *last = at.max(*last);
-                if *index == writer {
+                let at = first_arrival(seen, update).ok_or(NotReceived { update, node_index })?;
+                times.heat.record(writer, node_index, at.saturating_sub(due));
+                arrivals.push(at);
+
+                if region_of(node_index) == region_of(writer) {
+                    last_in_region = last_in_region.max(at);
+                } else {
+                    last_elsewhere = last_elsewhere.max(at);
+                }
+                if node_index == writer {
                     accepted = at;
                 }
-                arrivals.push(at);
             }
+
             arrivals.sort_unstable();
-            let by = |share: f64| arrivals[((arrivals.len() as f64 * share).ceil() as usize).max(1) - 1];
-            record(&mut times.to_all, by(1.0).saturating_sub(due));
-            record(&mut times.to_99, by(0.99).saturating_sub(due));
-            record(&mut times.to_90, by(0.9).saturating_sub(due));
-            record(&mut times.to_50, by(0.5).saturating_sub(due));
-            record(&mut times.accepted_to_all, by(1.0).saturating_sub(accepted));
-            record(&mut times.own_region, own.saturating_sub(due));
-            record(&mut times.other_regions, others.saturating_sub(due));
+            let reached = |share: f64| arrivals[((arrivals.len() as f64 * share).ceil() as usize).max(1) - 1];
+            record(&mut times.to_all, reached(1.0).saturating_sub(due));
+            record(&mut times.to_99, reached(0.99).saturating_sub(due));
+            record(&mut times.to_90, reached(0.9).saturating_sub(due));
+            record(&mut times.to_50, reached(0.5).saturating_sub(due));
+            record(&mut times.accepted_to_all, reached(1.0).saturating_sub(accepted));
+            record(&mut times.own_region, last_in_region.saturating_sub(due));
+            record(&mut times.other_regions, last_elsewhere.saturating_sub(due));
         }
         Ok(times)
     }
@@ -117,9 +123,9 @@ impl From<NotReceived> for CliError {
 type ByWriter = VecMap<usize, Vec<(u64, u64)>>;
 
 /// For each writer, its updates in their order of arrival. Leaves out updates that arrived after a newer one.
-fn by_writer(notes: &ArrivalLog) -> ByWriter {
+fn by_writer(log: &ArrivalLog) -> ByWriter {
     let mut by_writer = ByWriter::new();
-    for (update, writer, at) in &notes.arrivals {
+    for (update, writer, at) in &log.arrivals {
         let seen = by_writer.entry(*writer).or_default();
         if seen.last().is_none_or(|(newest, _)| newest < update) {
             seen.push((*update, *at));
@@ -148,10 +154,12 @@ impl HeatMap {
         Self { nodes, bins, cells: vec![(0, 0); bins * bins] }
     }
 
-    fn note(&mut self, writer: usize, receiver: usize, us: u64) {
-        let bin = |index: usize| index * self.bins / self.nodes;
-        let cell = bin(writer) * self.bins + bin(receiver);
-        self.cells[cell] = (self.cells[cell].0 + us, self.cells[cell].1 + 1);
+    fn record(&mut self, writer: usize, receiver: usize, us: u64) {
+        let row = writer * self.bins / self.nodes;
+        let column = receiver * self.bins / self.nodes;
+        let (sum, count) = &mut self.cells[row * self.bins + column];
+        *sum += us;
+        *count += 1;
     }
 
     fn add(&mut self, other: &Self) {

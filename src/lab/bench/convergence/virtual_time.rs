@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-use crate::bench::convergence::phases::{Phase, Phases};
-use crate::bench::convergence::real;
-use crate::bench::convergence::real::RunOptions;
+use crate::bench::convergence::phases::{Phase, Phases, RunOptions, warm_up_rate};
 use crate::bench::convergence::result::{BetweenPlaces, Healed, Healing, Repetition, Run};
 use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::Times;
@@ -15,7 +13,7 @@ use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::{Schedule, Traffic};
 use crate::bench::world::START_INTERVAL_US;
 use crate::host::resident_kib;
-use crate::stats::record;
+use crate::stats::{record, whole_us};
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
 use sensorctl_sim::crowd::{DISK_US, Links, Places, Plan, ScaleSim};
@@ -38,14 +36,19 @@ const USUAL_HEALING_US: u64 = 500_000;
 const ORIGINS: usize = 32;
 
 fn links(setting: &Setting) -> Links {
-    let us = |ms: f64| (ms * 1000.0) as u64;
-    Links { near_us: us(setting.link_ms), far_us: us(setting.far_ms), jitter: setting.jitter, loss: setting.loss }
+    Links {
+        near_us: whole_us(setting.link_ms),
+        far_us: whole_us(setting.far_ms),
+        jitter: setting.jitter,
+        loss: setting.loss,
+    }
 }
 
 /// Simulates full gateways. Blocks until that is computed.
 pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     let phases = Phases { setting, options };
     let (clusters, repetitions_each) = phases.clusters();
+
     let mut frame_bytes = 0;
     let mut repetitions = Vec::new();
     let mut healings = Vec::new();
@@ -125,7 +128,7 @@ impl<'a> Cluster<'a> {
     /// Lets each writer build its tree. Returns the size of a frame with one update.
     fn warm_up(&mut self) -> usize {
         let count = self.phases.warm_up();
-        let interval_ns = (1e9 / real::warm_up_rate(&self.phases.setting)) as u64;
+        let interval_ns = (1e9 / warm_up_rate(&self.phases.setting)) as u64;
         let schedule = Schedule { in_turn: true, interval_ns, ..self.schedule(count) };
         self.write(schedule, &self.phases.begin(self.progress, "warming up", count));
         self.await_delivery(schedule);
@@ -239,41 +242,47 @@ pub(super) fn model(setting: Setting, options: RunOptions, progress: &ProgressBa
     let plan = flood::Plan { nodes: setting.nodes, degree: setting.degree, links: links(&setting), seed: options.seed };
     let mut flood = Flood::new(plan);
     let mut rng = Rng::new(options.seed);
+
     let origins = ORIGINS.min(setting.nodes).min(options.writes as usize);
-    let each = (options.writes as usize / origins).max(1);
+    let writes_each = (options.writes as usize / origins).max(1);
+    let writes = origins * writes_each;
+
     let mut repetitions = Vec::new();
     for i in 0..options.repetitions {
         let name = format!("{} of {}", i + 1, options.repetitions);
         let phase = Phases { setting, options }.begin(progress, &name, options.writes);
-        let mut repetition = Repetition::default();
+        let mut times = Times::default();
         let mut messages = 0;
+
         for _ in 0..origins {
             let mut tree = flood.tree(rng.below(setting.nodes));
             // The first update floods and builds the tree.
             flood.spread(&mut tree);
-            for _ in 0..each {
+
+            for _ in 0..writes_each {
                 let spread = flood.spread(&mut tree);
                 if spread.reached < setting.nodes {
-                    let why = format!(
-                        "{} of {} nodes are cut off from the rest",
-                        setting.nodes - spread.reached,
-                        setting.nodes
-                    );
+                    let cut_off = setting.nodes - spread.reached;
+                    let why = format!("{cut_off} of {} nodes are cut off from the rest", setting.nodes);
                     return Err(CliError::failed(why));
                 }
+
                 messages += spread.messages;
-                let times = &mut repetition.times;
-                let into = [&mut times.to_50, &mut times.to_90, &mut times.to_99, &mut times.to_all];
-                into.into_iter().zip(spread.to).for_each(|(times, us)| record(times, us));
-                record(&mut times.accepted_to_all, spread.to[3]);
-                phase.reach(times.to_all.len() as f64 / (origins * each) as f64);
+                let [to_50, to_90, to_99, to_all] = spread.to;
+                record(&mut times.to_50, to_50);
+                record(&mut times.to_90, to_90);
+                record(&mut times.to_99, to_99);
+                record(&mut times.to_all, to_all);
+                record(&mut times.accepted_to_all, to_all);
+                phase.reach(times.to_all.len() as f64 / writes as f64);
             }
         }
+
+        let mut repetition = Repetition { times, rss_kib: resident_kib(), ..Repetition::default() };
         repetition.received.0.insert("SENSOR_UPDATE".to_owned(), (messages, 0));
-        repetition.rss_kib = resident_kib();
         repetitions.push(repetition);
     }
-    Ok(Run::of(setting, 0, (origins * each) as u64, &repetitions))
+    Ok(Run::of(setting, 0, writes as u64, &repetitions))
 }
 
 #[cfg(test)]

@@ -47,6 +47,7 @@ impl Plan {
         if let Some((name, value, lo, hi)) = ranges.iter().find(|(_, value, lo, hi)| !(lo..=hi).contains(&value)) {
             return Err(CliError::usage(format!("with --live, --{name} {value} is not between {lo} and {hi}")));
         }
+
         if probes > OPEN_MAX && rate * timeout_s > OPEN_MAX as f64 {
             let why = format!("more than {OPEN_MAX} probes could wait at a time");
             return Err(CliError::usage(why).hint("lower --rate, --timeout or --writes"));
@@ -79,13 +80,15 @@ pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, boo
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let schedule = stream::poll_fn(|cx| ticks.poll_tick(cx).map(Some)).take(plan.probes as usize);
     let mut results = schedule.map(|_| probe(&client, &request, plan.timeout)).buffer_unordered(OPEN_MAX as usize);
+
     let mut tally = Tally::new(&targets);
     while let Some(result) = results.try_next().await? {
         tally.add(&result.arrivals);
         progress.inc(1);
     }
+
     // By now the cluster may know why a gateway has stopped answering.
-    if tally.is_anybody_missing()
+    if tally.has_missing()
         && let Ok(now) = client.get(&endpoints::PROBE_TARGETS, ANSWER_TIMEOUT).await
     {
         tally.update_states(&now);

@@ -34,6 +34,7 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
          round trip.",
         run.writes, live.writer
     )];
+
     if !live.metered.is_empty() {
         notes.push(format!(
             "Metered regions get no readings of others, and were left out: {}. To measure the latency from one, run this there \
@@ -44,16 +45,18 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
     if live.regional {
         notes.push(format!("Readings of {} stay in its region, so only that was measured.", live.writer));
     }
-    notes.extend(live.slowest_link.iter().map(|link| {
+
+    if let Some(link) = &live.slowest_link {
         let time = duration_us(link.p50_us);
         let round_trip = duration_us(link.round_trip_p50_us);
-        format!(
+        notes.push(format!(
             "Slowest link: {} to {}, {time} with a round trip of {round_trip} (medians of {}).",
             link.from, link.to, link.probes
-        )
-    }));
+        ));
+    }
     if !live.repaired.is_empty() {
-        let names = live.repaired.iter().map(|it| format!("{} ({} of {})", it.node, it.probes, run.writes));
+        let names =
+            live.repaired.iter().map(|gateway| format!("{} ({} of {})", gateway.node, gateway.probes, run.writes));
         notes.push(format!("Got probes only by repair: {}.", listed(names)));
     }
     notes
@@ -62,8 +65,12 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
 /// A line for each reason why gateways are missing from the figures.
 pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
     let mut by_state: VecMap<TargetState, Vec<&Missing>> = VecMap::new();
-    live.missing.iter().for_each(|it| by_state.entry(it.state).or_default().push(it));
-    let line = |(state, gateways): (TargetState, Vec<&Missing>)| {
+    for gateway in &live.missing {
+        by_state.entry(gateway.state).or_default().push(gateway);
+    }
+
+    let mut lines = Vec::new();
+    for (state, gateways) in by_state {
         let why = match state {
             TargetState::Online => format!("no answer within {}", duration_ms(live.timeout_ms)),
             TargetState::Offline => "offline".to_owned(),
@@ -71,11 +78,14 @@ pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
             TargetState::OlderVersion => "on a version without probes".to_owned(),
             TargetState::Unknown => "in the cluster, but never seen".to_owned(),
         };
-        let names = gateways.iter().map(|it| format!("{} ({} of {} probes)", it.node, it.unanswered, run.writes));
-        format!("{why}: {}", listed(names))
-    };
-    let regions = live.silent_regions.iter().map(|why| format!("not all gateways are known of region {why}"));
-    by_state.into_iter().map(line).chain(regions).collect()
+        let names = gateways
+            .iter()
+            .map(|gateway| format!("{} ({} of {} probes)", gateway.node, gateway.unanswered, run.writes));
+        lines.push(format!("{why}: {}", listed(names)));
+    }
+
+    lines.extend(live.silent_regions.iter().map(|why| format!("not all gateways are known of region {why}")));
+    lines
 }
 
 /// # Errors
@@ -85,7 +95,8 @@ pub(crate) fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
     if lines.is_empty() {
         return Ok(());
     }
-    let has = |state| live.missing.iter().any(|it| it.state == state);
+
+    let has = |state| live.missing.iter().any(|gateway| gateway.state == state);
     let hint = if has(TargetState::OlderVersion) {
         "upgrade them: older versions also pass on no answers of the gateways behind them"
     } else if has(TargetState::Online) {

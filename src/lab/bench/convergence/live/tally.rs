@@ -76,7 +76,9 @@ impl Tally {
     /// Adds the answers to one probe.
     pub(super) fn add(&mut self, arrivals: &[ProbeArrival]) {
         self.probes += 1;
-        let by_name: VecMap<&str, &ProbeArrival> = arrivals.iter().map(|it| (it.node.as_str(), it)).collect();
+        let by_name: VecMap<&str, &ProbeArrival> =
+            arrivals.iter().map(|arrival| (arrival.node.as_str(), arrival)).collect();
+
         let mut by_region: BTreeMap<&str, Vec<&ProbeArrival>> = BTreeMap::new();
         for &arrival in by_name.values() {
             by_region.entry(&arrival.region).or_default().push(arrival);
@@ -91,6 +93,7 @@ impl Tally {
                 link.round_trips.push(arrival.round_trip_us);
             }
         }
+
         self.all.add(arrivals.iter());
         for (region, in_region) in by_region {
             self.regions.entry(region.to_owned()).or_default().add(in_region.into_iter());
@@ -102,31 +105,32 @@ impl Tally {
     fn add_times(&mut self, arrivals: &[ProbeArrival], home: Option<&String>) {
         let mut sorted: Vec<u64> = arrivals.iter().map(|arrival| arrival.after_us).collect();
         sorted.sort_unstable();
-        let by = |share: f64| sorted.get(((sorted.len() as f64 * share).ceil() as usize).saturating_sub(1)).copied();
-        let last =
-            |is_home| arrivals.iter().filter(|it| (Some(&it.region) == home) == is_home).map(|it| it.after_us).max();
+        let reached =
+            |share: f64| sorted.get(((sorted.len() as f64 * share).ceil() as usize).saturating_sub(1)).copied();
+
         let times = &mut self.times;
-        let figures = [
-            (&mut times.to_all, by(1.0)),
-            (&mut times.accepted_to_all, by(1.0)),
-            (&mut times.to_99, by(0.99)),
-            (&mut times.to_90, by(0.9)),
-            (&mut times.to_50, by(0.5)),
-            (&mut times.own_region, last(true)),
-            (&mut times.other_regions, last(false)),
-        ];
-        figures.into_iter().for_each(|(times, us)| record_any(times, us));
+        record_any(&mut times.to_all, reached(1.0));
+        record_any(&mut times.accepted_to_all, reached(1.0));
+        record_any(&mut times.to_99, reached(0.99));
+        record_any(&mut times.to_90, reached(0.9));
+        record_any(&mut times.to_50, reached(0.5));
+
+        let (own, others): (Vec<_>, Vec<_>) = arrivals.iter().partition(|arrival| Some(&arrival.region) == home);
+        record_any(&mut times.own_region, own.iter().map(|arrival| arrival.after_us).max());
+        record_any(&mut times.other_regions, others.iter().map(|arrival| arrival.after_us).max());
     }
 
     /// True if a gateway has left a probe unanswered.
-    pub(crate) fn is_anybody_missing(&self) -> bool {
+    pub(crate) fn has_missing(&self) -> bool {
         self.gateways.values().any(|gateway| gateway.answered < self.probes)
     }
 
     /// Updates the states of the gateways that were online.
     pub(crate) fn update_states(&mut self, now: &ProbeTargets) {
         for target in &now.gateways {
-            if let Some(gateway) = self.gateways.get_mut(&target.node).filter(|it| it.state == TargetState::Online) {
+            if let Some(gateway) = self.gateways.get_mut(&target.node)
+                && gateway.state == TargetState::Online
+            {
                 gateway.state = target.state;
             }
         }
@@ -135,11 +139,12 @@ impl Tally {
     pub(crate) fn into_run(self, rate: f64, timeout: Duration) -> Run {
         let regions = self.region_times();
         let slowest_link = self.slowest_link();
-        let missing = self.gateways.iter().filter(|(_, it)| it.answered < self.probes).map(|(node, it)| Missing {
+        let missing = self.gateways.iter().filter(|(_, gateway)| gateway.answered < self.probes);
+        let missing = missing.map(|(node, gateway)| Missing {
             node: node.clone(),
-            region: it.region.clone(),
-            state: it.state,
-            unanswered: self.probes - it.answered,
+            region: gateway.region.clone(),
+            state: gateway.state,
+            unanswered: self.probes - gateway.answered,
         });
         let repaired = self.gateways.iter().filter(|(_, gateway)| gateway.repaired > 0);
         let live = Live {
@@ -151,9 +156,12 @@ impl Tally {
             slowest_link,
             missing: missing.collect(),
             silent_regions: self.silent_regions,
-            repaired: repaired.map(|(node, it)| Repaired { node: node.clone(), probes: it.repaired }).collect(),
+            repaired: repaired
+                .map(|(node, gateway)| Repaired { node: node.clone(), probes: gateway.repaired })
+                .collect(),
             regions,
         };
+
         let nodes = self.gateways.len();
         let regions = live.regions.len();
         let setting = Setting { transport: Transport::Live, nodes, regions, rate, ..Setting::default() };
@@ -171,13 +179,14 @@ impl Tally {
                 *answered += usize::from(gateway.answered == self.probes);
             }
         }
-        let row = |(region, (gateways, answered)): (&String, (usize, usize))| {
+
+        let rows = counts.into_iter().map(|(region, (gateways, answered))| {
             let times = self.regions.get(region);
             let to_all = times.map(|times| Percentiles::of(&times.estimated));
             let error = times.map(Bounded::error);
             RegionTimes { region: region.clone(), gateways, answered, to_all, error }
-        };
-        counts.into_iter().map(row).collect()
+        });
+        rows.collect()
     }
 
     /// The link with the greatest median.
@@ -202,9 +211,9 @@ impl Default for Bounded {
 impl Bounded {
     fn add<'a>(&mut self, arrivals: impl Iterator<Item = &'a ProbeArrival> + Clone) {
         let last = |time: fn(&ProbeArrival) -> u64| arrivals.clone().map(time).max();
-        record_any(&mut self.estimated, last(|it| it.after_us));
-        record_any(&mut self.least, last(|it| it.after_us.saturating_sub(it.error_us)));
-        record_any(&mut self.greatest, last(|it| it.after_us.saturating_add(it.error_us)));
+        record_any(&mut self.estimated, last(|arrival| arrival.after_us));
+        record_any(&mut self.least, last(|arrival| arrival.after_us.saturating_sub(arrival.error_us)));
+        record_any(&mut self.greatest, last(|arrival| arrival.after_us.saturating_add(arrival.error_us)));
     }
 
     /// The maximum error of each percentile: the true value lies between the percentiles of the two bounds.
