@@ -191,12 +191,14 @@ pub(super) async fn run(driver: &Driver<'_>, args: CatchupArgs) -> Result<(), Cl
     figure::check(&args.threshold, FIGURES)?;
     let progress = driver.progress(u64::from(args.newcomers) + u64::from(args.pause_s > 0), "starting");
     let host = Host::here();
+
     let mut newcomers = Vec::new();
     for _ in 0..args.newcomers {
         newcomers.push(newcomer(&args, progress).await?);
         progress.inc(1);
     }
     let paused = if args.pause_s > 0 { Some(pause(&args, progress).await?) } else { None };
+
     let report = Report { schema: "sensorctl/bench-catchup/v1", entries: args.entries, host, newcomers, paused };
     let paused = report.paused.iter().map(Item::Stopped);
     let items: Vec<Item<'_>> = report.newcomers.iter().map(Item::Newcomer).chain(paused).collect();
@@ -215,6 +217,7 @@ fn flood(args: &CatchupArgs) -> Flood {
     Flood { keys: args.entries, before: 0, batch: 100, payload: 0 }
 }
 
+/// Starts a cluster whose gateways all hold the entries.
 async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<WorkerPool, CliError> {
     progress.set_message("filling three nodes");
     let checkpoint_ms = PUSHES * PUSH_INTERVAL.as_millis() as u64;
@@ -229,20 +232,24 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
     // Warm up: an origin's first pushes build its broadcast tree.
     push(&mut pool, 0).await?;
     let push_before = push(&mut pool, PUSHES).await?;
+
     let index = pool.add().await?;
     let schedule = pushes(PUSHES);
     let mut writing = Vec::new();
     for i in 0..NODES {
         writing.push(pool.send(i, schedule).await?);
     }
+
     let begun = machine_micros();
     let joining = pool.join(index).await?;
     let filling = pool.send(index, flood(args)).await?;
     pool.answer(joining, FLOOD_TIMEOUT).await?;
     let filled = pool.answer(filling, FLOOD_TIMEOUT).await?;
+
     let shares = pool.answers(writing, FLOOD_TIMEOUT).await?;
     let stored = pool.ask(index, AwaitKeys::default(), Duration::ZERO).await?;
     pool.stop().await;
+
     let arrival_time = filled.held_us.iter().map(|(_, at)| *at).max().unwrap_or(begun);
     Ok(Newcomer {
         held_us: arrival_time.saturating_sub(begun),
@@ -275,8 +282,8 @@ async fn push(pool: &mut WorkerPool, count: u64) -> Result<Percentiles, CliError
 }
 
 fn percentiles(schedule: Schedule, shares: &[Share]) -> Result<Percentiles, CliError> {
-    let notes: Vec<_> = shares.iter().flat_map(|share| share.notes.iter().cloned()).collect();
-    Ok(Percentiles::of(&Times::of(schedule, &notes, |_| 0)?.accepted_to_all))
+    let logs: Vec<_> = shares.iter().flat_map(|share| share.notes.iter().cloned()).collect();
+    Ok(Percentiles::of(&Times::of(schedule, &logs, |_| 0)?.accepted_to_all))
 }
 
 async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, CliError> {
@@ -285,15 +292,18 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
     let keys = args.stale.min(args.entries);
     let before = pool.ask(paused, AwaitKeys::default(), Duration::ZERO).await?;
     let rss_before_kib = pool.ask(0, AwaitKeys::default(), Duration::ZERO).await?.rss_kib;
+
     progress.set_message(format!("a node is stopped for {} s", args.pause_s));
     pool.signal(paused, Signal::STOP)?;
     let stream = Stream { keys, rate: args.rate, seconds: args.pause_s, value: 2 };
     let streamed = pool.ask(0, stream, FLOOD_TIMEOUT + Duration::from_secs(args.pause_s)).await?;
+
     progress.set_message("the node catches up");
     let begun = machine_micros();
     pool.signal(paused, Signal::CONT)?;
     let after = pool.ask(paused, AwaitKeys { keys, value: streamed.newest }, FLOOD_TIMEOUT).await?;
     pool.stop().await;
+
     Ok(Paused {
         seconds: streamed.took_us as f64 / 1e6,
         rate: streamed.written as f64 * 1e6 / streamed.took_us.max(1) as f64,

@@ -123,6 +123,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: DeathArgs) -> Result<(), CliE
         let (least, most) = NODES.into_inner();
         return Err(CliError::usage(format!("--nodes {wrong}: use {least} to {most}; each node is a process")));
     }
+
     let progress = driver.progress(u64::from(args.deaths) * (args.nodes.0.len() * args.how.len()) as u64, "starting");
     let mut deaths = Vec::new();
     for nodes in &args.nodes.0 {
@@ -134,6 +135,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: DeathArgs) -> Result<(), CliE
         }
         cluster.pool.stop().await;
     }
+
     let report = Report { schema: "sensorctl/bench-death/v1", host: Host::here(), deaths };
     driver.finish(Outcome {
         document: &report,
@@ -177,6 +179,7 @@ impl Cluster {
     async fn death(&mut self, how: How) -> Result<Death, CliError> {
         self.pool.marks(Duration::from_millis(self.rng.below(QUIET_MS) as u64)).await?;
         let victim = self.rng.below(self.pool.plan().nodes);
+
         let begun = machine_micros();
         match how {
             How::Killed => self.pool.kill(victim).await?,
@@ -184,11 +187,13 @@ impl Cluster {
         }
         let gone_us = machine_micros().saturating_sub(begun);
         let seen = self.reported_by_all(victim, &Mark::Died { node: name(victim) }, "dead").await?;
+
         match how {
             How::Killed => self.pool.restart(&[victim]).await?,
             How::Stopped => self.pool.signal(victim, Signal::CONT)?,
         }
         self.reported_by_all(victim, &Mark::Alive { node: name(victim) }, "back").await?;
+
         Ok(Death { times: seen.into_iter().map(|at| at.saturating_sub(begun)).collect(), gone_us })
     }
 
@@ -205,6 +210,7 @@ impl Cluster {
                 let why = format!("{count} of {others} nodes reported within a minute that {victim} is {state}");
                 return Err(CliError::unreachable(why));
             }
+
             for marked in self.pool.marks(POLL).await? {
                 if marked.mark == *mark && marked.node_index != victim {
                     reports.entry(marked.node_index).or_insert(marked.at_us);
@@ -255,9 +261,12 @@ impl Deaths {
 fn check_thresholds(figures: &[Deaths], thresholds: &[Threshold]) -> Result<(), CliError> {
     let mut missed = Vec::new();
     for threshold in thresholds {
-        let about = figures.iter().filter(|of| figure::value(FIGURES, threshold.metric(), *of).is_some());
-        let setting = |of: &Deaths| format!("{} gateways, one {}", of.nodes, of.how.as_str());
-        let measured = about.map(|of| Measured { setting: setting(of), of, invalid_reason: None });
+        let applicable = figures.iter().filter(|of| figure::value(FIGURES, threshold.metric(), *of).is_some());
+        let measured = applicable.map(|of| Measured {
+            setting: format!("{} gateways, one {}", of.nodes, of.how.as_str()),
+            of,
+            invalid_reason: None,
+        });
         missed.extend(figure::missed(std::slice::from_ref(threshold), FIGURES, &measured.collect::<Vec<_>>()));
     }
     verdict(&missed)

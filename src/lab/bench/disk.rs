@@ -84,14 +84,29 @@ const START: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
-    let listeners =
-        (0..args.nodes * args.regions).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-    let addrs =
-        listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect::<io::Result<Vec<_>>>()?;
+    let writes = measure(&args).await?;
+
+    let report = Report { schema: "sensorctl/bench-disk/v1", host: Host::here(), writes };
+    driver.finish(Outcome {
+        document: &report,
+        rows: &[writes],
+        table: &|wide| output::table(COLUMNS, [&writes], wide),
+        notes: &[],
+        page: None,
+        verdict: figure::check_thresholds(&args.threshold, FIGURES, [&writes], |writes| {
+            format!("{} sensors", writes.sensors)
+        }),
+    })
+}
+
+/// Runs the gateways, and counts what the first one writes.
+async fn measure(args: &DiskArgs) -> Result<Writes, CliError> {
+    let addrs = free_addrs(args.nodes * args.regions)?;
     let mut gateways =
-        (0..addrs.len()).map(|index| Gateway::start(&args, &addrs, index)).collect::<Result<Vec<_>, _>>()?;
+        (0..addrs.len()).map(|index| Gateway::start(args, &addrs, index)).collect::<Result<Vec<_>, _>>()?;
     tokio::time::sleep(START).await;
     gateways.iter_mut().try_for_each(Gateway::check_running)?;
+
     let device_before = device_bytes(&args.dir);
     let process_before = gateways[0].written()?;
     tokio::time::sleep(Duration::from_secs(60) * args.minutes).await;
@@ -99,6 +114,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliEr
     let at_device = device_bytes(&args.dir).zip(device_before).map(|(after, before)| after - before);
     let process_bytes = gateways[0].written()? - process_before;
     drop(gateways);
+
     if at_device.is_some() && process_bytes == 0 {
         return Err(CliError::failed("the gateway has written nothing, so the device counted only other programs")
             .hint("check that it was not suspended, and measure for several minutes"));
@@ -106,9 +122,10 @@ pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliEr
     if at_device.is_none() {
         output::print_note("the folder has no block device of its own, so the figure lacks what the file system adds");
     }
+
     let bytes = at_device.unwrap_or(process_bytes);
     let mb_a_day = bytes as f64 / 1e6 * 1440.0 / f64::from(args.minutes);
-    let writes = Writes {
+    Ok(Writes {
         sensors: args.sensors,
         minutes: args.minutes,
         nodes: args.nodes,
@@ -118,22 +135,42 @@ pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliEr
         process_bytes,
         mb_a_day,
         regions: args.regions,
-    };
-    let report = Report { schema: "sensorctl/bench-disk/v1", host: Host::here(), writes };
-    driver.finish(Outcome {
-        document: &report,
-        rows: &[writes],
-        table: &|wide| output::table(COLUMNS, [&writes], wide),
-        notes: &[],
-        page: None,
-        verdict: figure::check_thresholds(&args.threshold, FIGURES, [&writes], |it| format!("{} sensors", it.sensors)),
     })
+}
+
+/// Distinct loopback addresses that were free a moment ago.
+fn free_addrs(count: u32) -> io::Result<Vec<String>> {
+    let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+    listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
+}
+
+/// The configuration file of the gateway with this number.
+fn config_text(args: &DiskArgs, addrs: &[String], index: usize) -> String {
+    let names: Vec<String> = (1..=addrs.len()).map(|number| format!("gw-{number}")).collect();
+    let mut text = format!("[node]\nid = {:?}\nlisten = {:?}\napi = \"\"\n", names[index], addrs[index]);
+
+    let others = [&addrs[..index], &addrs[index + 1..]].concat();
+    text += &format!(
+        "region = \"r{}\"\n[cluster]\nbootstrap = {others:?}\n[cluster.voters]\n",
+        index / args.nodes as usize
+    );
+    for (region, voters) in names.chunks(args.nodes as usize).enumerate() {
+        text += &format!("r{region} = {voters:?}\n");
+    }
+
+    for n in 1..=args.sensors {
+        let seed = index as u32 * args.sensors + n;
+        text += &format!("[[sources]]\nkind = \"simulated\"\nname = \"s{n}\"\nchannel = \"s{n}/temp\"\n");
+        text += &format!("seed = {seed}\ninterval = \"{}s\"\n", args.interval);
+    }
+    text
 }
 
 /// The bytes written so far to the block device of a folder: see `Documentation/block/stat.rst` of Linux.
 fn device_bytes(dir: &Path) -> Option<u64> {
     const SECTORS_WRITTEN_FIELD: usize = 6;
     const SECTOR_BYTES: u64 = 512;
+
     let folder = fs::File::open(dir).ok()?;
     rustix::fs::syncfs(&folder).ok()?;
     let device = rustix::fs::fstat(&folder).ok()?.st_dev;
@@ -153,23 +190,9 @@ impl Gateway {
         let within = if index == 0 { &args.dir } else { Path::new("/dev/shm") };
         let dir = within.join(format!("sensorctl-bench-{}-{index}", std::process::id()));
         fs::create_dir(&dir)?;
-        let names: Vec<String> = (1..=addrs.len()).map(|number| format!("gw-{number}")).collect();
-        let mut text = format!("[node]\nid = {:?}\nlisten = {:?}\napi = \"\"\n", names[index], addrs[index]);
-        let others = [&addrs[..index], &addrs[index + 1..]].concat();
-        text += &format!(
-            "region = \"r{}\"\n[cluster]\nbootstrap = {others:?}\n[cluster.voters]\n",
-            index / args.nodes as usize
-        );
-        for (region, voters) in names.chunks(args.nodes as usize).enumerate() {
-            text += &format!("r{region} = {voters:?}\n");
-        }
-        for n in 1..=args.sensors {
-            let seed = index as u32 * args.sensors + n;
-            text += &format!("[[sources]]\nkind = \"simulated\"\nname = \"s{n}\"\nchannel = \"s{n}/temp\"\n");
-            text += &format!("seed = {seed}\ninterval = \"{}s\"\n", args.interval);
-        }
         let config = dir.join("node.toml");
-        fs::write(&config, text)?;
+        fs::write(&config, config_text(args, addrs, index))?;
+
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args(["node", "--config"])

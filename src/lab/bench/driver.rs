@@ -52,16 +52,19 @@ impl<'a> Driver<'a> {
         if let Some(progress) = self.progress.get() {
             progress.finish_and_clear();
         }
+
         let mut shown = output::print_with(self.cx.format, outcome.document, outcome.rows, outcome.table);
         if self.cx.format.is_for_people() && !outcome.notes.is_empty() {
             print_note(&format!("\n{}", outcome.notes.join("\n")));
         }
+
         if let Some((path, html)) = outcome.page {
             match std::fs::write(path, html) {
                 Ok(()) => print_note(&format!("report: {}", path.display())),
                 Err(error) => shown = Err(CliError::because(format!("cannot write {}", path.display()), &error)),
             }
         }
+
         // A reader that has closed the pipe does not make a missed threshold a success.
         outcome.verdict.and(shown)
     }

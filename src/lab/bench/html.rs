@@ -82,6 +82,7 @@ impl Page {
             let _ = write!(self.0, "<th>{}</th>", escape(column.name()));
         }
         self.0.push_str("</tr></thead><tbody>");
+
         for (row, earlier) in rows {
             self.0.push_str("<tr>");
             for column in columns {

@@ -74,22 +74,21 @@ impl Mark {
         if !key.channel.as_str().starts_with('@') {
             return Vec::new();
         }
-        let node = || key.origin.to_string();
+
+        let node = key.origin.to_string();
         match system::understand(&key.channel, &entry.value) {
             Ok(SystemValue::Leader(claim)) => {
-                vec![Self::Leads { group: claim.region.to_string(), node: node(), term: claim.term.get() }]
+                vec![Self::Leads { group: claim.region.to_string(), node, term: claim.term.get() }]
             }
             Ok(SystemValue::Checkpoint(at)) => {
-                vec![Self::Committed { group: at.region.to_string(), node: node(), index: at.index.get() }]
+                vec![Self::Committed { group: at.region.to_string(), node, index: at.index.get() }]
             }
             Ok(SystemValue::Top(claim)) => {
-                let leads = Self::Leads { group: TOP.to_owned(), node: node(), term: claim.term.get() };
-                let committed = claim.committed.map(|(index, _)| {
-                    let group = TOP.to_owned();
-                    let index = index.get();
-                    Self::Committed { group, node: node(), index }
-                });
-                [leads].into_iter().chain(committed).collect()
+                let mut marks = vec![Self::Leads { group: TOP.to_owned(), node: node.clone(), term: claim.term.get() }];
+                if let Some((index, _)) = claim.committed {
+                    marks.push(Self::Committed { group: TOP.to_owned(), node, index: index.get() });
+                }
+                marks
             }
             _ => Vec::new(),
         }
@@ -117,12 +116,13 @@ impl Mark {
     fn of_sent(node: &str, message: &Message) -> Option<Self> {
         let Message::Relay(RelayMessage::RelayAnswer(answer)) = message else { return None };
         let index = acknowledged(&answer.answers)?;
-        let own = |carried: &Carried| match carried.in_agreement() {
+
+        // A voter sends its relay only its own answer; a relay sends the requester those of others too.
+        let has_only_own = answer.answers.iter().all(|carried| match carried.in_agreement() {
             Some(AgreementMessage::CheckpointAck(ack)) => ack.voter.node.as_str() == node,
             _ => false,
-        };
-        // A voter sends its relay only its own answer; a relay sends the requester those of others too.
-        if answer.answers.iter().all(own) {
+        });
+        if has_only_own {
             Some(Self::Wrote { index })
         } else {
             Some(Self::Relayed { index, region: answer.region.to_string() })

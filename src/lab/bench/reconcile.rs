@@ -91,6 +91,7 @@ pub(super) fn run(driver: &Driver<'_>, args: &ReconcileArgs) -> Result<(), CliEr
     if let Some(differ) = args.differ.iter().find(|differ| **differ > args.entries) {
         return Err(CliError::usage(format!("there are only {} entries, so {differ} cannot differ", args.entries)));
     }
+
     let mut differ: Vec<Option<u32>> = args.differ.iter().copied().map(Some).collect();
     differ.extend((!args.no_newcomer).then_some(None));
     let progress = driver.progress(differ.len() as u64, "reconciling");
@@ -99,6 +100,7 @@ pub(super) fn run(driver: &Driver<'_>, args: &ReconcileArgs) -> Result<(), CliEr
         runs.push(measure(args.entries, differ, args.opener)?);
         progress.inc(1);
     }
+
     let report = Report { schema: "sensorctl/bench-reconcile/v1", entries: args.entries, runs };
     driver.finish(Outcome {
         document: &report,
@@ -112,16 +114,18 @@ pub(super) fn run(driver: &Driver<'_>, args: &ReconcileArgs) -> Result<(), CliEr
 
 fn measure(entries: u32, differ: Option<u32>, opener: Opener) -> Result<Run, CliError> {
     let mut pair = Pair::new(entries, differ.is_none());
-    if differ.is_some() {
+    if let Some(differ) = differ {
         // Exchange the two gateways' own metadata before measuring.
         pair.connect(0);
         pair.settle(&mut Run::default());
-        pair.part();
-        pair.write(differ.unwrap_or(0));
+        pair.disconnect();
+        pair.write(differ);
     }
+
     let mut run = Run { differ, ..Run::default() };
     pair.connect(usize::from(differ.is_none() || opener == Opener::Older));
     pair.settle(&mut run);
+
     let [new, old] = [0, 1].map(|n| pair.nodes[n].replica().summary_of(Share::All));
     // The filter has false positives: the next exchange delivers those entries.
     if new != old && differ.is_some_and(|differ| differ < 1000) {
@@ -144,13 +148,15 @@ const START: Wall = Wall::from_millis(1_700_000_000_000);
 
 impl Pair {
     fn new(entries: u32, newcomer: bool) -> Self {
-        let voter = |n: u128| Voter { node: name(n as u32), store: StoreId(n) };
         let region = RegionId::new("main").expect("a good name");
-        let voters = BTreeMap::from([(region.clone(), (0..3).map(voter).collect::<Vec<_>>())]);
-        let genesis = Document::genesis("bench", voters).expect("three voters are a valid configuration");
+        let voters = (0..3).map(|n| Voter { node: name(n), store: StoreId(n.into()) }).collect::<Vec<_>>();
+        let genesis = Document::genesis("bench", BTreeMap::from([(region.clone(), voters)]))
+            .expect("three voters are a valid configuration");
+
         let mut all: Vec<(Key, Entry)> = (0..entries).map(entry).collect();
         all.sort_by(|a, b| a.0.cmp(&b.0));
         let (body, _) = Body::of(all.iter().map(|(key, entry)| (key.borrowed(), entry)));
+
         let now = Now { mono: Mono::from_micros(1_000_000), wall: START + Duration::from_secs(60) };
         let nodes = [0, 1].map(|n| {
             let addr = format!("{}:1", name(n)).into();
@@ -168,6 +174,7 @@ impl Pair {
             let identity = StoreIdentity { id: StoreId(u128::from(n)), fresh: false };
             Node::recover(params, identity, recovered, u64::from(n) + 1, now)
         });
+
         let mut pair = Self { nodes, fx: [Vec::new(), Vec::new()], now, link: 0 };
         for n in 0..2 {
             pair.nodes[n].handle(Event::Wake, pair.now, &mut pair.fx[n]);
@@ -185,7 +192,7 @@ impl Pair {
         }
     }
 
-    fn part(&mut self) {
+    fn disconnect(&mut self) {
         for n in 0..2 {
             self.nodes[n].handle(Event::LinkDown { link: LinkId(self.link) }, self.now, &mut self.fx[n]);
         }
@@ -199,10 +206,12 @@ impl Pair {
         let value = Value::of(&Reading::new(1.0, wall));
         let stamp = Hlc::new(wall, 1);
         let newer = Entry { value, stamp, scope: Scope::Global };
+
         let keys = (0..n).map(|i| entry(i).0).filter(|key| key.origin != name(0));
         let update = SensorUpdate { entries: keys.map(|key| KeyedEntry::new(&key, &newer)).collect() };
         let own = (0..n).map(|i| entry(i).0).filter(|key| key.origin == name(0));
         let readings = own.map(|key| (key.channel, Reading::new(1.0, wall))).collect();
+
         self.link += 1;
         let link = LinkId(self.link);
         let hello = Hello {
@@ -219,6 +228,7 @@ impl Pair {
             software: String::new(),
             wall,
         };
+
         let received = |message| Event::Received { link, message: Box::new(message) };
         for event in [
             Event::Sensed { readings },
@@ -237,46 +247,50 @@ impl Pair {
         loop {
             let outgoing = [std::mem::take(&mut self.fx[0]), std::mem::take(&mut self.fx[1])];
             let mut crossed = false;
-            let mut any = false;
+            let mut had_effects = false;
+
             for (n, effects) in outgoing.into_iter().enumerate() {
                 for effect in effects {
                     match effect {
                         Effect::Send { link, message, notify } => {
-                            any = true;
+                            had_effects = true;
                             crossed |= self.deliver(n, link, &message, run);
                             if notify {
                                 self.nodes[n].handle(Event::LinkReady { link }, self.now, &mut self.fx[n]);
                             }
                         }
                         Effect::Persist { seq, .. } => {
-                            any = true;
+                            had_effects = true;
                             self.nodes[n].handle(Event::Persisted { seq }, self.now, &mut self.fx[n]);
                         }
                         _ => {}
                     }
                 }
             }
+
             run.crossings += u32::from(crossed);
-            if !any {
+            if !had_effects {
                 return;
             }
         }
     }
 
-    /// Delivers a message, and counts it if it belongs to a repair.
+    /// Delivers a message. If it belongs to a repair, counts it and returns true.
     fn deliver(&mut self, from: usize, link: LinkId, message: &Message, run: &mut Run) -> bool {
         if link != LinkId(self.link) {
             return false;
         }
+
         let begun = machine_micros();
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         let message = Box::new(Message::decode(&bytes).expect("an encoded frame decodes"));
-        let (entries, counted) = match &*message {
+        let (entries, is_repair) = match &*message {
             Message::Gossip(GossipMessage::StateUpdate(update)) => (Some(update.entries.clone()), true),
             Message::Gossip(GossipMessage::StateDigest(_) | GossipMessage::StateRequest(_)) => (None, true),
             _ => (None, false),
         };
+
         let frame = bytes.len() as u64 + 4;
         match &entries {
             Some(entries) if !entries.is_empty() => {
@@ -285,15 +299,17 @@ impl Pair {
                 run.in_vain +=
                     entries.iter().filter(|keyed| is_stored(self.nodes[1 - from].replica(), keyed)).count() as u64;
             }
-            _ => run.digest_bytes += if counted { frame } else { 0 },
+            _ if is_repair => run.digest_bytes += frame,
+            _ => {}
         }
         let spent = machine_micros() - begun;
+
         let begun = machine_micros();
         self.nodes[1 - from].handle(Event::Received { link, message }, self.now, &mut self.fx[1 - from]);
-        if counted {
+        if is_repair {
             run.cpu_us += spent + machine_micros() - begun;
         }
-        counted
+        is_repair
     }
 }
 

@@ -40,6 +40,7 @@ impl Axis {
             lo = 1.0;
             hi = 10.0;
         }
+
         // Add a margin, and span at least half a decade.
         let middle = (lo * hi).sqrt();
         let lo = (lo / 1.15).min(middle / 1.8);
@@ -84,6 +85,7 @@ impl Axis {
             let first = (self.lo / step).ceil() as i64;
             return (first..).map(|i| i as f64 * step).take_while(|tick| *tick <= self.hi * 1.0001).collect();
         }
+
         let steps: &[f64] = if self.hi / self.lo > 300.0 { &[1.0] } else { &[1.0, 2.0, 5.0] };
         let decades = self.lo.log10().floor() as i32..=self.hi.log10().ceil() as i32;
         let all = decades.flat_map(|decade| steps.iter().map(move |step| step * 10f64.powi(decade)));
@@ -141,12 +143,14 @@ pub(super) fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
         svg.text((px, at_y(0.0) + 18.0), "middle", &(x.label)(tick));
     }
     svg.text((at_x(0.5), HEIGHT - 8.0), "middle", x.title);
+
     let mut legend = Vec::new();
     for Line { name, style, dashed, dots, points } in lines.iter().filter(|line| !line.points.is_empty()) {
         let place = |point: &(f64, f64)| (at_x(x.fraction(point.0)), at_y(y.fraction(point.1)));
         let path: String = points.iter().map(place).map(|(px, py)| format!("{px:.1},{py:.1} ")).collect();
         let dash = if *dashed { r#" stroke-dasharray="5 4""# } else { "" };
         let _ = write!(svg.0, r#"<polyline class="s{style}" fill="none" stroke-width="2"{dash} points="{path}"/>"#);
+
         if *dots {
             for point in points {
                 let (px, py) = place(point);
@@ -171,6 +175,7 @@ pub(super) fn bars(
     let mut svg = Svg::with_y_axis(&y);
     let slot = (at_x(1.0) - at_x(0.0)) / bars.len().max(1) as f64;
     let width = (slot * 0.62).min(72.0);
+
     for (i, (name, values)) in bars.iter().enumerate() {
         let middle = at_x(0.0) + slot * (i as f64 + 0.5);
         let mut sum = 0.0;
@@ -194,10 +199,9 @@ pub(super) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, 
     let top = 12.0;
     let bottom = top + side;
     let mut svg = Svg::new(bottom + 34.0);
-    let known = || cells.iter().flatten().copied();
-    let lo = known().fold(f64::INFINITY, f64::min);
-    let hi = known().fold(0.0, f64::max);
-    let opacity = |share: f64| 0.06 + 0.94 * share;
+
+    let lo = cells.iter().flatten().copied().fold(f64::INFINITY, f64::min);
+    let hi = cells.iter().flatten().copied().fold(0.0, f64::max);
     let cell = side / bins.max(1) as f64;
     for (i, value) in cells.iter().enumerate() {
         let Some(value) = value else { continue };
@@ -210,6 +214,7 @@ pub(super) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, 
     }
     svg.text((left + side / 2.0, bottom + 22.0), "middle", column);
     svg.upright_text((left - 16.0, top + side / 2.0), row);
+
     // The colour scale beside the map.
     for step in (0..24).map(f64::from) {
         let corner = (left + side + 40.0, bottom - (step + 1.0) * side / 24.0);
@@ -220,6 +225,11 @@ pub(super) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, 
         svg.text((left + side + 64.0, bottom), "start", &label(lo));
     }
     svg.close([])
+}
+
+/// The opacity of a heat map's cell, whose value lies at this share between the least and the greatest.
+fn opacity(share: f64) -> f64 {
+    0.06 + 0.94 * share
 }
 
 fn at_x(position: f64) -> f64 {

@@ -176,10 +176,12 @@ pub(super) async fn run(driver: &Driver<'_>, args: ThroughputArgs) -> Result<(),
     let host = Host::here();
     let steps = args.repetitions * if args.hot_ms > 0 { 2 } else { 1 };
     let progress = driver.progress(u64::from(steps) + 1, "starting");
+
     let mut bench = Bench { pool: WorkerPool::start(plan).await?, before: 0, hot_written: 0, seen: VecMap::new() };
     let measured = bench.measure(&args, progress).await;
     bench.pool.stop().await;
     let (floods, hot) = measured?;
+
     let report = Report {
         schema: "sensorctl/bench-throughput/v1",
         nodes: args.nodes,
@@ -195,6 +197,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: ThroughputArgs) -> Result<(),
         floods,
         hot,
     };
+
     let floods = report.floods.iter().map(Item::Flood);
     let items: Vec<Item<'_>> = floods.chain(report.hot.iter().map(Item::Hot)).collect();
     let cores = report.host.cores;
@@ -229,6 +232,7 @@ impl Bench {
     ) -> Result<(Vec<FloodResult>, Vec<Hot>), CliError> {
         let mut floods = Vec::new();
         let mut hot = Vec::new();
+
         // Measure the hot key first: checkpoints of many keys would add unrelated work.
         let times = if args.hot_ms > 0 { args.repetitions } else { 0 };
         for i in 1..=times {
@@ -236,10 +240,12 @@ impl Bench {
             hot.push(self.write_hot_key(args).await?);
             bar.inc(1);
         }
+
         bar.set_message("flood, warming up");
         // In the first flood, the nodes do not have any of the keys yet.
         self.flood(args).await?;
         bar.inc(1);
+
         for i in 1..=args.repetitions {
             bar.set_message(format!("flood, {i} of {}", args.repetitions));
             floods.push(self.flood(args).await?);
@@ -263,10 +269,12 @@ impl Bench {
         self.hot_written += hot_writes.written;
         let arrived = self.pool.ask_all(AwaitHotKey { value: self.hot_written }, FLOOD_TIMEOUT).await?;
         let states: VecMap<usize, HotKeyState> = arrived.into_iter().flatten().collect();
+
         let elsewhere = states.iter().filter(|(index, _)| **index != 0);
-        let seen = |(index, state): (&usize, &HotKeyState)| state.changes - self.seen.get(index).copied().unwrap_or(0);
-        let seen: u64 = elsewhere.map(seen).sum();
+        let seen: u64 =
+            elsewhere.map(|(index, state)| state.changes - self.seen.get(index).copied().unwrap_or(0)).sum();
         self.seen = states.iter().map(|(index, state)| (*index, state.changes)).collect();
+
         let held_us = states.values().map(|state| state.at_us).max().unwrap_or(hot_writes.stopped_us);
         Ok(Hot {
             updates_per_s: per_second(hot_writes.written, hot_writes.took_us),
@@ -279,16 +287,16 @@ impl Bench {
 impl FloodResult {
     fn of(flood: Flood, shares: &[FloodShare]) -> Self {
         let begun = shares.iter().find_map(|share| share.begun_us).unwrap_or(0);
-        let arrival_time = |of: &dyn Fn(usize) -> bool| {
-            let arrival_time = shares.iter().flat_map(|share| &share.held_us).filter(|(index, _)| of(*index));
-            arrival_time.map(|(_, at)| *at).max().unwrap_or(begun).saturating_sub(begun)
-        };
+        let arrivals = shares.iter().flat_map(|share| &share.held_us);
+        let on_all = arrivals.clone().map(|(_, at)| *at).max().unwrap_or(begun);
+        let on_writer = arrivals.filter(|(index, _)| *index == 0).map(|(_, at)| *at).max().unwrap_or(begun);
+
         let received = Traffic::sum(shares.iter().map(|share| &share.received));
         let keys = flood.keys as f64;
         let rss: Option<u64> = shares.iter().map(|share| share.rss_kib).sum();
         Self {
-            updates_per_s: per_second(flood.keys, arrival_time(&|_| true)),
-            accepted_per_s: per_second(flood.keys, arrival_time(&|index| index == 0)),
+            updates_per_s: per_second(flood.keys, on_all.saturating_sub(begun)),
+            accepted_per_s: per_second(flood.keys, on_writer.saturating_sub(begun)),
             cpu_us_per_update: shares.iter().map(|share| share.cpu_us).sum::<u64>() as f64 / keys,
             data_messages_per_update: received.of("SENSOR_UPDATE").0 as f64 / keys,
             bytes_per_update: received.bytes() as f64 / keys,

@@ -12,6 +12,7 @@ use crate::bench::convergence::List;
 use crate::bench::mark::{Agreement, Marked, TOP};
 use crate::bench::pool::WorkerPool;
 use crate::bench::pool::plan::{PoolPlan, name};
+use crate::stats::whole_us;
 use sensorctl_cli::error::CliError;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_sim::crowd::{Links, Plan, ScaleSim};
@@ -71,14 +72,13 @@ impl WorldArgs {
 
     /// A simulated cluster of `regions` regions with `nodes` voters each, and a latency of `far_ms` between regions.
     pub(super) fn plan(&self, nodes: u32, regions: u32, far_ms: f64, seed: u64) -> Plan {
-        let us = |ms: f64| (ms * 1000.0) as u64;
         Plan {
             nodes: (nodes * regions) as usize,
             regions: regions as usize,
             voters: nodes as usize,
             degree: 6,
-            links: Links { near_us: us(self.link_ms), far_us: us(far_ms), jitter: 0.1, loss: 0.0 },
-            disk_us: us(self.disk_ms),
+            links: Links { near_us: whole_us(self.link_ms), far_us: whole_us(far_ms), jitter: 0.1, loss: 0.0 },
+            disk_us: whole_us(self.disk_ms),
             seed,
         }
     }
@@ -131,9 +131,12 @@ impl Cluster {
         if groups.len() > 1 {
             groups.push(TOP.to_owned());
         }
-        let is_ready =
-            |agreement: &Agreement, _: &[Marked]| groups.iter().all(|it| agreement.index(it) > 0).then_some(());
-        cluster.until("not every group has committed something", is_ready).await?;
+
+        cluster
+            .until("not every group has committed something", |agreement, _| {
+                groups.iter().all(|group| agreement.index(group) > 0).then_some(())
+            })
+            .await?;
         Ok(cluster)
     }
 
@@ -165,7 +168,10 @@ impl Cluster {
                 marks.take()
             }
         };
-        marks.iter().for_each(|marked| self.agreement.observe(&marked.mark));
+
+        for marked in &marks {
+            self.agreement.observe(&marked.mark);
+        }
         Ok(marks)
     }
 

@@ -144,14 +144,17 @@ pub(super) async fn run(driver: &Driver<'_>, args: CheckpointArgs) -> Result<(),
     figure::check(&args.threshold, FIGURES)?;
     let settings = args.world.settings();
     let progress = driver.progress(u64::from(args.checkpoints) * settings.len() as u64, "watching checkpoints");
+
     let mut figures = Vec::new();
     for far_ms in settings {
         let cluster = match far_ms {
             None => Cluster::real(args.nodes, args.regions, Some(REAL_INTERVAL_MS)).await?,
             Some(far_ms) => Cluster::simulated(&args.world.plan(args.nodes, args.regions, far_ms, args.seed)).await?,
         };
-        figures.push(Timed::of(&args, far_ms, &observe(cluster, args.checkpoints as usize, progress).await?));
+        let observed = observe(cluster, args.checkpoints as usize, progress).await?;
+        figures.push(Timed::of(&args, far_ms, &observed));
     }
+
     let report = Report {
         schema: "sensorctl/bench-checkpoint/v1",
         host: Host::here(),
@@ -188,6 +191,7 @@ async fn observe(mut cluster: Cluster, wanted: usize, progress: &ProgressBar) ->
     let mut deadline = cluster.now_us() + 2 * TIMEOUT_US;
     let mut marks = Vec::new();
     let mut proposals = 0;
+
     while proposals < wanted {
         if cluster.now_us() > deadline {
             return Err(CliError::unreachable("global checkpoints have stopped"));
@@ -201,8 +205,10 @@ async fn observe(mut cluster: Cluster, wanted: usize, progress: &ProgressBar) ->
             marks.push(marked);
         }
     }
+
     // The last proposal is still to be committed.
     marks.extend(cluster.run_for(poll_us).await?);
+
     // Processes report in batches, but share one clock.
     marks.sort_by_key(|marked| marked.at_us);
     let observed = watch(&marks, |index| cluster.regions[index].clone());

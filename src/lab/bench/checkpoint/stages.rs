@@ -50,56 +50,59 @@ pub(super) struct Observed {
 const HANDLING_US: u64 = 1000;
 
 /// Computes the stages from marks in the order of time. `region_of` gives the region of a gateway.
-pub(super) fn watch(notes: &[Marked], region_of: impl Fn(usize) -> String) -> Observed {
-    let mut watched = Observed::default();
-    let proposals = notes.iter().enumerate().filter_map(|(i, Marked { at_us, node_index, mark })| match mark {
-        Mark::Proposed { index } => Some((i, *at_us, *node_index, *index)),
-        _ => None,
-    });
-    for (first, begun, leader, wanted) in proposals {
-        let counted = notes[first..].iter().position(|Marked { node_index, mark, .. }| {
-            *node_index == leader && matches!(mark, Mark::Counted { index } if *index == wanted)
-        });
-        let Some(counted) = counted.map(|offset| first + offset) else { continue };
-        let over = notes[counted].at_us;
-        let within = &notes[first..=counted];
-        let decided = within.iter().rev().find_map(|Marked { at_us, node_index, mark }| match mark {
+pub(super) fn watch(marks: &[Marked], region_of: impl Fn(usize) -> String) -> Observed {
+    let mut observed = Observed::default();
+    for (first, proposal) in marks.iter().enumerate() {
+        let Marked { at_us: begun, node_index: leader, mark: Mark::Proposed { index: wanted } } = *proposal else {
+            continue;
+        };
+
+        let commit = Mark::Counted { index: wanted };
+        let rest = &marks[first..];
+        let Some(last) = rest.iter().position(|marked| marked.node_index == leader && marked.mark == commit) else {
+            continue;
+        };
+        let within = &rest[..=last];
+        let over = rest[last].at_us;
+
+        let last_answer = within.iter().rev().find_map(|Marked { at_us, node_index, mark }| match mark {
             Mark::Returned { index, region } if *index == wanted && *node_index == leader => Some((*at_us, region)),
             _ => None,
         });
-        match decided.filter(|(at, _)| over - at <= HANDLING_US) {
-            Some((_, region)) => watched.remote.extend(stages_via(within, wanted, region, begun, over, &region_of)),
-            None => watched.local_us.push(over - begun),
+        match last_answer.filter(|(at, _)| over - at <= HANDLING_US) {
+            Some((_, region)) => observed.remote.extend(stages_via(within, wanted, region, begun, over, &region_of)),
+            None => observed.local_us.push(over - begun),
         }
     }
-    watched
+    observed
 }
 
 /// The stages of a checkpoint along the way through one region.
 fn stages_via(
-    notes: &[Marked],
+    marks: &[Marked],
     wanted: u64,
     region: &str,
     begun: u64,
     over: u64,
     region_of: &impl Fn(usize) -> String,
 ) -> Option<Stages> {
-    let passed = notes.iter().rposition(|Marked { mark, .. }| match mark {
+    let passed = marks.iter().rposition(|Marked { mark, .. }| match mark {
         Mark::Relayed { index, region: of } => *index == wanted && of == region,
         _ => false,
     })?;
-    let Marked { at_us: passed_at, node_index: relay, .. } = notes[passed];
-    let before = &notes[..passed];
-    let received = |by: usize| {
-        let this = |mark: &Mark| matches!(mark, Mark::Received { index } if *index == wanted);
-        before.iter().find(|Marked { node_index, mark, .. }| *node_index == by && this(mark)).map(|marked| marked.at_us)
-    };
+    let Marked { at_us: passed_at, node_index: relay, .. } = marks[passed];
+    let before = &marks[..passed];
+
     let (wrote_at, voter) = before.iter().rev().find_map(|Marked { at_us, node_index, mark }| match mark {
         Mark::Wrote { index } if *index == wanted && region_of(*node_index) == region => Some((*at_us, *node_index)),
         _ => None,
     })?;
-    let relay_heard = received(relay)?;
-    let voter_heard = received(voter)?;
+
+    let received = Mark::Received { index: wanted };
+    let receipt_at = |node| before.iter().find(|marked| marked.node_index == node && marked.mark == received);
+    let relay_heard = receipt_at(relay)?.at_us;
+    let voter_heard = receipt_at(voter)?.at_us;
+
     Some(Stages {
         out_us: relay_heard.saturating_sub(begun),
         in_region_out_us: voter_heard.saturating_sub(relay_heard),

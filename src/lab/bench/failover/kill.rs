@@ -3,7 +3,6 @@
 use indicatif::ProgressBar;
 
 use crate::bench::failover::trial::{Failover, Trial, Victim};
-use crate::bench::mark::{Agreement, Marked};
 use crate::bench::pool::plan;
 use crate::bench::world::Cluster;
 use sensorctl_cli::error::CliError;
@@ -61,18 +60,24 @@ async fn failover(cluster: &mut Cluster, victim: Victim, turn: u32) -> Result<Fa
     let mut trial = trial.ok_or_else(|| CliError::failed("the target group has no leader"))?;
     let dead: Vec<usize> = trial.dead().iter().filter_map(|name| plan::index_of(name)).collect();
     let orphaned = cluster.agreement.led_by(trial.dead());
+
     trial.begin(cluster.now_us());
     for index in &dead {
         cluster.kill(*index).await?;
     }
-    let is_over = |_: &Agreement, marks: &[Marked]| marks.iter().find_map(|it| trial.observe(it.at_us, &it.mark));
-    let over = cluster.until("no new leader took over", is_over).await?;
+    let over = cluster
+        .until("no new leader took over", |_, marks| {
+            marks.iter().find_map(|marked| trial.observe(marked.at_us, &marked.mark))
+        })
+        .await?;
+
     if let Some(pool) = cluster.pool() {
         pool.restart(&dead).await?;
-        let have_committed = |agreement: &Agreement, _: &[Marked]| {
-            orphaned.iter().all(|(group, index)| agreement.index(group) > *index).then_some(())
-        };
-        cluster.until("a group that lost its leader has not committed again", have_committed).await?;
+        cluster
+            .until("a group that lost its leader has not committed again", |agreement, _| {
+                orphaned.iter().all(|(group, index)| agreement.index(group) > *index).then_some(())
+            })
+            .await?;
     }
     Ok(over)
 }

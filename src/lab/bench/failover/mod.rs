@@ -143,6 +143,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: FailoverArgs) -> Result<(), C
     let victims = victims(&args)?;
     let settings = args.world.settings();
     let progress = driver.progress(u64::from(args.kills) * (victims.len() * settings.len()) as u64, "killing leaders");
+
     let mut measured = Vec::new();
     for far_ms in settings {
         let mut failovers = Vec::new();
@@ -157,6 +158,7 @@ pub(super) async fn run(driver: &Driver<'_>, args: FailoverArgs) -> Result<(), C
         }
         measured.push((far_ms, failovers));
     }
+
     let report = report(&args, measured);
     let note = "from the kill until a new leader is elected, and until it reports that a newer checkpoint is committed";
     driver.finish(Outcome {
@@ -191,8 +193,8 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
         let mut kinds: Vec<Victim> = failovers.iter().map(|failover| failover.victim).collect();
         kinds.dedup();
         for victim in kinds {
-            let selected = || failovers.iter().filter(|failover| failover.victim == victim);
-            let mut each_ms: Vec<f64> = selected().map(|failover| failover.ms).collect();
+            let selected = failovers.iter().filter(|failover| failover.victim == victim);
+            let mut each_ms: Vec<f64> = selected.clone().map(|failover| failover.ms).collect();
             each_ms.sort_by(f64::total_cmp);
             figures.push(Failovers {
                 transport: args.world.transport,
@@ -202,12 +204,13 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
                 link_ms: far_ms.map(|_| args.world.link_ms),
                 far_ms: *far_ms,
                 kills: each_ms.len(),
-                elected: PercentilesMs::of(selected().map(|failover| failover.elected_ms)),
-                committed: PercentilesMs::of(selected().map(|failover| failover.ms)),
+                elected: PercentilesMs::of(selected.clone().map(|failover| failover.elected_ms)),
+                committed: PercentilesMs::of(selected.map(|failover| failover.ms)),
                 each_ms,
             });
         }
     }
+
     let PercentilesMs { p50_ms, p99_ms, max_ms } =
         figures.first().map_or_else(PercentilesMs::default, |figure| figure.committed);
     Report {
@@ -224,8 +227,9 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
 }
 
 fn check_thresholds(report: &Report, thresholds: &[Threshold]) -> Result<(), CliError> {
-    let setting = |f: &Failovers| format!("{}, {} killed", f.setting(), f.victim.as_str());
-    figure::check_thresholds(thresholds, FIGURES, &report.figures, setting)
+    figure::check_thresholds(thresholds, FIGURES, &report.figures, |failovers| {
+        format!("{}, {} killed", failovers.setting(), failovers.victim.as_str())
+    })
 }
 
 #[cfg(test)]
@@ -260,7 +264,9 @@ mod tests {
             report: None,
             threshold: vec!["max<1s".parse().unwrap()],
         };
+
         let report = report(&args, vec![(Some(5.0), failovers)]);
+
         let selected: Vec<_> =
             report.figures.iter().map(|f| (f.victim, f.kills, f.committed.max_ms as u64 / 100)).collect();
         assert_eq!(selected, [(leader, 2, 9), (region, 1, 40)]);

@@ -19,23 +19,26 @@ pub(super) fn page(report: &Report) -> String {
         let what = format!("median, {} killed, {}", figure.victim.as_str(), figure.setting());
         (format!("{:.0} ms", figure.committed.p50_ms), what)
     }));
+
     let mut charts: Vec<Chart> = report.figures.chunk_by(|a, b| a.far_ms == b.far_ms).map(distribution).collect();
     if charts.len() > 1 {
         charts.push(by_distance(report));
     }
     page.charts(&charts);
+
     page.table(&[&[text("setting", Failovers::setting)], MEASURED].concat(), &report.figures);
     page.finish(&[report.host.line(), METHOD.to_owned()])
 }
 
 /// The times of one setting.
 fn distribution(figures: &[Failovers]) -> Chart {
-    let line = |(i, figure): (usize, &Failovers)| {
+    let mut lines = Vec::new();
+    for (i, figure) in figures.iter().enumerate() {
         let count = figure.each_ms.len() as f64;
         let points = figure.each_ms.iter().enumerate().map(|(n, ms)| (ms * 1000.0, (n + 1) as f64 / count));
-        Line::new(format!("{} killed", figure.victim.as_str()), i, points).without_dots()
-    };
-    let lines: Vec<Line> = figures.iter().enumerate().map(line).collect();
+        lines.push(Line::new(format!("{} killed", figure.victim.as_str()), i, points).without_dots());
+    }
+
     let x = Axis::linear(svg::xs(&lines), "time to the next commit", us);
     let svg = svg::lines(&x, &Axis::fixed(0.0, 1.0, "share of failovers", percent), &lines);
     Chart::new(figures[0].setting(), svg, "Share of the failovers that were over within a time.")
@@ -51,6 +54,7 @@ fn by_distance(report: &Report) -> Chart {
         };
         lines.extend([line("median", |times| times.p50_ms), line("longest", |times| times.max_ms).dashed()]);
     }
+
     let x = Axis::linear(svg::xs(&lines), "round trip between regions, ms", trim);
     let svg = svg::lines(&x, &Axis::linear(svg::ys(&lines), "time to the next commit", us), &lines);
     Chart::new("By distance", svg, "Median and longest failover by the round trip between regions.")

@@ -87,6 +87,7 @@ impl Trial {
                 (region.clone(), members[&region].clone(), TOP.to_owned())
             }
         };
+
         let before = agreement.group(&group)?.clone();
         Some(Self { victim, killed, dead, group, before, killed_at: 0, elected: None })
     }
@@ -103,7 +104,6 @@ impl Trial {
 
     /// Takes a mark into account. Returns the failover when that is complete.
     pub(super) fn observe(&mut self, at_us: u64, mark: &Mark) -> Option<Failover> {
-        let ms = |at: u64| at.saturating_sub(self.killed_at) as f64 / 1000.0;
         match mark {
             Mark::Leads { group, node, term } if *group == self.group && !self.dead.contains(node) => {
                 if *term > self.before.term {
@@ -114,19 +114,23 @@ impl Trial {
             Mark::Committed { group, node, index } => {
                 // Without an election it was not the leader that died.
                 let elected = self.elected?;
-                let over = *group == self.group && !self.dead.contains(node) && *index > self.before.index;
-                over.then(|| Failover {
+                let is_over = *group == self.group && !self.dead.contains(node) && *index > self.before.index;
+                is_over.then(|| Failover {
                     victim: self.victim,
                     killed: self.killed.clone(),
                     group: self.group.clone(),
                     leader: node.clone(),
                     index: *index,
-                    elected_ms: ms(elected),
-                    ms: ms(at_us),
+                    elected_ms: self.ms_since_kill(elected),
+                    ms: self.ms_since_kill(at_us),
                 })
             }
             _ => None,
         }
+    }
+
+    fn ms_since_kill(&self, at_us: u64) -> f64 {
+        at_us.saturating_sub(self.killed_at) as f64 / 1000.0
     }
 }
 

@@ -30,18 +30,22 @@ impl Baselines {
         let median = robust::median(&mut values)?;
         let sorted: Vec<f64> = values.iter().map(|(value, _)| *value).collect();
         let cut = sorted.len() / 5;
-        let plain = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
+
         Some(Self {
-            mean: plain(&sorted),
+            mean: mean(&sorted),
             median,
-            trimmed: plain(&sorted[cut..sorted.len() - cut]),
+            trimmed: mean(&sorted[cut..sorted.len() - cut]),
             clipped: clipped(measurements),
-            dersimonian_laird: between(measurements),
+            dersimonian_laird: dersimonian_laird(measurements),
         })
     }
 
-    pub(super) fn each(&self) -> [f64; 5] {
-        [self.mean, self.median, self.trimmed, self.clipped, self.dersimonian_laird]
+    /// Adds the error of each estimate to the sums of its estimator.
+    pub(super) fn add_errors(&self, truth: f64, sums: &mut [Errors]) {
+        let estimates = [self.mean, self.median, self.trimmed, self.clipped, self.dersimonian_laird];
+        for (errors, estimate) in sums.iter_mut().zip(estimates) {
+            errors.add(estimate - truth);
+        }
     }
 }
 
@@ -66,8 +70,13 @@ impl Errors {
     }
 }
 
-fn weighted(measurements: &[(f64, f64)], more: f64) -> f64 {
-    let weight = |sigma: f64| 1.0 / (sigma * sigma + more);
+pub(super) fn mean(values: &[f64]) -> f64 {
+    values.iter().sum::<f64>() / values.len() as f64
+}
+
+/// The mean weighted by inverse variances, each increased by `added_variance`.
+fn weighted(measurements: &[(f64, f64)], added_variance: f64) -> f64 {
+    let weight = |sigma: f64| 1.0 / (sigma * sigma + added_variance);
     let total: f64 = measurements.iter().map(|(_, sigma)| weight(*sigma)).sum();
     measurements.iter().map(|(value, sigma)| value * weight(*sigma)).sum::<f64>() / total
 }
@@ -87,13 +96,18 @@ fn clipped(measurements: &[(f64, f64)]) -> f64 {
     }
 }
 
-fn between(measurements: &[(f64, f64)]) -> f64 {
+fn dersimonian_laird(measurements: &[(f64, f64)]) -> f64 {
     let mean = weighted(measurements, 0.0);
-    let weights = || measurements.iter().map(|(_, sigma)| 1.0 / (sigma * sigma));
-    let q: f64 =
-        measurements.iter().zip(weights()).map(|((value, _), weight)| weight * (value - mean) * (value - mean)).sum();
-    let sum = weights().sum::<f64>();
-    let squares = weights().map(|weight| weight * weight).sum::<f64>();
+    let weights = measurements.iter().map(|(_, sigma)| 1.0 / (sigma * sigma));
+    // Cochran's Q.
+    let q: f64 = measurements
+        .iter()
+        .zip(weights.clone())
+        .map(|((value, _), weight)| weight * (value - mean) * (value - mean))
+        .sum();
+
+    let sum = weights.clone().sum::<f64>();
+    let squares = weights.map(|weight| weight * weight).sum::<f64>();
     let spread = (q - (measurements.len() - 1) as f64) / (sum - squares / sum).max(f64::MIN_POSITIVE);
     weighted(measurements, if measurements.len() > 1 { spread.max(0.0) } else { 0.0 })
 }

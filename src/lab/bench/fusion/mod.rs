@@ -12,6 +12,7 @@ mod baselines;
 mod rooms;
 #[cfg(test)]
 mod side_by_side;
+mod site;
 mod synthetic;
 
 use std::path::PathBuf;
@@ -134,15 +135,15 @@ impl Detection {
     /// Sums up faults of one kind. Each outcome is `None` if the fault was not reported, and otherwise the seconds
     /// until it was, and whether it got the right name.
     fn of(fault: String, outcomes: &[Option<(f64, bool)>], healthy: u64, false_alarms: u64) -> Self {
-        let found = || outcomes.iter().flatten();
+        let found = outcomes.iter().flatten();
         Self {
             fault,
             injected: outcomes.len() as u64,
-            found: found().count() as u64,
-            named: found().filter(|(_, is_named)| *is_named).count() as u64,
+            found: found.clone().count() as u64,
+            named: found.clone().filter(|(_, is_named)| *is_named).count() as u64,
             healthy,
             false_alarms,
-            median_to_detect_s: median(found().map(|(seconds, _)| *seconds)),
+            median_to_detect_s: median(found.map(|(seconds, _)| *seconds)),
         }
     }
 }
@@ -150,24 +151,24 @@ impl Detection {
 pub(super) fn run(driver: &Driver<'_>, args: FusionArgs) -> Result<(), CliError> {
     let synthetic = synthetic::curves(args.sensors as usize, u64::from(args.windows), args.seed);
     let mut detection = synthetic::detection(args.seed, u64::from(args.windows / 100).clamp(1, 20));
-    let recorded = match (&args.data, &args.truth) {
-        (Some(data), Some(truth)) => {
-            let plan = recorded::Plan {
-                data: data.clone(),
-                positions: truth.clone(),
-                sensor: args.sensor.clone(),
-                sigma: args.sigma,
-                spread: args.spread,
-                neighbours: args.neighbours as usize,
-                every: args.every as usize,
-                seed: args.seed,
-            };
-            let (recorded, found) = recorded::run(driver, &plan)?;
-            detection.extend(found);
-            Some(recorded)
-        }
-        _ => None,
-    };
+
+    let mut recorded = None;
+    if let (Some(data), Some(positions)) = (args.data, args.truth) {
+        let plan = site::Plan {
+            data,
+            positions,
+            sensor: args.sensor,
+            sigma: args.sigma,
+            spread: args.spread,
+            neighbours: args.neighbours as usize,
+            every: args.every as usize,
+            seed: args.seed,
+        };
+        let (results, found) = recorded::run(driver, &plan)?;
+        recorded = Some(results);
+        detection.extend(found);
+    }
+
     let report = Report {
         schema: "sensorctl/bench-fusion/v1",
         sensors: args.sensors,
@@ -178,10 +179,10 @@ pub(super) fn run(driver: &Driver<'_>, args: FusionArgs) -> Result<(), CliError>
         detection,
         recorded,
     };
+    let simulated = report.synthetic.iter().map(|point| Item { from: "simulated", point });
     let recorded = report.recorded.iter().flat_map(|recorded| &recorded.points);
-    let item = |from| move |point| Item { from, point };
-    let items: Vec<Item<'_>> =
-        report.synthetic.iter().map(item("simulated")).chain(recorded.map(item("recorded"))).collect();
+    let items: Vec<Item<'_>> = simulated.chain(recorded.map(|point| Item { from: "recorded", point })).collect();
+
     driver.finish(Outcome {
         document: &report,
         rows: &items,
@@ -286,22 +287,25 @@ impl Tally {
         let measurements: Vec<(f64, f64)> =
             window.all.iter().filter_map(|m| Some((m.value?, width(m, terms, window.at)))).collect();
         let baselines = Baselines::of(&measurements).expect("there are values");
+
         let truth = window.truth;
         let reach = 2.0 * (sigma * sigma + window.truth_sigma * window.truth_sigma).sqrt();
         self.windows += 1;
-        self.baselines.iter_mut().zip(baselines.each()).for_each(|(errors, value)| errors.add(value - truth));
+        baselines.add_errors(truth, &mut self.baselines);
         self.fused.add(value - truth);
         self.within += u64::from((value - truth).abs() <= reach);
         self.mean_within += u64::from((baselines.mean - truth).abs() <= reach);
         self.covered += u64::from(interval.holds(truth));
         self.covered_marzullo += u64::from(smallest.is_some_and(|interval| interval.holds(truth)));
         self.inconsistent += u64::from(fused.status != Status::Ok);
+
         if let Some(alone) = fuse(window.healthy, terms, window.at).sigma {
             self.ratios.push(sigma / alone);
         }
         if fused.status != Status::Ok {
             return;
         }
+
         let widest =
             window.healthy.iter().map(|m| 2.0 * terms.coverage * width(m, terms, window.at)).fold(0.0, f64::max);
         self.width_ratio = self.width_ratio.max(interval.width() / widest);

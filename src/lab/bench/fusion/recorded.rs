@@ -2,16 +2,17 @@
 //! neighbours.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use indicatif::ProgressBar;
 use serde::Serialize;
 
 use crate::bench::driver::Driver;
 use crate::bench::fusion::rooms::Room;
+use crate::bench::fusion::site::{BEGINS, Injected, Node, Plan, Site, WINDOW_MS};
 use crate::bench::fusion::{Detection, Point, Tally, Window, fuse, member, rooms};
 use sensorctl_cli::error::CliError;
-use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Limits, Observation, Peers};
+use sensorctl_core::fusion::diagnosis::{Fault, Limits, Peers};
 use sensorctl_core::fusion::groups::quantity;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::{Member, Terms};
@@ -24,26 +25,10 @@ use sensorctl_gateway::formats::value::ParsedValue;
 use sensorctl_gateway::formats::{table, value};
 use sensorctl_gateway::intake::recording::read_rows;
 
-/// Length of a window.
-pub(super) const WINDOW_MS: u64 = 300_000;
 /// A sensor that differs from its neighbours by more than this many spreads counts as standing in the sun.
 const SUN_SPREADS: f64 = 5.0;
 /// A sensor counts as drifting after it has differed from its neighbours for this long.
 const DRIFT_AFTER_MS: u64 = 12 * 3_600_000;
-/// Simulated faults begin after this share of the recording.
-pub(super) const BEGINS: f64 = 0.25;
-
-/// Settings of the measurement.
-pub(super) struct Plan {
-    pub data: PathBuf,
-    pub positions: PathBuf,
-    pub sensor: String,
-    pub sigma: f64,
-    pub spread: Option<f64>,
-    pub neighbours: usize,
-    pub every: usize,
-    pub seed: u64,
-}
 
 /// Results of a recording.
 #[derive(Clone, Debug, Serialize)]
@@ -94,7 +79,6 @@ impl Recorded {
     pub(super) fn notes(&self) -> String {
         let sun = self.in_sun.iter().map(|sun| format!("{} ({:+.1} for {} min)", sun.node, sun.most, sun.minutes));
         let faulty = self.condemned.iter().map(|c| format!("{} ({}, {})", c.node, c.fault.as_str(), c.since));
-        let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
         format!(
             "recording: {} of {} nodes, {} readings, {} windows; {} neighbours fused, places differ by {:.2}\n\
              far from their neighbours for half an hour or more: {}\n\
@@ -106,36 +90,28 @@ impl Recorded {
             self.windows,
             self.neighbours,
             self.spread,
-            list(sun.collect()),
-            list(faulty.collect()),
-            list(self.left_out.clone()),
+            list_or_none(sun.collect()),
+            list_or_none(faulty.collect()),
+            list_or_none(self.left_out.clone()),
         )
     }
 }
 
-/// The values of a node, and its neighbours.
-pub(super) struct Node {
-    pub name: String,
-    /// The node's name in estimates, restricted to the allowed characters.
-    pub id: String,
-    channel: String,
-    pub position: (f64, f64),
-    pub readings: Vec<(Wall, f64)>,
-    /// The last value in each window.
-    pub windows: Vec<Option<f64>>,
-    /// Numbers of the other nodes, nearest first.
-    near: Vec<usize>,
+fn list_or_none(items: Vec<String>) -> String {
+    if items.is_empty() { "none".to_owned() } else { items.join(", ") }
 }
 
 pub(super) fn run(driver: &Driver<'_>, plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
     let (nodes, left_out) = load(plan)?;
     let windows = nodes[0].windows.len();
     let progress = driver.progress(windows as u64 * 2, "fusing the recording");
+
     let spread = plan.spread.unwrap_or_else(|| spread(&nodes, plan.neighbours));
     let terms = Rules::default().terms(None);
     let points = points(plan, &nodes, spread, &terms, progress);
     let peers = peers(plan, &nodes, spread, &terms, progress);
     let in_sun = in_sun(&nodes, &peers, spread);
+
     let limits = Limits {
         sigma: Some(plan.sigma),
         spread,
@@ -147,6 +123,7 @@ pub(super) fn run(driver: &Driver<'_>, plan: &Plan) -> Result<(Recorded, Vec<Det
     let first =
         nodes.iter().filter_map(|node| node.readings.first()).map(|(at, _)| *at).min().expect("the list is not empty");
     let site = Site { nodes, peers, limits, first };
+
     let faulty = site.nodes.iter().enumerate().filter_map(|(i, node)| {
         let (fault, since) = site.watch(i, |_, value| value)?;
         Some(FaultyNode { node: node.name.clone(), fault, since: rfc3339(since) })
@@ -154,6 +131,7 @@ pub(super) fn run(driver: &Driver<'_>, plan: &Plan) -> Result<(Recorded, Vec<Det
     let faulty: Vec<FaultyNode> = faulty.collect();
     let rooms = rooms::run(plan, &site);
     let detection = detection(&site, &faulty, plan.seed);
+
     let recorded = Recorded {
         sensor: plan.sensor.clone(),
         nodes: site.nodes.len(),
@@ -173,49 +151,21 @@ pub(super) fn run(driver: &Driver<'_>, plan: &Plan) -> Result<(Recorded, Vec<Det
 /// Loads the recording's nodes, and lists what was excluded.
 fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
     let locations = positions(&plan.positions)?;
-    let mut series: BTreeMap<String, Vec<(Wall, f64)>> = BTreeMap::new();
-    let mut other_sensors = BTreeSet::new();
-    let config = ReplaySource::default();
-    // Rows that could not be read, and why the first of them could not.
-    let mut refused = 0;
-    let mut why = None;
-    let mut without_value = 0;
-    let read = read_rows(&plan.data, &config, |row| {
-        match row {
-            Ok(row) if row.sensor != plan.sensor && quantity(&row.channel) != plan.sensor => {
-                if !other_sensors.contains(&row.sensor) {
-                    other_sensors.insert(row.sensor);
-                }
-            }
-            Ok(row) => {
-                let at = u64::try_from(row.recorded_ms).ok();
-                match at.zip(row.reading.value) {
-                    Some((at, value)) => series.entry(row.node).or_default().push((Wall::from_millis(at), value)),
-                    None => without_value += 1,
-                }
-            }
-            Err(error) => {
-                refused += 1;
-                why.get_or_insert(error);
-            }
-        }
-        true
-    });
-    read.map_err(|why| CliError::failed(format!("{}: {why}", plan.data.display())))?;
-    series.values_mut().for_each(|readings| readings.sort_by_key(|(at, _)| *at));
-    let begin = series.values().filter_map(|r| r.first()).map(|(at, _)| *at).min();
-    let end = series.values().filter_map(|r| r.last()).map(|(at, _)| *at).max();
+    let Rows { series, other_sensors, refused, first_refusal, without_value } = Rows::read(plan)?;
+
+    let begin = series.values().filter_map(|readings| readings.first()).map(|(at, _)| *at).min();
+    let end = series.values().filter_map(|readings| readings.last()).map(|(at, _)| *at).max();
     let (Some(begin), Some(end)) = (begin, end) else {
-        let refused =
-            why.as_ref().map(|why| format!("; {refused} rows could not be read, the first: {why}")).unwrap_or_default();
-        let others = if other_sensors.is_empty() {
-            String::new()
-        } else {
-            format!("; --sensor chooses another: {}", first_names(&other_sensors))
-        };
-        let missing = format!("{} has no readings of {}{others}{refused}", plan.data.display(), plan.sensor);
-        return Err(CliError::failed(missing));
+        let mut why = format!("{} has no readings of {}", plan.data.display(), plan.sensor);
+        if !other_sensors.is_empty() {
+            why += &format!("; --sensor chooses another: {}", first_names(&other_sensors));
+        }
+        if let Some(first) = first_refusal {
+            why += &format!("; {refused} rows could not be read, the first: {first}");
+        }
+        return Err(CliError::failed(why));
     };
+
     let count = (end.millis_after(begin) as u64 / WINDOW_MS + 1) as usize;
     let mut nodes: Vec<Node> = Vec::new();
     let mut nowhere = BTreeSet::new();
@@ -232,6 +182,7 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
         let channel = format!("{id}/{}", plan.sensor);
         nodes.push(Node { name, id, channel, position: *location, readings, windows, near: Vec::new() });
     }
+
     if nodes.len() <= plan.neighbours {
         let mut why = format!("{} of its nodes have a position; more than {} are needed", nodes.len(), plan.neighbours);
         if !nowhere.is_empty() {
@@ -244,19 +195,65 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
         }
         return Err(CliError::failed(format!("{}: {why}", plan.data.display())));
     }
+    find_neighbours(&mut nodes);
+
+    let left_out = [
+        first_refusal.map(|why| format!("rows that cannot be read: {refused}, the first: {why}")),
+        (without_value > 0).then(|| format!("rows without a value: {without_value}")),
+        (!nowhere.is_empty()).then(|| format!("nodes without a position: {}", first_names(&nowhere))),
+        (!other_sensors.is_empty()).then(|| format!("other sensors: {}", first_names(&other_sensors))),
+    ];
+    Ok((nodes, left_out.into_iter().flatten().collect()))
+}
+
+/// The rows of a recording.
+#[derive(Default)]
+struct Rows {
+    /// The readings of the chosen sensor by node, in the order of time.
+    series: BTreeMap<String, Vec<(Wall, f64)>>,
+    other_sensors: BTreeSet<String>,
+    /// Number of rows that could not be read, and why the first of them could not.
+    refused: usize,
+    first_refusal: Option<String>,
+    without_value: usize,
+}
+
+impl Rows {
+    fn read(plan: &Plan) -> Result<Self, CliError> {
+        let mut rows = Self::default();
+        let read = read_rows(&plan.data, &ReplaySource::default(), |row| {
+            match row {
+                Ok(row) if row.sensor != plan.sensor && quantity(&row.channel) != plan.sensor => {
+                    rows.other_sensors.insert(row.sensor);
+                }
+                Ok(row) => match u64::try_from(row.recorded_ms).ok().zip(row.reading.value) {
+                    Some((at, value)) => rows.series.entry(row.node).or_default().push((Wall::from_millis(at), value)),
+                    None => rows.without_value += 1,
+                },
+                Err(error) => {
+                    rows.refused += 1;
+                    rows.first_refusal.get_or_insert_with(|| error.to_string());
+                }
+            }
+            true
+        });
+        read.map_err(|why| CliError::failed(format!("{}: {why}", plan.data.display())))?;
+
+        for readings in rows.series.values_mut() {
+            readings.sort_by_key(|(at, _)| *at);
+        }
+        Ok(rows)
+    }
+}
+
+/// Lists for each node all the others, nearest first.
+fn find_neighbours(nodes: &mut [Node]) {
     let at: Vec<(f64, f64)> = nodes.iter().map(|node| node.position).collect();
     for (i, node) in nodes.iter_mut().enumerate() {
         let distance = |j: &usize| (at[*j].0 - at[i].0).powi(2) + (at[*j].1 - at[i].1).powi(2);
         node.near = (0..at.len()).filter(|j| *j != i).collect();
         node.near.sort_by(|a, b| distance(a).total_cmp(&distance(b)).then(a.cmp(b)));
     }
-    let left_out = [
-        why.map(|why| format!("rows that cannot be read: {refused}, the first: {why}")),
-        (without_value > 0).then(|| format!("rows without a value: {without_value}")),
-        (!nowhere.is_empty()).then(|| format!("nodes without a position: {}", first_names(&nowhere))),
-        (!other_sensors.is_empty()).then(|| format!("other sensors: {}", first_names(&other_sensors))),
-    ];
-    Ok((nodes, left_out.into_iter().flatten().collect()))
 }
 
 /// Lists the first few names.
@@ -275,6 +272,7 @@ fn positions(path: &Path) -> Result<BTreeMap<String, (f64, f64)>, CliError> {
         if row.is_empty() {
             return true;
         }
+
         let metres = |column: usize| {
             let parsed = row.number(column)?;
             match value::read(&parsed).map_err(|why| format!("{parsed:?}: {why}"))? {
@@ -290,6 +288,7 @@ fn positions(path: &Path) -> Result<BTreeMap<String, (f64, f64)>, CliError> {
         }
         wrong.is_none()
     });
+
     match read.err().or(wrong) {
         Some(why) => Err(CliError::failed(format!("{}: {why}", path.display()))),
         None => Ok(locations),
@@ -323,15 +322,17 @@ fn spread(nodes: &[Node], neighbours: usize) -> f64 {
 /// out.
 fn points(plan: &Plan, nodes: &[Node], spread: f64, terms: &Terms, progress: &ProgressBar) -> Vec<Point> {
     let most = plan.neighbours / 2 + 1;
-    let none = || (0..=most).map(|_| Tally::default()).collect::<Vec<_>>();
-    let mut clean = none();
-    let mut held_out = none();
+    let mut clean: Vec<Tally> = (0..=most).map(|_| Tally::default()).collect();
+    let mut held_out: Vec<Tally> = (0..=most).map(|_| Tally::default()).collect();
+    let truth_sigma = (spread * spread + plan.sigma * plan.sigma).sqrt();
     let mut rng = Rng::new(plan.seed);
+
     for window in 0..nodes[0].windows.len() {
         progress.inc(1);
         if !window.is_multiple_of(plan.every) {
             continue;
         }
+
         let at = Wall::from_millis(1_000_000_000_000 + window as u64 * WINDOW_MS);
         for (i, node) in nodes.iter().enumerate() {
             let Some(own) = node.windows[window] else { continue };
@@ -339,24 +340,24 @@ fn points(plan: &Plan, nodes: &[Node], spread: f64, terms: &Terms, progress: &Pr
             if all.len() < plan.neighbours {
                 continue;
             }
+
             // Shuffle, so that faults are independent of distance.
-            for j in (1..all.len()).rev() {
-                all.swap(j, rng.below(j + 1));
-            }
+            rng.shuffle(&mut all);
             let mut values: Vec<(f64, u64)> = all.iter().filter_map(|member| Some((member.value?, 1))).collect();
             let median = robust::median(&mut values).expect("there are neighbours");
+
             for faulty in 0..=most {
                 let mut lying = all.clone();
                 for member in &mut lying[..faulty] {
                     member.value = member.value.map(|value| value + 10.0 * spread);
                 }
-                let truth_sigma = (spread * spread + plan.sigma * plan.sigma).sqrt();
                 let window = Window { truth: median, truth_sigma: 0.0, all: &lying, healthy: &all[faulty..], at };
                 clean[faulty].add(&window, terms);
                 held_out[faulty].add(&Window { truth: own, truth_sigma, ..window }, terms);
             }
         }
     }
+
     let listed = [("collusion, against clean neighbours", clean), ("collusion, against the held-out sensor", held_out)];
     let points = listed.into_iter().flat_map(|(name, tallies)| {
         tallies.into_iter().enumerate().map(move |(faulty, tally)| tally.point(name, faulty as u64))
@@ -393,63 +394,6 @@ fn in_sun(nodes: &[Node], peers: &[Vec<Option<Peers>>], spread: f64) -> Vec<InSu
     found
 }
 
-/// The recorded nodes, with what their diagnosis needs.
-pub(super) struct Site {
-    pub nodes: Vec<Node>,
-    /// For every node and window, the fused values of the neighbours.
-    peers: Vec<Vec<Option<Peers>>>,
-    pub limits: Limits,
-    /// Time of the first reading.
-    pub first: Wall,
-}
-
-impl Site {
-    /// Runs the diagnosis over the readings of a node, changed by `fault`. Returns the first fault that was reported,
-    /// and since when it exists.
-    pub(super) fn watch(&self, index: usize, mut fault: impl FnMut(Wall, f64) -> f64) -> Option<(Fault, Wall)> {
-        let node = &self.nodes[index];
-        let mut diagnosis: Option<Diagnosis> = None;
-        for (at, value) in &node.readings {
-            let value = fault(*at, *value);
-            let window = (at.millis_after(self.first) as u64 / WINDOW_MS) as usize;
-            let observation = Observation::live(&node.channel, value, *at);
-            let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&observation));
-            diagnosis.observe(&observation, &self.limits, self.peers[index].get(window).copied().flatten());
-            if let Some(verdict) = diagnosis.standing() {
-                return Some((verdict.fault, *at));
-            }
-        }
-        None
-    }
-}
-
-/// A fault that is added to recorded values. Sizes are in the unit of the sensor.
-#[derive(Clone, Copy)]
-pub(super) enum Injected {
-    Offset(f64),
-    Stuck,
-    /// So much more each hour.
-    Drift(f64),
-    /// Three values in ten are this much too high.
-    Spikes(f64),
-    /// Uniform noise of this width.
-    Noise(f64),
-}
-
-impl Injected {
-    /// What a sensor reports instead of `value`, `hours` after its fault began with the value `at_first`.
-    pub(super) fn apply(self, value: f64, hours: f64, at_first: f64, rng: &mut Rng) -> f64 {
-        match self {
-            Self::Offset(offset) => value + offset,
-            Self::Stuck => at_first,
-            Self::Drift(per_hour) => value + per_hour * hours,
-            Self::Spikes(size) if rng.chance(0.3) => value + size,
-            Self::Spikes(_) => value,
-            Self::Noise(width) => value + width * (rng.unit() - 0.5),
-        }
-    }
-}
-
 /// Simulates faults in one node at a time, from a quarter of the recording on.
 fn detection(site: &Site, faulty: &[FaultyNode], seed: u64) -> Vec<Detection> {
     let nodes = &site.nodes;
@@ -461,20 +405,20 @@ fn detection(site: &Site, faulty: &[FaultyNode], seed: u64) -> Vec<Detection> {
     ];
     let span = nodes[0].windows.len() as f64 * WINDOW_MS as f64;
     let begins = Wall::from_millis(site.first.as_millis() + (span * BEGINS) as u64);
+
     let mut found = Vec::new();
     for (name, injected, kind) in faults {
         let mut outcomes = Vec::new();
         for i in (0..nodes.len()).filter(|i| !faulty.iter().any(|faulty| faulty.node == nodes[*i].name)) {
             let mut rng = Rng::new(seed.wrapping_add(i as u64));
             let mut at_first = None;
-            let broken = |at: Wall, value: f64| {
+            let reported = site.watch(i, |at, value| {
                 if at < begins {
                     return value;
                 }
                 let hours = at.millis_after(begins) as f64 / 3_600_000.0;
                 injected.apply(value, hours, *at_first.get_or_insert(value), &mut rng)
-            };
-            let reported = site.watch(i, broken);
+            });
             outcomes.push(reported.map(|(fault, at)| (at.millis_after(begins) as f64 / 1000.0, fault == kind)));
         }
         found.push(Detection::of(name.to_owned(), &outcomes, nodes.len() as u64, faulty.len() as u64));
@@ -488,7 +432,8 @@ mod tests {
 
     #[test]
     fn skipped_rows_and_nodes_are_reported() {
-        let (data, positions) = (tempfile::NamedTempFile::new().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let data = tempfile::NamedTempFile::new().unwrap();
+        let positions = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(positions.path(), "node,x_m,y_m\na,0,0\nb,1,0\n").unwrap();
         let rows = "timestamp,node,sensor,value\n1,a,temp,1\n1,b,temp,2\n1,c,temp,3\n2,a,temp,warm\n2,b,temp,NaN\n\
                     2,a,TEMP,4\n";
@@ -503,7 +448,9 @@ mod tests {
             every: 1,
             seed: 1,
         };
+
         let (nodes, left_out) = load(&plan).unwrap();
+
         assert_eq!(
             nodes.iter().map(|node| (&*node.name, node.readings.len())).collect::<Vec<_>>(),
             [("a", 1), ("b", 1)]

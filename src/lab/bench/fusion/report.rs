@@ -26,13 +26,18 @@ pub(super) fn page(report: &Report) -> String {
          is marked inconsistent.",
         report.sensors, report.windows, report.seed, report.tolerates
     ));
+
     page.heading("Made-up sensors");
     section(&mut page, &report.synthetic, report.tolerates);
+
     if let Some(recorded) = &report.recorded {
         page.heading("Recording: held-out sensors against their neighbours");
-        recorded.notes().lines().for_each(|line| page.paragraph(line));
+        for line in recorded.notes().lines() {
+            page.paragraph(line);
+        }
         section(&mut page, &recorded.points, report.tolerates);
     }
+
     page.heading("Faults found");
     page.table(DETECTIONS, &report.detection);
     page.finish(&[])
@@ -51,10 +56,11 @@ fn section(page: &mut Page, points: &[Point], tolerates: u64) {
 
 /// Some values of one kind of fault, against the number of faulty sensors.
 fn chart(points: &[Point], series: &[Series], what: &'static str, label: fn(f64) -> String, tolerates: u64) -> Chart {
-    let line = |(style, (name, value)): (usize, &Series)| {
-        Line::new(*name, style, points.iter().map(|point| (point.faulty as f64, value(point))))
-    };
-    let mut lines: Vec<Line> = series.iter().enumerate().map(line).collect();
+    let mut lines = Vec::new();
+    for (style, (name, value)) in series.iter().enumerate() {
+        lines.push(Line::new(*name, style, points.iter().map(|point| (point.faulty as f64, value(point)))));
+    }
+
     let x = Axis::linear(svg::xs(&lines), "faulty sensors", trim);
     let y = Axis::linear(svg::ys(&lines), what, label);
     let limit = [(tolerates as f64, 0.0), (tolerates as f64, f64::INFINITY)];

@@ -6,8 +6,8 @@
 
 use serde::Serialize;
 
-use crate::bench::fusion::baselines::{Baselines, Errors};
-use crate::bench::fusion::recorded::{BEGINS, Injected, Plan, Site, WINDOW_MS};
+use crate::bench::fusion::baselines::{Baselines, Errors, mean};
+use crate::bench::fusion::site::{BEGINS, Injected, Plan, Site, WINDOW_MS};
 use crate::bench::fusion::{fuse, member, percent};
 use crate::stats::median;
 use sensorctl_cli::print::output::{Column, number, text};
@@ -56,14 +56,16 @@ pub(super) fn run(plan: &Plan, site: &Site) -> Vec<Room> {
     let mut along: Vec<usize> = (0..nodes.len()).collect();
     along.sort_by(|a, b| nodes[*a].position.0.total_cmp(&nodes[*b].position.0).then(a.cmp(b)));
     let parts: Vec<&[usize]> = along.chunks(nodes.len().div_ceil((nodes.len() / NODES).max(1))).collect();
+
     let mut rooms = Vec::new();
     for (liars, fault_models) in FAULT_MODELS {
         let mut tally = Tally::default();
-        for draw in 0..if fault_models.is_empty() { 1 } else { DRAWS } {
+        let draws = if fault_models.is_empty() { 1 } else { DRAWS };
+        for draw in 0..draws {
             let mut rng = Rng::new(plan.seed.wrapping_add(draw));
             for part in &parts {
                 let mut faulty: Vec<usize> = part.to_vec();
-                (1..faulty.len()).rev().for_each(|i| faulty.swap(i, rng.below(i + 1)));
+                rng.shuffle(&mut faulty);
                 faulty.truncate(if fault_models.is_empty() { 0 } else { part.len() / 4 });
                 let replay = Replay { plan, site, part, faulty: &faulty, fault_models };
                 replay.fuse(&mut rng, &mut tally);
@@ -121,37 +123,42 @@ impl Replay<'_> {
         let begins = (windows as f64 * BEGINS) as usize;
         let truth = self.truth(windows);
         let marked = self.marked(begins, rng);
+        let spread = self.site.limits.spread;
+        let sigma = (self.plan.sigma * self.plan.sigma + spread * spread).sqrt();
+
         for window in (begins..windows).step_by(self.plan.every.max(1)) {
             let at = Wall::from_millis(self.site.first.as_millis() + window as u64 * WINDOW_MS);
             let mut members: Vec<Member> = Vec::new();
             for node in self.part {
                 let Some(value) = self.site.nodes[*node].windows[window] else { continue };
                 let value = self.reported(*node, value, window, begins, rng);
-                let mut member =
-                    member(&self.site.nodes[*node].id, value, self.plan.sigma, self.site.limits.spread, at);
-                let is_marked = marked.iter().any(|(liar, since)| liar == node && at.millis_after(*since) >= 0);
+                let mut member = member(&self.site.nodes[*node].id, value, self.plan.sigma, spread, at);
+                let is_marked = marked.iter().any(|(faulty, since)| faulty == node && at.millis_after(*since) >= 0);
                 member.fault = is_marked.then(|| "marked".to_owned());
                 members.push(member);
             }
+
             let fused = fuse(&members, &terms, at);
-            let sigma = (self.plan.sigma * self.plan.sigma + self.site.limits.spread * self.site.limits.spread).sqrt();
             let values: Vec<(f64, f64)> = members.iter().filter_map(|member| Some((member.value?, sigma))).collect();
-            let (Some(truth), Some(value), Some(u)) = (truth[window], fused.value, fused.sigma) else { continue };
+            let (Some(truth), Some(value), Some(fused_sigma)) = (truth[window], fused.value, fused.sigma) else {
+                continue;
+            };
             if values.len() <= 5 {
                 continue;
             }
             let Some(baselines) = Baselines::of(&values) else { continue };
+
             tally.windows += 1;
             tally.fused.add(value - truth);
-            tally.within += u64::from((value - truth).abs() <= 2.0 * u);
-            tally.sigmas.push(u);
-            tally.baselines.iter_mut().zip(baselines.each()).for_each(|(errors, value)| errors.add(value - truth));
+            tally.within += u64::from((value - truth).abs() <= 2.0 * fused_sigma);
+            tally.sigmas.push(fused_sigma);
+            baselines.add_errors(truth, &mut tally.baselines);
         }
     }
 
     /// What a node reports when its recorded value is `value`.
     fn reported(&self, node: usize, value: f64, window: usize, begins: usize, rng: &mut Rng) -> f64 {
-        let Some(index) = self.faulty.iter().position(|liar| *liar == node) else { return value };
+        let Some(index) = self.faulty.iter().position(|faulty| *faulty == node) else { return value };
         let hours = (window - begins) as f64 * WINDOW_MS as f64 / 3_600_000.0;
         let at_first = self.site.nodes[node].windows[begins..].iter().flatten().next().copied().unwrap_or(value);
         self.fault_models[index % self.fault_models.len()].apply(value, hours, at_first, rng)
@@ -160,35 +167,34 @@ impl Replay<'_> {
     /// The faulty nodes that diagnosis detects, and when they are marked.
     fn marked(&self, begins: usize, rng: &mut Rng) -> Vec<(usize, Wall)> {
         let found = self.faulty.iter().filter_map(|node| {
-            let faulty_value = |at: Wall, value: f64| {
+            let (_, since) = self.site.watch(*node, |at, value| {
                 let window = (at.millis_after(self.site.first) as u64 / WINDOW_MS) as usize;
                 if window < begins { value } else { self.reported(*node, value, window, begins, rng) }
-            };
-            let (_, since) = self.site.watch(*node, faulty_value)?;
+            })?;
             Some((*node, since))
         });
         found.collect()
     }
 
+    /// For each window, the smoothed [`Replay::middle_mean`].
     fn truth(&self, windows: usize) -> Vec<Option<f64>> {
-        let healthy = || self.part.iter().filter(|node| !self.faulty.contains(node));
-        let middle = |window: usize| {
-            let mut values: Vec<f64> = healthy().filter_map(|node| self.site.nodes[*node].windows[window]).collect();
-            values.sort_unstable_by(f64::total_cmp);
-            let cut = values.len() / 4;
-            let half = &values[cut..values.len() - cut];
-            (values.len() > 4).then(|| half.iter().sum::<f64>() / half.len() as f64)
-        };
-        let raw: Vec<Option<f64>> = (0..windows).map(middle).collect();
-        let smooth = |window: usize| {
-            let near: Vec<f64> = raw[window.saturating_sub(SMOOTH)..(window + SMOOTH + 1).min(windows)]
-                .iter()
-                .flatten()
-                .copied()
-                .collect();
-            (!near.is_empty()).then(|| near.iter().sum::<f64>() / near.len() as f64)
-        };
-        (0..windows).map(smooth).collect()
+        let raw: Vec<Option<f64>> = (0..windows).map(|window| self.middle_mean(window)).collect();
+        let smoothed = (0..windows).map(|window| {
+            let near = &raw[window.saturating_sub(SMOOTH)..(window + SMOOTH + 1).min(windows)];
+            let near: Vec<f64> = near.iter().flatten().copied().collect();
+            (!near.is_empty()).then(|| mean(&near))
+        });
+        smoothed.collect()
+    }
+
+    /// The mean of the middle half of the healthy nodes' values; `None` with fewer than five.
+    fn middle_mean(&self, window: usize) -> Option<f64> {
+        let healthy = self.part.iter().filter(|node| !self.faulty.contains(node));
+        let mut values: Vec<f64> = healthy.filter_map(|node| self.site.nodes[*node].windows[window]).collect();
+        values.sort_unstable_by(f64::total_cmp);
+
+        let cut = values.len() / 4;
+        (values.len() > 4).then(|| mean(&values[cut..values.len() - cut]))
     }
 }
 

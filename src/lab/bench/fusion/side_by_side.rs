@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use crate::bench::fusion::baselines::mean as average;
 use sensorctl_core::fusion::calibration::fit::{Table, fit};
 use sensorctl_core::fusion::diagnosis::{Diagnosis, Levels, Limits, Observation};
 use sensorctl_core::fusion::estimate::{Estimate, OUTLIER, Status};
@@ -64,9 +65,12 @@ fn opt_in_two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
             Some((estimate.value? - truth, mean_at(&table.sensors, row)? - truth, estimate))
         });
         let scored: Vec<_> = scored.collect();
+
         let fused = rms(scored.iter().map(|row| row.0));
         let mean = rms(scored.iter().map(|row| row.1));
-        let within = percent(scored.iter().map(|(off, _, estimate)| estimate.sigma >= Some(off.abs() / 2.0)));
+        let within = percent(
+            scored.iter().map(|(off, _, estimate)| estimate.sigma.is_some_and(|sigma| sigma >= off.abs() / 2.0)),
+        );
         let inconsistent = percent(scored.iter().map(|row| row.2.status != Status::Ok));
         println!(
             "{:15} error {fused:.2}, mean {mean:.2}; {within:.0}% within two sigma, {inconsistent:.1}% inconsistent",
@@ -75,6 +79,7 @@ fn opt_in_two_days_beside_a_reference_halve_the_error_and_make_sigma_hold() {
         ratios.push(fused / mean);
         shares.push(within);
     }
+
     println!("on average {:.2} of the mean's error, {:.0}% within two sigma", average(&ratios), average(&shares));
     assert!(average(&ratios) <= 0.5 && average(&shares) >= 88.0 && shares.iter().all(|share| *share >= 70.0));
 }
@@ -99,6 +104,7 @@ fn opt_in_records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
                 mean.extend(mean_at(whole, row).zip(mean_at(&gaps, row)).map(|(a, b)| a - b));
             }
         }
+
         let fused = rms(fused.into_iter());
         let mean = rms(mean.into_iter());
         println!("{:15} jump {fused:.2}, of the mean {mean:.2}", table.name);
@@ -118,13 +124,17 @@ fn opt_in_faults_are_named_and_healthy_sensors_are_not() {
             hours.entry("real, in a pair").or_default().push(table.hours_until_detected(&pair, (broken.0, 0)));
             continue;
         }
+
         let all = &table.sensors[..];
         let fives = all.as_chunks::<5>().0.iter().map(|five| &five[..]);
         let threes = all.as_chunks::<3>().0.iter().map(|three| &three[..]);
         let before = healthy.len();
         healthy.extend(table.marked(all, Some(table.sheet)));
-        [all].into_iter().chain(threes).chain(fives.clone()).for_each(|part| healthy.extend(table.marked(part, None)));
+        for part in [all].into_iter().chain(threes).chain(fives.clone()) {
+            healthy.extend(table.marked(part, None));
+        }
         print!("{:15} {:.2}% marked;", table.name, average(&healthy[before..]));
+
         let begin = table.first() + 12 * table.hour;
         for (part, sign) in [&all[..3]].into_iter().chain(fives).zip([1.0, -1.0, 1.0]) {
             let size = sign * table.fault_size;
@@ -145,6 +155,7 @@ fn opt_in_faults_are_named_and_healthy_sensors_are_not() {
         }
         println!();
     }
+
     let mut is_met = average(&healthy) <= 0.4 && worst(&healthy) <= 10.0;
     println!("healthy: {:.2}% of readings marked, {:.1}% of the worst sensor", average(&healthy), worst(&healthy));
     for (kind, missed, within) in
@@ -155,6 +166,7 @@ fn opt_in_faults_are_named_and_healthy_sensors_are_not() {
         println!("{kind}: {} of {} named, median {median:.1} h", detected_after.len(), hours[kind].len());
         is_met &= detected_after.len() + missed >= hours[kind].len() && median <= within;
     }
+
     // The limits apply only to the full set of tables.
     assert!(is_met || std::env::var_os("TABLES").is_some());
 }
@@ -190,6 +202,7 @@ fn opt_in_two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
         ("ispra-co2", 10.0, 0.4),
     ];
     let mut outcomes = [Vec::new(), Vec::new()];
+
     for table in recordings() {
         let Some((_, absolute, relative)) = limits.into_iter().find(|limit| limit.0 == table.name) else { continue };
         let limit = |value: f64| f64::max(absolute, relative * value);
@@ -197,8 +210,11 @@ fn opt_in_two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
             let (group, others) = table.sensors.split_at(size);
             let mut faulty = group.to_vec();
             for (column, offset) in faulty.iter_mut().zip(offsets) {
-                column[table.first()..].iter_mut().flatten().for_each(|value| *value += offset * limit(*value));
+                for value in column[table.first()..].iter_mut().flatten() {
+                    *value += offset * limit(*value);
+                }
             }
+
             for (records, outcomes) in [Vec::new(), table.records(group, false)].into_iter().zip(&mut outcomes) {
                 let estimates = table.play(&faulty, records, None);
                 outcomes.extend((table.first()..estimates.len()).filter_map(|row| {
@@ -210,11 +226,12 @@ fn opt_in_two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
             }
         }
     }
+
     let wrong = outcomes.iter().zip(["without records", "calibrated"]).map(|(outcomes, name)| {
-        let wrong = percent(outcomes.iter().map(|it| it.1));
+        let wrong = percent(outcomes.iter().map(|(_, is_wrong)| *is_wrong));
         println!(
             "two far off, {name}: {wrong:.1}% wrong and ok, {:.0}% withheld",
-            percent(outcomes.iter().map(|it| it.0))
+            percent(outcomes.iter().map(|(is_withheld, _)| *is_withheld))
         );
         wrong
     });
@@ -298,6 +315,7 @@ impl Recording {
         let params = if std::env::var("EDITION").as_deref() == Ok("4") { params.in_fourth_edition() } else { params };
         let mut groups = Groups::new(Rules::new(params).unwrap());
         let mut levels = Levels::default();
+
         let limits = Limits {
             sigma,
             spread: self.spread,
@@ -306,11 +324,15 @@ impl Recording {
             drift_after_ms: 43_200_000,
             silent_after_ms: 3 * row_ms,
         };
-        let sensor = |i: usize| Sensor { node: node.clone(), channel: Channel::new(&self.channel(i)).unwrap() };
-        let sensors: Vec<_> = (0..columns.len()).map(|i| (sensor(i), Some(self.unit.clone()))).collect();
+        let sensors = (0..columns.len()).map(|i| {
+            (Sensor { node: node.clone(), channel: Channel::new(&self.channel(i)).unwrap() }, Some(self.unit.clone()))
+        });
+        let sensors: Vec<_> = sensors.collect();
         let kind = groups.rules().kind(&region, &node, &sensors[0].0.channel, Some(&self.unit));
         let mut diagnoses: Vec<Option<Diagnosis>> = vec![None; columns.len()];
-        let step = |row: usize| {
+
+        let mut estimates = Vec::new();
+        for row in 0..columns[0].len() {
             let at = Wall::from_millis(1_600_000_000_000 + row as u64 * row_ms);
             for ((column, (sensor, unit)), diagnosis) in columns.iter().zip(&sensors).zip(&mut diagnoses) {
                 let Some(value) = column[row] else { continue };
@@ -327,6 +349,7 @@ impl Recording {
                     Reading { unit: unit.clone(), step: diagnosis.step(), quality, note, ..Reading::new(value, at) };
                 groups.put(&region, &node, &sensor.channel, &reading);
             }
+
             for (comparison, diagnosis) in
                 levels.compare(&groups, &sensors, limits.drift_after_ms, at).iter().zip(&mut diagnoses)
             {
@@ -334,10 +357,11 @@ impl Recording {
                     diagnosis.compare(&comparison, &limits);
                 }
             }
+
             let key = sensors.iter().find_map(|(sensor, _)| groups.of(sensor).last()).map(|(key, _)| key);
-            groups.estimate(key.expect("the first row has a value"), Some(&region), at)
-        };
-        (0..columns[0].len()).map(step).collect()
+            estimates.push(groups.estimate(key.expect("the first row has a value"), Some(&region), at));
+        }
+        estimates
     }
 
     fn is_named(&self, estimate: &Estimate, sensor: usize) -> bool {
@@ -366,11 +390,13 @@ fn data_folder() -> PathBuf {
 
 fn recordings() -> Vec<Recording> {
     let folder = data_folder().join("side-by-side");
-    let read = |(name, hour, sheet, fault_size): (&'static str, usize, f64, f64)| {
+    let wanted = TABLES.into_iter().filter(|(name, ..)| is_wanted(name));
+    let recordings = wanted.map(|(name, hour, sheet, fault_size)| {
         let path = folder.join(format!("{name}.csv"));
         let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let rows: Vec<Vec<&str>> = text.lines().map(|line| line.split(',').collect()).collect();
         let (head, rows) = rows.split_first().unwrap();
+
         let column = |at: usize| rows.iter().map(|row| row[at].parse().ok()).collect::<Column>();
         let end = head.iter().position(|name| *name == "faulty").unwrap_or(head.len());
         let broken = rows.iter().enumerate().find_map(|(row, cells)| {
@@ -378,6 +404,7 @@ fn recordings() -> Vec<Recording> {
             Some((row, head.iter().position(|column| column.starts_with(name))? - 2))
         });
         let unit = head[1].split(['(', ')']).nth(1).unwrap().to_owned();
+
         Recording {
             name,
             unit,
@@ -389,22 +416,22 @@ fn recordings() -> Vec<Recording> {
             sensors: (2..end).map(column).collect(),
             broken,
         }
-    };
-    let is_wanted = |name: &str| match std::env::var("TABLES").as_deref() {
+    });
+    recordings.collect()
+}
+
+/// Whether the variable `TABLES` selects this table.
+fn is_wanted(name: &str) -> bool {
+    match std::env::var("TABLES").as_deref() {
         Ok("tuning") => !HELD_OUT.contains(&name),
         Ok("held-out") => HELD_OUT.contains(&name),
         _ => true,
-    };
-    TABLES.into_iter().filter(|table| is_wanted(table.0)).map(read).collect()
+    }
 }
 
 fn mean_at(columns: &[Column], row: usize) -> Option<f64> {
     let values: Vec<f64> = columns.iter().filter_map(|column| column[row]).collect();
     (!values.is_empty()).then(|| average(&values))
-}
-
-fn average(values: &[f64]) -> f64 {
-    values.iter().sum::<f64>() / values.len() as f64
 }
 
 fn worst(values: &[f64]) -> f64 {

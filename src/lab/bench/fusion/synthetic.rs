@@ -71,6 +71,7 @@ pub(super) fn curves(sensors: usize, windows: u64, seed: u64) -> Vec<Point> {
     let terms = Rules::default().terms(None);
     let most = (sensors / 2 + 1).min(sensors - 1);
     let mut points = Vec::new();
+
     for (kind, name) in KINDS {
         for faulty in 0..=most {
             let mut tally = Tally::default();
@@ -96,11 +97,11 @@ pub(super) fn curves(sensors: usize, windows: u64, seed: u64) -> Vec<Point> {
 
 fn play(sensors: usize, faulty: usize, kind: Kind, seed: u64) -> Vec<Simulated> {
     let node = NodeId::new("gw").expect("a good name");
-    let of = |index: usize| {
+    let sources = (0..sensors).map(|index| {
         let kind = (index < faulty).then_some(kind);
         Simulated::new(source(kind, index, seed), &node, Wall::from_millis(BEGAN_MS))
-    };
-    (0..sensors).map(of).collect()
+    });
+    sources.collect()
 }
 
 /// Simulates each fault `repeats` times: it begins after an hour in one of ten sensors. Measures when it is reported.
@@ -111,13 +112,14 @@ pub(super) fn detection(seed: u64, repeats: u64) -> Vec<Detection> {
         ("spikes", Fault::Spike, Kind::Spikes),
     ];
     const SENSORS: usize = 10;
-    let detection = |(name, fault, kind)| {
+
+    let detections = faults.map(|(name, fault, kind)| {
         let runs = (0..repeats).map(|repeat| watch(SENSORS, kind, fault, seed * 100 + repeat));
         let (outcomes, false_alarms): (Vec<_>, Vec<u64>) = runs.unzip();
         let healthy = repeats * (SENSORS as u64 - 1);
         Detection::of(format!("{name} (simulated)"), &outcomes, healthy, false_alarms.iter().sum())
-    };
-    faults.map(detection).into()
+    });
+    detections.into()
 }
 
 /// Returns the time until the fault of the first sensor was reported, whether it was the right one, and how many of the
@@ -131,6 +133,7 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
     let broken_at = Wall::from_millis(BEGAN_MS + begins * STEP_MS);
     let mut played = play(sensors, 0, kind, seed);
     let mut broken = Simulated::new(source(Some(kind), index, seed), &node, broken_at);
+
     let mut watched: Vec<Option<Diagnosis>> = vec![None; sensors];
     let mut marked_faulty = vec![false; sensors];
     let mut found = None;
@@ -143,16 +146,18 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
         drift_after_ms: 1_800_000,
         silent_after_ms: 300_000,
     };
+
     for i in 0..3600 {
         let at = Wall::from_millis(BEGAN_MS + i * STEP_MS);
-        let read = |(index, source): (usize, &mut Simulated)| {
+        let mut members = Vec::new();
+        for (index, source) in played.iter_mut().enumerate() {
             let value = source.read(at).and_then(|reading| reading.value).unwrap_or_default();
-            member(&format!("gw-{index:03}"), value, SIGMA, 0.0, at)
-        };
-        let mut members: Vec<Member> = played.iter_mut().enumerate().map(read).collect();
+            members.push(member(&format!("gw-{index:03}"), value, SIGMA, 0.0, at));
+        }
         if i >= begins {
             members[0].value = broken.read(at).and_then(|reading| reading.value);
         }
+
         let fused = super::fuse(&members, &terms, at);
         let peers = fused.value.zip(fused.sigma).map(|(value, sigma)| Peers { value, sigma });
         for (index, member) in members.iter().enumerate() {
@@ -160,6 +165,7 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
             let observation = Observation::live("simulated", value, at);
             let diagnosis = watched[index].get_or_insert_with(|| Diagnosis::new(&observation));
             diagnosis.observe(&observation, &limits, peers);
+
             let Some(verdict) = diagnosis.standing() else { continue };
             if index == 0 && i >= begins && found.is_none() {
                 found = Some((((i - begins) * STEP_MS) as f64 / 1000.0, verdict.fault == fault));

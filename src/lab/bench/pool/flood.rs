@@ -36,12 +36,15 @@ impl Nodes {
             let begun = machine_micros();
             let mut next = 0;
             let mut rss_max_kib = None;
+
             for tick in 1.. {
                 let until = (stream.rate * tick * STREAM_INTERVAL_US).div_ceil(1_000_000).min(written);
                 let now = node.clock().now().wall;
-                let update = |i| (flooded(i % stream.keys), nodes::update_of(stream.value + i / stream.keys, 0, now));
-                tasks.block_on(node.sense((next..until).map(update).collect()))?;
+                let updates = (next..until)
+                    .map(|i| (flooded(i % stream.keys), nodes::update_of(stream.value + i / stream.keys, 0, now)));
+                tasks.block_on(node.sense(updates.collect()))?;
                 next = until;
+
                 if tick % STREAM_POLLS == 0 {
                     rss_max_kib = rss_max_kib.max(resident_kib());
                 }
@@ -50,6 +53,7 @@ impl Nodes {
                 }
                 pace::wait_until(begun + tick * STREAM_INTERVAL_US);
             }
+
             let took_us = machine_micros() - begun;
             Ok(Streamed { written, newest: stream.value + turns - 1, took_us, rss_max_kib })
         });
@@ -64,10 +68,9 @@ impl Nodes {
         let all = async {
             loop {
                 let wanted = wanted.clone();
-                let is_new =
-                    move |entry: &Entry| entry.value.reading().and_then(|r| r.value).is_some_and(|v| v >= value as f64);
-                let holds =
-                    node.inspect(move |node, _| wanted.iter().all(|key| node.replica().get(key).is_some_and(&is_new)));
+                let holds = node.inspect(move |node, _| {
+                    wanted.iter().all(|key| node.replica().get(key).is_some_and(|entry| is_at_least(entry, value)))
+                });
                 if holds.await? {
                     return Ok::<_, AskError>(machine_micros());
                 }
@@ -76,6 +79,7 @@ impl Nodes {
         };
         let at_us = tokio::time::timeout(FLOOD_TIMEOUT, all).await;
         let at_us = at_us.map_err(|_| CliError::unreachable("a node did not receive the written updates"))?;
+
         let arrivals = self.received[0].lock().expect("the lock is not poisoned");
         Ok(Kept {
             at_us: at_us.map_err(stopped)?,
@@ -92,6 +96,7 @@ impl Nodes {
         let begun_us = if index == 0 { Some(write(node, flood).await?) } else { None };
         let until = flood.keys * (flood.before + 1);
         let held_us = self.all_arrived(|arrivals| (arrivals.keys >= until).then_some(arrivals.keys_us)).await?;
+
         // Count from the end of the previous flood, since this one may arrive before its command does.
         let traffic = self.traffic();
         let cpu_us = nodes::cpu_us();
@@ -153,15 +158,22 @@ impl Nodes {
     }
 }
 
+/// Whether the entry is a reading with this value or a greater one.
+fn is_at_least(entry: &Entry, value: u64) -> bool {
+    entry.value.reading().and_then(|reading| reading.value).is_some_and(|held| held >= value as f64)
+}
+
 /// Submits all readings as fast as the gateway accepts them. Returns when that began.
 async fn write(node: NodeHandle, flood: Flood) -> Result<u64, CliError> {
     let written = write_paced(move |tasks| {
         let now = node.clock().now().wall;
         let value = flood.before + 1;
-        let reading = |key| (flooded(key), nodes::update_of(value, flood.payload, now));
         let keys: Vec<u64> = (0..flood.keys).collect();
-        let batches: Vec<Vec<_>> =
-            keys.chunks(flood.batch).map(|batch| batch.iter().copied().map(reading).collect()).collect();
+        let batches: Vec<Vec<_>> = keys
+            .chunks(flood.batch)
+            .map(|batch| batch.iter().map(|key| (flooded(*key), nodes::update_of(value, flood.payload, now))).collect())
+            .collect();
+
         let begun = machine_micros();
         for batch in batches {
             tasks.block_on(node.sense(batch))?;

@@ -27,7 +27,6 @@ use tokio::task::JoinHandle;
 
 use crate::bench::mark::Marked;
 use sensorctl_cli::error::CliError;
-use sensorctl_core::id::Hash;
 use sensorctl_core::roster;
 use sensorctl_core::roster::{Change, Grant, Line};
 use sensorctl_core::time::Wall;
@@ -91,6 +90,7 @@ impl WorkerPool {
         std::fs::create_dir_all(&dir)?;
         let (sender, receiver) = mpsc::unbounded_channel();
         let mut pool = Self { plan, workers: Vec::new(), receiver, sender, marks: Vec::new(), on_joining, dir };
+
         let workers = pool.plan.workers();
         for i in 0..workers {
             let indices = (0..pool.plan.nodes).filter(|index| index % workers == i);
@@ -98,6 +98,7 @@ impl WorkerPool {
             let worker = pool.start_worker(i, nodes)?;
             pool.workers.push(worker);
         }
+
         pool.bind_and_join(&Vec::from_iter(0..workers)).await?;
         pool.marks.clear();
         Ok(pool)
@@ -125,11 +126,11 @@ impl WorkerPool {
     pub(super) async fn join(&mut self, i: usize) -> Result<Pending<Join>, CliError> {
         let all = self.workers.iter().flat_map(|worker| &worker.nodes);
         let addrs: VecMap<usize, &String> = all.map(|node| (node.node_index, &node.listen)).collect();
-        let contacts = |node: &NodePlan| {
+        let bootstrap = self.workers[i].nodes.iter().map(|node| {
             self.plan.contacts(node.node_index).iter().filter_map(|at| addrs.get(at).copied()).cloned().collect()
-        };
-        let bootstrap = self.workers[i].nodes.iter().map(contacts).collect();
-        let join = Join { bootstrap, members: addrs.len(), roster: self.roster() };
+        });
+
+        let join = Join { bootstrap: bootstrap.collect(), members: addrs.len(), roster: self.roster() };
         self.send(i, join).await
     }
 
@@ -166,8 +167,10 @@ impl WorkerPool {
                 let answer = serde_json::from_str(answer.get());
                 return answer.map_err(|error| CliError::because("cannot parse a worker's answer", &error));
             }
-            let silence = |_| CliError::unreachable(format!("no worker has responded for {} s", timeout.as_secs()));
-            tokio::time::timeout(timeout, self.receive()).await.map_err(silence)??;
+
+            tokio::time::timeout(timeout, self.receive())
+                .await
+                .map_err(|_| CliError::unreachable(format!("no worker has responded for {} s", timeout.as_secs())))??;
         }
     }
 
@@ -270,6 +273,7 @@ impl WorkerPool {
         for &i in workers {
             self.bind(i).await?;
         }
+
         let mut joining = Vec::new();
         for &i in workers {
             joining.push(self.join(i).await?);
@@ -291,12 +295,12 @@ impl WorkerPool {
     /// The keys of all gateways; none in an open cluster.
     fn roster(&self) -> Vec<Change> {
         let keys = self.workers.iter().flat_map(|worker| worker.nodes.iter().zip(&worker.bound.keys));
-        let line = |(node, key): (&NodePlan, &Hash)| {
+        let lines = keys.map(|(node, key)| {
             let node = node_id(node.node_index);
             let grant = Grant::Gateway(roster::Assignment { node: node.clone(), region: None });
             (*key, Line::new(grant, &node, Wall::from_millis(0)))
-        };
-        keys.map(line).collect()
+        });
+        lines.collect()
     }
 
     /// Waits for the next message of any worker, and keeps it until it is taken.

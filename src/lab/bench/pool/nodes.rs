@@ -41,8 +41,8 @@ impl Nodes {
     pub(crate) fn traffic(&self) -> Traffic {
         let mut traffic = Traffic::default();
         for (_, node) in &self.nodes {
-            let of = |kind: &&'static str| ((*kind).to_owned(), node.metrics().frames("in", kind));
-            traffic.add(&Traffic(Message::TYPES.iter().map(of).collect()));
+            let by_type = Message::TYPES.iter().map(|kind| ((*kind).to_owned(), node.metrics().frames("in", kind)));
+            traffic.add(&Traffic(by_type.collect()));
         }
         traffic
     }

@@ -163,14 +163,18 @@ impl Traffic {
     /// The sum of the traffic of several gateways or times.
     pub(crate) fn sum<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut sum = Self::default();
-        parts.into_iter().for_each(|part| sum.add(part));
+        for part in parts {
+            sum.add(part);
+        }
         sum
     }
 
     /// The traffic since `before`.
     pub(crate) fn since(&self, before: &Self) -> Self {
-        let of = |kind: &String| before.0.get(kind).copied().unwrap_or_default();
-        let grown = self.0.iter().map(|(kind, now)| (kind.clone(), (now.0 - of(kind).0, now.1 - of(kind).1)));
+        let grown = self.0.iter().map(|(kind, (frames, bytes))| {
+            let (frames_before, bytes_before) = before.of(kind);
+            (kind.clone(), (frames - frames_before, bytes - bytes_before))
+        });
         Self(grown.filter(|(_, (frames, _))| *frames > 0).collect())
     }
 
@@ -214,11 +218,11 @@ impl Schedule {
     /// For each update: its number, the gateway to write it on, and when it is due in µs.
     pub(crate) fn updates(self) -> impl Iterator<Item = (u64, usize, u64)> {
         let mut rng = Rng::new(self.seed ^ self.first);
-        let due = move |i| self.begin_us + i * self.interval_ns / 1000;
         let writers = self.nodes.div_ceil(self.writer_step);
-        let drawn =
-            move |i: u64| self.writer_step * if self.in_turn { i as usize % writers } else { rng.below(writers) };
-        (0..self.count).scan(drawn, move |drawn, i| Some((self.first + i, drawn(i), due(i))))
+        (0..self.count).map(move |i| {
+            let writer = if self.in_turn { i as usize % writers } else { rng.below(writers) };
+            (self.first + i, self.writer_step * writer, self.begin_us + i * self.interval_ns / 1000)
+        })
     }
 
     /// Maximum delay at which a write still counts as on time: one interval, and at least 1 ms.

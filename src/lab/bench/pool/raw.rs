@@ -52,8 +52,10 @@ pub(super) fn write(
         stream.set_nodelay(true)?;
         streams.push(stream);
     }
+
     let mut frame = (*bytes as u32).to_be_bytes().to_vec();
     frame.resize(4 + bytes, b'x');
+
     let mut share = RawShare::default();
     for (_, _, due) in schedule.updates().filter(|(_, writer, _)| indices.contains(writer)) {
         pace::wait_until(due);
@@ -62,6 +64,7 @@ pub(super) fn write(
         for stream in &mut streams {
             stream.write_all(&frame)?;
         }
+
         let mut last = begun;
         for stream in &mut streams {
             let mut at = [0; 8];

@@ -78,6 +78,7 @@ async fn serve(
             }
         }
     });
+
     let (queue, mut commands) = mpsc::unbounded_channel();
     let executing = task::spawn(async move {
         let mut worker = Worker::default();
@@ -89,6 +90,7 @@ async fn serve(
             node.stop().await;
         }
     });
+
     let mut lines = BufReader::new(input).lines();
     while let Some(line) = lines.next_line().await? {
         let command = serde_json::from_str(&line);
@@ -140,6 +142,7 @@ impl Worker {
         let memory = MemoryNet::default();
         let voters = plan.initial_voters();
         let mut bound = Bound::default();
+
         for node in nodes {
             let id = node_id(node.node_index);
             let (listener, addr): (Listener, _) = if plan.hosting == Hosting::Memory {
@@ -149,25 +152,18 @@ impl Worker {
                 let addr = listener.local_addr()?.to_string();
                 (listener.into(), addr)
             };
-            let mut params = Params::new("bench", id, plan.region_id(node.node_index), addr.as_str().into());
+
+            let defaults = Params::new("bench", id, plan.region_id(node.node_index), addr.as_str().into());
+            let mut params = with_plan(defaults, &plan);
             params.initial_voters = voters.clone();
-            params.consensus = params.consensus.of_crowd(plan.nodes);
-            params.top = params.top.of_crowd(plan.nodes);
-            params.consensus.checkpoint_interval = Duration::from_millis(plan.checkpoint_ms);
-            if let Some(interval) = plan.top_checkpoint_ms {
-                params.top.checkpoint_interval = Duration::from_millis(interval);
-                params.uplink.follows_readings = true;
-            }
-            if let Some(degree) = plan.degree {
-                params.gossip.overlay_degree = degree;
-            }
-            params.liveness = LivenessParams::of_crowd(plan.nodes);
             let keyring = plan.closed.then(|| Arc::new(Keyring::new(Identity::in_memory(), Roster::default())));
             params.key = keyring.as_ref().map(|keyring| keyring.key());
+
             bound.peers.push(addr);
             bound.keys.extend(params.key);
             self.waiting.push(Waiting { plan: plan.clone(), node, listener, params, keyring });
         }
+
         let receiver = TcpListener::bind("127.0.0.1:0").await?;
         bound.raw = receiver.local_addr()?.to_string();
         task::spawn(raw::receive(receiver));
@@ -178,6 +174,7 @@ impl Worker {
         let mut roster = Roster::default();
         roster.merge(join.roster);
         let roster = Arc::new(roster);
+
         let mut starting = Starting::new(sender);
         for (mut waiting, bootstrap) in std::mem::take(&mut self.waiting).into_iter().zip(join.bootstrap) {
             // All initial voters of a region must be up before others can join.
@@ -187,6 +184,7 @@ impl Worker {
             waiting.params.bootstrap = bootstrap.iter().map(|addr| addr.as_str().into()).collect();
             self.start(waiting, &roster, sender)?;
         }
+
         starting.wait_for_turn(&self.own, join.members).await?;
         self.wait_for_all(join.members).await
     }
@@ -202,6 +200,7 @@ impl Worker {
             keyring.set(roster.clone());
             opened.recovered.roster = (**roster).clone();
         }
+
         let history = (plan.history && dir.is_some()).then(|| {
             let me = Voter { node: params.node.clone(), store: opened.identity.id };
             let room = history::room(dir.as_deref(), history::SIZE_MAX);
@@ -209,6 +208,7 @@ impl Worker {
             opened.recovered.history = Some(found);
             history
         });
+
         let arrivals = SharedReceived::default();
         self.own.received.push(arrivals.clone());
         let marks = plan.marks.then(|| sender.clone());
@@ -219,6 +219,7 @@ impl Worker {
                 let _ = sender.send(WorkerMessage::Marked(marked));
             }
         }));
+
         let seed = entropy::seed();
         let clock = Clock::default();
         let start = Start { params, clock, listener, keyring, opened, history, seed, notifier: None, observer };
@@ -245,6 +246,7 @@ impl Worker {
             }
             Ok::<_, runner::AskError>(())
         };
+
         // Poll a few at a time, so that all cores are busy and no timer fires much too late.
         for nodes in self.own.nodes.chunks(POLLS_AT_ONCE) {
             let waits: Vec<_> = nodes.iter().map(|(_, node)| wait(node)).collect();
@@ -259,10 +261,12 @@ impl Worker {
         for arrivals in &self.own.received {
             arrivals.lock().expect("the lock is not poisoned").notes.retain(|(update, _, _)| *update >= schedule.first);
         }
+
         let before = self.own.traffic();
         let cpu_before = cpu_us();
         let missed = self.pace(schedule).await?;
         let behind = self.wait_for_arrival(schedule).await;
+
         let indices = self.own.nodes.iter().map(|(index, _)| *index);
         let notes = indices.zip(&self.own.received).map(|(index, arrivals)| ArrivalLog {
             node_index: index,
@@ -305,6 +309,7 @@ impl Worker {
         let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + ARRIVAL_TIMEOUT;
         let has_all = |arrivals: &SharedReceived| arrivals.lock().expect("the lock is not poisoned").has(&last);
         let mut poll_timer = tokio::time::interval(ARRIVAL_POLL);
+
         // Poll one gateway at a time: polling all would take CPU from those that lag.
         let all = async {
             for arrivals in &self.own.received {
@@ -315,9 +320,27 @@ impl Worker {
         };
         // Gateways that still lag after the timeout are reported.
         let _ = tokio::time::timeout(timeout, all).await;
+
         let nodes = self.own.nodes.iter().zip(&self.own.received);
         nodes.filter(|(_, arrivals)| !has_all(arrivals)).map(|((index, _), _)| *index).collect()
     }
+}
+
+/// Sets the timers and the overlay degree of a gateway.
+fn with_plan(mut params: Params, plan: &PoolPlan) -> Params {
+    params.consensus = params.consensus.of_crowd(plan.nodes);
+    params.top = params.top.of_crowd(plan.nodes);
+    params.liveness = LivenessParams::of_crowd(plan.nodes);
+
+    params.consensus.checkpoint_interval = Duration::from_millis(plan.checkpoint_ms);
+    if let Some(interval) = plan.top_checkpoint_ms {
+        params.top.checkpoint_interval = Duration::from_millis(interval);
+        params.uplink.follows_readings = true;
+    }
+    if let Some(degree) = plan.degree {
+        params.gossip.overlay_degree = degree;
+    }
+    params
 }
 
 /// Writes a reading at each interval, as a sensor would, so that checkpoints are not empty.
