@@ -44,6 +44,11 @@ impl Recorder {
         self.0.lock().expect("the lock is not poisoned").ops.push(op);
     }
 
+    /// Records an operation that has just been answered.
+    fn answered(&self, node: &str, invoked_us: u64, what: Action) {
+        self.op(Op { node: node.to_owned(), invoked_us, answered_us: Some(machine_micros()), what });
+    }
+
     /// Records a fault that is about to hit these gateways.
     pub(super) fn fault(&self, fault: &str, nodes: &[&LocalNode], crash: bool) {
         let nodes = nodes.iter().map(|node| node.id.clone()).collect();
@@ -81,6 +86,7 @@ impl Clients {
         let mut tasks = JoinSet::new();
         let stop_token = CancellationToken::new();
         let begin = |rng: Rng| Worker { rng, recorder: recorder.clone(), http: Client::new(no_target()), first };
+
         for node in nodes {
             for level in Level::ALL {
                 tasks.spawn(stopped(stop_token.clone(), begin(rng.fork()).write(node.clone(), level)));
@@ -121,24 +127,34 @@ impl Clients {
         let http = Client::new(no_target());
         let began = tokio::time::Instant::now();
         loop {
-            let op = |node: &str, what| {
-                let at = machine_micros();
-                Op { node: node.to_owned(), invoked_us: at, answered_us: Some(at), what }
-            };
             let mut seen = Vec::new();
             for node in &self.nodes {
-                seen.push(op(&node.id, Action::Past { values: history_values(&http.at(&node.api)).await? }));
+                let values = history_values(&http.at(&node.api)).await?;
+                seen.push(instant_op(&node.id, Action::Past { values }));
             }
-            seen.extend(database.map(|database| op(&database.addr, Action::Delivered { values: database.values() })));
+            if let Some(database) = database {
+                seen.push(instant_op(&database.addr, Action::Delivered { values: database.values() }));
+            }
+
+            // Only the last attempt is recorded, so check a copy of the history.
             let mut history = self.recorder.history();
             history.ops.extend(seen.iter().cloned());
             if oracles::kept(&history).is_empty() || began.elapsed() > timeout {
-                seen.into_iter().for_each(|op| self.recorder.op(op));
+                for op in seen {
+                    self.recorder.op(op);
+                }
                 return Ok(());
             }
+
             tokio::time::sleep(4 * POLL_INTERVAL).await;
         }
     }
+}
+
+/// An operation that is invoked and answered now.
+fn instant_op(node: &str, what: Action) -> Op {
+    let at = machine_micros();
+    Op { node: node.to_owned(), invoked_us: at, answered_us: Some(at), what }
 }
 
 /// All values of the clients that a gateway finds in the history.
@@ -207,6 +223,7 @@ impl Worker {
         let channel = format!("{CHANNELS}{}", ack.ack().replace('=', "-"));
         let wait = TIMEOUT.saturating_sub(Duration::from_millis(500)).as_millis();
         let call = endpoints::WRITE.with("ack", ack.ack()).with("timeout_ms", wait);
+
         for value in self.first.. {
             let reading = PushReading {
                 channel: channel.clone(),
@@ -220,11 +237,13 @@ impl Worker {
                 recorded: false,
             };
             let what = Action::Put { channel: channel.clone(), value, ack };
+
             // The record begins before the write: if this client is stopped meanwhile, the write may work all the same.
             let mut open = OpenOp::begin(&self.recorder, &node, what);
             let sent = self.to(&node).command(&call.clone().json(&reading), TIMEOUT).await;
             open.answered_us = sent.is_ok().then(machine_micros);
             drop(open);
+
             self.pause().await;
         }
     }
@@ -234,18 +253,12 @@ impl Worker {
         loop {
             let node = self.rng.pick(&nodes).expect("a cluster has nodes").clone();
             let invoked_us = machine_micros();
-            if let Ok(latest) =
-                self.to(&node).command(&endpoints::LATEST_CHECKPOINT.with("linearizable", true), TIMEOUT).await
-            {
+            let call = endpoints::LATEST_CHECKPOINT.with("linearizable", true);
+            if let Ok(latest) = self.to(&node).command(&call, TIMEOUT).await {
                 let found = latest.checkpoint.as_ref().map(seen_checkpoint);
                 let index = found.as_ref().map(|position| position.index);
-                let answered_us = Some(machine_micros());
-                self.recorder.op(Op {
-                    node: latest.node.clone(),
-                    invoked_us,
-                    answered_us,
-                    what: Action::Latest { found },
-                });
+                self.recorder.answered(&latest.node, invoked_us, Action::Latest { found });
+
                 if let Some(index) = index
                     && self.rng.chance(BODIES_READ)
                 {
@@ -271,8 +284,7 @@ impl Worker {
         let invoked_us = machine_micros();
         let response = self.to(node).get(&endpoints::CHECKPOINTS.with("limit", limit), TIMEOUT).await?;
         let rows: Vec<SeenCheckpoint> = response.checkpoints.iter().map(seen_checkpoint).collect();
-        let what = Action::Ledger { rows: rows.clone() };
-        self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
+        self.recorder.answered(&node.id, invoked_us, Action::Ledger { rows: rows.clone() });
         Ok(rows)
     }
 
@@ -280,8 +292,7 @@ impl Worker {
         let invoked_us = machine_micros();
         let call = endpoints::READINGS.with("as_of", index).with("pattern", format!("*:{CHANNELS}*"));
         let response = self.to(node).get(&call, TIMEOUT).await?;
-        let what = Action::Body { index, values: self.values(&response) };
-        self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
+        self.recorder.answered(&node.id, invoked_us, Action::Body { index, values: self.values(&response) });
         Ok(())
     }
 
@@ -289,8 +300,7 @@ impl Worker {
         let invoked_us = machine_micros();
         let response =
             self.to(node).get(&endpoints::READINGS.with("pattern", format!("*:{CHANNELS}*")), TIMEOUT).await?;
-        let what = Action::Held { values: self.values(&response) };
-        self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
+        self.recorder.answered(&node.id, invoked_us, Action::Held { values: self.values(&response) });
         Ok(())
     }
 }
@@ -326,6 +336,7 @@ pub(super) async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
         else {
             return false;
         };
+
         let stored = values(&stored).into_iter().map(|(node, channel, value)| ((node, channel), value)).collect();
         if seen.as_ref().is_some_and(|seen| *seen != stored) {
             return false;

@@ -25,8 +25,9 @@ pub(super) struct Database {
 impl Database {
     /// Serves at this address until the program ends.
     pub(super) async fn serve(addr: &str) -> Result<Self, CliError> {
-        let listener =
-            TcpListener::bind(addr).await.map_err(|it| CliError::because(format!("cannot listen on {addr}"), &it))?;
+        let listener = TcpListener::bind(addr)
+            .await
+            .map_err(|error| CliError::because(format!("cannot listen on {addr}"), &error))?;
         let database = Self { addr: addr.to_owned(), ..Self::default() };
         let served = database.clone();
         let routes = Router::new().fallback(async move |body: Bytes| served.write(&decompressed(&body)));
@@ -46,13 +47,16 @@ impl Database {
         if self.is_down.load(Ordering::Relaxed) {
             return StatusCode::SERVICE_UNAVAILABLE;
         }
-        let reading = |line: &str| {
-            let part = |name| line.split([',', ' ']).find_map(|part| part.strip_prefix(name));
-            Some((part("node=")?.to_owned(), part("channel=")?.to_owned(), part("value=")?.parse::<f64>().ok()? as u64))
-        };
-        self.values.lock().expect("the lock is not poisoned").extend(lines.lines().filter_map(reading));
+
+        self.values.lock().expect("the lock is not poisoned").extend(lines.lines().filter_map(parse_reading));
         StatusCode::NO_CONTENT
     }
+}
+
+/// Gateway, channel and value of a line.
+fn parse_reading(line: &str) -> Option<(String, String, u64)> {
+    let field = |name| line.split([',', ' ']).find_map(|part| part.strip_prefix(name));
+    Some((field("node=")?.to_owned(), field("channel=")?.to_owned(), field("value=")?.parse::<f64>().ok()? as u64))
 }
 
 /// The text of a body, with or without gzip.

@@ -138,19 +138,18 @@ impl Injector {
 
     /// Gateways whose data directory is a small file system of its own. To fill that harms nothing else.
     fn small_disks(&self) -> Vec<LocalNode> {
-        let own = |node: &&LocalNode| {
-            let data = node.dir.join("data");
-            let (Ok(inside), Ok(outside)) = (fs::metadata(&data), fs::metadata(&node.dir)) else { return false };
-            inside.dev() != outside.dev() && disk_bytes(&data).is_some_and(|size| size <= DISK_BYTES_MAX)
-        };
-        self.nodes.iter().filter(own).cloned().collect()
+        self.nodes.iter().filter(|node| has_small_disk(node)).cloned().collect()
     }
 
     /// Causes a fault, waits for a while, and ends it.
     pub(super) async fn inject(&mut self, fault: Fault) -> Result<(), CliError> {
+        // A run wipes at most one gateway.
         let fault = if fault == Fault::Wipe && self.done.contains_key(fault.as_str()) { Fault::Kill } else { fault };
         *self.done.entry(fault.as_str()).or_default() += 1;
+
+        // Reap the processes that earlier faults have ended.
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+
         let victim = self.rng.pick(&self.nodes).expect("a cluster has nodes").clone();
         match fault {
             Fault::Kill => {
@@ -176,17 +175,7 @@ impl Injector {
                 process::stop(&[&victim]).await;
                 self.start(&victim, &[]).await
             }
-            Fault::Clock => {
-                let offsets = [-3_600_000, -20_000, -2000, 2000, 20_000, 3_600_000];
-                let offset = *self.rng.pick(&offsets).expect("the list is not empty");
-                self.kill(&[&victim]).await?;
-                self.skewed.insert(victim.id.clone());
-                self.start(&victim, &[format!("node.clock_offset={offset}ms")]).await?;
-                self.linger(3000, 8000).await;
-                self.kill(&[&victim]).await?;
-                self.skewed.clear();
-                self.start(&victim, &[]).await
-            }
+            Fault::Clock => self.skew_clock(&victim).await,
             Fault::Disk => self.fill().await,
             Fault::StopAll => {
                 let all: Vec<&LocalNode> = self.nodes.iter().collect();
@@ -197,19 +186,12 @@ impl Injector {
             Fault::Outage => {
                 // This fault stays active during the following faults.
                 self.recorder.fault(fault.as_str(), &[], false);
-                self.database.iter().for_each(|database| database.set_down(self.done[fault.as_str()] % 2 == 1));
+                if let Some(database) = &self.database {
+                    database.set_down(self.done[fault.as_str()] % 2 == 1);
+                }
                 Ok(())
             }
-            Fault::Wipe => {
-                self.kill(&[&victim]).await?;
-                self.recorder.fault(fault.as_str(), &[&victim], true);
-                // The directory itself may be a mount point.
-                for entry in fs::read_dir(victim.dir.join("data"))? {
-                    let path = entry?.path();
-                    if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }?;
-                }
-                self.start(&victim, &[]).await
-            }
+            Fault::Wipe => self.wipe(&victim).await,
             Fault::Cut => {
                 let mut order = self.nodes.clone();
                 self.rng.shuffle(&mut order);
@@ -234,11 +216,14 @@ impl Injector {
     /// Ends all faults, and starts the gateways that do not run.
     pub(crate) async fn heal(&mut self) -> Result<(), CliError> {
         self.restore_network()?;
-        self.database.iter().for_each(|database| database.set_down(false));
+        if let Some(database) = &self.database {
+            database.set_down(false);
+        }
         for node in &self.nodes {
             process::signal(node, Signal::CONT);
             let _ = fs::remove_file(node.dir.join("data").join(BALLAST));
         }
+
         let skewed: Vec<&LocalNode> = self.nodes.iter().filter(|node| self.skewed.contains(&node.id)).collect();
         process::stop(&skewed).await;
         self.start_missing().await
@@ -277,15 +262,45 @@ impl Injector {
         Ok(())
     }
 
+    /// Runs a gateway with a wrong clock for a while, and then with the right one.
+    async fn skew_clock(&mut self, victim: &LocalNode) -> Result<(), CliError> {
+        let offsets = [-3_600_000, -20_000, -2000, 2000, 20_000, 3_600_000];
+        let offset = *self.rng.pick(&offsets).expect("the list is not empty");
+
+        self.kill(&[victim]).await?;
+        self.skewed.insert(victim.id.clone());
+        self.start(victim, &[format!("node.clock_offset={offset}ms")]).await?;
+        self.linger(3000, 8000).await;
+
+        self.kill(&[victim]).await?;
+        self.skewed.clear();
+        self.start(victim, &[]).await
+    }
+
+    /// Kills a gateway, deletes its data, and starts it again.
+    async fn wipe(&mut self, victim: &LocalNode) -> Result<(), CliError> {
+        self.kill(&[victim]).await?;
+        self.recorder.fault(Fault::Wipe.as_str(), &[victim], true);
+
+        // The directory itself may be a mount point.
+        for entry in fs::read_dir(victim.dir.join("data"))? {
+            let path = entry?.path();
+            if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }?;
+        }
+        self.start(victim, &[]).await
+    }
+
     /// Fills the disk of a gateway, waits until the gateway stops, and makes room again.
     async fn fill(&mut self) -> Result<(), CliError> {
         let Some(victim) = self.rng.pick(&self.small_disks()).cloned() else { return Ok(()) };
         self.recorder.fault(Fault::Disk.as_str(), &[&victim], true);
+
         let ballast = victim.dir.join("data").join(BALLAST);
         let mut file = fs::File::create(&ballast)?;
         while file.write_all(&[0x5A; 64 * 1024]).is_ok() {}
         while file.write_all(&[0x5A; 512]).is_ok() {}
         drop(file);
+
         let noticed = process::ended(&[&victim], FULL_TIMEOUT).await;
         fs::remove_file(&ballast)?;
         if noticed {
@@ -312,6 +327,12 @@ impl Injector {
         }
         Ok(())
     }
+}
+
+fn has_small_disk(node: &LocalNode) -> bool {
+    let data = node.dir.join("data");
+    let (Ok(inside), Ok(outside)) = (fs::metadata(&data), fs::metadata(&node.dir)) else { return false };
+    inside.dev() != outside.dev() && disk_bytes(&data).is_some_and(|size| size <= DISK_BYTES_MAX)
 }
 
 /// Adds or deletes a route by which all packets from this network namespace to the host are dropped without an error.

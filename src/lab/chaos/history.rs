@@ -149,7 +149,11 @@ impl History {
         let mut counts: BTreeMap<&'static str, (u64, u64)> = BTreeMap::new();
         for op in &self.ops {
             let (answered, open) = counts.entry(op.what.kind()).or_default();
-            *(if op.answered_us.is_some() { answered } else { open }) += 1;
+            if op.answered_us.is_some() {
+                *answered += 1;
+            } else {
+                *open += 1;
+            }
         }
         counts
     }

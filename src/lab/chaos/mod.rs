@@ -94,12 +94,14 @@ pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
         let found = ChaosReport::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());
         return found.report(cx, &history, Some(file));
     }
+
     let cluster = cx.cluster_to_disturb(args.name.as_deref())?;
     if cluster.in_process {
         return Err(CliError::usage(
             "all gateways of this cluster run in one process, so no single one can be stopped",
         ));
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let (found, history) = runtime.block_on(run_faults(args, &cluster))?;
     found.report(cx, &history, args.history.as_ref())
@@ -117,6 +119,7 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
         None => None,
     };
     become_healthy(&client, cluster).await?;
+
     let seed = args.seed.unwrap_or_else(machine_micros);
     let mut rng = Rng::new(seed);
     let recorder = Recorder::default();
@@ -125,26 +128,30 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
     for (fault, why) in &skipped {
         eprintln!("SKIPPED {fault}: {why}");
     }
+
     let first = clients::first_value(&client).await?;
     let clients = Clients::start(&cluster.nodes, usize::from(args.readers), first, &recorder, &mut rng);
     let begun = machine_micros();
     let bar = Bar::new(args.duration);
-    let struck = tokio::select! {
-        struck = inject(&mut injector, &faults, args.duration, &mut rng, &bar, &recorder) => struck,
+    let injected = tokio::select! {
+        injected = inject(&mut injector, &faults, args.duration, &mut rng, &bar, &recorder) => injected,
         () = signals::terminated() => Err(CliError::silent(Kind::Interrupted)),
     };
+
     bar.print_note("ending all faults", &recorder);
     // End all faults, even after an error: no network may stay cut, no process stopped, no disk full.
     let healed = injector.heal().await;
-    struck.and(healed)?;
+    injected.and(healed)?;
     let duration_s = (machine_micros() - begun) as f64 / 1e6;
     become_healthy(&client, cluster).await?;
+
     bar.print_note("checking all gateways", &recorder);
     let clients = clients.stop().await;
     agree(&client, cluster).await?;
     clients.query_all().await?;
     clients.query_history(database.as_ref(), HEALTHY_TIMEOUT).await?;
     bar.done();
+
     let history = recorder.history();
     Ok((ChaosReport::of(&cluster.name, seed, duration_s, &history, injector.done, skipped), history))
 }
@@ -183,11 +190,13 @@ async fn inject(
     // First every kind of fault once, then random ones.
     let mut due = faults.to_vec();
     rng.shuffle(&mut due);
+
     loop {
         tokio::time::sleep(rng.between(CALM.0, CALM.1)).await;
         if u128::from(machine_micros() - begun) >= duration.as_micros() {
             return Ok(());
         }
+
         let fault = due.pop().or_else(|| rng.pick(faults).copied()).expect("there are faults");
         bar.print_note(fault.as_str(), recorder);
         injector.inject(fault).await?;
@@ -210,6 +219,7 @@ async fn become_healthy(client: &Client, cluster: &LocalCluster) -> Result<(), C
             }
         }
     };
+
     tokio::time::timeout(HEALTHY_TIMEOUT, poll).await.map_err(|_| {
         let name = &cluster.name;
         CliError::new(
@@ -230,6 +240,7 @@ async fn agree(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> 
                 wanted = None;
                 continue;
             }
+
             let index = match wanted {
                 Some(index) => index,
                 None => {
@@ -244,6 +255,7 @@ async fn agree(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> 
             }
         }
     };
+
     tokio::time::timeout(HEALTHY_TIMEOUT, poll).await.map_err(|_| {
         CliError::failed(format!("{} s after the last fault, the gateways still differ", HEALTHY_TIMEOUT.as_secs()))
     })
@@ -298,6 +310,7 @@ impl ChaosReport {
         if !cx.format.is_for_people() {
             return Ok(());
         }
+
         let faults: Vec<String> = self.faults.iter().map(|(name, n)| format!("{name} {n}")).collect();
         let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
         let took = duration_ms((self.duration_s * 1000.0) as u64);
@@ -305,13 +318,16 @@ impl ChaosReport {
         if let Some(file) = &self.history {
             eprintln!("history: {file}");
         }
+
         if self.violations.is_empty() {
             eprintln!(
                 "{} checkpoints seen: one chain, all reads linearizable, no acknowledged write lost",
                 self.checkpoints
             )
         } else {
-            self.violations.iter().for_each(|broken| eprintln!("VIOLATION of {:?}: {}", broken.oracle, broken.detail))
+            for violation in &self.violations {
+                eprintln!("VIOLATION of {:?}: {}", violation.oracle, violation.detail);
+            }
         }
         Ok(())
     }

@@ -65,10 +65,13 @@ const ORACLES: [(&str, Oracle); 6] = [
 
 /// Finds all violations in a history.
 pub(super) fn check(history: &History) -> Vec<Violation> {
-    let violations = |(oracle, find): (&'static str, Oracle)| {
-        find(history).into_iter().take(REPORTED_VIOLATIONS_MAX).map(move |detail| Violation { oracle, detail })
-    };
-    ORACLES.into_iter().flat_map(violations).collect()
+    let mut violations = Vec::new();
+    for (oracle, find) in ORACLES {
+        for detail in find(history).into_iter().take(REPORTED_VIOLATIONS_MAX) {
+            violations.push(Violation { oracle, detail });
+        }
+    }
+    violations
 }
 
 /// All operations that were answered, with the time of the answer.
@@ -105,9 +108,9 @@ fn one_chain(history: &History) -> Vec<String> {
             ));
         }
     }
-    let links =
-        chain.iter().filter_map(|(index, (position, _))| Some((*index, position, chain.get(&index.checked_sub(1)?)?)));
-    for (index, position, (before, _)) in links {
+
+    for (index, (position, _)) in &chain {
+        let Some((before, _)) = index.checked_sub(1).and_then(|previous| chain.get(&previous)) else { continue };
         if position.parent.as_deref() != Some(before.hash.as_str()) {
             broken.push(format!("checkpoint {index} names {:?} as its parent, not {}", position.parent, before.hash));
         }
@@ -123,15 +126,15 @@ fn no_rollback(history: &History) -> Vec<String> {
             Action::Ledger { rows } => Some((op.invoked_us, at, rows.first().map(|position| position.index))),
             _ => None,
         });
+
         // A wiped disk starts with an empty ledger, so the check restarts there.
         let wipes = history.faults.iter().filter(|fault| fault.fault == "wipe" && fault.nodes.contains(node));
         let wiped = wipes.map(|fault| fault.at_us).max().unwrap_or(0);
         let reported: Vec<_> = reported.filter(|(invoked, ..)| *invoked >= wiped).collect();
+
         let shown_before = HighestReported::of(reported.iter().filter_map(|(_, at, index)| Some((*at, (*index)?))));
         for (invoked, _, index) in &reported {
-            if let Some(before) =
-                shown_before.before(*invoked).filter(|before| index.is_none_or(|index| index < *before))
-            {
+            if let Some(before) = shown_before.newer_than(*index, *invoked) {
                 broken.push(format!("{node} showed checkpoint {before}, and at {invoked} us no more than {index:?}"));
             }
         }
@@ -154,9 +157,11 @@ impl HighestReported {
         Self(all)
     }
 
-    fn before(&self, moment: u64) -> Option<u64> {
+    /// The highest index shown before `moment`, if an operation that began then has returned an older one, or none.
+    fn newer_than(&self, returned: Option<u64>, moment: u64) -> Option<u64> {
         let position = self.0.partition_point(|(at, _)| *at < moment);
-        Some(self.0[position.checked_sub(1)?].1)
+        let (_, highest) = self.0[position.checked_sub(1)?];
+        returned.is_none_or(|index| index < highest).then_some(highest)
     }
 }
 
@@ -173,19 +178,21 @@ fn newest_index(op: &Op) -> Option<u64> {
 /// Checks both linearizability rules of the module documentation.
 fn linearizable(history: &History) -> Vec<String> {
     let mut broken = Vec::new();
+
+    // Rule 1.
     let shown_before = HighestReported::of(answered(history).filter_map(|(op, at)| Some((at, newest_index(op)?))));
     for (op, at) in answered(history) {
         let Action::Latest { found } = &op.what else { continue };
         let index = found.as_ref().map(|position| position.index);
-        if let Some(before) =
-            shown_before.before(op.invoked_us).filter(|before| index.is_none_or(|index| index < *before))
-        {
+        if let Some(before) = shown_before.newer_than(index, op.invoked_us) {
             broken.push(format!(
                 "a read of the latest checkpoint from {} to {at} us returned {index:?}, though {before} had been shown",
                 op.invoked_us
             ));
         }
     }
+
+    // Rule 2.
     let begun = earliest_commits(history);
     for (op, at) in answered(history) {
         let Some(index) = newest_index(op) else { continue };
@@ -211,6 +218,7 @@ fn earliest_commits(history: &History) -> BTreeMap<u64, u64> {
             _ => None,
         })
         .collect();
+
     let mut begun = BTreeMap::new();
     for (op, _) in answered(history) {
         let Action::Body { index, values } = &op.what else { continue };
@@ -220,6 +228,7 @@ fn earliest_commits(history: &History) -> BTreeMap<u64, u64> {
             *known = (*known).max(*newest);
         }
     }
+
     let mut latest = 0;
     for invoked in begun.values_mut() {
         latest = latest.max(*invoked);
@@ -236,6 +245,7 @@ fn no_invention(history: &History) -> Vec<String> {
             written.entry((&op.node, channel)).or_default().insert(*value, op.invoked_us);
         }
     }
+
     let mut broken = Vec::new();
     for (op, at) in answered(history) {
         let (Action::Body { values, .. } | Action::Held { values }) = &op.what else { continue };
@@ -255,26 +265,24 @@ fn no_invention(history: &History) -> Vec<String> {
 /// In the end, every gateway and the newest checkpoint hold every acknowledged value, or a newer one.
 fn acknowledged(history: &History) -> Vec<String> {
     let promised = promised(history);
-    let mut broken = Vec::new();
-    let newest = answered(history).filter_map(|(op, _)| match &op.what {
+    let bodies = answered(history).filter_map(|(op, _)| match &op.what {
         Action::Body { index, .. } => Some(*index),
         _ => None,
     });
-    let newest = newest.max();
-    let ended =
-        answered(history).filter(|(op, _)| matches!(op.what, Action::Held { .. })).map(|(op, _)| op.invoked_us).min();
+    let newest = bodies.max();
+    let final_reads = answered(history).filter(|(op, _)| matches!(op.what, Action::Held { .. }));
+    let ended = final_reads.map(|(op, _)| op.invoked_us).min();
+
+    let mut broken = Vec::new();
     for (op, at) in answered(history) {
-        let (values, is_complete) = match &op.what {
-            Action::Held { values } => (values, true),
+        let is_at_end = ended.is_some_and(|ended| op.invoked_us >= ended);
+        let values = match &op.what {
+            Action::Held { values } => values,
             // Only a body that was read at the end must hold all acknowledged values.
-            Action::Body { index, values } if Some(*index) == newest => {
-                (values, ended.is_some_and(|ended| op.invoked_us >= ended))
-            }
+            Action::Body { index, values } if Some(*index) == newest && is_at_end => values,
             _ => continue,
         };
-        if !is_complete {
-            continue;
-        }
+
         let stored: VecMap<(&str, &str), u64> =
             values.iter().map(|(node, channel, value)| ((node.as_str(), channel.as_str()), *value)).collect();
         for ((node, channel), value) in &promised {
@@ -300,6 +308,7 @@ pub(super) fn kept(history: &History) -> Vec<String> {
             Action::Delivered { values } => ("the database at", values),
             _ => continue,
         };
+
         let has: VecSet<_> =
             values.iter().map(|(node, channel, value)| (node.as_str(), channel.as_str(), *value)).collect();
         let mut lacking = must_survive.iter().filter(|written| !has.contains(*written));
@@ -326,25 +335,30 @@ fn promised(history: &History) -> BTreeMap<Key, u64> {
 
 /// The acknowledged values that must have survived all faults, with their gateway and channel.
 fn must_survive(history: &History) -> Vec<(&str, &str, u64)> {
-    // The gateways that such faults hit between the start of a write and some time after its answer.
-    let hit = |op: &Op, until: u64, is_selected: fn(&FaultEvent) -> bool| {
-        let near = history.faults.iter().filter(|it| is_selected(it) && (op.invoked_us..until).contains(&it.at_us));
-        near.flat_map(|fault| &fault.nodes).collect::<BTreeSet<_>>()
-    };
-    let survives = |op: &Op, at: u64, ack: Level| match ack {
-        Level::Memory => false,
-        Level::Disk => !hit(op, u64::MAX, |fault| fault.fault == "wipe").contains(&op.node),
-        Level::Checkpoint => true,
-        // The value is in the memory of three gateways, and on their disks a minute later.
-        Level::Peers => hit(op, at + SETTLED_US, |fault| fault.crash).len() <= 2,
-    };
     let puts = answered(history).filter_map(|(op, at)| match &op.what {
-        Action::Put { channel, value, ack } if survives(op, at, *ack) => {
+        Action::Put { channel, value, ack } if covers_faults(*ack, op, at, &history.faults) => {
             Some((op.node.as_str(), channel.as_str(), *value))
         }
         _ => None,
     });
     puts.collect()
+}
+
+/// Whether a write that was acknowledged at this level and time is promised to survive these faults.
+fn covers_faults(ack: Level, op: &Op, answered_us: u64, faults: &[FaultEvent]) -> bool {
+    // The gateways that such faults hit between the start of the write and `until`.
+    let victims = |until: u64, is_selected: fn(&FaultEvent) -> bool| {
+        let near = faults.iter().filter(|fault| is_selected(fault) && (op.invoked_us..until).contains(&fault.at_us));
+        near.flat_map(|fault| &fault.nodes).collect::<BTreeSet<_>>()
+    };
+
+    match ack {
+        Level::Memory => false,
+        Level::Disk => !victims(u64::MAX, |fault| fault.fault == "wipe").contains(&op.node),
+        Level::Checkpoint => true,
+        // The value is in the memory of three gateways, and on a disk by `SETTLED_US` later.
+        Level::Peers => victims(answered_us + SETTLED_US, |fault| fault.crash).len() <= 2,
+    }
 }
 
 #[cfg(test)]
@@ -457,6 +471,7 @@ mod tests {
         assert_eq!(violations(lost(Level::Checkpoint)), ["acknowledged"]);
         assert_eq!(violations(lost(Level::Peers)), ["acknowledged"]);
         assert_eq!(violations(lost(Level::Memory)), Vec::<&str>::new());
+
         let all =
             FaultEvent { at_us: 5, fault: "storm".into(), nodes: ["a", "b", "c"].map(Into::into).into(), crash: true };
         let two = FaultEvent { nodes: vec!["a".into(), "b".into()], ..all.clone() };

@@ -16,6 +16,7 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number, text};
+use sensorctl_runtime::clock::machine_micros;
 use sensorctl_sim::cluster::{Progress, RunReport, run as simulate, run_watched};
 use sensorctl_sim::fault::Fault;
 use sensorctl_sim::minimize::minimize;
@@ -145,9 +146,17 @@ impl Spreading {
         for spread in reports.iter().map(|report| &report.spread).filter(|spread| spread.counted_us > 0) {
             all.add(spread);
         }
-        let seconds = all.counted_us as f64 / 1e6 * all.nodes as f64;
-        let per_s = |n: u64| n as f64 / seconds;
-        (all.counted_us > 0).then(|| Self {
+        if all.counted_us == 0 {
+            return None;
+        }
+
+        let counted = Duration::from_micros(all.counted_us);
+        let node_seconds = all.counted_us as f64 / 1e6 * all.nodes as f64;
+        let by_type = all.sent.iter().map(|(kind, &(messages, bytes))| {
+            (*kind, ByType { messages_per_s: messages as f64 / node_seconds, bytes_per_s: bytes as f64 / node_seconds })
+        });
+
+        Some(Self {
             nodes: all.nodes,
             updates: all.updates,
             copies: all.copies(),
@@ -155,14 +164,10 @@ impl Spreading {
             repaired: all.repaired,
             late: all.late,
             bytes_per_s: all.bytes_per_s(),
-            observer_bytes_per_s: all.traffic.observer_bytes_per_s(Duration::from_micros(all.counted_us)),
-            uplink_mb_per_day: all.traffic.uplink_mb_per_day(Duration::from_micros(all.counted_us)),
-            top_bytes_per_s: all.traffic.top_bytes_per_s(Duration::from_micros(all.counted_us)),
-            by_type: all
-                .sent
-                .iter()
-                .map(|(kind, (n, bytes))| (*kind, ByType { messages_per_s: per_s(*n), bytes_per_s: per_s(*bytes) }))
-                .collect(),
+            observer_bytes_per_s: all.traffic.observer_bytes_per_s(counted),
+            uplink_mb_per_day: all.traffic.uplink_mb_per_day(counted),
+            top_bytes_per_s: all.traffic.top_bytes_per_s(counted),
+            by_type: by_type.collect(),
             dead_p50_ms: all.dead_within_ms(0.5),
             dead_p99_ms: all.dead_within_ms(0.99),
             dead_max_ms: all.dead_within_ms(1.0),
@@ -180,10 +185,6 @@ impl Spreading {
 
     /// One line with everything that was measured.
     fn line(&self) -> String {
-        let pair = |p50: Option<f64>, p99: Option<f64>, digits: usize| {
-            let p99 = p99.map(|p99| format!(" {p99:.digits$} ms (p99)")).unwrap_or_default();
-            p50.map(|p50| format!("{p50:.digits$} ms (p50){p99}"))
-        };
         let parts = [
             self.copies.map(|copies| format!("{copies:.3} copies of an update per gateway")),
             self.learning_copies.map(|copies| format!("{copies:.2} of an origin's first updates")),
@@ -192,9 +193,10 @@ impl Spreading {
             self.observer_bytes_per_s.map(|bytes| format!("{bytes:.0} per observer")),
             self.uplink_mb_per_day.map(|mb| format!("{mb:.1} MB a day on the median uplink")),
             self.top_bytes_per_s.map(|bytes| format!("{bytes:.0} bytes of the top's leader per region and second")),
-            pair(self.near_p50_ms, self.near_p99_ms, 1).map(|times| format!("update in its region after {times}")),
-            pair(self.far_p50_ms, self.far_p99_ms, 1).map(|times| format!("in other regions after {times}")),
-            pair(self.dead_p50_ms, self.dead_p99_ms, 0).map(|times| format!("death noticed after {times}")),
+            times_text(self.near_p50_ms, self.near_p99_ms, 1)
+                .map(|times| format!("update in its region after {times}")),
+            times_text(self.far_p50_ms, self.far_p99_ms, 1).map(|times| format!("in other regions after {times}")),
+            times_text(self.dead_p50_ms, self.dead_p99_ms, 0).map(|times| format!("death noticed after {times}")),
             Some(format!("{} false deaths", self.false_deaths)),
             Some(format!("at most {} entries waiting to be sent", self.waiting_max)),
             self.commit_gap_ms.map(|ms| format!("at most {ms:.0} ms between two commits of a region")),
@@ -203,6 +205,12 @@ impl Spreading {
         ];
         format!("spreading: {}", parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }
+}
+
+/// A median and a 99th percentile in ms; `None` without the median.
+fn times_text(p50: Option<f64>, p99: Option<f64>, digits: usize) -> Option<String> {
+    let p99 = p99.map(|p99| format!(" {p99:.digits$} ms (p99)")).unwrap_or_default();
+    p50.map(|p50| format!("{p50:.digits$} ms (p50){p99}"))
 }
 
 #[derive(Clone, Serialize)]
@@ -225,35 +233,14 @@ pub(crate) fn run(cx: &Context, args: SimArgs) -> Result<(), CliError> {
 
 fn run_seed(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
     let scenario = scenarios::find(&args.scenario)?;
-    let mut without = Vec::new();
-    for name in &args.without {
-        without.push(Fault::named(name).ok_or_else(|| {
-            let all: Vec<&str> = Fault::ALL.iter().map(|fault| fault.as_str()).collect();
-            CliError::usage(format!("there is no fault {name:?}; the faults are: {}", all.join(", ")))
-        })?);
-    }
+    let without = args.without.iter().map(|name| fault_named(name)).collect::<Result<_, _>>()?;
     let cut = Cut { without, duration_s: args.duration };
     let plan = Plan::draw(&scenario, args.seed, &cut);
-    let begun = sensorctl_runtime::clock::machine_micros();
-    let trace = if args.trace {
-        Trace::told(Box::new(|line| {
-            let _ = writeln!(anstream::stderr(), "{line}");
-        }))
-    } else {
-        Trace::default()
-    };
-    let report = {
-        let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}").expect("a template");
-        // Trace and progress would overwrite each other on the terminal.
-        let bar = if args.trace { ProgressBar::hidden() } else { ProgressBar::new_spinner() }.with_style(style);
-        let report = run_watched(&plan, trace, &mut |at| {
-            bar.set_message(format!("{}, {} steps", progress_text(at), at.steps));
-            bar.tick();
-        });
-        bar.finish_and_clear();
-        report
-    };
-    let took_us = sensorctl_runtime::clock::machine_micros() - begun;
+
+    let begun = machine_micros();
+    let report = run_with_progress(&plan, args.trace);
+    let took_us = machine_micros() - begun;
+
     let again = if args.once { report.clone() } else { simulate(&plan, Trace::default()) };
     if again != report {
         return Err(CliError::failed(format!(
@@ -261,9 +248,11 @@ fn run_seed(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
             args.seed, report.trace, again.trace
         )));
     }
+
     let found =
         SweepReport::of(&scenario, std::slice::from_ref(&report), took_us, |_| replay(&args.scenario, args.seed, &cut));
     found.print(cx)?;
+
     if args.minimize && report.violation.is_some() {
         eprintln!("\nlooking for a smaller run");
         if let Some((cut, _)) = minimize(&scenario, args.seed, |_| ()) {
@@ -271,6 +260,33 @@ fn run_seed(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
         }
     }
     found.outcome()
+}
+
+fn fault_named(name: &str) -> Result<Fault, CliError> {
+    Fault::named(name).ok_or_else(|| {
+        let all: Vec<&str> = Fault::ALL.iter().map(|fault| fault.as_str()).collect();
+        CliError::usage(format!("there is no fault {name:?}; the faults are: {}", all.join(", ")))
+    })
+}
+
+/// Runs a plan, and shows either its trace or a spinner: they would overwrite each other on the terminal.
+fn run_with_progress(plan: &Plan, is_traced: bool) -> RunReport {
+    let trace = if is_traced {
+        Trace::told(Box::new(|line| {
+            let _ = writeln!(anstream::stderr(), "{line}");
+        }))
+    } else {
+        Trace::default()
+    };
+
+    let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}").expect("a template");
+    let bar = if is_traced { ProgressBar::hidden() } else { ProgressBar::new_spinner() }.with_style(style);
+    let report = run_watched(plan, trace, &mut |at| {
+        bar.set_message(format!("{}, {} steps", progress_text(at), at.steps));
+        bar.tick();
+    });
+    bar.finish_and_clear();
+    report
 }
 
 /// Progress in words.
@@ -294,7 +310,8 @@ impl SweepReport {
     fn of(scenario: &Scenario, reports: &[RunReport], took_us: u64, replay: impl Fn(u64) -> String) -> Self {
         let sum = |field: fn(&RunReport) -> u64| reports.iter().map(field).sum::<u64>();
         let steps = sum(|report| report.steps);
-        let broken = |report: &RunReport| {
+
+        let violations = reports.iter().filter_map(|report| {
             let violation = report.violation.clone()?;
             Some(FailedSeed {
                 seed: report.seed,
@@ -303,8 +320,10 @@ impl SweepReport {
                 detail: violation.detail,
                 replay: replay(report.seed),
             })
-        };
-        let count = |fault: Fault| reports.iter().map(|report| report.faults[fault]).sum::<u64>();
+        });
+        let faults =
+            Fault::ALL.iter().map(|&fault| (fault.as_str(), reports.iter().map(|report| report.faults[fault]).sum()));
+
         Self {
             schema: "sensorctl/sim/v1",
             scenario: scenario.name.clone(),
@@ -316,8 +335,8 @@ impl SweepReport {
             global_commits: sum(|report| report.global),
             elections: sum(|report| report.elections),
             answered: sum(|report| report.answered),
-            violations: reports.iter().filter_map(broken).collect(),
-            faults: Fault::ALL.iter().map(|f| (f.as_str(), count(*f))).filter(|(_, n)| *n > 0).collect(),
+            violations: violations.collect(),
+            faults: faults.filter(|(_, count)| *count > 0).collect(),
             spread: Spreading::of(reports),
             memory_max_mib: crate::host::peak_resident_kib().map(|kib| kib / 1024),
         }
@@ -336,21 +355,24 @@ impl SweepReport {
             number("violations", |sweep| sweep.violations.len().to_string()),
         ];
         output::print(cx.format, self, std::slice::from_ref(self), COLUMNS)?;
-        if cx.format.is_for_people() {
-            let faults: Vec<String> = self.faults.iter().map(|(name, n)| format!("{name} {n}")).collect();
-            eprintln!("\nfaults: {}", if faults.is_empty() { "none".to_owned() } else { faults.join(", ") });
-            if self.global_commits > 0 {
-                eprintln!("{} of the commits are global checkpoints", self.global_commits);
-            }
-            if let Some(memory) = self.memory_max_mib {
-                eprintln!("memory: {memory} MiB at most");
-            }
-            if let Some(spread) = &self.spread {
-                eprintln!("{}", spread.line());
-            }
-            for broken in &self.violations {
-                eprintln!("\nseed {} breaks {}: {}\n  {}", broken.seed, broken.oracle, broken.detail, broken.replay);
-            }
+        if !cx.format.is_for_people() {
+            return Ok(());
+        }
+
+        let faults: Vec<String> = self.faults.iter().map(|(name, n)| format!("{name} {n}")).collect();
+        eprintln!("\nfaults: {}", if faults.is_empty() { "none".to_owned() } else { faults.join(", ") });
+        if self.global_commits > 0 {
+            eprintln!("{} of the commits are global checkpoints", self.global_commits);
+        }
+        if let Some(memory) = self.memory_max_mib {
+            eprintln!("memory: {memory} MiB at most");
+        }
+        if let Some(spread) = &self.spread {
+            eprintln!("{}", spread.line());
+        }
+
+        for broken in &self.violations {
+            eprintln!("\nseed {} breaks {}: {}\n  {}", broken.seed, broken.oracle, broken.detail, broken.replay);
         }
         Ok(())
     }

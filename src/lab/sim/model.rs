@@ -8,6 +8,7 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, number, text};
+use sensorctl_runtime::clock::machine_micros;
 use sensorctl_sim::model::{Bounds, walk};
 
 #[derive(Args)]
@@ -93,7 +94,8 @@ pub(super) fn run(cx: &Context, args: &ModelArgs) -> Result<(), CliError> {
         states: args.states,
     };
     bounds.check().map_err(|error| CliError::usage(error.to_string()))?;
-    let begun = sensorctl_runtime::clock::machine_micros();
+
+    let begun = machine_micros();
     let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}").expect("a template");
     let bar = ProgressBar::new_spinner().with_style(style);
     let report = walk(&bounds, &mut |report| {
@@ -101,8 +103,9 @@ pub(super) fn run(cx: &Context, args: &ModelArgs) -> Result<(), CliError> {
         bar.tick();
     });
     bar.finish_and_clear();
-    let took_us = (sensorctl_runtime::clock::machine_micros() - begun).max(1);
-    let (violation, path) = report.violation.map_or((None, Vec::new()), |(broken, path)| (Some(broken), path));
+    let took_us = (machine_micros() - begun).max(1);
+
+    let (violation, path) = report.violation.unzip();
     let walked = ModelResult {
         schema: "sensorctl/sim-model/v1",
         states: report.states,
@@ -114,14 +117,17 @@ pub(super) fn run(cx: &Context, args: &ModelArgs) -> Result<(), CliError> {
         reached: report.reached,
         states_per_s: report.states as f64 * 1e6 / took_us as f64,
         violation,
-        path,
+        path: path.unwrap_or_default(),
     };
     output::print(cx.format, &walked, std::slice::from_ref(&walked), COLUMNS)?;
     if walked.violation.is_none() {
         return Ok(());
     }
+
     if cx.format.is_for_people() {
-        walked.path.iter().for_each(|step| eprintln!("  {step}"));
+        for step in &walked.path {
+            eprintln!("  {step}");
+        }
     }
     Err(CliError::silent(Kind::Failed))
 }

@@ -68,12 +68,14 @@ pub(super) fn find(name: &str) -> Result<Scenario, CliError> {
     if let Some((name, text)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
         return parse(name, text);
     }
+
     let path = Path::new(name);
     if !path.exists() {
         let known: Vec<&str> = names().collect();
         return Err(CliError::usage(format!("there is no scenario and no file {name:?}"))
             .hint(format!("the scenarios are: {}", known.join(", "))));
     }
+
     let stem = path.file_stem().map_or_else(|| name.to_owned(), |stem| stem.to_string_lossy().into_owned());
     parse(&stem, &std::fs::read_to_string(path)?)
 }

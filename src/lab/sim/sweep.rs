@@ -14,6 +14,7 @@ use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::Format;
+use sensorctl_runtime::clock::machine_micros;
 use sensorctl_sim::cluster::{RunReport, run as simulate, run_watched};
 use sensorctl_sim::scenario::Scenario;
 use sensorctl_sim::swarm::{Cut, Plan};
@@ -59,11 +60,11 @@ struct Sweeps {
 
 pub(super) fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
     let all: Vec<Scenario> = if args.scenarios.is_empty() {
-        let is_quick = |scenario: &Scenario| scenario.nodes() <= SMALL_NODES_MAX && !scenario.week && !scenario.year;
         scenarios::all().into_iter().filter(is_quick).collect()
     } else {
         args.scenarios.iter().map(|name| scenarios::find(name)).collect::<Result<_, _>>()?
     };
+
     // JSON is one document, also for several scenarios.
     let together = cx.format == Format::Json && all.len() > 1;
     let mut sweeps = Vec::new();
@@ -76,6 +77,7 @@ pub(super) fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
         }
         if together { sweeps.push(found) } else { found.print(cx)? }
     }
+
     if together {
         let all = Sweeps { schema: "sensorctl/sim-sweep/v1", scenarios: sweeps };
         output::print(cx.format, &all, &all.scenarios, &[])?;
@@ -83,16 +85,24 @@ pub(super) fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
     outcome
 }
 
+/// Whether a scenario runs without being named.
+fn is_quick(scenario: &Scenario) -> bool {
+    scenario.nodes() <= SMALL_NODES_MAX && !scenario.week && !scenario.year
+}
+
+/// Runs the seeds of one scenario. Each thread takes the next seed until none is left.
 fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<SweepReport, CliError> {
     let count = args.seeds.end - args.seeds.start;
     let style =
         ProgressStyle::with_template("{prefix:>10} {bar:30} {pos}/{len} seeds {eta} {msg}").expect("a template");
     let bar = ProgressBar::new(count).with_style(style).with_prefix(scenario.name.clone());
+
     let next = AtomicU64::new(args.seeds.start);
     let reports: Mutex<Vec<RunReport>> = Mutex::default();
     let differs: Mutex<Option<u64>> = Mutex::default();
     let broken = AtomicU64::new(0);
-    let begun = sensorctl_runtime::clock::machine_micros();
+
+    let begun = machine_micros();
     let jobs = args.jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from)).max(1);
     std::thread::scope(|scope| {
         for _ in 0..jobs {
@@ -102,17 +112,20 @@ fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<SweepRepor
                     if seed >= args.seeds.end || broken.load(Ordering::Relaxed) >= args.give_up_after as u64 {
                         return;
                     }
+
                     let plan = Plan::draw(scenario, seed, &Cut::default());
                     // A seed that takes long shows its number and its progress.
                     let report = run_watched(&plan, Trace::default(), &mut |at| {
                         bar.set_message(message(&broken, Some(format!("seed {seed}: {}", progress_text(at)))));
                     });
+
                     if seed.is_multiple_of(DETERMINISM_CHECK_EVERY) && simulate(&plan, Trace::default()) != report {
                         *differs.lock().expect("the lock is not poisoned") = Some(seed);
                     }
                     if report.violation.is_some() {
                         broken.fetch_add(1, Ordering::Relaxed);
                     }
+
                     bar.set_message(message(&broken, None));
                     reports.lock().expect("the lock is not poisoned").push(report);
                     bar.inc(1);
@@ -121,12 +134,14 @@ fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<SweepRepor
         }
     });
     bar.finish_and_clear();
+
     if let Some(seed) = differs.into_inner().expect("the lock is not poisoned") {
         return Err(CliError::failed(format!(
             "two runs of seed {seed} of {name} differ: the simulation is not deterministic"
         )));
     }
-    let took_us = sensorctl_runtime::clock::machine_micros() - begun;
+
+    let took_us = machine_micros() - begun;
     let mut reports = reports.into_inner().expect("the lock is not poisoned");
     reports.sort_by_key(|report| report.seed);
     Ok(SweepReport::of(scenario, &reports, took_us, |seed| replay(name, seed, &Cut::default())))
