@@ -62,10 +62,12 @@ pub fn read(text: &str) -> Result<(Document, Option<Body>), BackupError> {
     {
         return Ok((document, Some(Body::of_text(&[]))));
     }
+
     // An exported document may have been laid out by hand or by another program.
     if readings.trim().is_empty() || first.trim() == "{" {
         return Document::parse(text).map(|document| (document, None)).map_err(BackupError::Document);
     }
+
     let document = Document::parse(first).map_err(BackupError::Document)?;
     let found = Hash::of(readings.as_bytes());
     match document.header().body {
@@ -215,6 +217,7 @@ impl Contents {
         if !self.times.is_empty() || !self.has_history {
             return self.times.iter().filter(|(of, _)| of.as_ref() == region).map(|(_, time)| time.clone()).collect();
         }
+
         // In a file of an earlier release, all parts have the time of the checkpoint.
         let header = checkpoint.header();
         let roster = self.roster_lines();
@@ -256,6 +259,7 @@ pub(crate) fn read_with_offsets(
     let mut sum = Hash::of(&[]);
     let mut is_complete = true;
     let mut offset = 0;
+
     for number in 1.. {
         offset += line.len() as u64;
         line.clear();
@@ -265,6 +269,7 @@ pub(crate) fn read_with_offsets(
             read if read == limit => return Err(BackupError::LineTooLong(number)),
             _ => {}
         }
+
         is_backup |= number == 1 && Document::parse(line.trim_end()).is_ok();
         if !line.starts_with(HISTORY) {
             contents.checkpoint.push_str(&line);
@@ -273,9 +278,11 @@ pub(crate) fn read_with_offsets(
             }
             continue;
         }
+
         let damaged = |why: &dyn std::fmt::Display| BackupError::DamagedLine { number, why: why.to_string() };
         is_complete = false;
         let parsed = serde_json::from_str(&line).map_err(|error| damaged(&error))?;
+
         contents.has_history |= !matches!(parsed, Line::Rules { .. } | Line::End { .. });
         match parsed {
             Line::Rules { text } => contents.rules = Some(Body::of_text(text.as_bytes())),
@@ -340,6 +347,7 @@ mod tests {
         let mut writer = HistoryWriter::new(&mut bytes);
         writer.tail(HistoryReturn { chain: chain.clone(), pieces: pieces.clone() }).unwrap();
         writer.finish().unwrap();
+
         let (text, dir) = (String::from_utf8(bytes).unwrap(), tempfile::tempdir().unwrap());
         let read = |text: &str| {
             let (path, mut items) = (dir.path().join("backup"), Vec::new());
@@ -350,6 +358,7 @@ mod tests {
             };
             read_file(&path, keep).map(|contents| (contents.checkpoint, items)).map_err(|error| error.to_string())
         };
+
         assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, pieces }])));
         assert!(read(&text.replace("AQID", "AQIE")).unwrap_err().contains("changed"));
         assert!(read(&text[..text.rfind(HISTORY).unwrap()]).unwrap_err().contains("cut short"));

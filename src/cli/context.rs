@@ -69,15 +69,19 @@ impl Context {
         {
             client = client.expecting(self.home.identity(Some(context)));
         }
+
         let local = client.target.cluster.as_ref().map(|name| self.home.cluster(name)).transpose()?;
         if let Some(cluster) = &local {
             self.acts_on(cluster);
         }
-        let is_here = |node: &str| local.as_ref().is_some_and(|cluster| cluster.node(node).is_ok());
-        let by_name = node.filter(|node| !node.contains(':') && !is_here(node)).map(str::to_owned);
-        let is_selected = node.is_none_or(|node| !node.contains(':')) && (local.is_some() || self.is_saved(&client));
-        let name = if is_selected && self.knows_several() { self.selected_name().ok().flatten() } else { None };
-        Ok(client.restricted_to(by_name).announcing(name))
+
+        let name = node.filter(|node| !node.contains(':'));
+        let has_address = node.is_some() && name.is_none();
+        let remote_gateway = name.filter(|name| local.as_ref().is_none_or(|cluster| cluster.node(name).is_err()));
+
+        let is_selected = !has_address && (local.is_some() || self.is_saved(&client));
+        let announced = if is_selected && self.knows_several() { self.selected_name().ok().flatten() } else { None };
+        Ok(client.restricted_to(remote_gateway.map(str::to_owned)).announcing(announced))
     }
 
     /// The cluster that every verb means unless it is told another: that of `--context`, the current or the only one.
@@ -111,8 +115,9 @@ impl Context {
         let contexts = self.home.contexts()?;
         let configured = self.context.as_ref().or(contexts.current.as_ref());
         let has_address = self.node.as_ref().is_some_and(|node| node.contains(':'));
-        let remote = configured.is_some_and(|name| contexts.remote.contains_key(name));
-        Ok(has_address || remote || (configured.is_none() && self.home.clusters().is_empty()))
+        let is_remote_context = configured.is_some_and(|name| contexts.remote.contains_key(name));
+        let knows_no_cluster = configured.is_none() && self.home.clusters().is_empty();
+        Ok(has_address || is_remote_context || knows_no_cluster)
     }
 
     /// The local cluster selected by `name`, by the context or by default.

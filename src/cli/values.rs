@@ -58,8 +58,8 @@ pub fn measured(text: &str) -> Result<Measured, ValueError> {
 
 /// Parses a cluster name, which is also the name of the cluster's folder.
 pub(crate) fn cluster_name(text: &str) -> Result<String, String> {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    if text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    if text.is_empty() || text.starts_with('.') || !is_plain {
         Err("use letters, digits, - _ . and do not begin with a dot".to_owned())
     } else {
         Ok(text.to_owned())
@@ -76,8 +76,7 @@ pub fn number(text: &str) -> Result<f64, ValueError> {
 
 /// Parses seconds from a plain number or a duration with a unit.
 pub fn seconds(text: &str) -> Result<f64, String> {
-    let number = || number(text).ok();
-    text.parse::<Span>().map(|span| span.0.as_secs_f64()).or_else(|why| number().ok_or(why))
+    text.parse::<Span>().map(|span| span.0.as_secs_f64()).or_else(|why| number(text).ok().ok_or(why))
 }
 
 /// Parses a path and expands a `~` or `$HOME` that the shell did not, as in `--data-dir=~/data`.

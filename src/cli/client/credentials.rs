@@ -71,8 +71,8 @@ impl Credentials {
         let contexts = home.contexts()?;
         let Some(name) = context.or(contexts.current.as_deref()) else { return Ok(None) };
         let addrs = contexts.remote.get(name).map_or(&[][..], Vec::as_slice);
-        let is_elsewhere = |node: &str| node.contains(':') && !addrs.iter().any(|addr| addr == node);
-        if context.is_none() && node.is_some_and(is_elsewhere) {
+        let is_elsewhere = node.is_some_and(|node| node.contains(':') && !addrs.iter().any(|addr| addr == node));
+        if context.is_none() && is_elsewhere {
             return Ok(None);
         }
         contexts.tokens.get(name).map(Self::new).transpose()
@@ -106,19 +106,21 @@ impl Credentials {
 
     /// Fetches the other gateways' keys from a trusted gateway, once. True if one responded.
     pub(super) async fn learn(&self, http: &reqwest::Client) -> bool {
-        let ask = || async {
-            for addr in self.addrs() {
-                let url = format!("https://{addr}{}", endpoints::ROSTER.request.path);
-                let request = http.get(url).bearer_auth(self.token()).timeout(TIMEOUT);
-                let Ok(answer) = request.send().await.and_then(reqwest::Response::error_for_status) else { continue };
-                let Ok(answer) = answer.json::<GatewayKeys>().await else { continue };
-                let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
-                keys.extend(answer.gateways.iter().map(|gateway| gateway.key));
-                return true;
-            }
-            false
-        };
-        *self.learned.get_or_init(ask).await
+        *self.learned.get_or_init(|| self.fetch_keys(http)).await
+    }
+
+    async fn fetch_keys(&self, http: &reqwest::Client) -> bool {
+        for addr in self.addrs() {
+            let url = format!("https://{addr}{}", endpoints::ROSTER.request.path);
+            let request = http.get(url).bearer_auth(self.token()).timeout(TIMEOUT);
+            let Ok(answer) = request.send().await.and_then(reqwest::Response::error_for_status) else { continue };
+            let Ok(answer) = answer.json::<GatewayKeys>().await else { continue };
+
+            let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+            keys.extend(answer.gateways.iter().map(|gateway| gateway.key));
+            return true;
+        }
+        false
     }
 }
 
@@ -135,21 +137,18 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec
     let mut saved = SavedToken { token: text.to_owned(), keys: Vec::new() };
     let credentials = Credentials::new(&saved)?;
     saved.token = credentials.token();
-    let add = |addrs: &mut Vec<String>, addr: String| {
-        if !addrs.contains(&addr) {
-            addrs.push(addr);
-        }
-    };
-    credentials.addrs().into_iter().for_each(|addr| add(&mut addrs, addr));
+
+    add_missing(&mut addrs, credentials.addrs());
     if addrs.is_empty() {
         return Err(CliError::usage("this token names no address").hint("write HOST:PORT of a gateway after it"));
     }
+
     let client = Client::with_credentials(Target { addrs: addrs.clone(), cluster: None }, credentials);
     match client.get(&endpoints::ROSTER, TIMEOUT).await {
         Ok(roster) => {
             for gateway in roster.gateways {
                 saved.keys.push(gateway.key);
-                gateway.api.into_iter().for_each(|addr| add(&mut addrs, addr));
+                add_missing(&mut addrs, gateway.api);
             }
         }
         Err(error) if error.kind == Kind::Unreachable => {
@@ -158,6 +157,14 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec
         Err(error) => return Err(error),
     }
     Ok((saved, addrs))
+}
+
+fn add_missing(addrs: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
+    for addr in more {
+        if !addrs.contains(&addr) {
+            addrs.push(addr);
+        }
+    }
 }
 
 /// Proof that this process runs as root or as the user of the refusing gateway; `None` if it does not.
@@ -181,13 +188,13 @@ pub(crate) fn read_token(path: &Path) -> Result<String, CliError> {
         File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes))
     };
     read.map_err(|error| CliError::usage(format!("cannot read a token from {name}: {error}")))?;
+
     // A token is ASCII, so dropping other bytes also handles a byte order mark and UTF-16.
     let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
     let token = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').find(|word| is_token(word));
-    let none = || {
+    token.map(str::to_owned).ok_or_else(|| {
         CliError::usage(format!("{name} has no token")).hint("a token begins with sctl_; `sensorctl token` makes one")
-    };
-    token.map(str::to_owned).ok_or_else(none)
+    })
 }
 
 #[cfg(test)]

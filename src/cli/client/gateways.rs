@@ -86,8 +86,10 @@ impl Client {
                 asked.push((node.id.clone(), self.of_gateway(status, node)));
             }
         }
-        let one = |(gateway, client): (String, Self)| async move { (client.get(call, timeout).await, gateway, client) };
-        let mut outcomes = stream::iter(asked).map(one).buffered(AT_ONCE);
+
+        let requests = stream::iter(asked)
+            .map(|(gateway, client)| async move { (client.get(call, timeout).await, gateway, client) });
+        let mut outcomes = requests.buffered(AT_ONCE);
         while let Some((outcome, gateway, client)) = outcomes.next().await {
             match outcome {
                 Ok(body) => survey.answers.push(Answer { gateway, client, body }),
@@ -104,39 +106,49 @@ impl Client {
         timeout: Duration,
     ) -> Result<Survey<T>, CliError> {
         let status = self.get(&endpoints::STATUS, timeout).await?;
-        let home = status.home().map(String::as_str);
-        let of_region = async |region: &str| {
-            let is_member = |node: &NodeStatus| node.region == region;
-            // Only a region's own gateways are sure to know its non-voters.
-            let regional = self.of_region(&status, region);
-            if Some(region) != home
-                && let Ok(theirs) = regional.get(&endpoints::STATUS, timeout).await
-                && theirs.forwards
-            {
-                regional.ask_each(&theirs, is_member, call, timeout).await
-            } else {
-                self.ask_each(&status, is_member, call, timeout).await
-            }
-        };
         let regions: VecSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
+        let parts = regions.into_iter().map(|region| self.ask_region(&status, region, call, timeout));
+
         let mut all = Survey::new();
-        for part in join_all(regions.into_iter().map(of_region)).await {
+        for part in join_all(parts).await {
             all.answers.extend(part.answers);
             all.silent.extend(part.silent);
             all.left.extend(part.left);
         }
+
         if !all.left.is_empty() {
             print_note(&format!("shut down, and not asked: {}", all.left.join(", ")));
         }
         Ok(all)
     }
 
+    /// Asks all gateways of one region.
+    async fn ask_region<T: DeserializeOwned>(
+        &self,
+        status: &Status,
+        region: &str,
+        call: &Call<T>,
+        timeout: Duration,
+    ) -> Survey<T> {
+        let is_member = |node: &NodeStatus| node.region == region;
+
+        // Only a region's own gateways are sure to know its non-voters.
+        let regional = self.of_region(status, region);
+        if status.home().is_none_or(|home| home != region)
+            && let Ok(theirs) = regional.get(&endpoints::STATUS, timeout).await
+            && theirs.forwards
+        {
+            regional.ask_each(&theirs, is_member, call, timeout).await
+        } else {
+            self.ask_each(status, is_member, call, timeout).await
+        }
+    }
+
     /// The address at which this client reaches a gateway without a proxy.
     pub async fn direct_addr(&self, status: &Status, node: &NodeStatus) -> Option<String> {
         let own = self.target.addrs.iter().filter(|addr| node.id == status.answered_by && !addr.contains('/'));
         for addr in own.chain(&node.api) {
-            if self.get_from(addr, &endpoints::NODE, PROBE_TIMEOUT).await.is_ok_and(|in_region| in_region.id == node.id)
-            {
+            if self.get_from(addr, &endpoints::NODE, PROBE_TIMEOUT).await.is_ok_and(|found| found.id == node.id) {
                 return Some(addr.clone());
             }
         }

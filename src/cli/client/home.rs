@@ -93,9 +93,9 @@ impl Home {
     /// If there is neither that variable nor a data directory.
     pub fn find() -> Result<Self, CliError> {
         if let Some(home) = std::env::var_os("SENSORCTL_HOME").filter(|home| !home.is_empty()) {
-            let why = |why| CliError::usage(format!("SENSORCTL_HOME {why}"));
-            return paths::given(home.into()).map(Self).map_err(why);
+            return paths::given(home.into()).map(Self).map_err(|why| CliError::usage(format!("SENSORCTL_HOME {why}")));
         }
+
         // By the XDG Base Directory Specification, a relative path is ignored.
         let xdg = std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
         let data = xdg.or_else(|| Some(std::env::home_dir()?.join(".local/share"))).ok_or_else(|| {
@@ -201,8 +201,9 @@ impl Home {
     /// # Errors
     /// If no cluster is selected.
     pub fn selected_cluster(&self, name: Option<&str>) -> Result<String, CliError> {
-        let none = || CliError::failed("there is no local cluster").hint("start one with `sensorctl cluster start`");
-        self.selected_if_any(name)?.ok_or_else(none)
+        self.selected_if_any(name)?.ok_or_else(|| {
+            CliError::failed("there is no local cluster").hint("start one with `sensorctl cluster start`")
+        })
     }
 
     /// The cluster of this name, or else the current one, or the only local one. `None` if there is no local cluster.

@@ -50,6 +50,7 @@ impl Client {
         if found_at().get(addr).is_some_and(|at| at.elapsed() < VALID_FOR) {
             return Ok(());
         }
+
         match self.identify(addr, timeout).await? {
             Identified::Fully(found) if !expected.identity.matches(&found) => Err(NoAnswer::OtherCluster(found.name)),
             Identified::ByName(name) if name != expected.identity.name => Err(NoAnswer::OtherCluster(name)),
@@ -75,6 +76,7 @@ impl Client {
         if is_older {
             answer = get(endpoints::STATUS.request).await?;
         }
+
         if matches!(answer.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::TOO_MANY_REQUESTS) {
             return Ok(Identified::Refused);
         }

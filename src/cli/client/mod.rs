@@ -180,6 +180,7 @@ impl Client {
             _ if has_address => (Target::find(home, node, context)?, None),
             _ => (Target::find(home, node, context)?, home.identity(context)),
         };
+
         let credentials =
             stated.map_or_else(|| Credentials::saved(home, node, context), |credentials| Ok(Some(credentials)))?;
         let client = match credentials {
@@ -366,9 +367,9 @@ impl Client {
 
     /// The web page URL of the first gateway that responds; `None` if it requires a token or has no page.
     pub async fn page(&self) -> Result<Option<String>, CliError> {
-        let page =
-            |addr: &str| self.request(addr, &Request::get("/")).header(ACCEPT, "text/html").timeout(CONNECT_TIMEOUT);
-        let answer = self.reach(page).await?;
+        let page = Request::get("/");
+        let answer =
+            self.reach(|addr| self.request(addr, &page).header(ACCEPT, "text/html").timeout(CONNECT_TIMEOUT)).await?;
         let is_free = self.credentials.is_none() && answer.status().is_success();
         Ok(is_free.then(|| answer.url().authority().to_owned()))
     }
@@ -408,6 +409,7 @@ fn unreachable(addr: &str, error: &NoAnswer) -> String {
     if cause::<io::Error>(error).is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
         return format!("nobody listens on {addr}");
     }
+
     // The innermost cause does not repeat the address.
     let mut cause: &dyn std::error::Error = error;
     while let Some(deeper) = cause.source() {

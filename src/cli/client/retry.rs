@@ -45,6 +45,7 @@ impl Reconnect {
         if self.waiting.replace(self.waiting.get() + 1) == 0 {
             print_note(&format!("{}; waiting up to {seconds} s for it to come back", why.message));
         }
+
         let mut last = None;
         let done = until_every(INTERVAL, self.limit, async || match attempt().await {
             Err(error) if is_transient(&error) => {
@@ -54,6 +55,7 @@ impl Reconnect {
             done => Some(done),
         })
         .await;
+
         self.waiting.set(self.waiting.get() - 1);
         done.unwrap_or_else(|| {
             let last = last.unwrap_or_else(|| CliError::unreachable("it does not answer"));

@@ -24,6 +24,7 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     if !roster.is_closed() && !is_new {
         return Ok(());
     }
+
     if !roster.is_closed()
         && let Some(first) = nodes.first()
     {
@@ -35,13 +36,18 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
         if roster.line(&identity.key()).is_some() {
             continue;
         }
+
         let name = name_of(node)?;
         // The previous gateway of this name has lost its disk.
         let before = roster.removing(roster.keys_of(&name), &name, now);
         let grant = Grant::Gateway(Assignment { node: name.clone(), region: None });
         roster.merge(before.into_iter().chain([(identity.key(), Line::new(grant, &name, now))]));
     }
-    nodes.iter().try_for_each(|node| write(&node.dir.join("data"), &roster))
+
+    for node in nodes {
+        write(&node.dir.join("data"), &roster)?;
+    }
+    Ok(())
 }
 
 /// A new cluster's initial roster entry: only root and a gateway's own user may administer without a token.
@@ -79,6 +85,7 @@ pub async fn admit(client: &Client, node: &LocalNode) -> Result<(), CliError> {
     if !tokens::is_closed(client).await? {
         return Ok(());
     }
+
     let issued = tokens::bound_to(client, &name).await?;
     let token: Token = issued.parse().map_err(|error| CliError::failed(format!("{error}")))?;
     let joined = transport::join(&token, Some(name), None, &identity(node)?).await;

@@ -65,13 +65,17 @@ impl<'a> Losses<'a> {
                 changes.retain(|(id, _)| *id != loss.id);
                 changes.push(loss.to_change());
             }
+
+            // A gateway that is alone has a file for its own losses, and one with an intact disk has none.
             let is_alone = self.times.iter().all(|time| time.node == *me);
+            let omits_own = is_alone || self.is_disk_intact();
             for time in self.times.iter().filter(|time| !time.is_former) {
-                if time.node != *me || !(is_alone || self.is_disk_intact()) {
+                if time.node != *me || !omits_own {
                     changes.extend(roster.restoring(&time.node, time.until.max(START_MIN), self.backed_up, now));
                 }
             }
         }
+
         if !changes.is_empty() && roster.lines().next().is_none() {
             // Only the backup can tell that the cluster was open.
             if self.backup.roster.is_none() || self.backup.roster_lines().is_closed() {
@@ -86,23 +90,27 @@ impl<'a> Losses<'a> {
     /// Shortens the lost periods in the data directory, and prints all that remain.
     pub(crate) fn record_and_print(&self, dir: &Path, roster: &Roster) -> Result<(), CliError> {
         let params = &self.config.params;
-        let mut own: Vec<Wall> = self.times.iter().filter(|it| it.node == params.node).map(|it| it.until).collect();
+        let mut own: Vec<Wall> =
+            self.times.iter().filter(|time| time.node == params.node).map(|time| time.until).collect();
         if own.is_empty() && !self.times.is_empty() {
             // The gateway has moved here, or has another name than its predecessor.
             own.push(self.backed_up);
         }
         own.sort_unstable();
+
         let mut earlier = self.backup.roster_lines().disks_replaced_alone(&params.node, &params.initial_voters);
         for until in own.into_iter().rev() {
             earlier.retain(|disk| disk.end <= until);
             lost::on_restored(dir, until, &earlier)?;
         }
+
         for period in lost::periods(dir) {
             let [from, to] = [period.start, period.end].map(|time| time::minute_at(time.as_millis()));
             print_note(&format!(
                 "readings from {from} to {to} may have existed only on the lost disk; queries report this gap"
             ));
         }
+
         let mut starts = BTreeMap::<NodeId, Wall>::new();
         for loss in roster.losses().filter(|loss| loss.backed_up == self.backed_up) {
             let start = starts.entry(loss.node).or_insert(loss.period.start);

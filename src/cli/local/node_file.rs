@@ -33,7 +33,10 @@ fn comment(path: &str) -> &'static str {
 pub(super) fn readable(text: &str) -> String {
     let mut table: Table = text.parse().expect("generated settings are TOML");
     let sources = table.get_mut("sources").and_then(Value::as_array_mut).into_iter().flatten();
-    sources.filter_map(Value::as_table_mut).for_each(remove_defaults);
+    for source in sources.filter_map(Value::as_table_mut) {
+        remove_defaults(source);
+    }
+
     let mut text = HEADER.to_owned();
     write_table(&mut text, "", &table);
     text
@@ -60,11 +63,13 @@ fn write_table(text: &mut String, prefix: &str, table: &Table) {
     entries.sort_by_key(|(key, value)| {
         (is_section(value), *key == "sources", FIRST.iter().position(|first| first == key).unwrap_or(FIRST.len()))
     });
+
     for (key, value) in entries {
         let is_bare = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
         let key = if is_bare { key.clone() } else { serde_json::Value::from(key.as_str()).to_string() };
         let path = format!("{prefix}{key}");
         let mut comment = comment(&path);
+
         match value {
             Value::Table(section) => {
                 if section.is_empty() || !section.values().all(is_section) {

@@ -42,6 +42,7 @@ pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, 
     for setting in extra {
         command.arg("--set").arg(setting);
     }
+
     // The client's environment variables must not configure the node.
     for name in ["SENSORCTL_NODE", "SENSORCTL_CONTEXT", "SENSORCTL_OUTPUT"] {
         command.env_remove(name);
@@ -50,6 +51,7 @@ pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, 
     if let Some(namespace) = &node.namespace {
         enter(&mut command, namespace)?;
     }
+
     write_json(&node.pid_file(), &STARTING)?;
     let child = command.spawn().map_err(|error| CliError::because("a node's process cannot be started", &error))?;
     write_json(&node.pid_file(), &process_ref(child.id()))?;
@@ -101,6 +103,7 @@ impl Processes {
         if noted.pid == STARTING.pid {
             return Self::find(&arguments(node));
         }
+
         let started = Self::snapshot(&[noted.pid]).started(noted.pid)?;
         let is_same = match (&noted.since_boot, since_boot(noted.pid)) {
             (Some(noted), Some(found)) => *noted == found,
@@ -115,7 +118,8 @@ impl Processes {
         let commands = ProcessRefreshKind::nothing().without_tasks().with_cmd(UpdateKind::Always);
         system.refresh_processes_specifics(ProcessesToUpdate::All, true, commands);
         let mut processes = system.processes().values();
-        let found = processes.find(|process| process.cmd().windows(arguments.len()).any(|it| it == arguments))?;
+        let found =
+            processes.find(|process| process.cmd().windows(arguments.len()).any(|window| window == arguments))?;
         Some(found.pid().as_u32())
     }
 }
@@ -143,6 +147,7 @@ pub async fn stop(nodes: &[&LocalNode]) -> Vec<String> {
     for node in nodes {
         signal(node, Signal::TERM);
     }
+
     let mut killed = Vec::new();
     if !ended(nodes, LEAVE_TIMEOUT).await {
         for node in nodes {
@@ -152,6 +157,7 @@ pub async fn stop(nodes: &[&LocalNode]) -> Vec<String> {
         }
         ended(nodes, LEAVE_TIMEOUT).await;
     }
+
     for node in nodes {
         let _ = fs::remove_file(node.pid_file());
     }
@@ -198,6 +204,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn run_node(node: &LocalNode, set: &[String]) -> Result<Child, CliError> {
     let mut child = spawn(node, set)?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: None });
+
     let answer = async || {
         if let Ok(Some(status)) = child.try_wait() {
             let log = tail(&node.log_file(), 5);

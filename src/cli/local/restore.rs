@@ -40,29 +40,12 @@ impl Part<'_> {
             print_note(&format!("{node} has history.keep = false, so the history in the backup is not restored"));
             return Ok(Restored::default());
         };
+
         let dir = config.data_dir.as_deref();
         let me = Voter { node: node.clone(), store };
         let (history, found) = History::open(dir, &me, history::room(dir, bytes_max), Depth::Disk);
-        let usage = history.usage();
-        let (mut added, mut headers) = (0, 0);
-        self.each_new(&history, &me, |item| {
-            // As in a running gateway, readings count once they are sealed.
-            if let Keep::Block(block) = item {
-                added += block.payload.as_ref().map_or(0, |payload| payload.len() as u64);
-                headers += serde_json::to_vec(&block.header).map_or(0, |line| line.len() as u64);
-            }
-            Ok(())
-        })?;
-        // Headers are never deleted, so they count against the limit only in part.
-        added += headers.min(usage.size_max / history::HEADERS_DIVISOR);
-        let needed = usage.bytes + added;
-        if added > 0 && needed > usage.size_max {
-            let why =
-                format!("the history needs {} and does not fit the {} of {node}", size(needed), size(usage.size_max));
-            let enough = (needed + needed / 4).next_multiple_of(1_000_000);
-            return Err(CliError::failed(why)
-                .hint(format!("set size_max = {enough} in [history] of its file, and run this again")));
-        }
+        self.check_space(&history, &me)?;
+
         let disk_since = history.first_run(found.heads.keys(), found.tail.first().map(|segment| segment.place));
         let mut blocks = BTreeSet::new();
         self.each_new(&history, &me, |item| {
@@ -72,6 +55,37 @@ impl Part<'_> {
             history.keep(&[item])
         })?;
         Ok(Restored { blocks, disk_since })
+    }
+
+    /// Fails if the history would exceed its size limit with the parts that it lacks.
+    fn check_space(&self, history: &History, me: &Voter) -> Result<(), CliError> {
+        let usage = history.usage();
+        let mut added = 0;
+        let mut headers = 0;
+        self.each_new(history, me, |item| {
+            // As in a running gateway, readings count once they are sealed.
+            if let Keep::Block(block) = item {
+                added += block.payload.as_ref().map_or(0, |payload| payload.len() as u64);
+                headers += serde_json::to_vec(&block.header).map_or(0, |line| line.len() as u64);
+            }
+            Ok(())
+        })?;
+        // Headers are never deleted, so they count against the limit only in part.
+        added += headers.min(usage.size_max / history::HEADERS_DIVISOR);
+
+        let needed = usage.bytes + added;
+        if added > 0 && needed > usage.size_max {
+            let why = format!(
+                "the history needs {} and does not fit the {} of {}",
+                size(needed),
+                size(usage.size_max),
+                me.node
+            );
+            let enough = (needed + needed / 4).next_multiple_of(1_000_000);
+            return Err(CliError::failed(why)
+                .hint(format!("set size_max = {enough} in [history] of its file, and run this again")));
+        }
+        Ok(())
     }
 
     /// Visits the parts of the backup that the gateway's history lacks.

@@ -79,6 +79,7 @@ fn columns(rows: &[Cells]) -> Vec<String> {
         let within = format!("{name}_");
         !filled.contains(name) && filled.range(within.as_str()..).next().is_some_and(|next| next.starts_with(&within))
     };
+
     let mut seen = BTreeSet::new();
     let names = rows.iter().flatten().map(|(name, _)| name);
     names.filter(|name| seen.insert(name.as_str()) && !is_object(name)).cloned().collect()

@@ -90,10 +90,13 @@ pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'
     let listed: Vec<&Column<T>> = columns.iter().filter(|column| wide || !column.wide).collect();
     let mut cells: Vec<String> = listed.iter().map(|column| column.name.to_uppercase()).collect();
     cells.extend(rows.into_iter().flat_map(|row| listed.iter().map(move |column| column.text(row))));
+
     let cell_widths: Vec<usize> =
         cells.iter().map(|cell| if cell.is_ascii() { cell.len() } else { cell.width() }).collect();
-    let width_of = |column| cell_widths.iter().skip(column).step_by(listed.len()).copied().max().unwrap_or(0).max(1);
-    let widths: Vec<usize> = (0..listed.len()).map(width_of).collect();
+    let widths: Vec<usize> = (0..listed.len())
+        .map(|column| cell_widths.iter().skip(column).step_by(listed.len()).copied().max().unwrap_or(0).max(1))
+        .collect();
+
     let mut table = String::new();
     // Spaces are written only before text, so that no line ends with them.
     let mut spaces = 0;
@@ -102,6 +105,7 @@ pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'
         if column == 0 && i > 0 {
             table.push('\n');
         }
+
         spaces = if column == 0 { 0 } else { spaces + COLUMN_GAP };
         let padding = widths[column] - cell_width;
         let (before, after) = if listed[column].is_right_aligned { (padding, 0) } else { (0, padding) };
@@ -206,6 +210,13 @@ pub fn print_note(line: &str) {
     let _ = writeln!(io::stderr(), "{}", escape::lines(&in_context(line)));
 }
 
+/// Prints each of these notes to stderr.
+pub(crate) fn print_notes(lines: impl IntoIterator<Item = impl AsRef<str>>) {
+    for line in lines {
+        print_note(line.as_ref());
+    }
+}
+
 /// A line of a JSON stream. It has no enclosing document, so it carries its own schema name.
 pub fn json_line<T: Serialize>(schema: &'static str, row: &T) -> String {
     #[derive(Serialize)]
@@ -249,6 +260,7 @@ pub fn value_text(value: f64, sigma: Option<f64>) -> String {
         let digits = digits.max(0) as usize;
         return format!("{value:.digits$} ± {sigma:.digits$}");
     }
+
     let sigma = if (SMALL..LARGE).contains(&sigma) { without_sigma(two_digits(sigma)) } else { format!("{sigma:.1e}") };
     // Decimal places of the mantissa, down to sigma's second significant digit.
     let places = if value == 0.0 { -1 } else { magnitude(value) + digits };
@@ -277,12 +289,10 @@ const DECIMALS_MAX: i32 = 9;
 /// Formats a number to six digits. The integer part is never cut, and large numbers keep three decimals, as meters
 /// have.
 fn without_sigma(value: f64) -> String {
-    let trimmed = |text: &str| {
-        if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text.to_owned() }
-    };
     if value == 0.0 {
         return "0".to_owned();
     }
+
     if (SMALL..LARGE).contains(&value.abs()) {
         let places = (5 - magnitude(value)).clamp(if value.abs() < 1e5 { 0 } else { 3 }, DECIMALS_MAX) as usize;
         // Most values need no rounding, and their shortest form takes a fraction of the time.
@@ -292,9 +302,15 @@ fn without_sigma(value: f64) -> String {
         }
         return trimmed(&format!("{value:.places$}"));
     }
+
     let text = format!("{value:.5e}");
     let (digits, power) = text.split_once('e').unwrap_or((&text, "0"));
     format!("{}e{power}", trimmed(digits))
+}
+
+/// Removes the trailing zeros of a number's decimals.
+fn trimmed(text: &str) -> String {
+    if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text.to_owned() }
 }
 
 /// The power of ten of the first digit.
@@ -375,6 +391,7 @@ mod tests {
         assert_eq!(duration_ms(1500), "1.5 s");
         assert_eq!(duration_us(1500), "1.50 ms");
     }
+
     #[test]
     fn tiny_and_huge_numbers_show_their_first_digits_and_are_short() {
         for (value, sigma, expected) in [

@@ -11,9 +11,14 @@ const LISTED_MAX: usize = 8;
 /// One line for each reason.
 pub fn lines(source: &str, skipped: &[SkippedInput]) -> Vec<String> {
     let mut by_reason: VecMap<&str, Vec<&str>> = VecMap::new();
-    skipped.iter().for_each(|input| by_reason.entry(&input.why).or_default().push(&input.what));
-    let line = |(why, names)| printable(&format!("{source} skips {}: {why}", first_few(names, LISTED_MAX)));
-    by_reason.into_iter().map(line).collect()
+    for input in skipped {
+        by_reason.entry(&input.why).or_default().push(&input.what);
+    }
+
+    let lines = by_reason
+        .into_iter()
+        .map(|(why, names)| printable(&format!("{source} skips {}: {why}", first_few(names, LISTED_MAX))));
+    lines.collect()
 }
 
 #[cfg(test)]

@@ -58,12 +58,18 @@ fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
 
 /// The day (unless today) and minute, from Unix milliseconds.
 pub fn minute_at(ms: u64) -> String {
-    let day = |time: Timestamp| time.to_zoned(zone().clone()).date();
     let Some(time) = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) else {
         return "a time out of range".to_owned();
     };
-    let format = if day(time) == day(Timestamp::now()) { "%H:%M" } else { "%Y-%m-%d %H:%M" };
-    time.to_zoned(zone().clone()).strftime(format).to_string()
+
+    let time = time.to_zoned(zone().clone());
+    let is_today = time.date() == Timestamp::now().to_zoned(zone().clone()).date();
+    time.strftime(if is_today { "%H:%M" } else { "%Y-%m-%d %H:%M" }).to_string()
+}
+
+/// A timestamp as wall-clock time. One before 1970 becomes zero.
+pub(crate) fn wall(time: Timestamp) -> Wall {
+    Wall::from_millis(time.as_millisecond().max(0).unsigned_abs())
 }
 
 /// A duration in milliseconds to the second, for records: `3 h 45 min`.
@@ -155,6 +161,7 @@ impl From<Timestamp> for Since {
 fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
     let today = now.date();
     let at = |time: DateTime| time.to_zoned(now.time_zone().clone()).ok().map(|time| time.timestamp());
+
     // Before durations, which `17:55:00` would parse as too.
     if text.contains(':')
         && !text.contains('-')
@@ -162,6 +169,7 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
     {
         return at(today.to_datetime(time));
     }
+
     if let Ok(ago) = text.parse::<Span>() {
         return now.timestamp().checked_sub(ago.0).ok();
     }
@@ -170,11 +178,13 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
     {
         return Some(now.checked_sub(ago).ok()?.timestamp());
     }
+
     if text.len() == "2026-01".len()
         && let Ok(first_day) = format!("{text}-01").parse()
     {
         return at(first_day);
     }
+
     match text {
         "now" => return Some(now.timestamp()),
         "today" | "midnight" => return at(today.at(0, 0, 0, 0)),

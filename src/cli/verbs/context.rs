@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use clap_complete::engine::ArgValueCompleter;
 use serde::Serialize;
 
+use crate::client::home::SavedToken;
 use crate::client::identity::Identified;
 use crate::client::{Client, Target, credentials};
 use crate::complete;
@@ -69,6 +70,7 @@ struct Row {
 pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
     let mut contexts = cx.home.contexts()?;
     let local = cx.home.clusters();
+
     match args.verb.unwrap_or(ContextVerb::Ls) {
         ContextVerb::Ls => return list(cx),
         ContextVerb::Use { name } => {
@@ -83,23 +85,8 @@ pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
             if local.contains(&name) {
                 return Err(CliError::usage(format!("a local cluster has the name {name}: choose another")));
             }
-            // A token may have been pasted with spaces in it.
-            let (addrs, token): (Vec<_>, Vec<_>) = addrs.into_iter().partition(|word| word.contains(':'));
-            let token = match (token_file, token.concat()) {
-                (None, token) if token == "-" => credentials::read_token(Path::new("-"))?,
-                (None, token) => token,
-                (Some(path), token) if token.is_empty() => credentials::read_token(&path)?,
-                (Some(_), _) => return Err(CliError::usage("with --token-file, give only addresses as HOST:PORT")),
-            };
-            let addrs = addrs.iter().map(|addr| address::plain(addr).map_err(CliError::usage));
-            let addrs = addrs.collect::<Result<Vec<_>, _>>()?;
-            let (saved, addrs) = match &*token {
-                "" => (None, addrs),
-                token if !credentials::is_token(token) => {
-                    return Err(CliError::usage(format!("{token} is not HOST:PORT")));
-                }
-                token => credentials::keep(token, addrs).await.map(|(saved, addrs)| (Some(saved), addrs))?,
-            };
+            let (saved, addrs) = token_and_addresses(addrs, token_file).await?;
+
             contexts.tokens.remove(&name);
             contexts.identities.remove(&name);
             if let Some(saved) = saved {
@@ -120,7 +107,31 @@ pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
             contexts.current = contexts.current.filter(|current| *current != name);
         }
     }
+
     cx.home.save_contexts(&contexts)
+}
+
+/// Splits the arguments of `context add` into the token to save, if there is one, and the API addresses.
+async fn token_and_addresses(
+    words: Vec<String>,
+    token_file: Option<PathBuf>,
+) -> Result<(Option<SavedToken>, Vec<String>), CliError> {
+    // A token may have been pasted with spaces in it.
+    let (addrs, token): (Vec<_>, Vec<_>) = words.into_iter().partition(|word| word.contains(':'));
+    let token = match (token_file, token.concat()) {
+        (None, token) if token == "-" => credentials::read_token(Path::new("-"))?,
+        (None, token) => token,
+        (Some(path), token) if token.is_empty() => credentials::read_token(&path)?,
+        (Some(_), _) => return Err(CliError::usage("with --token-file, give only addresses as HOST:PORT")),
+    };
+
+    let addrs = addrs.iter().map(|addr| address::plain(addr).map_err(CliError::usage));
+    let addrs = addrs.collect::<Result<Vec<_>, _>>()?;
+    match &*token {
+        "" => Ok((None, addrs)),
+        token if !credentials::is_token(token) => Err(CliError::usage(format!("{token} is not HOST:PORT"))),
+        token => credentials::keep(token, addrs).await.map(|(saved, addrs)| (Some(saved), addrs)),
+    }
 }
 
 /// The cluster of the first gateway that answers.
@@ -158,6 +169,7 @@ fn list(cx: &Context) -> Result<(), CliError> {
     for (name, apis) in &contexts.remote {
         rows.push(Row { current: is_current(name), name: name.clone(), local: false, apis: apis.clone() });
     }
+
     let listed = Listed { schema: "sensorctl/context/v1", contexts: rows };
     let rows = &listed.contexts;
     output::print_rows(cx.format, &listed, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide))

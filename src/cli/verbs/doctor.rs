@@ -42,6 +42,16 @@ struct Finding {
     what: String,
 }
 
+impl Finding {
+    fn new(check: &'static str, ok: bool, what: String) -> Self {
+        Self { check, ok, warning: false, what }
+    }
+
+    fn warning(check: &'static str, what: String) -> Self {
+        Self { check, ok: true, warning: true, what }
+    }
+}
+
 const COLUMNS: &[Column<Finding>] = &[
     text("check", |finding| finding.check.to_owned()),
     text("verdict", |finding| {
@@ -57,39 +67,45 @@ const COLUMNS: &[Column<Finding>] = &[
 
 pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
     let mut findings = vec![open_files(), home(cx)];
-    match cx.client() {
-        Err(error) => findings.push(Finding { warning: false, check: "cluster", ok: false, what: error.message }),
-        Ok(client) => match status::ask(&client).await {
-            Err(error) => findings.push(Finding { warning: false, check: "cluster", ok: false, what: error.message }),
-            Ok(status) => {
-                let clocks =
-                    status.nodes.iter().filter_map(|node| node.clock_offset_ms).map(i64::abs).max().unwrap_or(0);
-                findings.push(Finding {
-                    warning: false,
-                    check: "clocks",
-                    ok: clocks < 1000,
-                    what: format!("the clocks of two gateways differ by at most {clocks} ms"),
-                });
-                findings.push(versions(&status));
-                let what = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
-                findings.push(Finding { warning: false, check: "cluster", ok: status.healthy, what });
-                findings.extend(client.get(&endpoints::FUSE, TIMEOUT).await.ok().map(|found| sensors(&status, &found)));
-                // Older gateways do not report this.
-                if let Ok(found) = client.get(&endpoints::DISK, TIMEOUT).await {
-                    findings.push(disk(&found));
-                    findings.extend(traffic(&status.regions, found.pushed_bytes, found.uptime_ms));
-                    findings.extend(
-                        found.history.iter().flat_map(|it| [history(it)].into_iter().chain(copies(&status, it))),
-                    );
-                }
-                findings.extend(warnings(&status));
-                findings.extend(access(&client, &status).await);
-            }
-        },
+    match cluster(cx).await {
+        Ok(found) => findings.extend(found),
+        Err(error) => findings.push(Finding::new("cluster", false, error.message)),
     }
+
     let report = Report { schema: "sensorctl/doctor/v1", ok: findings.iter().all(|finding| finding.ok), findings };
     output::print(cx.format, &report, &report.findings, COLUMNS)?;
     if report.ok { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
+}
+
+/// Runs the checks that need a gateway. Fails if none answers.
+async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
+    let client = cx.client()?;
+    let status = status::ask(&client).await?;
+    let health = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
+    let mut findings = vec![clocks(&status), versions(&status), Finding::new("cluster", status.healthy, health)];
+
+    if let Ok(estimates) = client.get(&endpoints::FUSE, TIMEOUT).await {
+        findings.push(sensors(&status, &estimates));
+    }
+
+    // Older gateways do not report this.
+    if let Ok(usage) = client.get(&endpoints::DISK, TIMEOUT).await {
+        findings.push(disk(&usage));
+        findings.extend(traffic(&status.regions, usage.pushed_bytes, usage.uptime_ms));
+        if let Some(history_use) = &usage.history {
+            findings.push(history(history_use));
+            findings.extend(copies(&status, history_use));
+        }
+    }
+
+    findings.extend(warnings(&status));
+    findings.extend(access(&client, &status).await);
+    Ok(findings)
+}
+
+fn clocks(status: &Status) -> Finding {
+    let offset = status.nodes.iter().filter_map(|node| node.clock_offset_ms).map(i64::abs).max().unwrap_or(0);
+    Finding::new("clocks", offset < 1000, format!("the clocks of two gateways differ by at most {offset} ms"))
 }
 
 /// Checks that all gateways run the same version, and lists the gateways of each version if they do not.
@@ -98,6 +114,7 @@ fn versions(status: &Status) -> Finding {
     for node in status.nodes.iter().filter(|node| !node.version.is_empty()) {
         gateways.entry(node.version.as_str()).or_default().push(node.id.as_str());
     }
+
     let ok = gateways.len() <= 1;
     let mut listed: Vec<String> = Vec::new();
     for (version, ids) in gateways {
@@ -108,7 +125,7 @@ fn versions(status: &Status) -> Finding {
     } else {
         "; install the same build on all gateways, then run `sensorctl restart NAME` for each that you changed"
     };
-    Finding { warning: false, check: "versions", ok, what: format!("versions in use: {}{remedy}", listed.join(", ")) }
+    Finding::new("versions", ok, format!("versions in use: {}{remedy}", listed.join(", ")))
 }
 
 /// Warns if a single failure would cost the top group its quorum or a receiver its sender, or if a file is not loaded.
@@ -117,40 +134,30 @@ fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
     let votes = notes(Warning::FragileTop).map(|note| ("votes", note));
     let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
     let senders = notes(Warning::SingleSender).map(|note| ("alarms", note));
-    votes.chain(senders).chain(files).map(|(check, what)| Finding {
-        check,
-        ok: true,
-        warning: true,
-        what: what.clone(),
-    })
+    votes.chain(senders).chain(files).map(|(check, what)| Finding::warning(check, what.clone()))
 }
 
 /// Warnings about who may administer, files that all users can read, and tokens of removed gateways.
 async fn access(client: &Client, status: &Status) -> Vec<Finding> {
     let survey = client.ask_each(status, |node| node.is_alive(), &endpoints::ACCESS, TIMEOUT).await;
-    let states = || survey.answers.iter().map(|answer| (&answer.gateway, &answer.body));
-    let open = states().filter(|(_, state)| state.local_admin).map(|(id, _)| id.clone());
-    let files = states().flat_map(|(id, state)| state.public_files.iter().map(move |path| format!("{id}: {path}")));
+    let states = survey.answers.iter().map(|answer| (&answer.gateway, &answer.body));
+    let open = states.clone().filter(|(_, state)| state.local_admin).map(|(id, _)| id.clone());
+    let files = states.flat_map(|(id, state)| state.public_files.iter().map(move |path| format!("{id}: {path}")));
+
     let tokens = client.get(&endpoints::TOKENS, TIMEOUT).await.into_iter().flat_map(|listed| listed.tokens);
     let tokens = tokens.filter(|row| row.by_removed).map(|row| format!("{} of {}", row.name, row.by));
-    let warning = |check, mut names: Vec<String>, what: &str, remedy: &str| {
-        if names.len() > LISTED_MAX {
-            let more = names.split_off(LISTED_MAX).len();
-            names.push(format!("{more} more"));
-        }
-        warning_about(check, &names, what, remedy)
-    };
+
     let warnings = [
-        warning(
+        warning_about(
             "admin",
-            open.collect(),
+            &abridged(open),
             "any local user, proxy or forwarded port has admin access on",
             "run `sensorctl secure admin`",
         ),
-        warning("files", files.collect(), "every user can read", "run `chmod o-rwx` on each"),
-        warning(
+        warning_about("files", &abridged(files), "every user can read", "run `chmod o-rwx` on each"),
+        warning_about(
             "tokens",
-            tokens.collect(),
+            &abridged(tokens),
             "tokens of removed gateways are still valid:",
             "`sensorctl token rm NAME` revokes one",
         ),
@@ -158,18 +165,29 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
     warnings.into_iter().flatten().collect()
 }
 
+/// The first names, and the number of the others.
+fn abridged(names: impl Iterator<Item = String>) -> Vec<String> {
+    let mut names: Vec<String> = names.collect();
+    if names.len() > LISTED_MAX {
+        let more = names.split_off(LISTED_MAX).len();
+        names.push(format!("{more} more"));
+    }
+    names
+}
+
 /// A warning about these names, if there are any.
 fn warning_about(check: &'static str, names: &[String], what: &str, remedy: &str) -> Option<Finding> {
     let what = format!("{what} {}; {remedy}", names.join(", "));
-    (!names.is_empty()).then_some(Finding { check, ok: true, warning: true, what })
+    (!names.is_empty()).then_some(Finding::warning(check, what))
 }
 
 /// Advises filtered uplinks if the gateway passes many readings on, and several sites get all of them.
 fn traffic(regions: &[RegionStatus], pushed_bytes: u64, uptime_ms: u64) -> Option<Finding> {
     const SITES_MIN: usize = 3;
     const BYTES_A_DAY_MAX: u64 = 300_000_000;
-    let sites: Vec<&str> =
-        regions.iter().filter(|it| it.non_voting && it.uplink.is_none() && !it.closed).map(|it| &*it.id).collect();
+
+    let unfiltered = regions.iter().filter(|region| region.non_voting && region.uplink.is_none() && !region.closed);
+    let sites: Vec<&str> = unfiltered.map(|region| &*region.id).collect();
     // The first seconds are no sample: trees are being learned.
     let bytes_a_day = pushed_bytes / (uptime_ms / 1000).max(60) * 86_400;
     (sites.len() >= SITES_MIN && bytes_a_day > BYTES_A_DAY_MAX).then(|| {
@@ -179,18 +197,20 @@ fn traffic(regions: &[RegionStatus], pushed_bytes: u64, uptime_ms: u64) -> Optio
             size(bytes_a_day),
             first_few(sites, LISTED_MAX)
         );
-        Finding { check: "traffic", ok: true, warning: true, what }
+        Finding::warning("traffic", what)
     })
 }
 
 /// Warns of each gateway whose history is on its own disk only. `history` is that of the gateway that was asked.
 fn copies(status: &Status, history: &HistoryUse) -> Vec<Finding> {
-    let only_gateway = |region: &RegionStatus| {
+    let mut alone = Vec::new();
+    for region in status.regions.iter().filter(|region| region.alive <= 1 && !region.copy_at_hub) {
         let members: Vec<_> = status.nodes.iter().filter(|node| node.region == region.id).collect();
-        let [only] = members[..] else { return None };
-        (region.alive <= 1 && !region.copy_at_hub).then(|| only.id.clone())
-    };
-    let alone: Vec<String> = status.regions.iter().filter_map(only_gateway).collect();
+        if let [only] = members[..] {
+            alone.push(only.id.clone());
+        }
+    }
+
     let remedy = if status.regions.len() > 1 {
         "for a site, run `sensorctl regions copy SITE on`; else add a gateway, or make backups"
     } else {
@@ -215,12 +235,13 @@ fn sensors(status: &Status, fused: &Estimates) -> Finding {
     let rejected = fused.estimates.iter().flat_map(|estimate| &estimate.rejected);
     let rejected = rejected.map(|row| (format!("{}:{}", row.node, row.channel), row.reason.clone()));
     let suspects: VecMap<String, String> = rejected.chain(faulty).collect();
+
     let what = if suspects.is_empty() {
         "no sensor is faulty, and none contradicts its neighbours".to_owned()
     } else {
         first_few(suspects.iter().map(|(name, why)| format!("{name} ({why})")), LISTED_MAX)
     };
-    Finding { warning: false, check: "sensors", ok: suspects.is_empty(), what }
+    Finding::new("sensors", suspects.is_empty(), what)
 }
 
 /// Checks flash wear and disk usage.
@@ -237,12 +258,8 @@ fn disk(found: &DiskUse) -> Finding {
     if let Some(free) = free_bytes {
         what += &format!("; {} are free", size(*free));
     }
-    Finding {
-        warning: false,
-        check: "disk",
-        ok: free_bytes.is_none_or(|free| free > ledger_bytes + 10 * ledger_bytes_a_year),
-        what,
-    }
+
+    Finding::new("disk", free_bytes.is_none_or(|free| free > ledger_bytes + 10 * ledger_bytes_a_year), what)
 }
 
 /// Checks how far back the history goes and how full it is.
@@ -256,8 +273,9 @@ fn history(found: &HistoryUse) -> Finding {
             size(needed),
             size(*size_max)
         );
-        return Finding { warning: true, check: "history", ok: true, what };
+        return Finding::warning("history", what);
     }
+
     let reach = since.as_ref().map_or_else(
         || "the first readings are sealed after a full hour".to_owned(),
         |since| format!("all readings since {}", time::date_time(since)),
@@ -268,6 +286,7 @@ fn history(found: &HistoryUse) -> Finding {
         Some(format!(", {what} since {}", time::date_time(from)))
     });
     let sums: String = sums.collect();
+
     let bytes = size(*bytes);
     let size_max = size(*size_max);
     let written = size(*written_bytes);
@@ -279,29 +298,22 @@ fn history(found: &HistoryUse) -> Finding {
         "{reach}{sums}; {bytes} of {size_max}, and the oldest go when it is full{full}{headers}; {written} written in the \
          last day"
     );
-    Finding { warning: false, check: "history", ok: true, what }
+    Finding::new("history", true, what)
 }
 
 /// Links and clients need a descriptor each.
 fn open_files() -> Finding {
     let (now, _) = open_files::limits();
     let what = format!("the limit on open files is {now}; a gateway with clients may need 2000 (`ulimit -n`)");
-    Finding { warning: false, check: "open files", ok: now >= 1024, what }
+    Finding::new("open files", now >= 1024, what)
 }
 
 fn home(cx: &Context) -> Finding {
     let dir = cx.home.cluster_dir("probe");
     let probe = dir.parent().map(std::fs::create_dir_all);
     match probe {
-        Some(Err(error)) => {
-            Finding { warning: false, check: "home", ok: false, what: format!("{}: {error}", dir.display()) }
-        }
-        _ => Finding {
-            warning: false,
-            check: "home",
-            ok: true,
-            what: "the directory for local clusters is writable".to_owned(),
-        },
+        Some(Err(error)) => Finding::new("home", false, format!("{}: {error}", dir.display())),
+        _ => Finding::new("home", true, "the directory for local clusters is writable".to_owned()),
     }
 }
 

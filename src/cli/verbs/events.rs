@@ -43,6 +43,7 @@ pub async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
             output::table(COLUMNS, rows, wide)
         });
     }
+
     if cx.format == Format::Csv {
         writeln!(std::io::stdout(), "{}", FIELDS.join(","))?;
     }

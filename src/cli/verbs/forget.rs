@@ -48,6 +48,7 @@ pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
         }
         return Ok(());
     }
+
     forget(&client, &what).await?;
     if what.contains(':') {
         print_note(&format!("{what} is being forgotten everywhere; it comes back if somebody writes it again"));
@@ -70,12 +71,13 @@ fn is_pattern(text: &str) -> bool {
 pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, CliError> {
     let status = status::ask(client).await?;
     let found = client.get(&endpoints::READINGS.with("pattern", pattern), TIMEOUT).await?;
-    let key = |row: &ReadingRow| format!("{}:{}", row.node, row.channel);
+
     let mut rows: Vec<&ReadingRow> = found.readings.iter().filter(|row| !row.channel.starts_with('@')).collect();
     // A channel may have a wildcard in its name.
     if let Some(matching) = rows.iter().copied().find(|row| key(row) == pattern) {
         rows = vec![matching];
     }
+
     let forgets = rows.iter().map(|row| async {
         if found.forwarded.iter().any(|other| other.region == row.region) {
             forget(&client.of_region(&status, &row.region), &key(row)).await
@@ -84,6 +86,7 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
         }
     });
     stream::iter(forgets).buffer_unordered(AT_ONCE).try_collect::<()>().await?;
+
     let silent = found.forwarded.iter().filter(|other| other.node.is_none()).map(|other| other.region.as_str());
     match silent.collect::<Vec<_>>().join(", ") {
         regions if regions.is_empty() => Ok(rows.len()),
@@ -91,6 +94,10 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
             Err(CliError::unreachable(format!("channels in {regions} are not forgotten: no gateway answers there")))
         }
     }
+}
+
+fn key(row: &ReadingRow) -> String {
+    format!("{}:{}", row.node, row.channel)
 }
 
 async fn forget(client: &Client, what: &str) -> Result<(), CliError> {

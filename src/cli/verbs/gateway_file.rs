@@ -38,6 +38,7 @@ pub(super) async fn find_gateway(
     } else {
         addrs.iter().map(|addr| default_client.at(addr)).collect()
     };
+
     let mut failure = CliError::failed("the gateway's file is not on this machine")
         .hint("run this on the gateway's machine, or name the file with --config");
     for client in clients {
@@ -83,26 +84,31 @@ pub(super) fn render(array: &str, table: &Table) -> String {
 
 /// Replaces the file, preserving its owner, its permissions and any symlink to it.
 pub(super) fn replace(path: &Path, old: &str, new: &str) -> Result<(), CliError> {
-    let write = || {
-        let path = path.canonicalize()?;
-        // Another command waits, and then finds the file changed.
-        let lock = fs::File::open(&path)?;
-        lock.lock()?;
-        if fs::read_to_string(&path)? != old {
-            return Err(std::io::Error::other("it has changed meanwhile; run this again"));
-        }
-        let metadata = lock.metadata()?;
-        let prepare = |new: &Path| {
-            chown(new, Some(metadata.uid()), Some(metadata.gid()))?;
-            fs::set_permissions(new, metadata.permissions())
-        };
-        file::replace_with(
-            &path,
-            new.as_bytes(),
-            &file::Options { mode: 0o600, prepare: Some(&prepare), ..file::Options::default() },
-        )
+    if old == new {
+        return Ok(());
+    }
+    replace_if_unchanged(path, old, new).map_err(|error| file_error(path, "written", &error))
+}
+
+fn replace_if_unchanged(path: &Path, old: &str, new: &str) -> std::io::Result<()> {
+    let path = path.canonicalize()?;
+    // Another command waits, and then finds the file changed.
+    let lock = fs::File::open(&path)?;
+    lock.lock()?;
+    if fs::read_to_string(&path)? != old {
+        return Err(std::io::Error::other("it has changed meanwhile; run this again"));
+    }
+
+    let metadata = lock.metadata()?;
+    let prepare = |new: &Path| {
+        chown(new, Some(metadata.uid()), Some(metadata.gid()))?;
+        fs::set_permissions(new, metadata.permissions())
     };
-    if old == new { Ok(()) } else { write().map_err(|error| file_error(path, "written", &error)) }
+    file::replace_with(
+        &path,
+        new.as_bytes(),
+        &file::Options { mode: 0o600, prepare: Some(&prepare), ..file::Options::default() },
+    )
 }
 
 pub(super) fn file_error(path: &Path, action: &str, error: &std::io::Error) -> CliError {

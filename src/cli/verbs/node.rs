@@ -12,7 +12,7 @@ use crate::error::{CliError, Kind, chain};
 use crate::local::member;
 use crate::signals::GatewaySignals;
 use crate::verbs::membership::{first, rejoin};
-use sensorctl_gateway::config::{NodeConfig, Overrides};
+use sensorctl_gateway::config::{ConfigError, NodeConfig, Overrides};
 use sensorctl_gateway::gateway::{Gateway, StartError};
 use sensorctl_gateway::machine::process;
 use sensorctl_gateway::machine::process::Program;
@@ -43,37 +43,42 @@ enum End {
 
 /// The settings that override the file: environment, then flags.
 pub fn overrides(flags: &[String]) -> Result<Overrides, CliError> {
-    let config = |error: sensorctl_gateway::config::ConfigError| CliError::new(Kind::Config, error.to_string());
-    let mut overrides = Overrides::from_env(environment()?.into_iter()).map_err(config)?;
+    let mut overrides = Overrides::from_env(environment()?.into_iter()).map_err(config_error)?;
     for flag in flags {
-        overrides.add_flag(flag).map_err(config)?;
+        overrides.add_flag(flag).map_err(config_error)?;
     }
     Ok(overrides)
+}
+
+fn config_error(error: ConfigError) -> CliError {
+    CliError::new(Kind::Config, error.to_string())
 }
 
 /// All environment variables, except unrelated ones that are not valid Unicode.
 fn environment() -> Result<Vec<(String, String)>, CliError> {
     let text = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string())));
     let ours = text.filter(|(name, value)| value.is_ok() || name.starts_with("SENSORCTL_"));
-    let read = |(name, value): (String, Result<String, _>)| match value {
+    ours.map(|(name, value)| match value {
         Ok(value) => Ok((name, value)),
         Err(_) => Err(CliError::new(Kind::Config, format!("environment {name}: its value is not UTF-8 text"))),
-    };
-    ours.map(read).collect()
+    })
+    .collect()
 }
 
 pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     let own = Program::own();
     process::forget_earlier_children();
+
     let overrides = overrides(&args.set)?;
-    let load =
-        || NodeConfig::load(&args.config, &overrides).map_err(|error| CliError::new(Kind::Config, error.to_string()));
+    let load = || NodeConfig::load(&args.config, &overrides).map_err(config_error);
     let config = load()?;
     telemetry::init(&config.log_level, config.log_format).map_err(|why| CliError::new(Kind::Config, why))?;
     for warning in &config.doubts {
         warn!(doubt = %warning, "the configuration may not work as intended");
     }
-    let (data_dir, name) = (config.data_dir.clone(), config.params.node.clone());
+
+    let data_dir = config.data_dir.clone();
+    let name = config.params.node.clone();
     let runtime = process::runtime()?;
     let manager = Manager::find();
     let outcome = runtime.block_on(async {
@@ -90,11 +95,13 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     });
     // A sensor's command or a slow disk does not delay shutdown.
     runtime.shutdown_timeout(Duration::from_secs(1));
+
     match outcome? {
         End::Stopped => Ok(()),
         End::Restart { port, is_superseded } => {
             // After a failure the gateway runs on its old store, and tries again.
-            if let Some(dir) = data_dir.filter(|_| is_superseded)
+            if is_superseded
+                && let Some(dir) = data_dir
                 && let Err(error) = rejoin::follow_restore(&dir, &name)
             {
                 error!(err = %error.message, "cannot leave the cluster that was restored");
@@ -115,10 +122,8 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
         manager.keep(port);
     }
     task::spawn(manager.clone().follow(gateway.node.clone()));
+
     let api = gateway.door();
-    let mut is_leaving = false;
-    let mut restarts = false;
-    let mut is_superseded = false;
     let node = gateway.node.clone();
     let mut terminated = std::pin::pin!(signals.terminated());
     let mut restart_needed = std::pin::pin!(async {
@@ -146,44 +151,51 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
         }
         false
     });
+
+    let mut is_leaving = false;
+    let mut restarts = false;
+    let mut is_superseded = false;
     loop {
         tokio::select! {
-            outcome = gateway.run() => {
-                return match outcome {
-                    Ok(_) if restarts => {
-                        info!("begins anew");
-                        let port = gateway.port().and_then(|port| port.try_clone_to_owned().ok());
-                        Ok(End::Restart { port, is_superseded })
+                    outcome = gateway.run() => {
+                        return match outcome {
+                            Ok(_) if restarts => {
+                                info!("begins anew");
+                                let port = gateway.port().and_then(|port| port.try_clone_to_owned().ok());
+                                Ok(End::Restart { port, is_superseded })
+                            }
+                            Ok(_) => {
+                                info!("stopped");
+                                Ok(End::Stopped)
+                            }
+                            Err(why) => {
+                                error!(err = %why, "stopped");
+                                Err(CliError::failed(chain(&why)))
+                            }
+                        };
                     }
-                    Ok(_) => {
-                        info!("stopped");
-                        Ok(End::Stopped)
+                    was_restored = &mut restart_needed, if !is_leaving => {
+        is_leaving = true;
+                        restarts = true;
+                        is_superseded = was_restored;
+                        info!("leaving, to restart");
+                        manager.status("begins anew");
+                        gateway.leave().await;
                     }
-                    Err(why) => {
-                        error!(err = %why, "stopped");
-                        Err(CliError::failed(chain(&why)))
+                    () = signals.reload() => gateway.reload(),
+                    () = &mut terminated => {
+                        terminated.set(signals.terminated());
+                        if is_leaving && !restarts {
+                            return Err(CliError::silent(Kind::Interrupted));
+                        }
+                        info!("leaving; a second signal stops at once");
+                        manager.stopping();
+                        if !is_leaving {
+                            gateway.leave().await;
+                        }
+                        is_leaving = true;
+                        restarts = false;
                     }
-                };
-            }
-            was_restored = &mut restart_needed, if !is_leaving => {
-                (is_leaving, restarts, is_superseded) = (true, true, was_restored);
-                info!("leaving, to restart");
-                manager.status("begins anew");
-                gateway.leave().await;
-            }
-            () = signals.reload() => gateway.reload(),
-            () = &mut terminated => {
-                terminated.set(signals.terminated());
-                if is_leaving && !restarts {
-                    return Err(CliError::silent(Kind::Interrupted));
                 }
-                info!("leaving; a second signal stops at once");
-                manager.stopping();
-                if !is_leaving {
-                    gateway.leave().await;
-                }
-                (is_leaving, restarts) = (true, false);
-            }
-        }
     }
 }

@@ -113,23 +113,28 @@ fn list(cx: &Context, all: &Outputs) -> Result<(), CliError> {
         print_note("no gateway has an output; add [[outputs]] or [mqtt] to their files");
         return Ok(());
     }
+
     let document = json!({ "schema": OutputList::SCHEMA, "outputs": rows, "silent": all.silent });
     output::print_list(cx.format, &document, &rows, COLUMNS)?;
     if cx.format.is_for_people() {
         for row in &rows {
-            row.problems.iter().for_each(|problem| print_note(&format!("{}: {problem}", row.gateway)));
+            for problem in &row.problems {
+                print_note(&format!("{}: {problem}", row.gateway));
+            }
         }
     }
+
     let is_unhealthy = rows.iter().any(|row| row.state == OutputState::Failing || !row.problems.is_empty());
     if is_unhealthy { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
 }
 
 async fn test(cx: &Context, all: &Outputs, name: &str) -> Result<(), CliError> {
-    let test_on = async |(client, output): &(Client, OutputStatus)| {
+    let tests = all.named(name)?.into_iter().map(async |(client, output)| {
         let answer = client.command(&endpoints::TEST_OUTPUT.at(name), TEST_TIMEOUT).await;
         answer.unwrap_or_else(|error| OutputTest { gateway: output.gateway.clone(), failed: Some(error.message) })
-    };
-    let tests = join_all(all.named(name)?.into_iter().map(test_on)).await;
+    });
+    let tests = join_all(tests).await;
+
     let document = json!({ "schema": "sensorctl/output-test/v1", "tests": tests, "silent": all.silent });
     output::print(cx.format, &document, &tests, TEST_COLUMNS)?;
     if all.named(name)?.iter().any(|(_, output)| output.address.starts_with("s3://")) {
@@ -139,26 +144,29 @@ async fn test(cx: &Context, all: &Outputs, name: &str) -> Result<(), CliError> {
 }
 
 async fn resend(cx: &Context, all: &Outputs, args: &ResendArgs) -> Result<(), CliError> {
-    let millis = |time: Timestamp| time.as_millisecond().max(0).unsigned_abs();
-    let from_ms = millis(args.since);
-    let to_ms = millis(args.until.unwrap_or_else(Timestamp::now));
+    let [from_ms, to_ms] =
+        [args.since, args.until.unwrap_or_else(Timestamp::now)].map(|end| time::wall(end).as_millis());
     if from_ms >= to_ms {
         return Err(CliError::usage("--since must be in the past, and before --until"));
     }
     let span = ResendRequest { from_ms, to_ms, estimates: true, after: None, skip_until: Some(0) };
+
     let outputs = all.named(&args.name)?;
     let mut regions: BTreeSet<_> =
-        outputs.iter().filter(|(_, it)| it.sends_estimates).map(|(_, it)| &it.region).collect();
+        outputs.iter().filter(|(_, output)| output.sends_estimates).map(|(_, output)| &output.region).collect();
     let sendings = outputs.iter().map(|(client, output)| {
         // During a handover no gateway of a region is the sender.
         let request = ResendRequest { estimates: output.sends_estimates || regions.insert(&output.region), ..span };
         async move {
-            let failed = |error: CliError| Resend { error: Some(error.message), ..Resend::default() };
-            let resend = resend_from(client, &output.name, &request).await.unwrap_or_else(failed);
+            let resend = resend_from(client, &output.name, &request)
+                .await
+                .unwrap_or_else(|error| Resend { error: Some(error.message), ..Resend::default() });
             ResendRow { gateway: output.gateway.clone(), resend }
         }
     });
     let mut rows = join_all(sendings).await;
+
+    // Where a gateway stopped at estimates that it cannot compute, the others of its region continue.
     for first in 0..rows.len() {
         let Some(gap) = rows[first].resend.gap.take() else { continue };
         let region: Vec<usize> =
@@ -176,6 +184,7 @@ async fn resend(cx: &Context, all: &Outputs, args: &ResendArgs) -> Result<(), Cl
             rows[first].resend.error = Some(format!("not all estimates were sent: {}", error.message));
         }
     }
+
     let document = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": all.silent });
     output::print(cx.format, &document, &rows, RESEND_COLUMNS)?;
     if outputs.iter().any(|(_, output)| output.kind == "parquet") {

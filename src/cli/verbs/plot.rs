@@ -18,13 +18,13 @@ use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{print_note, printable, value_text};
+use crate::print::output::{print_note, print_notes, printable, value_text};
 use crate::print::{output, time};
 use crate::values::seconds;
 use crate::verbs::fuse::history;
 use crate::verbs::fuse::history::BandArgs;
 use crate::verbs::fuse::subject::Subject;
-use crate::verbs::get::history::PastArgs;
+use crate::verbs::get::pages::PastArgs;
 use crate::verbs::get::view::View;
 use crate::verbs::selection::{self, Selection, suggestions};
 use crate::verbs::watch::{Events, WatchEvent};
@@ -117,6 +117,7 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     if let Some(since) = args.past.begin {
         since.warn_if_empty(args.past.until);
     }
+
     let mut lines = Lines::new();
     let selection = if args.fused {
         Selection::literal(&args.pattern)
@@ -128,6 +129,7 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
         Some(since) => past(&client, &args, &selection, &selection.pattern, since.time, &mut lines).await?,
         None => history(&client, &args, &selection, &mut lines).await?,
     };
+
     if let Some(seconds) = args.follow {
         if !(0.0..=86_400.0).contains(&seconds) {
             return Err(CliError::usage(format!("--watch {seconds} is not between 0 and 86400 seconds")));
@@ -137,6 +139,7 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
             return answered(&missing);
         }
     }
+
     if !cx.format.is_for_people() {
         print_points(cx, lines)?;
     } else if !lines.is_empty() {
@@ -166,6 +169,7 @@ async fn past(
     let each_ms = (until.as_millisecond() - since.as_millisecond()).max(0) / POINTS_MAX;
     let every =
         args.past.every.clone().or_else(|| (each_ms > 1000).then(|| format!("{}s", whole_units(each_ms / 1000))));
+
     let mut view = View::new(client, selection, pattern, &PastArgs { every, ..args.past.clone() }, since);
     while let Some(page) = view.next().await? {
         let HistoryPage { rows, every_ms, .. } = page.into_plain();
@@ -175,13 +179,14 @@ async fn past(
             add_point(lines, &row.node, &row.channel, &sample);
         }
     }
+
     let (gaps, notes) = view.omissions().await;
     for Gap { sensor, from, until } in &gaps {
         let (node, channel) = sensor.rsplit_once(':').unwrap_or_default();
         add_gap(lines, node, channel, from, until);
     }
     if args.past.begin.is_some() {
-        notes.iter().for_each(|note| print_note(note));
+        print_notes(notes);
     }
     Ok(view.pages.silent)
 }
@@ -235,9 +240,7 @@ async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut
         }
     }
 
-    for note in history::omissions(&found) {
-        print_note(&note);
-    }
+    print_notes(history::omissions(&found));
     Ok(found.silent)
 }
 
@@ -253,9 +256,10 @@ async fn history(
     for CheckpointRow { index, .. } in stored.iter().rev() {
         // Retention may drop a body between the listing and this request.
         if let Ok(readings) = client.get(&readings.clone().with("as_of", index).with("here", true), TIMEOUT).await {
-            readings.readings.iter().filter(|row| selection.includes_reading(row)).for_each(|row| add(lines, row));
+            add_selected(lines, selection, &readings.readings);
         }
     }
+
     let now = client.get(&readings, TIMEOUT).await?;
     let mut missing = Missing::new();
     // A region's checkpoints hold no readings of other regions. Their history covers the same time.
@@ -271,9 +275,10 @@ async fn history(
             }
         }
     }
-    now.readings.iter().filter(|row| selection.includes_reading(row)).for_each(|row| add(lines, row));
-    let silent = now.forwarded.into_iter().filter(|way| way.node.is_none());
-    missing.extend(silent.map(|way| format!("region {}", way.region)));
+    add_selected(lines, selection, &now.readings);
+
+    let silent = now.forwarded.into_iter().filter(|route| route.node.is_none());
+    missing.extend(silent.map(|route| format!("region {}", route.region)));
     missing.sort();
     missing.dedup();
     Ok(missing)
@@ -330,6 +335,12 @@ async fn follow(
     }
 }
 
+fn add_selected(lines: &mut Lines, selection: &Selection, rows: &[ReadingRow]) {
+    for row in rows.iter().filter(|row| selection.includes_reading(row)) {
+        add(lines, row);
+    }
+}
+
 /// Adds a reading to its line. One without a usable value marks a gap; a duplicate adds nothing.
 fn add(lines: &mut Lines, row: &ReadingRow) {
     let is_usable = parse_quality(&row.quality).is_some_and(|quality| quality.is_usable(row.note.as_deref()));
@@ -347,8 +358,12 @@ fn add_point(lines: &mut Lines, node: &str, channel: &str, sample: &Sample<'_>) 
     let Some(at) = millis(time) else { return };
     let mut key = (node.to_owned(), channel.to_owned());
     if value.is_none() && range.is_none() {
-        return lines.get_mut(&key).into_iter().for_each(|line| line.breaks.extend([at]));
+        if let Some(line) = lines.get_mut(&key) {
+            line.breaks.insert(at);
+        }
+        return;
     }
+
     let mut conversion = None;
     if let Some(line) = lines.get(&key).filter(|line| line.unit.as_deref() != unit) {
         conversion = line.unit.as_deref().and_then(|to| Conversion::between(Some(unit?), to).ok());
@@ -357,6 +372,7 @@ fn add_point(lines: &mut Lines, node: &str, channel: &str, sample: &Sample<'_>) 
             key.1 = format!("{channel} {unit:?}");
         }
     }
+
     let converted = |value| conversion.map_or(value, |conversion| conversion.value(value));
     let line = lines.entry(key).or_insert_with(|| Series {
         node: node.to_owned(),
@@ -384,20 +400,33 @@ fn millis(time: &str) -> Option<i64> {
 
 /// Splits a line at gaps: where its sensor had no usable value, or a pause between readings is unusually long.
 fn parts(line: &Series) -> Vec<Vec<(f64, f64)>> {
-    let distance = |to: usize| Some(line.points.get(to)?.0 - line.points.get(to.checked_sub(1)?)?.0);
     let mut parts: Vec<Vec<(f64, f64)>> = Vec::new();
     for (index, (at, value)) in line.points.iter().enumerate() {
-        let typical = (index.saturating_sub(2)..=index + 2).filter(|other| *other != index).filter_map(distance).max();
-        let is_gap = distance(index).is_none_or(|distance| {
-            let next_break = line.breaks.range(at - distance + 1..).next();
-            next_break.is_some_and(|time| time < at)
-                || (line.every_ms.is_none()
-                    && typical.is_some_and(|typical| distance > (GAP * typical).max(GAP_MS_MIN)))
-        });
-        parts.extend(is_gap.then(Vec::new));
+        if line.has_gap_before(index) {
+            parts.push(Vec::new());
+        }
         parts.last_mut().expect("the first point begins a part").push((*at as f64, *value));
     }
     parts
+}
+
+impl Series {
+    /// Whether the point with this index is not joined to the one before it.
+    fn has_gap_before(&self, index: usize) -> bool {
+        let Some(pause) = self.pause_before(index) else { return true };
+        let (at, _) = self.points[index];
+        let has_break = self.breaks.range(at - pause + 1..).next().is_some_and(|time| *time < at);
+
+        let neighbours = (index.saturating_sub(2)..=index + 2).filter(|other| *other != index);
+        let typical = neighbours.filter_map(|other| self.pause_before(other)).max();
+        let is_long = self.every_ms.is_none() && typical.is_some_and(|typical| pause > (GAP * typical).max(GAP_MS_MIN));
+        has_break || is_long
+    }
+
+    /// Milliseconds between the point with this index and the one before it.
+    fn pause_before(&self, index: usize) -> Option<i64> {
+        Some(self.points.get(index)?.0 - self.points.get(index.checked_sub(1)?)?.0)
+    }
 }
 
 /// Columns of `-o csv`.
@@ -437,6 +466,7 @@ fn draw(lines: &Lines) -> Result<(), CliError> {
     let listed: Vec<&Series> = lines.values().take(SERIES_MAX).collect();
     let charts = by_unit(&listed);
     let height = height.saturating_sub(3 + listed.len() as u16) / charts.len().max(1) as u16;
+
     let mut out = anstream::stdout().lock();
     for lines in &charts {
         let buffer = chart(lines, Rect::new(0, 0, width.clamp(40, 200), height.clamp(10, 40)));
@@ -445,6 +475,7 @@ fn draw(lines: &Lines) -> Result<(), CliError> {
             writeln!(out, "{}──\x1b[0m {}", ansi(COLORS[i % COLORS.len()]), printable(&legend(line)))?;
         }
     }
+
     if let Some(step) = listed.iter().find_map(|line| line.every_ms) {
         let has_ranges = listed.iter().any(|line| !line.ranges.is_empty());
         let bars = if has_ranges { "; its grey bar goes from the lowest to the highest reading" } else { "" };
@@ -472,8 +503,9 @@ fn by_unit<'a>(lines: &[&'a Series]) -> Vec<Vec<&'a Series>> {
 fn legend(line: &Series) -> String {
     let last = line.points.last().map(|(_, value)| value_text(*value, None)).unwrap_or_default();
     let extremes = line.ranges.iter().map(|(_, min, max)| (*min, *max)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
-    let describe = |(min, max)| format!("  (min {}, max {})", value_text(min, None), value_text(max, None));
-    let extremes = extremes.map(describe).unwrap_or_default();
+    let extremes = extremes
+        .map(|(min, max)| format!("  (min {}, max {})", value_text(min, None), value_text(max, None)))
+        .unwrap_or_default();
     format!("{}:{}  {last} {}{extremes}", line.node, line.channel, line.unit.as_deref().unwrap_or_default())
 }
 
@@ -484,11 +516,13 @@ fn chart(lines: &[&Series], area: Rect) -> Buffer {
     let colored = lines.iter().zip(COLORS.into_iter().cycle());
     let curves = colored.flat_map(|(line, color)| parts(line).into_iter().map(move |points| (color, points)));
     let strokes: Vec<_> = bars.chain(curves).collect();
-    let points = || strokes.iter().flat_map(|(_, points)| points);
+
+    let points = strokes.iter().flat_map(|(_, points)| points);
     // The axis also shows a gap at the end.
     let ends = lines.iter().filter_map(|line| Some((*line.breaks.last()?).max(line.points.last()?.0) as f64));
-    let (from, to) = bounds(points().map(|(at, _)| *at).chain(ends), 0.0);
-    let (low, high) = bounds(points().map(|(_, value)| *value), 0.05);
+    let (from, to) = bounds(points.clone().map(|(at, _)| *at).chain(ends), 0.0);
+    let (low, high) = bounds(points.map(|(_, value)| *value), 0.05);
+
     let datasets = strokes.iter().map(|(color, points)| {
         Dataset::default()
             .marker(Marker::Braille)
@@ -496,12 +530,14 @@ fn chart(lines: &[&Series], area: Rect) -> Buffer {
             .style(Style::default().fg(*color))
             .data(points)
     });
+
     let times = time::axis_labels([from, (from + to) / 2.0, to].map(|at| at as i64));
     let grey = Style::default().fg(Color::DarkGray);
     let x = Axis::default().style(grey).bounds([from, to]).labels(times).labels_alignment(Alignment::Right);
     let digits = (1.0 - (high - low).log10().floor()).clamp(0.0, 9.0) as usize;
     let labels = [low, (low + high) / 2.0, high].map(|value| format!("{value:.digits$}"));
     let y = Axis::default().style(grey).bounds([low, high]).labels(labels);
+
     let mut buffer = Buffer::empty(area);
     // Names go below the chart: a legend within the chart would hide a part of it.
     let chart = Chart::new(datasets.collect()).legend_position(None);

@@ -111,7 +111,7 @@ async fn set_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(),
 
 async fn set_copy(client: &Client, region: &RegionId, copy: bool) -> Result<(), CliError> {
     set(client, region, RegionSettings { copy: Some(copy), ..Default::default() }).await?;
-    let has_copy = status::ask(client).await?.regions.iter().any(|it| it.id == region.as_str() && it.copy_at_hub);
+    let has_copy = find(&status::ask(client).await?, region).is_some_and(|known| known.copy_at_hub);
     print_note(&match (copy, has_copy) {
         (false, _) => format!("the hub gets no more history of region {region}"),
         (true, true) => format!("the hub keeps a copy of the history of region {region} while that has one gateway"),
@@ -120,9 +120,13 @@ async fn set_copy(client: &Client, region: &RegionId, copy: bool) -> Result<(), 
     Ok(())
 }
 
+fn find<'a>(status: &'a Status, region: &RegionId) -> Option<&'a RegionStatus> {
+    status.regions.iter().find(|known| known.id == region.as_str())
+}
+
 async fn until_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(), CliError> {
-    let is_done = |status: &Status| status.regions.iter().any(|it| it.id == region.as_str() && it.non_voting != votes);
-    until(client, TIMEOUT, is_done).await.map(drop).map_err(|_| {
+    let waited = until(client, TIMEOUT, |status| find(status, region).is_some_and(|known| known.non_voting != votes));
+    waited.await.map(drop).map_err(|_| {
         CliError::unreachable(format!("the setting is saved, but the vote of region {region} has not changed yet"))
             .hint("a majority of the voting regions must be up and run this version; `sensorctl status` shows them")
     })
@@ -130,8 +134,7 @@ async fn until_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(
 
 async fn recover(client: &Client, region: &RegionId) -> Result<(), CliError> {
     client.command(&endpoints::RECOVER_REGION.at(region), TIMEOUT).await?;
-    until(client, TIMEOUT, |status| status.regions.iter().any(|it| it.id == region.as_str() && it.leader.is_some()))
-        .await?;
+    until(client, TIMEOUT, |status| find(status, region).is_some_and(|known| known.leader.is_some())).await?;
     print_note(&format!("region {region} has a leader again; replace or remove its lost gateways"));
     Ok(())
 }
@@ -145,11 +148,13 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
     if !cx.format.is_for_people() || status.mode != "hierarchical" {
         return Ok(());
     }
+
     let mut out = std::io::stdout().lock();
     match &status.leader {
         Some(leader) => writeln!(out, "\ntop-level leader {leader} in term {}", status.term)?,
         None => writeln!(out, "\nno top-level leader")?,
     }
+
     // After a restore of the hub, a site that is still off has gateways on the roster, and no row.
     let mut off: BTreeSet<&str> =
         status.nodes.iter().map(|node| &*node.region).chain(rows.iter().map(|row| &*row.id)).collect();

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::client::refusal::RequestError;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{self, print_note};
+use crate::print::output::{self, print_note, print_notes};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::Reloaded;
 
@@ -22,6 +22,7 @@ pub(super) async fn run(cx: &Context, _: ReloadArgs) -> Result<(), CliError> {
         addrs @ [_, _, ..] if cx.node.is_none() => addrs.iter().map(|addr| client.at(addr)).collect(),
         _ => vec![client],
     };
+
     let mut failure: Option<CliError> = None;
     for gateway in gateways {
         match gateway.try_command(&endpoints::RELOAD, TIMEOUT).await {
@@ -45,8 +46,9 @@ fn print(cx: &Context, reloaded: &Reloaded) -> Result<(), CliError> {
     if !cx.format.is_for_people() {
         return output::print(cx.format, reloaded, std::slice::from_ref(reloaded), &[]);
     }
+
     let Reloaded { node, applied, needs_restart, warnings, .. } = reloaded;
-    warnings.iter().for_each(|warning| print_note(warning));
+    print_notes(warnings);
     if !applied.is_empty() {
         print_note(&format!("{node} has applied: {}", applied.join(", ")));
     }

@@ -37,17 +37,20 @@ pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
             "name it: sensorctl restart NAME; on one machine, `sensorctl cluster restart --all` restarts all of them",
         ));
     }
+
     let restart = endpoints::RESTART.with_some("in_turn", args.in_turn.then_some(true));
     let timeout = if args.in_turn { TURN_TIMEOUT } else { TIMEOUT };
     let progress = Progress::new();
     progress.show(if args.in_turn { "waiting for its turn" } else { "waiting for the gateway" });
     client.try_command(&restart, timeout).await.map_err(with_exit_code)?;
+
     progress.show("waiting until it runs again");
     if let Some(missing) = until_ready(&client, READY_TIMEOUT).await {
         let why = format!("the gateway is not ready {} s after its restart: {missing}", READY_TIMEOUT.as_secs());
         return Err(CliError::unreachable(why).hint("see its log for details"));
     }
     drop(progress);
+
     let own = client.get(&endpoints::NODE, TIMEOUT).await?;
     print_note(&format!("{} runs again, with sensorctl {}", own.id, own.version));
     Ok(())

@@ -39,6 +39,7 @@ pub struct RestoreArgs {
 pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
     let file = args.file.display();
     std::fs::File::open(&args.file).map_err(|error| CliError::because(format!("cannot read {file}"), &error))?;
+
     let damaged = |why: BackupError| match why {
         BackupError::Document(DocumentError::Malformed(_))
         | BackupError::NoCheckpoint
@@ -56,9 +57,12 @@ pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
         )));
     };
     contents.rules(&document).map_err(damaged)?;
+
     if args.history_only {
         return wait_for(add_history(cx, &args, region, &contents, &document));
     }
+
+    // A machine without a cluster first gets the files of the gateway that made the backup.
     if let Some(roster) = &contents.roster
         && args.config.is_none()
         && args.named.name.is_none()
@@ -82,12 +86,14 @@ async fn add_history(
         if region != first && !contents.regions.contains(region) {
             return Err(CliError::failed(format!("{} has no history of region {region}", args.file.display())));
         }
+
         // The open store keeps the gateway from starting meanwhile.
         let dir = recover::data_dir(config)?;
         let opened = Storage::open(dir)?;
         let part = Part { file: &args.file, region: (region != first).then_some(region) };
         let restored = part.restore(config, opened.identity.id)?;
         print_note(&format!("{} has the history of region {region} from the backup", config.params.node));
+
         let mut roster = opened.recovered.roster;
         roster.merge(seed::read(dir)?.into_lines());
         let losses = Losses::new(config, contents, checkpoint, part.region, &restored);
@@ -98,9 +104,11 @@ async fn add_history(
         }
         losses.record_and_print(dir, &roster)
     };
+
     if let Some(path) = &args.config {
         return restore(&recover::load_with_environment(path)?);
     }
+
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let [node] = &cluster.nodes[..] else {
         return Err(
@@ -108,6 +116,7 @@ async fn add_history(
         );
     };
     let config = recover::load(&node.config_file())?;
+
     let was_running = !process::running(&cluster).is_empty();
     process::stop(&[node]).await;
     let outcome = restore(&config);

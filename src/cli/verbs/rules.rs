@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, number, print_note, text};
+use crate::print::output::{Column, number, print_note, print_notes, text};
 use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::event::RefusedCommand;
@@ -105,8 +105,8 @@ pub(super) async fn agreed_group(client: &Client, name: &str) -> Result<Option<G
     let tables = parse(&agreed(client).await?)?;
     let table =
         tables.into_iter().find(|table| table.kind == GROUP && table.name() == name && table.regions.is_empty());
-    let read = |table: Table| serde_json::to_value(table.keys).and_then(serde_json::from_value);
-    table.map(read).transpose().map_err(|error| CliError::because(format!("cannot read the group {name}"), &error))
+    let group = table.map(|table| serde_json::to_value(table.keys).and_then(serde_json::from_value));
+    group.transpose().map_err(|error| CliError::because(format!("cannot read the group {name}"), &error))
 }
 
 /// Sets keys of a group, and waits until the running gateways use them.
@@ -139,9 +139,10 @@ async fn agreed_briefly(client: &Client) -> Result<AgreedRules, CliError> {
 }
 
 async fn get_agreed(client: &Client, call: &Call<AgreedRules>) -> Result<AgreedRules, CliError> {
-    let older =
-        || CliError::failed("this gateway runs a version without agreed rules").hint("upgrade all gateways first");
-    client.get_if_known(call, TIMEOUT).await?.ok_or_else(older)
+    let agreed = client.get_if_known(call, TIMEOUT).await?;
+    agreed.ok_or_else(|| {
+        CliError::failed("this gateway runs a version without agreed rules").hint("upgrade all gateways first")
+    })
 }
 
 async fn show(cx: &Context) -> Result<(), CliError> {
@@ -153,6 +154,7 @@ async fn show(cx: &Context) -> Result<(), CliError> {
     if !agreed.has_modes {
         agreed.text = compat::text_with_header(&agreed);
     }
+
     if !cx.format.is_for_people() {
         return output::print(cx.format, &agreed, std::slice::from_ref(&agreed), &[]);
     }
@@ -187,7 +189,8 @@ async fn history(cx: &Context) -> Result<(), CliError> {
 
 async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), CliError> {
     let read = rules::load(&args.file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
-    read.doubts.iter().for_each(|doubt| print_note(doubt));
+    print_notes(&read.doubts);
+
     let client = cx.client()?;
     let before = agreed_briefly(&client).await?;
     let applied = if args.prune || before.has_modes {
@@ -197,13 +200,15 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
     } else {
         compat::replace_keeping_saved(&client, &before, &read, dry_run).await?
     };
+
     print_differences(cx, &applied, if dry_run { usize::MAX } else { LISTED_MAX })?;
     print_kept(&applied.kept);
     // Skip the warnings that were printed above with their line numbers.
-    applied.warnings.iter().skip(read.doubts.len()).for_each(|warning| print_note(warning));
+    print_notes(applied.warnings.iter().skip(read.doubts.len()));
     if dry_run {
         return Ok(());
     }
+
     wait_until_in_use(&client, &applied).await?;
     if read.tables.iter().any(|table| table.kind == ALARM) {
         print_watched(&client, &applied).await;
@@ -215,7 +220,8 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
 async fn print_watched(client: &Client, applied: &RulesApplied) {
     let Ok(rules) = client.get(&endpoints::EFFECTIVE_RULES.with("watches", true), TIMEOUT).await else { return };
     let changed: VecSet<&str> =
-        applied.differences.iter().filter(|it| it.table == ALARM).map(|it| it.name.as_str()).collect();
+        applied.differences.iter().filter(|change| change.table == ALARM).map(|change| change.name.as_str()).collect();
+
     let mut warnings = Vec::new();
     let mut notes = Vec::new();
     for EffectiveRule { keys, watches, .. } in rules.alarms {
@@ -230,7 +236,9 @@ async fn print_watched(client: &Client, applied: &RulesApplied) {
             notes.push(format!("the alarm {name:?} watches {}{more}", first.join(", ")));
         }
     }
-    notes.iter().take(LISTED_MAX).chain(warnings.iter().take(LISTED_MAX)).for_each(|note| print_note(note));
+
+    print_notes(notes.iter().take(LISTED_MAX));
+    print_notes(warnings.iter().take(LISTED_MAX));
     if warnings.len() > LISTED_MAX {
         print_note(&format!("warning: {} more alarms watch nothing now", warnings.len() - LISTED_MAX));
     }
@@ -259,17 +267,19 @@ fn print_differences(cx: &Context, applied: &RulesApplied, listed_max: usize) ->
         });
         return Ok(());
     }
+
     let unlisted = applied.differences.len().saturating_sub(listed_max);
     let rest = (unlisted > 0).then(|| format!("and {unlisted} more rules"));
     let listed = applied.differences.iter().take(listed_max);
-    let people = |_| listed.clone().map(lines).chain(rest.clone()).collect::<Vec<_>>().join("\n\n");
-    output::print_with(cx.format, applied, &applied.differences, people)
+    output::print_with(cx.format, applied, &applied.differences, |_| {
+        listed.clone().map(lines).chain(rest.clone()).collect::<Vec<_>>().join("\n\n")
+    })
 }
 
 /// Formats a rule's diff: `-` for removed lines, `+` for added ones.
 fn lines(difference: &RuleDifference) -> String {
-    let [before, after] = [&difference.before, &difference.after].map(|text| text.iter().flat_map(|text| text.lines()));
-    let (before, after): (Vec<&str>, Vec<&str>) = (before.collect(), after.collect());
+    let [before, after]: [Vec<&str>; 2] =
+        [&difference.before, &difference.after].map(|text| text.iter().flat_map(|text| text.lines()).collect());
     let old = before.iter().map(|line| format!("{} {line}", if after.contains(line) { ' ' } else { '-' }));
     let new = after.iter().filter(|line| !before.contains(line)).map(|line| format!("+ {line}"));
     old.chain(new).collect::<Vec<_>>().join("\n")
@@ -292,6 +302,8 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
             }
             return Ok(());
         }
+
+        // The timeout starts again whenever a gateway catches up.
         if now.behind.len() < fewest_behind {
             fewest_behind = now.behind.len();
             end = Instant::now() + SPREAD_TIMEOUT;

@@ -73,25 +73,10 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
     let Some(now) = client.get_if_known(&endpoints::ACCESS, TIMEOUT).await? else {
         return Err(too_old(&BTreeSet::from([status.answered_by])));
     };
+
     let wanted = match args.verb {
         SecureVerb::Admin { undo } => return admin(&client, &status, &now, !undo).await,
-        SecureVerb::Links { undo: false } => {
-            let (gateways, keyless) = gateways(&client, &status, &now).await?;
-            if !keyless.is_empty() {
-                return Err(too_old(&keyless));
-            }
-            let wanted = WantedAccess { links_closed: true, api_closed: now.api_closed };
-            set(&client, &status, wanted).await?;
-            let secured = Secured {
-                schema: "sensorctl/secured/v1",
-                links_closed: true,
-                api_closed: now.api_closed,
-                gateways: gateways.into_values().collect(),
-            };
-            output::print(cx.format, &secured, &secured.gateways, COLUMNS)?;
-            print_note("links are closed: only these gateways talk to each other. Next: sensorctl secure api");
-            return Ok(());
-        }
+        SecureVerb::Links { undo: false } => return close_links(cx, &client, &status, &now).await,
         SecureVerb::Links { undo: true } if now.api_closed => {
             return Err(CliError::failed("links between gateways cannot be opened while the API is closed")
                 .hint("open the API first: sensorctl secure api --undo"));
@@ -110,12 +95,33 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
         }
         SecureVerb::Api { undo: true, .. } => WantedAccess { links_closed: now.links_closed, api_closed: false },
     };
+
     set(&client, &status, wanted).await?;
     print_note(match (wanted.links_closed, wanted.api_closed) {
         (true, true) => "the API is closed: clients on other machines need a token, see sensorctl token read",
         (true, false) => "the API is open: whoever reaches it can read and write",
         (false, _) => "the cluster is open: any gateway that can reach it can join",
     });
+    Ok(())
+}
+
+/// Closes the links between gateways, and lists the keys that may still use them.
+async fn close_links(cx: &Context, client: &Client, status: &Status, now: &AccessState) -> Result<(), CliError> {
+    let (gateways, keyless) = gateways(client, status, now).await?;
+    if !keyless.is_empty() {
+        return Err(too_old(&keyless));
+    }
+
+    set(client, status, WantedAccess { links_closed: true, api_closed: now.api_closed }).await?;
+
+    let secured = Secured {
+        schema: "sensorctl/secured/v1",
+        links_closed: true,
+        api_closed: now.api_closed,
+        gateways: gateways.into_values().collect(),
+    };
+    output::print(cx.format, &secured, &secured.gateways, COLUMNS)?;
+    print_note("links are closed: only these gateways talk to each other. Next: sensorctl secure api");
     Ok(())
 }
 
@@ -135,6 +141,7 @@ async fn gateways(
         })?;
         rows.extend(response.gateways.into_iter().filter(|row| row.region == region));
     }
+
     let keyless = rows.iter().filter(|row| row.key.is_none() && row.liveness == "alive");
     let keyless = keyless.map(|row| row.id.clone()).collect();
     Ok((rows.into_iter().map(|row| (row.id.clone(), row)).collect(), keyless))
@@ -158,8 +165,8 @@ async fn callers(client: &Client, status: &Status) -> BTreeMap<String, u64> {
 }
 
 fn used_by(callers: &BTreeMap<String, u64>) -> CliError {
-    let line = |(addr, last): (&String, &u64)| format!("  {addr}, {} ago", output::duration_ms(*last));
-    let lines: Vec<String> = callers.iter().map(line).collect();
+    let lines: Vec<String> =
+        callers.iter().map(|(addr, last)| format!("  {addr}, {} ago", output::duration_ms(*last))).collect();
     CliError::failed(format!("these machines used the API within a day, and have no token:\n{}", lines.join("\n")))
         .hint("give them one, see sensorctl token read; or shut them out: sensorctl secure api --yes")
 }
@@ -178,6 +185,7 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
         return Err(CliError::failed("the API is open: whoever reaches it can administer")
             .hint("close it first: sensorctl secure links, then sensorctl secure api"));
     }
+
     if now.admin_closed != admin_closed {
         let wanted = WantedAdmin { admin_closed };
         client.command(&endpoints::SET_ADMIN.body(&wanted), TIMEOUT).await?;
@@ -205,6 +213,7 @@ async fn wait_for_all(client: &Client, status: &Status, condition: impl Fn(&Acce
         }
         missing.is_empty().then_some(())
     };
+
     if until(PROPAGATION_TIMEOUT, have_all).await.is_none() {
         let names: Vec<&str> = missing.into_iter().collect();
         print_note(&format!(

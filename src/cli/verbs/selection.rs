@@ -35,6 +35,7 @@ pub(super) async fn resolve(client: &Client, text: &str, since: Option<Timestamp
     Ok(found)
 }
 
+/// What the text stands for. `None` if it is to be taken literally, or has no single meaning.
 async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Result<Option<Selection>, CliError> {
     if text.contains(':') || text.contains("**") {
         return Ok(None);
@@ -43,6 +44,7 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
     if !nearby.readings.is_empty() {
         return Ok(None);
     }
+
     let groups = groups(client).await?;
     if text.contains('/') && !Names::new(groups.clone(), &[]).may_be_room(text) {
         return Ok(None);
@@ -52,6 +54,7 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
     if names.is_literal(text) {
         return Ok(None);
     }
+
     let mut found = names.meanings(text);
     if let Some(since) = since {
         if found.is_empty() && !text.contains('/') {
@@ -66,11 +69,15 @@ async fn interpret(client: &Client, text: &str, since: Option<Timestamp>) -> Res
         }
     }
     let Ok([mut only]) = <[Selection; 1]>::try_from(found) else { return Ok(None) };
+
     if let Some(rule) = only.rule_by_quantity() {
         let GroupMembers { members, .. } =
             client.get(&endpoints::GROUP_MEMBERS.with("pattern", &only.pattern), TIMEOUT).await?;
-        let members: VecSet<_> =
-            members.into_iter().filter(|it| it.rule == rule).map(|it| (it.node, it.channel)).collect();
+        let members: VecSet<_> = members
+            .into_iter()
+            .filter(|member| member.rule == rule)
+            .map(|member| (member.node, member.channel))
+            .collect();
         only.others =
             readings.into_iter().map(|row| (row.node, row.channel)).filter(|key| !members.contains(key)).collect();
     }
@@ -96,8 +103,10 @@ pub(super) async fn room(client: &Client, text: &str) -> Result<Option<String>, 
 pub(super) async fn exists(client: &Client, selection: &Selection) -> Result<bool, CliError> {
     let Readings { readings, .. } =
         client.get(&endpoints::READINGS.with("pattern", &selection.pattern), TIMEOUT).await?;
-    Ok(readings.iter().any(|row| selection.includes_reading(row))
-        || (selection.room().is_none() && has_history(client, &selection.pattern, Timestamp::UNIX_EPOCH).await?))
+    if readings.iter().any(|row| selection.includes_reading(row)) {
+        return Ok(true);
+    }
+    Ok(selection.room().is_none() && has_history(client, &selection.pattern, Timestamp::UNIX_EPOCH).await?)
 }
 
 async fn has_history(client: &Client, pattern: &str, since: Timestamp) -> Result<bool, CliError> {
@@ -112,6 +121,7 @@ pub(super) async fn suggestions(client: &Client, text: &str) -> String {
     if readings.is_empty() || known.is_literal(text) {
         return String::new();
     }
+
     if let [room] = &known.meanings(text)[..]
         && room.room().is_some()
         && readings.iter().any(|row| room.includes_reading(row))
@@ -121,6 +131,7 @@ pub(super) async fn suggestions(client: &Client, text: &str) -> String {
     if known.room(text).is_some() {
         return "; this room has no sensor that has reported".to_owned();
     }
+
     let mut found = known.expansions(text);
     if found.is_empty() {
         let mut names = known.room_names();
@@ -139,13 +150,16 @@ pub(super) async fn suggestions(client: &Client, text: &str) -> String {
 /// The names that are closest to the text, if they are a typo away or one contains the other.
 pub(super) fn similar(text: &str, names: BTreeSet<String>) -> Vec<String> {
     let text = text.trim_matches(['*', '/']).to_lowercase();
-    let distance = |name: String| {
+    let mut near = Vec::new();
+    for name in names {
         let lower = name.to_lowercase();
         let distance = strsim::osa_distance(&text, &lower);
         let overlaps = lower.contains(&text) || (lower.len() > 2 && text.contains(&lower));
-        (overlaps || distance <= 1 + text.len() / 4).then_some((distance, name))
-    };
-    let near: Vec<(usize, String)> = names.into_iter().filter_map(distance).collect();
+        if overlaps || distance <= 1 + text.len() / 4 {
+            near.push((distance, name));
+        }
+    }
+
     let least = near.iter().map(|(distance, _)| *distance).min();
     near.into_iter().filter(|(distance, _)| Some(*distance) == least).map(|(_, name)| name).collect()
 }

@@ -11,7 +11,7 @@ use crate::client::gateways::{Answer, Survey};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::order::natural;
-use crate::print::output::{Column, duration_ms, number, or_dash, print_note, printable, text, wide};
+use crate::print::output::{Column, duration_ms, number, or_dash, printable, text, wide};
 use crate::print::{fields, output, skipped, time};
 use crate::verbs::calibrate;
 use sensorctl_gateway::api::endpoints;
@@ -66,6 +66,7 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
         if body.node == gateway { gateways.push(body) } else { silent.push(gateway) }
     }
     gateways.sort_by(|a, b| natural(&a.node, &b.node));
+
     let all = All { schema: "sensorctl/sensors-all/v1", gateways, silent };
     let fields = format!("{},node", fields::SOURCE);
     let rows: Vec<SourceOnNode<'_>> = all
@@ -75,8 +76,11 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
         .collect();
     output::print_all_fields(cx.format, &all, (&fields, &rows), |wide| table(&all.gateways, wide))?;
     if cx.format.is_for_people() {
-        all.gateways.iter().for_each(print_notes);
+        for sources in &all.gateways {
+            print_notes(sources);
+        }
     }
+
     if all.silent.is_empty() {
         Ok(())
     } else {
@@ -95,16 +99,16 @@ fn table(gateways: &[Sources], wide: bool) -> String {
 /// Prints what the sources of a gateway skip, and its faulty sensors.
 fn print_notes(report: &Sources) {
     for source in &report.sources {
-        skipped::lines(&format!("{} of {}", source.name, report.node), &source.skipped)
-            .iter()
-            .for_each(|line| print_note(line));
+        output::print_notes(skipped::lines(&format!("{} of {}", source.name, report.node), &source.skipped));
     }
     for fault in &report.faults {
         let since = time::date_time(&fault.since);
         let line = format!("{}:{} is faulty: {} since {since}", report.node, fault.channel, fault.fault);
         println!("{}", printable(&line));
     }
-    report.calibrations.iter().for_each(|record| println!("{}", printable(&calibrate::describe(record))));
+    for record in &report.calibrations {
+        println!("{}", printable(&calibrate::describe(record)));
+    }
 }
 
 /// A gateway's name and one of its sources.

@@ -135,6 +135,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
         let survey = client.ask_each(&status, is_asked, &endpoints::TOKENS, USES_TIMEOUT).await;
         let offline = status.nodes.iter().filter(|node| !node.is_alive() && !node.has_left());
         listed.silent = offline.map(|node| node.id.clone()).chain(survey.silent.clone()).collect();
+
         let mut last = BTreeMap::new();
         for theirs in survey.bodies() {
             for row in theirs.tokens {
@@ -146,6 +147,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
             row.last_used = row.last_used.take().max(last.remove(&(row.name.clone(), row.at.clone())).flatten());
         }
     }
+
     if !listed.silent.is_empty() {
         eprintln!("tokens may have been used later at gateways that do not answer: {}", listed.silent.join(", "));
     }
@@ -170,6 +172,7 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
         metered: args.metered,
         filtered: args.filtered,
     };
+
     if let Some(path) = &args.file {
         // An unwritable file must not leave a valid token behind.
         let probe = path.with_added_extension(std::process::id().to_string());
@@ -178,12 +181,14 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
             .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
     }
     let issued = make(client, &wanted).await?;
+
     let who = match (&args.name, args.uses) {
         (Some(name), _) => name.to_string(),
         (None, None | Some(1)) => "one gateway".to_owned(),
         (None, Some(uses)) => format!("{uses} gateways"),
     };
     let until = issued.until_ms.map(time::minute_at).unwrap_or_default();
+
     if let Some(path) = &args.file {
         file::replace_with(path, issued.token.as_bytes(), &file::Options { mode: 0o600, ..file::Options::default() })
             .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
@@ -204,6 +209,7 @@ async fn for_client(client: &Client, may: &str, args: ClientArgs) -> Result<(), 
         return Err(CliError::failed("this gateway's version makes no tokens that expire")
             .hint("upgrade it, or leave out --for"));
     }
+
     println!("{}", issued.token);
     print_note(&format!("it is called {name}, and shown only now; `sensorctl token rm {name}` revokes it"));
     let addrs = Client::of_token(&issued.token)?.target.addrs;

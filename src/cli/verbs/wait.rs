@@ -157,20 +157,23 @@ fn difference(status: &Status) -> Option<String> {
 
 /// Whether the answering gateway takes part in comparisons. The only one of a hub does not, if all sites have uplinks.
 fn has_peers(status: &Status) -> bool {
-    let is_behind_uplink = |node: &NodeStatus| {
-        status.regions.iter().any(|region| region.id == node.region && (region.uplink.is_some() || region.closed))
-    };
-    let is_peer = |node: &NodeStatus| node.id != status.answered_by && !node.has_left() && !is_behind_uplink(node);
-
     // A gateway that knows no members yet, or is at a site, still waits for its first comparison.
     let own = status.nodes.iter().find(|node| node.id == status.answered_by);
-    own.is_none_or(|own| !own.voter || is_behind_uplink(own)) || status.nodes.iter().any(is_peer)
+    if own.is_none_or(|own| !own.voter || is_behind_uplink(status, own)) {
+        return true;
+    }
+
+    status.nodes.iter().any(|node| node.id != status.answered_by && !node.has_left() && !is_behind_uplink(status, node))
+}
+
+fn is_behind_uplink(status: &Status, node: &NodeStatus) -> bool {
+    status.regions.iter().any(|region| region.id == node.region && (region.uplink.is_some() || region.closed))
 }
 
 /// The gateways that may be running with other readings. Those that are stopped, or closed for a season, take none.
 fn silent_gateways(status: &Status) -> impl Iterator<Item = &NodeStatus> {
-    let is_open = |node: &&NodeStatus| status.regions.iter().any(|region| region.id == node.region && !region.closed);
-    status.nodes.iter().filter(|node| node.unreachable).filter(is_open)
+    let unreachable = status.nodes.iter().filter(|node| node.unreachable);
+    unreachable.filter(|node| status.regions.iter().any(|region| region.id == node.region && !region.closed))
 }
 
 /// Why equal readings among the reachable gateways say little about the cluster.
@@ -218,6 +221,7 @@ mod tests {
             answered_by: "gw-1".into(),
             history: None,
         };
+
         let missing_for = |what, index| missing(what, index, &status);
         assert_eq!(missing_for(Condition::Healthy, 0).unwrap(), "still unhealthy: gw-3 is dead; gw-4 is dead");
         assert_eq!(missing_for(Condition::Leader, 0).unwrap(), "still no leader");

@@ -41,29 +41,37 @@ pub struct WatchArgs {
 pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let selection = selection::resolve(&client, &args.pattern, None).await?;
-    let mut left = args.count.unwrap_or(u64::MAX);
     let mut events = Events::open(&client, &selection.pattern, args.initial).await?;
-    let mut printed = SeenStamps::default();
+
     // Fetched after the stream is open, so that no change is missed in between.
     let current = current_readings(&client, &selection.pattern).await?;
     if cx.format.is_for_people() && current.is_empty() {
         // Without this note, a mistyped pattern would produce no output at all.
         print_note(&format!("no reading matches {} yet{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
+    let mut printed = SeenStamps::default();
     for row in &current {
         printed.note(row);
     }
+
     let mut out = std::io::stdout();
     if cx.format == Format::Csv {
         writeln!(out, "{}", FIELDS.join(","))?;
     }
+
+    let mut left = args.count.unwrap_or(u64::MAX);
     let mut is_complete = true;
     while left > 0 {
         match events.next().await {
             Ok(WatchEvent::Reading(row)) => {
-                if !selection.includes_reading(&row) || (!printed.note(&row) && printed.is_replaying) {
+                if !selection.includes_reading(&row) {
                     continue;
                 }
+                let is_new = printed.note(&row);
+                if printed.is_replaying && !is_new {
+                    continue;
+                }
+
                 write!(out, "{}", line(cx.format, &row))?;
                 out.flush()?;
                 left -= 1;
@@ -76,8 +84,9 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
             }
             Err(error) if is_transient(&error) => {
                 // Include the current readings: some have changed meanwhile.
-                let open = async || Events::open(&client, &selection.pattern, true).await;
-                events = Reconnect::default().retry(&error, open).await?;
+                events = Reconnect::default()
+                    .retry(&error, async || Events::open(&client, &selection.pattern, true).await)
+                    .await?;
                 printed.is_replaying = true;
             }
             Err(error) => return Err(error),

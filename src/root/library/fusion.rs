@@ -71,7 +71,8 @@ pub fn fuse(measurements: &[Measurement]) -> Result<Vec<Estimate>, Error> {
         groups.put(&region, &sensor, &channel, &reading);
         indices.insert(sensor, index);
     }
-    let estimate = |(key, region): (_, Option<RegionId>)| {
+
+    let estimates = groups.subjects().into_iter().map(|(key, region)| {
         let fused = groups.estimate(&key, region.as_ref(), now);
         let mut outliers: Vec<usize> = fused.rejected.iter().map(|rejected| indices[&rejected.node]).collect();
         outliers.sort_unstable();
@@ -89,8 +90,8 @@ pub fn fuse(measurements: &[Measurement]) -> Result<Vec<Estimate>, Error> {
             rejected: (fused.n - fused.used) as usize,
             outliers,
         }
-    };
-    Ok(groups.subjects().into_iter().map(estimate).collect())
+    });
+    Ok(estimates.collect())
 }
 
 #[cfg(test)]

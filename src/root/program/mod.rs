@@ -49,12 +49,14 @@ pub fn main() -> ExitCode {
     abort_on_panic();
     sensorctl_gateway::version::set(VERSION);
     help::answer_completion();
+
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     if arguments == ["help", "--all"] || arguments == ["--help", "--all"] {
         // A closed pipe is no failure.
         let _ = command_listing(true).print_help();
         return ExitCode::SUCCESS;
     }
+
     let matches = command().try_get_matches_from(std::env::args_os().map(values::escape_negative_number));
     let parsed = matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (cli, matches) = parsed.unwrap_or_else(|error| help::with_cluster_verbs(error).exit());
@@ -75,9 +77,9 @@ fn command_listing(all_verbs: bool) -> Command {
 
 fn dispatch(cli: Cli) -> Result<(), CliError> {
     let cx = Context::new(cli.global)?;
-    allow_large_pages(
-        !matches!(&cli.verb, Verb::Gateway(verb) if matches!(**verb, sensorctl_cli::verbs::Verb::Node(_))),
-    );
+    let is_node = matches!(&cli.verb, Verb::Gateway(verb) if matches!(**verb, sensorctl_cli::verbs::Verb::Node(_)));
+    allow_large_pages(!is_node);
+
     match cli.verb {
         Verb::Gateway(verb) => sensorctl_cli::verbs::run(cx, *verb),
         #[cfg(feature = "lab")]

@@ -89,6 +89,7 @@ const FURTHER_GROUPS: &[(&str, &[Example])] = &[
 pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
     let style = *program.get_styles().get_header();
     let literal = *program.get_styles().get_literal();
+
     let mut list = String::new();
     for (heading, verbs) in GROUPS.iter().chain(if lists_all { FURTHER_GROUPS } else { &[] }) {
         // A build without the feature `lab` lacks some verbs.
@@ -105,6 +106,7 @@ pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
         list +=
             "\n`sensorctl help --all` also lists the verbs for calibration, installation, maintenance and testing.\n";
     }
+
     program = program.mut_subcommands(|verb| {
         let mut all = GROUPS.iter().chain(FURTHER_GROUPS).flat_map(|(_, verbs)| *verbs);
         let Some((name, arguments)) = all.find(|(name, _)| *name == verb.get_name()) else { return verb };
@@ -112,6 +114,7 @@ pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
         let line = format!("sensorctl {name} {arguments}");
         verb.after_help(format!("{before}{style}Example:{style:#}\n  {}", line.trim_end()))
     });
+
     let options = format!("{style}Options:{style:#}\n{{options}}");
     program.help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n{options}{{after-help}}"))
 }

@@ -16,6 +16,7 @@ pub(super) fn check(matches: &ArgMatches) -> Result<(), CliError> {
     let Some((_, options)) = levels.last() else { return Ok(()) };
     let has = |id: &str| options.try_contains_id(id).unwrap_or(false);
     let is_given = |id: &str| has(id) && options.value_source(id) == Some(ValueSource::CommandLine);
+
     let unused: &[&str] = match verb[..] {
         ["bench", _] if is_given("live") => &[],
         ["config", "show"] if is_given("running") => &[],
@@ -30,11 +31,13 @@ pub(super) fn check(matches: &ArgMatches) -> Result<(), CliError> {
         }
         _ => &[],
     };
+
     let command = verb.join(" ");
     if is_given("node") && matches!(verb[..], ["cluster", "stop" | "destroy"]) {
         return Err(CliError::usage(format!("`{command}` acts on all gateways of this machine, and takes no --node"))
             .hint("for one gateway: `sensorctl cluster kill NAME` or `sensorctl remove NAME`"));
     }
+
     let has_nodes = matches!(verb[..], ["cluster", "start"]) || has("nodes");
     for option in unused.iter().filter(|option| is_given(option)) {
         let meant = if *option == "node" && has_nodes { "; --nodes sets the number of gateways" } else { "" };

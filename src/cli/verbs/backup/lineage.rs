@@ -14,11 +14,13 @@ pub(super) async fn continues(client: &Client, latest: &Document, former: &Docum
     if share_a_store(latest, former) || fetch(client, former.hash()).await.is_some() {
         return Ok(true);
     }
+
     let Some(genesis) = genesis(client).await? else { return Ok(false) };
     let parent = genesis.header().parent;
     if share_a_store(&genesis, former) || parent == Some(former.hash()) {
         return Ok(true);
     }
+
     let Some(parent) = parent else { return Ok(false) };
     Ok(fetch(client, parent).await.is_some_and(|restored_from| share_a_store(&restored_from, former)))
 }
@@ -37,5 +39,5 @@ async fn fetch(client: &Client, hash: Hash) -> Option<Document> {
 }
 
 fn share_a_store(one: &Document, other: &Document) -> bool {
-    one.header().voters.iter().any(|voter| other.header().voters.iter().any(|it| it.store == voter.store))
+    one.header().voters.iter().any(|voter| other.header().voters.iter().any(|theirs| theirs.store == voter.store))
 }

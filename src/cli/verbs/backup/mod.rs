@@ -31,12 +31,13 @@ use crate::verbs::status::refuse_lost_store;
 use previous::{Identity, Previous, with_suffix};
 use region::RegionWriter;
 use sensorctl_core::id::{GroupId, RegionId};
+use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::fleet::RosterBackup;
-use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::api::model::{CheckpointRow, Status};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file;
 
@@ -78,86 +79,24 @@ const COLUMNS: &[Column<BackupSummary>] = &[
 
 pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     let client = cx.client()?;
-    let latest = client.get(&endpoints::LATEST_CHECKPOINT, TIMEOUT).await;
-    let latest = latest.map(|latest| latest.checkpoint.filter(|latest| latest.index > 0));
-    if !matches!(latest, Ok(Some(_))) {
-        refuse_lost_store(&client).await?;
-    }
-    let Some(latest) = latest? else {
-        return Err(
-            CliError::failed("the cluster has no checkpoint yet").hint("`sensorctl wait checkpoint` waits for it")
-        );
-    };
-    // Only this gateway is sure to have both the document and its readings; others may lag.
-    let mut bytes = client.get_bytes(&endpoints::DOCUMENT.at(&latest.hash), TIMEOUT).await?;
-    bytes.push(b'\n');
-    bytes.extend(client.get_bytes(&endpoints::CHECKPOINT_BODY.at(&latest.hash), TIMEOUT).await?);
-    let mut written = BackupSummary {
+    let latest = latest_checkpoint(&client).await?;
+    let checkpoint = Checkpoint::fetch(&client, &latest.hash).await?;
+
+    let part = with_suffix(&args.file, ".part");
+    let (blocks, missing) = write_backup(&client, &args, &checkpoint, &part).await.map_err(|error| {
+        let _ = std::fs::remove_file(&part);
+        CliError { message: format!("cannot write {}: {}", args.file.display(), error.message), ..error }
+    })?;
+
+    let written = BackupSummary {
         schema: "sensorctl/backup/v1",
         file: args.file.display().to_string(),
         group: latest.group,
         index: latest.index,
         hash: latest.hash,
         readings: latest.readings,
-        blocks: 0,
+        blocks,
     };
-    let document = read(&String::from_utf8_lossy(&bytes))
-        .map_err(|error| error.to_string())
-        .and_then(|(document, _)| {
-            if document.hash().to_string() == written.hash {
-                Ok(document)
-            } else {
-                Err("it is not the requested checkpoint".to_owned())
-            }
-        })
-        .map_err(|why| CliError::failed(format!("the gateway's answer is damaged: {why}")))?;
-    let rules = fetch_rules(&client, &document).await?;
-    if rules.is_none() && document.rules_body().is_some() {
-        return Err(CliError::failed("the gateway lacks the rules of its checkpoint").hint("ask another with --node"));
-    }
-    let part = with_suffix(&args.file, ".part");
-    let mut missing = Vec::new();
-    let write = async {
-        let roster = if args.no_history { None } else { roster(&client).await? };
-        let has_key = roster.as_ref().is_some_and(|roster| roster.key.is_some());
-        if let Some(roster) = &roster
-            && !has_key
-            && is_of_hub(&client, &document, roster).await?
-        {
-            print_note(
-                "warning: the file lacks the hub's private key, so after a restore from it each site has to join again. \
-                 To include the key, run this on the hub's own machine, as an administrator, with the API closed",
-            );
-        }
-        let mut file = BufWriter::new(create(&part, has_key)?);
-        file.write_all(&bytes)?;
-        let mut lines = HistoryWriter::new(&mut file);
-        rules.iter().try_for_each(|rules| lines.rules(rules))?;
-        let mut previous = if args.no_history {
-            if rules.is_some() {
-                lines.finish()?;
-            }
-            Previous::without_history(&args.file)
-        } else {
-            let mut writer = Writer::begin(&client, &args.file, &document, roster, lines).await?;
-            writer.write_regions(&client, &document, args.all).await?;
-            writer.file.finish()?;
-            written.blocks = writer.blocks;
-            missing = writer.missing;
-            writer.previous
-        };
-        file.flush()?;
-        file.get_ref().sync_all()?;
-        previous.compare_ledger_and_key(&client, &document, has_key).await?;
-        previous.set_aside_if_needed(&args.file)?;
-        std::fs::rename(&part, &args.file)?;
-        Ok::<_, CliError>(std::path::absolute(&args.file)?.parent().map_or(Ok(()), file::sync_dir)?)
-    };
-    if let Err(mut error) = write.await {
-        let _ = std::fs::remove_file(&part);
-        error.message = format!("cannot write {}: {}", args.file.display(), error.message);
-        return Err(error);
-    }
     output::print(cx.format, &written, std::slice::from_ref(&written), COLUMNS)?;
     if missing.is_empty() {
         Ok(())
@@ -167,6 +106,102 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             format!("the backup is written, but could not fetch {}", missing.join("; ")),
         ))
     }
+}
+
+/// The newest checkpoint after the genesis.
+async fn latest_checkpoint(client: &Client) -> Result<CheckpointRow, CliError> {
+    let latest = client.get(&endpoints::LATEST_CHECKPOINT, TIMEOUT).await;
+    let latest = latest.map(|latest| latest.checkpoint.filter(|latest| latest.index > 0));
+    if !matches!(latest, Ok(Some(_))) {
+        refuse_lost_store(client).await?;
+    }
+
+    latest?.ok_or_else(|| {
+        CliError::failed("the cluster has no checkpoint yet").hint("`sensorctl wait checkpoint` waits for it")
+    })
+}
+
+/// The checkpoint with which a backup begins.
+struct Checkpoint {
+    /// The document and its readings, as they are written.
+    bytes: Vec<u8>,
+    document: Document,
+    rules: Option<Body>,
+}
+
+impl Checkpoint {
+    async fn fetch(client: &Client, hash: &str) -> Result<Self, CliError> {
+        // Only this gateway is sure to have both the document and its readings; others may lag.
+        let mut bytes = client.get_bytes(&endpoints::DOCUMENT.at(hash), TIMEOUT).await?;
+        bytes.push(b'\n');
+        bytes.extend(client.get_bytes(&endpoints::CHECKPOINT_BODY.at(hash), TIMEOUT).await?);
+
+        let (document, _) = read(&String::from_utf8_lossy(&bytes)).map_err(damaged_answer)?;
+        if document.hash().to_string() != hash {
+            return Err(damaged_answer("it is not the requested checkpoint"));
+        }
+
+        let rules = fetch_rules(client, &document).await?;
+        if rules.is_none() && document.rules_body().is_some() {
+            return Err(
+                CliError::failed("the gateway lacks the rules of its checkpoint").hint("ask another with --node")
+            );
+        }
+        Ok(Self { bytes, document, rules })
+    }
+}
+
+fn damaged_answer(why: impl std::fmt::Display) -> CliError {
+    CliError::failed(format!("the gateway's answer is damaged: {why}"))
+}
+
+/// Writes the backup to `part`, and then renames it. Returns the number of blocks, and what the cluster could not give.
+async fn write_backup(
+    client: &Client,
+    args: &BackupArgs,
+    Checkpoint { bytes, document, rules }: &Checkpoint,
+    part: &Path,
+) -> Result<(u64, Vec<String>), CliError> {
+    let roster = if args.no_history { None } else { roster(client).await? };
+    let has_key = roster.as_ref().is_some_and(|roster| roster.key.is_some());
+    if let Some(roster) = &roster
+        && !has_key
+        && is_of_hub(client, document, roster).await?
+    {
+        print_note(
+            "warning: the file lacks the hub's private key, so after a restore from it each site has to join again. \
+             To include the key, run this on the hub's own machine, as an administrator, with the API closed",
+        );
+    }
+
+    let mut file = BufWriter::new(create(part, has_key)?);
+    file.write_all(bytes)?;
+    let mut lines = HistoryWriter::new(&mut file);
+    if let Some(rules) = rules {
+        lines.rules(rules)?;
+    }
+
+    let (mut previous, blocks, missing) = if args.no_history {
+        if rules.is_some() {
+            lines.finish()?;
+        }
+        (Previous::without_history(&args.file), 0, Vec::new())
+    } else {
+        let mut writer = Writer::begin(client, &args.file, document, roster, lines).await?;
+        writer.write_regions(client, document, args.all).await?;
+        writer.file.finish()?;
+        (writer.previous, writer.blocks, writer.missing)
+    };
+    file.flush()?;
+    file.get_ref().sync_all()?;
+
+    previous.compare_ledger_and_key(client, document, has_key).await?;
+    previous.set_aside_if_needed(&args.file)?;
+    std::fs::rename(part, &args.file)?;
+    if let Some(dir) = std::path::absolute(&args.file)?.parent() {
+        file::sync_dir(dir)?;
+    }
+    Ok((blocks, missing))
 }
 
 /// Whether the checkpoint is of a first region of a cluster that has sites.
@@ -211,6 +246,7 @@ impl<W: Write> Writer<W> {
         if let Some(roster) = roster {
             file.roster(roster)?;
         }
+
         // For some seconds after a restart, a gateway's stamps are ahead of its clock.
         let taken_at = checkpoint.header().taken_at.time.wall();
         let now = Clock::default().now().wall.clamp(taken_at - STAMP_LEAD_MAX, taken_at);
@@ -256,6 +292,8 @@ impl<W: Write> Writer<W> {
             None if has_gateways => Some(Absence::Fault(", which has not joined".to_owned())),
             None => Some(Absence::Expected("was removed")),
         };
+
+        // What the previous backup has of the region is carried over even if nothing can be fetched.
         let mut until = None;
         if absence.is_none() || self.previous.regions().contains(id) {
             self.file.region(id.clone())?;
@@ -270,6 +308,7 @@ impl<W: Write> Writer<W> {
             }
             until = writer.finish()?;
         }
+
         let why = match absence {
             None => return Ok(()),
             Some(Absence::Expected(why)) => why,

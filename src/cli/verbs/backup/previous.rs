@@ -243,6 +243,7 @@ impl Backup {
             }
             Ok(())
         })?;
+
         let (checkpoint, _) = read(&contents.checkpoint)?;
         let GroupId::Region(first) = &checkpoint.header().group else { return Err(BackupError::NoBody) };
         for (region, header) in &contents.lost_blocks {
@@ -252,6 +253,7 @@ impl Backup {
                 stored.is_lost = true;
             }
         }
+
         let mut regions = BTreeMap::new();
         if contents.has_history {
             for region in contents.regions.iter().cloned().map(Some).chain([None]) {
@@ -260,6 +262,7 @@ impl Backup {
                 regions.entry(region.unwrap_or_else(|| first.clone())).or_insert(section);
             }
         }
+
         let identity = Identity::new(&checkpoint, contents.roster.as_ref(), stores);
         let has_key = contents.roster.is_some_and(|roster| roster.key.is_some());
         Ok(Self { file, is_replaced: true, identity, checkpoint, has_key, regions })

@@ -49,6 +49,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
     /// Writes the blocks that the region's gateways give. [`Self::finish`] must follow, also after an error.
     pub(super) async fn fetch(&mut self, client: &Client) -> Result<(), CliError> {
         let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
+
         // Fetch the tails first, so that readings sealed meanwhile are duplicated rather than lost.
         let (tails, silent) = tails(client, &status).await?;
         self.tails = tails;
@@ -56,6 +57,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             let names = silent.join(", ");
             self.out.missing.push(format!("readings of the last hour of {names} (no answer, or an older version)"));
         }
+
         let listed = client.get(&endpoints::CHAINS, TIMEOUT).await?;
         let mut unreachable = BTreeSet::new();
         for chain in &listed.chains {
@@ -63,8 +65,8 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             let chain = Voter { node: chain.node.clone(), store: chain.store };
             let damaged = self.fetch_chain(client, &chain, &listed).await?;
             let unfetched = newest.saturating_sub(self.written.get(&chain).map_or(0, |ids| ids.len() as u64));
-            if damaged + unfetched > 0 {
-                let count = damaged + unfetched;
+            let count = damaged + unfetched;
+            if count > 0 {
                 let node = &chain.node;
                 self.out
                     .missing
@@ -74,6 +76,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
                 unreachable.insert(chain.node);
             }
         }
+
         self.times = self.new_times(client, &status, &silent, &unreachable).await?;
         Ok(())
     }
@@ -84,19 +87,25 @@ impl<'a, W: Write> RegionWriter<'a, W> {
         for (chain, numbers) in self.out.previous.chains(self.region) {
             self.copy_chain(&chain, numbers)?;
         }
+
         for segment in self.tails.iter().flat_map(|tail| &tail.pieces) {
             self.unsealed.on_samples(&segment.samples);
         }
         let needed = self.unsealed.into_needed();
         self.copied.extend(needed.iter().map(|tail| tail.chain.node.clone()));
-        needed.into_iter().chain(self.tails).try_for_each(|tail| self.out.file.tail(tail))?;
-        self.times.iter().try_for_each(|time| self.out.file.time(time))?;
-        let current = || self.times.iter().filter(|time| !time.is_former).map(|time| time.until);
-        if !self.copied.is_empty() && current().any(|until| until == self.out.now) {
+        for tail in needed.into_iter().chain(self.tails) {
+            self.out.file.tail(tail)?;
+        }
+        for time in &self.times {
+            self.out.file.time(time)?;
+        }
+
+        let current = self.times.iter().filter(|time| !time.is_former).map(|time| time.until);
+        if !self.copied.is_empty() && current.clone().any(|until| until == self.out.now) {
             let names: Vec<&str> = self.copied.iter().map(NodeId::as_str).collect();
             print_note(&format!("kept from the former file: readings of {} that the cluster lacks", names.join(", ")));
         }
-        Ok(current().min())
+        Ok(current.min())
     }
 
     /// Writes the blocks of a chain as far as its holders answer. Returns how many of them are damaged.
@@ -105,6 +114,7 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             Err(error) if error.kind == Kind::Unreachable => Vec::new(),
             headers => headers?,
         };
+
         let mut damaged = Vec::new();
         let mut absent = Vec::new();
         for header in headers {
@@ -116,12 +126,14 @@ impl<'a, W: Write> RegionWriter<'a, W> {
                 Err(error) => return Err(error),
             }
         }
+
         if !absent.is_empty() {
             // A damaged block is answered like a pruned one. Damage may have been found or repaired meanwhile.
             let after = client.get(&endpoints::CHAINS, TIMEOUT).await?;
             let all = listed.damaged.iter().chain(&after.damaged);
-            let of_chain = all.filter(|it| it.node == chain.node.as_str() && it.store == chain.store.to_string());
-            let numbers: VecSet<u64> = of_chain.map(|it| it.number).collect();
+            let of_chain =
+                all.filter(|block| block.node == chain.node.as_str() && block.store == chain.store.to_string());
+            let numbers: VecSet<u64> = of_chain.map(|block| block.number).collect();
             for header in absent {
                 if numbers.contains(&header.number) {
                     damaged.push(header);
@@ -130,10 +142,15 @@ impl<'a, W: Write> RegionWriter<'a, W> {
                 }
             }
         }
+
+        // The previous backup may have an intact copy of a damaged block.
         let count = damaged.len() as u64;
         for header in damaged {
-            let fits = |block: &Block| block.header == header && block.payload.is_some();
-            match self.out.previous.block(self.region, chain, header.number, fits)? {
+            let copy = self
+                .out
+                .previous
+                .block(self.region, chain, header.number, |block| block.header == header && block.payload.is_some());
+            match copy? {
                 Some(copy) => self.write_copy(copy)?,
                 None => self.write(header, None, true)?,
             }
@@ -184,12 +201,13 @@ impl<'a, W: Write> RegionWriter<'a, W> {
     ) -> Result<Vec<BackupTime>, CliError> {
         let now = self.out.now;
         let missing = missing_since(client, &format!("{}/*", self.region), Wall::default(), now).await?;
+
         let mut times = Vec::new();
-        let in_region =
-            status.nodes.iter().filter(|it| it.region == self.region.as_str() && (it.voter || !it.has_left()));
-        for node in in_region.filter_map(|it| NodeId::new(&it.id).ok()) {
-            let earlier = || self.times.iter().filter(|time| time.node == node);
-            let before = earlier().map(|time| time.until).max().unwrap_or_default();
+        let in_region = status.nodes.iter().filter(|node| node.region == self.region.as_str());
+        let members = in_region.filter(|node| node.voter || !node.has_left());
+        for node in members.filter_map(|node| NodeId::new(&node.id).ok()) {
+            let earlier = self.times.iter().filter(|time| time.node == node);
+            let before = earlier.clone().map(|time| time.until).max().unwrap_or_default();
             let until = if unreachable.contains(&node) {
                 before
             } else if silent.iter().any(|name| name == node.as_str()) {
@@ -197,12 +215,13 @@ impl<'a, W: Write> RegionWriter<'a, W> {
             } else {
                 now
             };
+
             let lost_disk = Gap::LostDisk(node.as_str()).to_string();
             if let Some(since) = missing.get(&lost_disk) {
                 if *since == Wall::default() {
                     self.out.missing.push(format!("the history on {lost_disk}, which was not restored"));
                 }
-                for time in earlier().filter(|time| time.until < until) {
+                for time in earlier.filter(|time| time.until < until) {
                     let next = Wall::from_millis(time.until.as_millis() + 1);
                     if missing_since(client, node.as_str(), time.until, next).await?.contains_key(&lost_disk) {
                         times.push(BackupTime { is_former: true, ..time.clone() });
@@ -229,9 +248,15 @@ async fn missing_since(
         .with("until", rfc3339(until))
         .with("limit", 1);
     let Some(page) = client.get_if_known(&call, TIMEOUT).await? else { return Ok(BTreeMap::new()) };
-    let start = |name: &String| {
-        let time: Timestamp = page.missing_since.get(name)?.parse().ok()?;
-        Some(Wall::from_millis(time.as_millisecond().try_into().ok()?))
-    };
-    Ok(page.silent.iter().map(|name| (name.clone(), start(name).unwrap_or(since))).collect())
+
+    let missing = page.silent.iter().map(|name| {
+        let start = page.missing_since.get(name).and_then(|time| parse_time(time));
+        (name.clone(), start.unwrap_or(since))
+    });
+    Ok(missing.collect())
+}
+
+fn parse_time(text: &str) -> Option<Wall> {
+    let time: Timestamp = text.parse().ok()?;
+    Some(Wall::from_millis(time.as_millisecond().try_into().ok()?))
 }

@@ -25,19 +25,22 @@ struct Changed {
 /// `calibrate --moved` and `--replaced`.
 pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), CliError> {
     let client = cx.client()?;
+
     let mut rows = Vec::new();
     let mut ends = Vec::new();
     for sensor in matching(&client, &args.group).await? {
-        let older = || CliError::failed("this gateway runs an older version").hint("upgrade the gateways first");
-        let known = records(&client, &sensor).await?.ok_or_else(older)?;
+        let Some(known) = records(&client, &sensor).await? else {
+            return Err(CliError::failed("this gateway runs an older version").hint("upgrade the gateways first"));
+        };
         let from = args.from.or(known.time.parse().ok()).unwrap_or_else(Timestamp::now);
         // An earlier time backdates a replacement that was already declared.
-        let has_record = is_calibrated(&known) || args.from.is_some() && !known.records.is_empty();
+        let is_backdated = args.from.is_some() && !known.records.is_empty();
+        let has_record = is_calibrated(&known) || is_backdated;
         let record_ended = (args.replaced && has_record).then(|| date_text(from));
         if let Some(ended) = &record_ended {
             // A later record may have been fitted to readings of the old sensor.
             let dates = known.records.iter().filter_map(|record| record.get("date")?.as_str());
-            let dates = dates.filter(|text| date::parse(text) > date::parse(ended)).chain([ended.as_str()]);
+            let dates = dates.filter(|date| is_later(date, ended)).chain([ended.as_str()]);
             ends.extend(
                 dates.map(|date| record_keys(&sensor, &json!({ "offset": 0.0, "date": date, "origin": REPLACED }))),
             );
@@ -45,6 +48,7 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
         rows.push(Changed { sensor, record_ended });
     }
     rules::set_sensor_keys(&client, ends.into_iter()).await?;
+
     for Changed { sensor, .. } in &rows {
         let reset = client.command(&endpoints::RESET_BASELINE.at(sensor), TIMEOUT).await;
         reset.map_err(|error| {
@@ -52,15 +56,21 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
                 .hint("run the command again once its gateway answers and is upgraded")
         })?;
     }
-    let line = |Changed { sensor, record_ended }: &Changed| {
-        let record = record_ended.as_ref().map(|date| format!("; its calibration record ends at {date}"));
-        format!(
-            "{sensor} is no longer marked as faulty from its next reading on, and learns a new baseline{}",
-            record.unwrap_or_default()
-        )
-    };
+
     let report = json!({ "schema": "sensorctl/sensors-changed/v1", "sensors": rows });
-    output::print_with(cx.format, &report, &rows, |_| rows.iter().map(line).collect::<Vec<_>>().join("\n"))
+    output::print_with(cx.format, &report, &rows, |_| rows.iter().map(describe).collect::<Vec<_>>().join("\n"))
+}
+
+fn is_later(date: &str, other: &str) -> bool {
+    date::parse(date).is_some_and(|date| date::parse(other).is_none_or(|other| date > other))
+}
+
+fn describe(Changed { sensor, record_ended }: &Changed) -> String {
+    let record = record_ended.as_ref().map(|date| format!("; its calibration record ends at {date}"));
+    format!(
+        "{sensor} is no longer marked as faulty from its next reading on, and learns a new baseline{}",
+        record.unwrap_or_default()
+    )
 }
 
 /// The sensors of a room or a pattern. Any other name without a wildcard must match exactly one.
@@ -72,6 +82,7 @@ async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliErro
     if names.iter().any(|name| name == pattern) {
         return Ok(vec![pattern.to_owned()]);
     }
+
     if let Some(silent) = found.forwarded.iter().find(|other| other.node.is_none()) {
         let why = format!("no gateway answers in region {}; nothing was changed", silent.region);
         return Err(CliError::unreachable(why).hint("name the sensor as NODE:CHANNEL"));
@@ -104,6 +115,7 @@ pub(crate) async fn follow_rename(client: &Client, old: &str, new: &str) -> Resu
     for rule in before.rules.iter().filter(|rule| !after.rules.contains(rule)) {
         print_note(&format!("the rule {rule} names {old} and not {new}; change it if it should still apply"));
     }
+
     if before.records.iter().all(|record| after.records.contains(record)) {
         return Ok(());
     }
@@ -111,6 +123,7 @@ pub(crate) async fn follow_rename(client: &Client, old: &str, new: &str) -> Resu
         print_note(&format!("{new} has other calibration records, which apply in place of those of {old}"));
         return Ok(());
     }
+
     let tables = before.records.into_iter().map(|record| record_keys(new, &record.into()));
     rules::set_sensor_keys(client, tables).await.map_err(|error| {
         CliError::new(

@@ -21,6 +21,7 @@ use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::calibrate::report::{Errors, Report, SensorRow};
 use crate::verbs::calibrate::series::{Period, Series, between};
+use crate::verbs::fuse::subject::is_automatic;
 use crate::verbs::{rules, selection};
 use sensorctl_core::fusion::calibration::fit::{Fitted, Model, Table, fit};
 use sensorctl_core::fusion::calibration::{KEYS, Record, date};
@@ -28,6 +29,7 @@ use sensorctl_core::fusion::calibration::{PEERS, REFERENCE};
 use sensorctl_core::fusion::kind::{Kind, Measure};
 use sensorctl_core::fusion::params::SensorRule;
 use sensorctl_core::fusion::rejection::Rejection;
+use sensorctl_core::fusion::units::Conversion;
 use sensorctl_gateway::api::calibrations::CalibrationRow;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{EstimateRow, Estimates};
@@ -92,9 +94,11 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     if args.moved || args.replaced {
         return changes::declare(cx, &args).await;
     }
+
     let client = cx.client()?;
     let period = period(&args)?;
     let current = groups(&client, &args).await?;
+
     let mut groups = current.estimates.clone();
     let mut reference = None;
     if let Some(pattern) = &args.against {
@@ -110,6 +114,7 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
         let why = format!("{} has a reference instrument", args.group);
         return Err(CliError::usage(why).hint(format!("add --against {name}")));
     }
+
     let before = client.get(&endpoints::CALIBRATIONS, TIMEOUT).await?;
     let mut report = Report {
         schema: "sensorctl/calibrate/v1",
@@ -121,23 +126,12 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
         mean: None,
     };
     for group in &groups {
-        let mut sensors = BTreeMap::new();
-        let names = group.contributions.iter().map(|part| format!("{}:{}", part.node, part.channel));
-        for name in names.filter(|name| Some(name) != report.against.as_ref()) {
-            // Ignore the readings of an earlier sensor with the same name.
-            let since = changes::replaced_at(&client, &name).await?.map_or(period.since, |at| at.max(period.since));
-            if since >= period.until {
-                sensors.insert(name, Series { unit: group.unit.clone(), ..Series::default() });
-                continue;
-            }
-            let series =
-                Period { since, ..period }.read(&client, &name, group.kind == "direction").await?.remove(&name);
-            sensors.insert(name, series.unwrap_or_else(|| Series { unit: group.unit.clone(), ..Series::default() }));
-        }
+        let sensors = read_sensors(&client, period, group, report.against.as_ref()).await?;
         fit_group(&mut report, group, &sensors, reference.as_ref(), &before.calibrations);
     }
     set_dates(&mut report, &current, &before.calibrations, args.from);
     report.print(cx.format)?;
+
     let tables: Vec<SensorRule> = report.sensors.into_iter().filter_map(|row| row.record).collect();
     if tables.is_empty() {
         let hint = "use --since and --until to choose a period when all sensors measured side by side; if they \
@@ -147,6 +141,7 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     if args.dry_run {
         return print_tables(cx, &tables);
     }
+
     rules::set_sensor_keys(&client, tables.iter().map(|table| record_keys(&table.sensors, &json!(table)))).await?;
     if cx.format.is_for_people() {
         if args.from.is_none() {
@@ -155,6 +150,28 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
         print_note("after moving the sensors to their places, run `sensorctl calibrate PATTERN --moved`");
     }
     Ok(())
+}
+
+/// The values of a group's sensors by name, except those of the reference.
+async fn read_sensors(
+    client: &Client,
+    period: Period,
+    group: &EstimateRow,
+    reference: Option<&String>,
+) -> Result<BTreeMap<String, Series>, CliError> {
+    let mut sensors = BTreeMap::new();
+    let names = group.contributions.iter().map(|part| format!("{}:{}", part.node, part.channel));
+    for name in names.filter(|name| Some(name) != reference) {
+        // Ignore the readings of an earlier sensor with the same name.
+        let since = changes::replaced_at(client, &name).await?.map_or(period.since, |at| at.max(period.since));
+        let series = if since < period.until {
+            Period { since, ..period }.read(client, &name, group.kind == "direction").await?.remove(&name)
+        } else {
+            None
+        };
+        sensors.insert(name, series.unwrap_or_else(|| Series { unit: group.unit.clone(), ..Series::default() }));
+    }
+    Ok(sensors)
 }
 
 /// The records as `[[fusion.sensor]]` tables, for those who keep their rules in files.
@@ -180,14 +197,14 @@ fn date_text(time: Timestamp) -> String {
 /// Sets when the records take effect. Without `from` that is each sensor's current reading, so the past is unchanged.
 fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow], from: Option<Timestamp>) {
     let now = current.time.parse().unwrap_or_else(|_| Timestamp::now());
-    let parts = || current.estimates.iter().flat_map(|group| &group.contributions);
     for rule in report.sensors.iter_mut().filter_map(|row| row.record.as_mut()) {
         let is_match = |node: &str, channel: &str| rule.sensors.split_once(':') == Some((node, channel));
-        let part = parts().find(|part| {
+        let part = current.estimates.iter().flat_map(|group| &group.contributions).find(|part| {
             is_match(&part.node, &part.channel)
                 && part.reason.as_deref().map(Rejection::parse) != Some(Rejection::Stale)
         });
         let read = part.and_then(|part| now.checked_sub(Duration::from_millis(part.age_ms)).ok()).unwrap_or(now);
+
         let last = before.iter().find(|row| is_match(&row.node, &row.channel));
         let last = last.and_then(|row| date::parse(row.date.as_deref()?));
         let last = last.and_then(|at| Timestamp::from_millisecond(at.as_millis() as i64).ok()).unwrap_or_default();
@@ -235,29 +252,34 @@ fn period(args: &CalibrateArgs) -> Result<Period, CliError> {
     let length_s = until.as_second() - since.as_second();
     let usual_s = SPANS_S.into_iter().find(|span| span * SPANS_MIN <= length_s).unwrap_or(1);
     let every_ms = args.every.map_or(usual_s * 1000, |every| i64::try_from(every.0.as_millis()).unwrap_or(i64::MAX));
-    match () {
-        () if until <= since => Err(CliError::usage("the period ends before it begins").hint("write --since 2d")),
-        () if every_ms == 0 => Err(CliError::usage("--every is shorter than a millisecond").hint("write --every 10m")),
-        () => Ok(Period { since, until, every_ms }),
+
+    if until <= since {
+        return Err(CliError::usage("the period ends before it begins").hint("write --since 2d"));
     }
+    if every_ms == 0 {
+        return Err(CliError::usage("--every is shorter than a millisecond").hint("write --every 10m"));
+    }
+    Ok(Period { since, until, every_ms })
 }
 
 /// The selected estimates, one per quantity and region, with their sensors.
 async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Estimates, CliError> {
-    let explained = || endpoints::FUSE.with("explain", true).with_some("region", args.region.as_ref());
-    let is_of_channel = |row: &EstimateRow| row.region.as_ref() == Some(&row.group);
-    let of_group = |group: &str| explained().with("group", group).with_some("quantity", args.quantity.as_ref());
+    let explained = endpoints::FUSE.with("explain", true).with_some("region", args.region.as_ref());
+    let of_group = |group: &str| explained.clone().with("group", group).with_some("quantity", args.quantity.as_ref());
+
+    // The argument is tried as the name of a group, then as a channel, then as the label of a room.
     let mut answer = client.get(&of_group(&args.group), TIMEOUT).await?;
-    answer.estimates.retain(|row| !is_of_channel(row));
+    answer.estimates.retain(|row| !is_automatic(row));
     if answer.estimates.is_empty() {
-        answer = client.get(&explained().with("quantity", &args.group), TIMEOUT).await?;
-        answer.estimates.retain(is_of_channel);
+        answer = client.get(&explained.clone().with("quantity", &args.group), TIMEOUT).await?;
+        answer.estimates.retain(is_automatic);
     }
     if answer.estimates.is_empty()
         && let Some(room) = selection::room(client, &args.group).await?
     {
         answer = client.get(&of_group(&room), TIMEOUT).await?;
     }
+
     let found = &mut answer.estimates;
     if found.is_empty() {
         let is_filtered = args.quantity.is_some() || args.region.is_some();
@@ -265,6 +287,7 @@ async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Estimates, CliE
         let why = format!("found no group or channel {}{filter}", args.group);
         return Err(CliError::failed(why).hint("`sensorctl fuse` lists the groups with their quantities and regions"));
     }
+
     found.retain(|row| row.region.is_some() && row.derived.is_none() && matches!(&*row.kind, "amount" | "direction"));
     if found.is_empty() {
         let why = format!("{} is a derived value, or has only states, counters and alarms", args.group);
@@ -303,11 +326,12 @@ async fn read_reference(
 fn group_matching_reference(mut groups: Vec<EstimateRow>, reference: &Reference) -> Result<EstimateRow, CliError> {
     let unit = reference.series.unit.as_deref();
     groups.retain(|group| between(group.unit.as_deref(), unit).is_some());
-    let last = |name: &str| name.rsplit([':', '/']).next().map(str::to_owned);
-    let has_its_name = |group: &EstimateRow| last(&group.quantity) == last(&reference.name);
+
+    let has_its_name = |group: &EstimateRow| last_part(&group.quantity) == last_part(&reference.name);
     if groups.iter().any(has_its_name) {
         groups.retain(has_its_name);
     }
+
     match groups.len() {
         1 => Ok(groups.remove(0)),
         0 => {
@@ -324,6 +348,10 @@ fn group_matching_reference(mut groups: Vec<EstimateRow>, reference: &Reference)
     }
 }
 
+fn last_part(name: &str) -> Option<&str> {
+    name.rsplit([':', '/']).next()
+}
+
 /// Fits a group's sensors in the group's unit, and reports each in its own unit.
 fn fit_group(
     report: &mut Report,
@@ -334,26 +362,22 @@ fn fit_group(
 ) {
     let unit = group.unit.as_deref();
     let spans: BTreeSet<i64> = sensors.values().flat_map(|series| series.values.keys().copied()).collect();
-    let conversions =
-        |series: &Series| between(series.unit.as_deref(), unit).zip(between(unit, series.unit.as_deref()));
-    let column =
-        |series: &Series| conversions(series).map_or(vec![None; spans.len()], |(to, _)| series.column(&spans, to));
-    let record_of = |name: &str, series: &Series| {
-        let row = before.iter().find(|row| format!("{}:{}", row.node, row.channel) == name)?;
-        let CalibrationRow { offset, gain, scatter, shared_sigma, range, .. } = *row;
-        let (forward, back) = conversions(series)?;
-        Some(Record { offset, gain, scatter, shared_sigma, range }.converted(forward, back))
+    let column = |series: &Series| {
+        conversions(series, unit).map_or(vec![None; spans.len()], |(to, _)| series.column(&spans, to))
     };
+
     // A reference may have a correction of its own, from its certificate.
     let truth = reference.map(|Reference { name, series }| {
-        let record = record_of(name, series);
+        let record = current_record(before, name, series, unit);
         column(series)
             .into_iter()
             .map(|value| value.map(|x| record.map_or(x, |record| record.correct(x))))
             .collect::<Vec<_>>()
     });
     // Corrected values share the error of the reference too.
-    let of_reference = reference.and_then(|Reference { series, .. }| Some(conversions(series)?.0.sigma(series.sigma?)));
+    let reference_sigma =
+        reference.and_then(|Reference { series, .. }| Some(conversions(series, unit)?.0.sigma(series.sigma?)));
+
     let is_contradictory = reference.is_none() && group.status == "inconsistent";
     if is_contradictory {
         print_note(&format!(
@@ -361,36 +385,43 @@ fn fit_group(
             group.group
         ));
     }
-    let of_level = if is_contradictory { group.sigma } else { None };
+    let group_sigma = if is_contradictory { group.sigma } else { None };
+
     let fitted = fit(&Table {
         sensors: &sensors.values().map(column).collect::<Vec<_>>(),
-        records: &sensors.iter().map(|(name, series)| record_of(name, series)).collect::<Vec<_>>(),
+        records: &sensors.iter().map(|(name, series)| current_record(before, name, series, unit)).collect::<Vec<_>>(),
         reference: truth.as_deref(),
         unit,
         turn: if group.kind == "direction" { Measure::of(Some(Kind::Direction), unit).turn } else { None },
     });
     report.mean =
         fitted.mean.map(|mean| Errors { raw: mean.raw, cross_validated: mean.corrected, unit: group.unit.clone() });
+
     let origin = reference
         .map_or_else(|| format!("{PEERS}{}", group.group), |reference| format!("{REFERENCE}{}", reference.name));
     let origin: String = origin.chars().take(ORIGIN_MAX).collect();
     for ((name, series), fitted) in sensors.iter().zip(fitted.sensors) {
-        let unit = series.unit.clone();
-        let mut row =
-            SensorRow { sensor: name.clone(), unit: unit.clone(), spans: None, record: None, errors: None, note: None };
-        match (conversions(series), fitted) {
+        let mut row = SensorRow {
+            sensor: name.clone(),
+            unit: series.unit.clone(),
+            spans: None,
+            record: None,
+            errors: None,
+            note: None,
+        };
+        match (conversions(series, unit), fitted) {
             (None, _) => row.note = Some("its unit does not convert to that of the group".to_owned()),
             (_, Err(why)) => row.note = Some(why.to_string()),
             (Some((to_group, to_own)), Ok(fitted @ Fitted { record, rows, errors, .. })) => {
                 row.note = note(&fitted);
                 let shared_sigma =
-                    record.shared_sigma.map(|sigma| sigma.hypot(of_reference.unwrap_or(0.0))).or(of_level);
+                    record.shared_sigma.map(|sigma| sigma.hypot(reference_sigma.unwrap_or(0.0))).or(group_sigma);
                 let rule = rounded(Record { shared_sigma, ..record }.converted(to_own, to_group)).to_rule(name.clone());
                 row.record = Some(SensorRule { origin: Some(origin.clone()), ..rule });
                 row.errors = Some(Errors {
                     raw: to_own.sigma(errors.raw),
                     cross_validated: to_own.sigma(errors.corrected),
-                    unit,
+                    unit: series.unit.clone(),
                 });
                 row.spans = Some(rows);
             }
@@ -399,9 +430,21 @@ fn fit_group(
     }
 }
 
+/// The conversions from a sensor's unit to the group's `unit`, and back.
+fn conversions(series: &Series, unit: Option<&str>) -> Option<(Conversion, Conversion)> {
+    between(series.unit.as_deref(), unit).zip(between(unit, series.unit.as_deref()))
+}
+
+/// The calibration record that a sensor has now, in the group's `unit`.
+fn current_record(records: &[CalibrationRow], name: &str, series: &Series, unit: Option<&str>) -> Option<Record> {
+    let row = records.iter().find(|row| format!("{}:{}", row.node, row.channel) == name)?;
+    let CalibrationRow { offset, gain, scatter, shared_sigma, range, .. } = *row;
+    let (forward, back) = conversions(series, unit)?;
+    Some(Record { offset, gain, scatter, shared_sigma, range }.converted(forward, back))
+}
+
 /// Drops insignificant digits. The offset compensates for the rounding of the gain.
 fn rounded(record: Record) -> Record {
-    let digits = |value: f64, digits: usize| format!("{value:.*e}", digits - 1).parse().unwrap_or(value);
     let gain = digits(record.gain, 5);
     let middle = record.range.map_or(0.0, |[low, high]| (low + high) / 2.0);
     Record {
@@ -411,4 +454,9 @@ fn rounded(record: Record) -> Record {
         shared_sigma: record.shared_sigma.map(|sigma| digits(sigma, 2)),
         range: record.range.map(|range| range.map(|end| digits(end, 6))),
     }
+}
+
+/// Rounds to so many significant digits.
+fn digits(value: f64, count: usize) -> f64 {
+    format!("{value:.*e}", count - 1).parse().unwrap_or(value)
 }

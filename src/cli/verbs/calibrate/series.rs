@@ -6,7 +6,7 @@ use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::error::CliError;
-use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::get::pages::{Pages, PastArgs};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::reading::note::Note;
 use sensorctl_gateway::api::model::HistoryRow;
@@ -62,6 +62,7 @@ impl Period {
         let every = is_summed.then(|| format!("{}ms", self.every_ms));
         let past = PastArgs { begin: Some(self.since.into()), until: Some(self.until), every };
         let mut pages = Pages::new(client, pattern, &past, self.since);
+
         let mut are_good = None;
         while let Some(page) = pages.next().await? {
             for row in page.rows {
@@ -69,6 +70,7 @@ impl Period {
                 take(row);
             }
         }
+
         if !pages.silent.is_empty() {
             let missing = format!("no gateway that stores the readings of {} answers", pages.silent.join(", "));
             return Err(CliError::unreachable(missing).hint("calibrate again once `sensorctl status` shows them"));
@@ -95,10 +97,12 @@ impl Spans {
         let (Some(value), Ok(time)) = (usable, row.time.parse::<Timestamp>()) else {
             return;
         };
+
         let key = (format!("{}:{}", row.node, row.channel), time.as_millisecond().div_euclid(period.every_ms));
-        let new = || Sum { sum: 0.0, count: 0.0, unit: row.unit.clone(), sigma: row.sigma };
-        let Sum { sum, count, unit, .. } = self.0.entry(key).or_insert_with(new);
-        if *unit == row.unit && !(first_only && *count > 0.0) {
+        let Sum { sum, count, unit, .. } =
+            self.0.entry(key).or_insert_with(|| Sum { sum: 0.0, count: 0.0, unit: row.unit.clone(), sigma: row.sigma });
+        let is_full = first_only && *count > 0.0;
+        if *unit == row.unit && !is_full {
             *sum += value;
             *count += 1.0;
         }

@@ -94,6 +94,7 @@ impl Regions {
             Some(status) => status,
             None => self.client.get(&endpoints::STATUS, TIMEOUT).await?,
         };
+
         let mut summaries = Vec::new();
         let mut outcome = Ok(());
         for region in regions {
@@ -112,6 +113,7 @@ impl Regions {
             }
         }
         self.status = Some(status);
+
         Ok(match outcome {
             Ok(()) => Ok(Some(summaries)),
             Err((region, _, RecomputeError::Missing(why))) => {
@@ -137,17 +139,20 @@ impl Regions {
         if let Some(referenced) = hash.filter(|hash| document.hash() != *hash) {
             return Err(RegionCheckpointError::OtherDocument { found: document.hash(), referenced }.into());
         }
+
         let header = document.header();
         let (Some(_), Some(referenced)) = (&header.fused, header.body) else { return Ok(None) };
         if Hash::of(&body) != referenced {
             return Err(RegionCheckpointError::BodyMismatch.into());
         }
+
         let entries = entries(&body).map_err(RegionCheckpointError::Estimates)?;
         let set = self.sets.of(&node, &document).await.map_err(|error| RecomputeError::Missing(error.message))?;
         if set.is_none() && document.rules_body().is_some() {
             return Err(RecomputeError::Missing("its rules are no longer kept".to_owned()));
         }
         let fused = with_rules(&document, set.as_deref(), &entries).map_err(RegionCheckpointError::Estimates)?;
+
         let stored = entries.iter().map(|(key, entry)| (key.borrowed(), entry));
         let at = header.taken_at.time.wall();
         let summary = summarize_again(&fused, stored, region, index, at).map_err(EstimateError::Mismatch);
@@ -166,8 +171,9 @@ impl Regions {
         }
         let region_client = client_for_region(&self.client, status, region.as_str())
             .map_err(|error| RecomputeError::Missing(error.message))?;
+
         let mut why = String::new();
-        let mut silent = true;
+        let mut is_silent = true;
         for addr in region_client.target.addrs.iter().take(TRIES) {
             let node = region_client.at(addr);
             // Fetch the readings first: most documents are retained much longer.
@@ -181,12 +187,13 @@ impl Regions {
             match stored {
                 Ok((document, body)) => return Ok((node, document, body)),
                 Err(error) => {
-                    silent &= error.kind == Kind::Unreachable;
+                    is_silent &= error.kind == Kind::Unreachable;
                     why = error.message;
                 }
             }
         }
-        if silent {
+
+        if is_silent {
             self.silent.insert(region.clone());
         }
         Err(RecomputeError::Missing(why))

@@ -50,37 +50,47 @@ pub(super) async fn run(cx: &Context, args: ShowArgs) -> Result<(), CliError> {
         readings: header.counts.readings,
         document: header,
     };
+
     output::print_with(cx.format, &details, std::slice::from_ref(&details), |wide| {
-        let mut rows = Vec::new();
-        let mut row = |field: &str, value: String| rows.push((field.to_owned(), value));
-        row("group", details.group.clone());
-        row("index", details.index.to_string());
-        row("hash", details.hash.clone());
-        row("parent", or_dash(details.parent.clone()));
-        row("taken at", taken_at(details.index, &details.taken_at));
-        row("proposer", details.proposer.clone());
-        row("voters", header.voters.iter().map(|voter| voter.node.to_string()).collect::<Vec<_>>().join(" "));
-        for (region, at) in &header.regions {
-            let taken = time::date_time(&rfc3339(at.taken_at.wall()));
-            let stale = at.stale_ms.map(|age| format!(", stale: {} old", duration_ms(age))).unwrap_or_default();
-            let gone = if header.has_region(region) { "" } else { ", taken out" };
-            row(
-                &format!("region {region}"),
-                format!(
-                    "checkpoint {} ({}), {} readings of {} nodes, taken {taken}{stale}{gone}",
-                    at.index.get(),
-                    at.hash.short(),
-                    at.counts.readings,
-                    at.counts.nodes
-                ),
-            );
-        }
-        row("nodes", header.counts.nodes.to_string());
-        row("readings", header.counts.readings.to_string());
-        row("body", or_dash(header.body));
-        if let Some(genesis) = &header.genesis {
-            row("genesis of", genesis.name.clone());
-        }
-        output::table(COLUMNS, &rows, wide)
+        output::table(COLUMNS, &rows(&details), wide)
     })
+}
+
+/// The rows of the table: each field with its value.
+fn rows(details: &CheckpointDetails<'_>) -> Vec<(String, String)> {
+    let header = details.document;
+    let mut rows = Vec::new();
+    let mut row = |field: &str, value: String| rows.push((field.to_owned(), value));
+
+    row("group", details.group.clone());
+    row("index", details.index.to_string());
+    row("hash", details.hash.clone());
+    row("parent", or_dash(details.parent.clone()));
+    row("taken at", taken_at(details.index, &details.taken_at));
+    row("proposer", details.proposer.clone());
+    row("voters", header.voters.iter().map(|voter| voter.node.to_string()).collect::<Vec<_>>().join(" "));
+
+    for (region, at) in &header.regions {
+        let taken = time::date_time(&rfc3339(at.taken_at.wall()));
+        let stale = at.stale_ms.map(|age| format!(", stale: {} old", duration_ms(age))).unwrap_or_default();
+        let gone = if header.has_region(region) { "" } else { ", taken out" };
+        row(
+            &format!("region {region}"),
+            format!(
+                "checkpoint {} ({}), {} readings of {} nodes, taken {taken}{stale}{gone}",
+                at.index.get(),
+                at.hash.short(),
+                at.counts.readings,
+                at.counts.nodes
+            ),
+        );
+    }
+
+    row("nodes", header.counts.nodes.to_string());
+    row("readings", header.counts.readings.to_string());
+    row("body", or_dash(header.body));
+    if let Some(genesis) = &header.genesis {
+        row("genesis of", genesis.name.clone());
+    }
+    rows
 }

@@ -135,19 +135,22 @@ impl Chain {
         let header = document.header();
         // Old checkpoints are pruned: the one after a gap references the last retained one.
         let follows_pruned = header.anchor.is_some_and(|anchor| self.anchor == Some((anchor.index, anchor.hash)));
-        if let Some((last, hash)) = self.last.filter(|(last, _)| index == last.next() || !follows_pruned) {
-            if index != last.next() {
+        if let Some((last, hash)) = self.last {
+            let is_next = index == last.next();
+            if !is_next && !follows_pruned {
                 return Err(LedgerError::Gap { index, last });
             }
-            if header.parent != Some(hash) {
+            if is_next && header.parent != Some(hash) {
                 return Err(LedgerError::WrongParent { index, parent: header.parent, last, hash });
             }
         }
+
         self.first.get_or_insert(index);
         self.last = Some((index, document.hash()));
         if document.is_anchor() {
             self.anchor = self.last;
         }
+
         let hash = document.hash().to_string();
         let taken_at = rfc3339(header.taken_at.time.wall());
         let checkpoint_id = CheckpointId { index: index.get(), hash, taken_at };
@@ -216,7 +219,11 @@ fn check_file(chain: &mut Chain, path: &Path, bodies: bool) -> Result<(), Ledger
     chain
         .add(&document, index)
         .map_err(|error| LedgerError::FileOrder { path: path.into(), error: Box::new(error) })?;
-    let Some(readings) = body.filter(|_| bodies).and_then(|body| body.text().ok()) else { return Ok(()) };
+
+    if !bodies {
+        return Ok(());
+    }
+    let Some(readings) = body.and_then(|body| body.text().ok()) else { return Ok(()) };
     let rules = contents.rules(&document).map_err(damaged)?;
     let set = rules.and_then(|body| document.header().rules.as_ref()?.resolve(body));
     chain.estimates_checked += estimates(&document, set.as_deref(), &readings)
@@ -228,6 +235,7 @@ fn check_file(chain: &mut Chain, path: &Path, bodies: bool) -> Result<(), Ledger
 /// Rows per request.
 const PAGE: u64 = 500;
 
+/// Checks a gateway's ledger page by page, oldest checkpoint first.
 async fn walk(
     cx: &Context,
     chain: &mut Chain,
@@ -235,19 +243,21 @@ async fn walk(
     group: &Group,
 ) -> Result<Result<(), LedgerError>, CliError> {
     let client = group.client(cx).await?;
-    let list = || group.select(endpoints::CHECKPOINTS);
-    let newest = client.get(&list().with("limit", 1), TIMEOUT).await?;
+    let newest = client.get(&group.select(endpoints::CHECKPOINTS).with("limit", 1), TIMEOUT).await?;
     let Some(top) = newest.checkpoints.first().map(|row| row.index) else { return Ok(Ok(())) };
+
     let progress = Progress::new();
     let mut regions = Regions::new(&client);
     let first = Index(top).epoch_start().get();
     if first > 0 {
         eprintln!("this region was recovered: its ledger is verified from checkpoint {first} on");
     }
+
     let mut next = first;
     while next <= top {
         let to = (next + PAGE - 1).min(top);
-        let page = client.get(&list().with("to", to).with("limit", to - next + 1), TIMEOUT).await?;
+        let call = group.select(endpoints::CHECKPOINTS).with("to", to).with("limit", to - next + 1);
+        let page = client.get(&call, TIMEOUT).await?;
         for row in page.checkpoints.iter().rev() {
             if let Err(why) = check(&client, &mut regions, chain, row, bodies).await? {
                 return Ok(Err(why));
@@ -259,12 +269,14 @@ async fn walk(
         next = to + 1;
     }
     drop(progress);
+
     for (region, why) in regions.unavailable() {
         eprintln!("not all estimates that use readings of {region} were recomputed: {why}");
     }
     Ok(Ok(()))
 }
 
+/// Checks one checkpoint: its hash, its place in the chain and, with `bodies`, its readings and estimates.
 async fn check(
     client: &Client,
     regions: &mut Regions,
@@ -283,6 +295,7 @@ async fn check(
         Ok(document) => document,
         Err(error) => return Ok(Err(LedgerError::Document { index: row_index, error })),
     };
+
     // The ledger of a region added later begins with the global document that added it, whose global index differs.
     let group: Option<GroupId> = row.group.parse().ok();
     let index = group.as_ref().and_then(|group| document.index_in(group));
@@ -294,6 +307,7 @@ async fn check(
     if let Err(why) = chain.add(&document, Index(row_index)) {
         return Ok(Err(why));
     }
+
     let stored = match (bodies && row.body_held, document.header().body) {
         // Each commit prunes the oldest readings, so these may have been deleted since the listing.
         (true, Some(body)) => {
@@ -303,9 +317,11 @@ async fn check(
         _ => None,
     };
     let is_global = group == Some(GroupId::Top) && document.header().group == GroupId::Top;
-    let set = if stored.is_some() || bodies && is_global { regions.sets.of(client, &document).await? } else { None };
+    let checks_summaries = bodies && is_global;
+    let set = if stored.is_some() || checks_summaries { regions.sets.of(client, &document).await? } else { None };
     // Rules are kept as long as readings.
     let has_rules = set.is_some() || document.rules_body().is_none();
+
     if let Some((body, bytes)) = stored {
         let found = Hash::of(&bytes);
         if found != body {
@@ -317,7 +333,11 @@ async fn check(
         }
         chain.bodies_checked += 1;
     }
-    if let Some(fused) = document.header().fused.as_ref().filter(|_| bodies && is_global && has_rules) {
+
+    if checks_summaries
+        && has_rules
+        && let Some(fused) = &document.header().fused
+    {
         let at = document.header().taken_at.time.wall();
         let checked = match regions.summaries(&before, document.header(), fused).await? {
             Ok(None) => Ok(0),

@@ -24,17 +24,20 @@ pub(super) async fn run(cx: &Context, args: DestroyArgs) -> Result<(), CliError>
     if !args.yes && !confirmed(&name)? {
         return Err(CliError::failed("nothing was deleted"));
     }
+
     let nodes: Vec<_> = cluster.nodes.iter().collect();
     process::stop(&nodes).await;
     for node in &nodes {
         remove(&node.dir)?;
     }
     remove(&cx.home.cluster_dir(&name))?;
+
     let mut contexts = cx.home.contexts()?;
     if contexts.current.as_deref() == Some(&name) {
         contexts.current = None;
         cx.home.save_contexts(&contexts)?;
     }
+
     eprintln!("cluster {name} and its data are gone");
     Ok(())
 }

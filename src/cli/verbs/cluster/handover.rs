@@ -28,12 +28,13 @@ struct Unreplicated {
 /// Returns at once if the gateway is offline or alone in its region, since waiting would save nothing.
 pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
     let Ok(status) = client.get(&endpoints::STATUS, REQUEST_TIMEOUT).await else { return Ok(()) };
-    let alive = || status.nodes.iter().filter(|node| node.is_alive());
-    let Some(node) = alive().find(|node| node.id == id) else { return Ok(()) };
-    let remaining: Vec<_> = alive().filter(|other| other.region == node.region && other.id != id).collect();
+    let alive = status.nodes.iter().filter(|node| node.is_alive());
+    let Some(node) = alive.clone().find(|node| node.id == id) else { return Ok(()) };
+    let remaining: Vec<_> = alive.filter(|other| other.region == node.region && other.id != id).collect();
     if remaining.is_empty() {
         return Ok(());
     }
+
     let leaving = client.of_gateway(&status, node);
     let deadline = Instant::now() + HANDOVER_TIMEOUT;
     while Instant::now() < deadline {
@@ -51,6 +52,7 @@ pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+
     Err(CliError::failed(format!("{id} holds history that no other gateway has yet"))
         .hint("try again later, or pass --force to remove it and lose that history"))
 }
@@ -59,9 +61,11 @@ impl Unreplicated {
     /// The history stored on a gateway, except for the readings of the `remaining` gateways, which have their own.
     async fn stored_on(gateway: &Client, remaining: &[&NodeStatus]) -> Result<Self, CliError> {
         let is_at_risk = |origin: &str| remaining.iter().all(|node| node.id != origin);
+
         // Tails first, so that a segment that is sealed meanwhile is found in its block.
         let mut tails = gateway.get(&endpoints::TAILS, REQUEST_TIMEOUT).await?;
         tails.tails.retain(|tail| is_at_risk(tail.chain.node.as_str()));
+
         let listed = gateway.get(&endpoints::CHAINS, REQUEST_TIMEOUT).await?;
         let mut blocks = Vec::new();
         for chain in listed.chains.iter().filter(|chain| is_at_risk(chain.node.as_str())) {

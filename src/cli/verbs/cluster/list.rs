@@ -55,6 +55,7 @@ pub(super) fn run(cx: &Context, _: ListArgs) -> Result<(), CliError> {
             name,
         });
     }
+
     let listed = Listed { schema: "sensorctl/cluster-list/v1", clusters };
     let rows = &listed.clusters;
     output::print_rows(cx.format, &listed, (FIELDS, rows), |wide| output::table(COLUMNS, rows, wide))?;

@@ -57,6 +57,7 @@ pub(super) async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
         Some(id) => vec![cluster.node(id)?],
         None => cluster.nodes.iter().collect(),
     };
+
     let mut positions = Vec::new();
     let mut lines = Vec::new();
     for node in &nodes {
@@ -64,37 +65,50 @@ pub(super) async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
         let text = process::tail(&node.log_file(), args.lines);
         lines.extend(text.lines().map(|line| Line { node: &node.id, line: line.to_owned() }));
     }
+
     let logs = Logs { schema: "sensorctl/cluster-logs/v1", lines: by_time(lines) };
     // With --watch the lines are streamed, so they cannot be collected first.
     if args.follow || cx.format.is_for_people() {
-        let mut out = std::io::stdout().lock();
-        logs.lines.iter().try_for_each(|line| writeln!(out, "{}", format_line(cx.format, line, nodes.len())))?;
+        print_lines(cx.format, &logs.lines, nodes.len())?;
     } else {
         output::print_rows(cx.format, &logs, (FIELDS, &logs.lines), |_| {
             unreachable!("table output is handled separately")
         })?;
     }
-    if !args.follow {
-        return Ok(());
-    }
+
+    if args.follow { follow(cx.format, &nodes, positions).await } else { Ok(()) }
+}
+
+/// Prints the lines that are appended to each log after its byte offset in `positions`.
+async fn follow(format: Format, nodes: &[&LocalNode], mut positions: Vec<u64>) -> Result<(), CliError> {
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
+
         let mut fresh = Vec::new();
         for (node, position) in nodes.iter().zip(&mut positions) {
             let Ok(mut file) = tokio::fs::File::open(node.log_file()).await else { continue };
             let mut text = String::new();
             file.seek(std::io::SeekFrom::Start(*position)).await?;
             file.read_to_string(&mut text).await?;
+
             // An incomplete line waits for the next poll.
             let complete_len = text.rfind('\n').map_or(0, |end| end + 1);
             *position += complete_len as u64;
             fresh.extend(text[..complete_len].lines().map(|line| Line { node: &node.id, line: line.to_owned() }));
         }
-        let mut out = std::io::stdout().lock();
-        by_time(fresh).iter().try_for_each(|line| writeln!(out, "{}", format_line(cx.format, line, nodes.len())))?;
-        out.flush()?;
+
+        print_lines(format, &by_time(fresh), nodes.len())?;
+        std::io::stdout().flush()?;
     }
+}
+
+fn print_lines(format: Format, lines: &[Line<'_>], nodes: usize) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    for line in lines {
+        writeln!(out, "{}", format_line(format, line, nodes))?;
+    }
+    Ok(())
 }
 
 /// Formats one line of streamed output.
@@ -119,6 +133,7 @@ fn by_time(lines: Vec<Line<'_>>) -> Vec<Line<'_>> {
         }
         timed.push((last.0.clone(), line));
     }
+
     timed.sort_by(|(a, _), (b, _)| a.cmp(b));
     timed.into_iter().map(|(_, line)| line).collect()
 }
@@ -126,8 +141,8 @@ fn by_time(lines: Vec<Line<'_>>) -> Vec<Line<'_>> {
 /// The time with which a line begins, as text or within JSON.
 fn time(line: &str) -> Option<&str> {
     let text = line.strip_prefix("{\"timestamp\":\"").unwrap_or(line);
-    let end = text.find(['Z', ' '])?;
-    text[..end].starts_with(|c: char| c.is_ascii_digit()).then_some(&text[..end]).filter(|time| time.contains('T'))
+    let time = &text[..text.find(['Z', ' '])?];
+    (time.starts_with(|c: char| c.is_ascii_digit()) && time.contains('T')).then_some(time)
 }
 
 #[cfg(test)]

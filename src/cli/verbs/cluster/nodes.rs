@@ -40,6 +40,7 @@ pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
     if cluster.in_process {
         return Err(CliError::usage("all nodes of this cluster run in one process; one alone cannot be killed"));
     }
+
     let restart = format!("`sensorctl cluster restart {}`", node.id);
     if !process::signal(node, Signal::KILL) {
         return Err(CliError::failed(format!("{} does not run", node.id)).hint(format!("{restart} starts it")));
@@ -89,14 +90,17 @@ pub(crate) async fn add_one(
             CliError::usage(why).hint("run `sensorctl token gateway`, and on the new machine the line that it prints")
         );
     }
+
     let mut config = config_of(cluster)?;
     let index = config.add_node(region);
     let root = cluster.nodes[0].dir.parent().and_then(|nodes| nodes.parent()).map(std::path::Path::to_owned);
     let root = root.ok_or_else(|| CliError::failed("the cluster's directory has no parent"))?;
     let node = files::local_node(&config, index, &root);
     files::write_node(&config, index, &node)?;
+
     keys::admit(&process::client(cluster), &node).await?;
     run_node(&node, &[]).await?;
+
     cluster.config = config.to_toml();
     cluster.nodes.push(node.clone());
     cx.home.save_cluster(cluster)?;

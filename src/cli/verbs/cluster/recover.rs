@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::backup_file::{self, Contents};
+use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
 use crate::local::losses::Losses;
@@ -65,12 +66,14 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     let file = Path::new(&args.from);
     let contents = (!args.empty && file.is_file()).then(|| backup_file::read_file(file, |_, _| Ok(())));
     let contents = contents.transpose().map_err(|why| CliError::failed(format!("{}: {why}", args.from)))?;
+
     if let Some(path) = &args.config {
         let outcome = recover(&load_with_environment(path)?, &args, contents.as_ref())?;
         eprintln!("start this gateway now");
         outcome.print_next_steps();
         return Ok(());
     }
+
     if cx.home.clusters().is_empty() {
         return Err(CliError::failed("there is no local cluster")
             .hint("for a package or a container, add `--config /etc/sensorctl/gateway.toml`"));
@@ -80,16 +83,8 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
         return Err(CliError::failed(format!("cluster {} runs; recovery needs it stopped", cluster.name))
             .hint(format!("`sensorctl cluster stop --name {}`", cluster.name)));
     }
-    let survivor = match &args.on {
-        Some(id) => cluster.node(id)?,
-        None => cluster
-            .nodes
-            .iter()
-            .find(|node| has_store(&node.dir.join("data")))
-            // Recovering from a file needs no intact disk.
-            .or_else(|| if args.empty || contents.is_some() { cluster.nodes.first() } else { None })
-            .ok_or_else(|| CliError::failed("no node of this cluster has a store left").hint(WITHOUT_STORE))?,
-    };
+
+    let survivor = survivor(&cluster, &args, contents.is_some())?;
     for region in contents.iter().flat_map(|contents| &contents.regions) {
         if let Some(node) =
             cluster.nodes.iter().find(|node| node.region == region.as_str() && node.region != survivor.region)
@@ -98,17 +93,37 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
         }
     }
     let outcome = recover(&load(&survivor.config_file())?, &args, contents.as_ref())?;
+
     for node in cluster.nodes.iter().filter(|node| node.id != survivor.id) {
         let dir = node.dir.join("data");
         if let Some(aside) = Storage::set_aside(&dir)? {
             eprintln!("{}: its store of the old cluster is kept as {}", node.id, aside.display());
         }
     }
+
     eprintln!("`sensorctl cluster start --name {} --detach` starts the new cluster", cluster.name);
     if cluster.is_part_of_fleet() {
         outcome.print_next_steps();
     }
     Ok(())
+}
+
+/// The gateway on whose disk the new cluster starts.
+fn survivor<'a>(cluster: &'a LocalCluster, args: &RecoverArgs, has_file: bool) -> Result<&'a LocalNode, CliError> {
+    if let Some(id) = &args.on {
+        return cluster.node(id);
+    }
+
+    let mut survivor = cluster.nodes.iter().find(|node| has_store(&node.dir.join("data")));
+    // Recovering from a file needs no intact disk.
+    if args.empty || has_file {
+        survivor = survivor.or(cluster.nodes.first());
+    }
+    survivor.ok_or_else(|| CliError::failed("no node of this cluster has a store left").hint(WITHOUT_STORE))
+}
+
+fn failed(error: impl std::error::Error) -> CliError {
+    CliError::failed(chain(&error))
 }
 
 fn has_store(dir: &Path) -> bool {
@@ -179,21 +194,24 @@ fn roster_of(
     if !roster.is_closed() {
         return Ok((roster, KeyOrigin::New));
     }
+
     let node = &config.params.node;
-    let is_own = |key: &Hash| roster.gateway(key).is_some_and(|it| it.node == *node);
-    let own_key = || Identity::open(dir).map(|it| it.key()).map_err(|error| CliError::failed(chain(&error)));
-    let mut origin = if is_own(&own_key()?) { KeyOrigin::Disk } else { KeyOrigin::New };
+    let is_own = |key: &Hash| roster.gateway(key).is_some_and(|assignment| assignment.node == *node);
+    let mut origin = if is_own(&Identity::open(dir).map_err(failed)?.key()) { KeyOrigin::Disk } else { KeyOrigin::New };
     if origin == KeyOrigin::New
         && let Some(pem) = contents.and_then(|contents| contents.roster.as_ref()?.key.as_deref())
         && Identity::install(dir, pem, is_own).map_err(|error| CliError::because("cannot restore the key", &error))?
     {
         origin = KeyOrigin::Backup;
     }
-    let key = own_key()?;
+
+    let key = Identity::open(dir).map_err(failed)?.key();
     if roster.mentions(&key) && roster.gateway(&key).is_none() {
         return Err(CliError::failed(format!("the key of {node} was removed from the cluster"))
             .hint("restore on another gateway, or on a new data directory"));
     }
+
+    // From now on the gateway has this key and no other.
     let now = Clock::default().now().wall;
     let mut changes = roster.removing(roster.keys_of(node).filter(|other| *other != key), node, now);
     if !roster.mentions(&key) {
@@ -214,8 +232,9 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
         ))
         .hint(format!("`sensorctl restore {from} --history-only` adds that to this gateway")));
     }
+
     let dir = data_dir(config)?;
-    let opened = Storage::open(dir).map_err(|error| CliError::failed(chain(&error)))?;
+    let opened = Storage::open(dir).map_err(failed)?;
     let (document, body) = match contents {
         Some(contents) => {
             backup_file::read(&contents.checkpoint).map_err(|why| CliError::failed(format!("{from}: {why}")))?
@@ -223,6 +242,7 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
         None if args.empty => (empty_checkpoint(&opened, config)?, None),
         None => (find(&opened.storage, config, from)?, None),
     };
+
     // Comes first: after an interrupted restore, the disk no longer looks new.
     if let Some(contents) = contents
         && has_lost_only_disk(config, &document, contents, &opened.recovered.roster)?
@@ -231,17 +251,19 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     }
     let part = Part { file: Path::new(from), region: None };
     let restored = if contents.is_some() { part.restore(config, NO_STORE)? } else { Restored::default() };
+
     // An exported checkpoint has no rules with it. The store may have them.
     let rules = contents.and_then(|contents| contents.rules(&document).ok().flatten().cloned());
     for body in body.into_iter().chain(rules) {
-        let stored = opened.storage.commit(vec![(PersistSeq(1), vec![Record::Body(body)])]);
-        stored.map_err(|error| CliError::failed(chain(&error)))?;
+        opened.storage.commit(vec![(PersistSeq(1), vec![Record::Body(body)])]).map_err(failed)?;
     }
+
     let (mut roster, key) = roster_of(config, opened.recovered.roster, contents)?;
     let losses = contents.map(|contents| Losses::new(config, contents, &document, None, &restored));
     if let Some(losses) = &losses {
         losses.add_to(&mut roster, false);
     }
+
     let params = &config.params;
     let recovery = Recovery {
         cluster: &params.cluster,
@@ -257,7 +279,8 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     let done = opened
         .storage
         .recover_as_successor(opened.recovered.own, recovery, is_followed.then_some(succession))
-        .map_err(|error| CliError::failed(chain(&error)))?;
+        .map_err(failed)?;
+
     let header = document.header();
     eprintln!("RECOVERED under a NEW cluster id {}", done.cluster);
     if args.empty {
@@ -281,6 +304,7 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     }
     eprintln!("  {} is its only voter; the leader adds others as they join", params.node);
     eprintln!("  the old store is kept as {}", done.set_aside.display());
+
     if args.empty {
         eprintln!("  keys and tokens are those that this gateway knew last");
     } else if is_followed {
@@ -293,6 +317,7 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
         );
         eprintln!("  if it was closed before, run `sensorctl secure links` and `sensorctl secure api` once it runs");
     }
+
     if let Some(losses) = losses {
         losses.record_and_print(dir, &roster)?;
     }
@@ -337,6 +362,7 @@ fn has_lost_only_disk(
     let mut voters = document.header().voters.iter();
     let is_alone = voters.all(|voter| voter.node == params.node)
         && !roster.has_others_in(&params.region, &params.node, &params.initial_voters);
+
     // A gateway that has started by itself on the new disk has a history, but has never heard of its former key.
     let dir = data_dir(config)?;
     let seeded = seed::read(dir)?;
@@ -346,7 +372,6 @@ fn has_lost_only_disk(
 
 fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<Document, CliError> {
     let group = GroupId::Region(config.params.region.clone());
-    let failed = |error: sensorctl_runtime::storage::ReadError| CliError::failed(chain(&error));
     let hash = match hash_or_index(from) {
         _ if from == LATEST => {
             let newest = storage.newest(&group).map_err(failed)?;
@@ -357,21 +382,23 @@ fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<Document, 
                 .hash
         }
         Ok(Ok(hash)) => hash,
-        Ok(Err(index)) => position(storage, &group, index)?,
+        Ok(Err(index)) => hash_at(storage, &group, index)?,
         Err(_) => {
             let found = hash_prefix::find(storage, &group, from).map_err(failed)?;
             found.map_err(|why| CliError::usage(format!("{why}; nor is it a file")))?.hash
         }
     };
-    let missing = || CliError::failed(format!("checkpoint {from} is not held by {}", config.params.node));
-    storage.document(&hash).map_err(failed)?.ok_or_else(missing)
+
+    let document = storage.document(&hash).map_err(failed)?;
+    document.ok_or_else(|| CliError::failed(format!("checkpoint {from} is not held by {}", config.params.node)))
 }
 
-fn position(storage: &Storage, group: &GroupId, index: Index) -> Result<sensorctl_core::id::Hash, CliError> {
-    let failed = |error: sensorctl_runtime::storage::ReadError| CliError::failed(chain(&error));
+/// The hash of the checkpoint with this index.
+fn hash_at(storage: &Storage, group: &GroupId, index: Index) -> Result<Hash, CliError> {
     if let Some(position) = storage.position(group, index).map_err(failed)? {
         return Ok(position.hash);
     }
+
     let newest = storage.newest(group).map_err(failed)?;
     let hint = newest
         .map_or_else(|| "its ledger is empty".to_owned(), |newest| format!("its newest is {}", newest.index.get()));

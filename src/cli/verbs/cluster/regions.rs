@@ -81,33 +81,40 @@ pub(super) async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
 pub(super) async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
     let region = &args.region;
     let name = args.named.name.as_deref();
-    let elsewhere = cx.is_remote(name)? || cx.local_cluster(name)?.is_part_of_fleet();
+    let is_remote = cx.is_remote(name)? || cx.local_cluster(name)?.is_part_of_fleet();
     let client = any_client(cx, &args.named)?;
     let known = status::ask(&client).await?;
-    let is_added = |status: &Status| status.regions.iter().any(|known| known.id == *region);
-    let report = |in_region: &[String]| {
-        eprintln!("region {region} is part of cluster {}: {}", known.cluster.name, in_region.join(", "))
-    };
+
     // The first gateway that joins a region adds it.
-    if elsewhere && is_added(&known) {
-        report(&alive_in(&known, region));
+    if is_remote && has_region(&known, region) {
+        print_added(&known, region, &alive_in(&known, region));
         return Ok(());
     }
     may_be_added(&client, &known, region).await?;
-    let in_region = if elsewhere { alive_in(&known, region) } else { start(cx, &args, &client).await? };
+
+    let in_region = if is_remote { alive_in(&known, region) } else { start(cx, &args, &client).await? };
     if in_region.is_empty() {
         return Err(CliError::failed(format!("no gateway of region {region} runs"))
             .hint(format!("start its gateways first, with region = {region:?} in their files")));
     }
+
     let voters = in_region.iter().take(if in_region.len() < 3 { 1 } else { 3 }).cloned().collect();
     if let Err(error) =
         client.command(&endpoints::ADD_REGION.at(region).body(&AddRegion { voters }), COMMIT_TIMEOUT).await
-        && !is_added(&status::ask(&client).await?)
+        && !has_region(&status::ask(&client).await?, region)
     {
         return Err(error);
     }
-    report(&in_region);
+    print_added(&known, region, &in_region);
     Ok(())
+}
+
+fn has_region(status: &Status, region: &str) -> bool {
+    status.regions.iter().any(|known| known.id == region)
+}
+
+fn print_added(status: &Status, region: &str, gateways: &[String]) {
+    eprintln!("region {region} is part of cluster {}: {}", status.cluster.name, gateways.join(", "));
 }
 
 /// Fails early on problems that waiting cannot fix.
@@ -119,9 +126,10 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
         ))
         .hint("`sensorctl cluster grow` gives it a top level first"));
     }
-    if known.regions.iter().any(|known| known.id == region) {
+    if has_region(known, region) {
         return Err(CliError::failed(format!("region {region} exists")));
     }
+
     let latest = client.get(&endpoints::LATEST_CHECKPOINT.with("group", "top"), COMMIT_TIMEOUT).await?;
     let Some(latest) = latest.checkpoint else { return Ok(()) };
     let bytes = client.get_bytes(&endpoints::DOCUMENT.at(&latest.hash), COMMIT_TIMEOUT).await?;
@@ -151,11 +159,12 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
         let node = nodes::add_one(cx, &mut cluster, Some(&args.region)).await?;
         in_region.push(node.id);
     }
-    let are_alive = |seen: &Status| {
-        let alive = alive_in(seen, &args.region);
+
+    let waited = status::until(client, JOIN_TIMEOUT, |status| {
+        let alive = alive_in(status, &args.region);
         in_region.iter().all(|id| alive.contains(id))
-    };
-    status::until(client, JOIN_TIMEOUT, are_alive).await.map_err(|_| {
+    });
+    waited.await.map_err(|_| {
         let why = format!("the cluster does not know all gateways of region {} yet", args.region);
         CliError::unreachable(why).hint("run the same command again to resume")
     })?;
@@ -168,13 +177,12 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
     let mut response = client.try_command(&call, COMMIT_TIMEOUT).await;
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     for _ in 0..ATTEMPTS_MAX {
-        match &response {
-            Err(error) if error.is("not_ready") => {}
-            _ => break,
+        if !response.as_ref().is_err_and(|error| error.is("not_ready")) {
+            break;
         }
+
         ticks.tick().await;
-        let in_region = status::ask(client).await?.regions.iter().any(|known| known.id == region);
-        if !in_region {
+        if !has_region(&status::ask(client).await?, region) {
             return Ok(());
         }
         response = client.try_command(&call, COMMIT_TIMEOUT).await;
@@ -186,9 +194,12 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
 /// its key is revoked.
 async fn gateways_of(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
     let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await?;
-    let is_listed = |id: &str| status.nodes.iter().any(|node| node.id == id && node.region == region && node.voter);
     let mut gateways = remove::roster(client).await?;
-    gateways.retain(|gateway| gateway.region.as_deref() == Some(region) || is_listed(&gateway.id));
+    gateways.retain(|gateway| {
+        let is_voter_there =
+            status.nodes.iter().any(|node| node.id == gateway.id && node.region == region && node.voter);
+        gateway.region.as_deref() == Some(region) || is_voter_there
+    });
     gateways.sort_by_key(|gateway| gateway.id == status.answered_by);
     Ok(gateways.into_iter().map(|gateway| gateway.id).collect())
 }
@@ -198,6 +209,7 @@ pub(super) async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), C
     let client = any_client(cx, &args.named)?;
     let gateways = gateways_of(&client, region).await?;
     remove_with_retries(&client, region).await?;
+
     let name = args.named.name.as_deref();
     if cx.is_remote(name)? || cx.local_cluster(name)?.is_part_of_fleet() {
         for gateway in &gateways {
@@ -206,12 +218,14 @@ pub(super) async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), C
         eprintln!("region {region} is removed; stop its gateways on their machines");
         return Ok(());
     }
-    let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
+
+    let mut cluster = cx.local_cluster(name)?;
     let nodes: Vec<&LocalNode> = cluster.nodes.iter().filter(|node| node.region == *region).collect();
     process::stop(&nodes).await;
     for gateway in gateways.iter().chain(nodes.iter().map(|node| &node.id)).collect::<BTreeSet<_>>() {
         remove::revoke_key(&client, gateway).await?;
     }
+
     let data = remove::drop_nodes(cx, &mut cluster, |node| node.region == *region)?;
     eprintln!("region {region} is removed, and its gateways are stopped");
     if !data.is_empty() {

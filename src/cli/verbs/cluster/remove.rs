@@ -20,7 +20,7 @@ use crate::verbs::cluster::nodes::must_run_as_processes;
 use crate::verbs::cluster::{ClusterName, handover};
 use crate::verbs::status;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{GatewayKey, Status};
+use sensorctl_gateway::api::model::{GatewayKey, RegionStatus, Status};
 
 /// How long a change of voters may take.
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);
@@ -53,15 +53,18 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
         // A local cluster may have further gateways on other machines.
         return remove_remote(&process::client(&cluster), &args).await;
     };
+
     if !args.force {
         handover::wait(&process::client(&cluster), &node.id).await?;
     }
     remove_voter(&process::client(&cluster), &node.id).await?;
     revoke_key(&process::client(&cluster), &node.id).await?;
     process::stop(&[&node]).await;
+
     let others = process::client(&cluster);
     forget(&others, &node.id).await?;
     wait_for_leader(&others, &node.id).await?;
+
     let data = drop_nodes(cx, &mut cluster, |other| other.id == node.id)?;
     eprintln!("{} is removed; its data stays in {}", node.id, format_folders(&data));
     Ok(())
@@ -75,6 +78,8 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     if !is_on_roster {
         by_name(&status, id)?;
     }
+
+    // An open cluster has no key to revoke, so only stopping the gateway keeps it out.
     if let Some(node) = status.nodes.iter().find(|node| node.id == id)
         && !tokens::is_closed(client).await?
         && client
@@ -88,12 +93,14 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
             CliError::failed(format!("{id} still runs, at {api}")).hint("stop its program on its machine first")
         );
     }
+
     if is_on_roster {
         if !args.force {
             handover::wait(client, id).await?;
         }
         return remove_member(client, &status, id).await;
     }
+
     remove_voter(client, id).await?;
     forget(client, id).await?;
     wait_for_leader(client, id).await?;
@@ -109,14 +116,11 @@ pub(super) async fn roster(client: &Client) -> Result<Vec<GatewayKey>, CliError>
 
 /// Removes a gateway from a closed cluster. Its key is revoked even if there is no leader to remove its vote.
 async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(), CliError> {
-    let region_of = |name: &str| {
-        let node = status.nodes.iter().find(|node| node.id == name)?;
-        status.regions.iter().find(|region| region.id == node.region)
-    };
-    let region = region_of(id);
-    let is_local = region == region_of(&status.answered_by);
+    let region = region_of(status, id);
+    let is_local = region == region_of(status, &status.answered_by);
     let has_majority = region.is_some_and(|region| 2 * region.voters_alive > region.voters);
     let is_alive = status.nodes.iter().any(|node| node.id == id && node.is_alive());
+
     // Remove the vote before revoking the key: the other voters may need this gateway's ack to commit the change.
     if let Some(region) = region
         && has_majority
@@ -131,11 +135,13 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
             vote_removal?;
         }
     }
+
     revoke_key(client, id).await?;
     if is_local && !has_majority {
         eprintln!("{id} is shut out; its vote and readings stay while its region has no majority");
         return Ok(());
     }
+
     if is_local && !is_alive {
         wait_for_leader(client, id).await?;
         remove_voter(client, id).await?;
@@ -148,6 +154,11 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
     Ok(())
 }
 
+fn region_of<'a>(status: &'a Status, id: &str) -> Option<&'a RegionStatus> {
+    let node = status.nodes.iter().find(|node| node.id == id)?;
+    status.regions.iter().find(|region| region.id == node.region)
+}
+
 async fn remove_voter(client: &Client, id: &str) -> Result<(), CliError> {
     client.command(&endpoints::REMOVE_VOTER.at(id), VOTERS_TIMEOUT).await.map(|_| ())
 }
@@ -157,6 +168,7 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
     if !tokens::is_closed(client).await? {
         return Ok(());
     }
+
     // List the tokens first, since the responding gateway may be the one being removed.
     let issued = tokens::made_by(client, id).await?;
     if let Err(error) = client.try_command(&endpoints::REVOKE_GATEWAY.at(id), VOTERS_TIMEOUT).await
@@ -164,6 +176,7 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
     {
         return Err(error.into());
     }
+
     // The gateway's join tokens are invalidated with it. Its other tokens stay, since programs may depend on them.
     let retained: Vec<String> =
         issued.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
@@ -183,16 +196,20 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
         Err(error) if error.is("not_found") => Some(Ok(())),
         other => Some(other.map(drop).map_err(CliError::from)),
     };
-    let late = || CliError::unreachable(format!("the others still consider {id} alive; it has no vote any more"));
-    let outcome = until(GONE_TIMEOUT, attempt).await.ok_or_else(late)?;
+    let Some(outcome) = until(GONE_TIMEOUT, attempt).await else {
+        return Err(CliError::unreachable(format!("the others still consider {id} alive; it has no vote any more")));
+    };
     outcome.map_err(|error| error.hint(format!("once it is stopped, `sensorctl forget {id}` deletes its readings")))
 }
 
 /// Waits until a gateway other than `gone` leads, so that the next command finds a leader.
 async fn wait_for_leader(client: &Client, gone: &str) -> Result<(), CliError> {
-    let has_leader = |status: &Status| status.leader.as_ref().is_some_and(|leader| leader != gone);
-    let late = |_| CliError::unreachable(format!("{gone} is removed, but the others have no leader yet"));
-    status::until(client, LEADER_TIMEOUT, has_leader).await.map(drop).map_err(late)
+    let waited =
+        status::until(client, LEADER_TIMEOUT, |status| status.leader.as_ref().is_some_and(|leader| leader != gone));
+    waited
+        .await
+        .map(drop)
+        .map_err(|_| CliError::unreachable(format!("{gone} is removed, but the others have no leader yet")))
 }
 
 /// Takes stopped gateways out of the cluster's file, so that they are not started again. Their folders are renamed: a new
@@ -209,6 +226,7 @@ pub(crate) fn drop_nodes(
         other.listen = Some(listens[i].clone());
         other.api = Some(apis[i].clone());
     }
+
     let (leaving, staying): (Vec<LocalNode>, Vec<LocalNode>) = cluster.nodes.iter().cloned().partition(gone);
     config.nodes.retain(|node| staying.iter().any(|other| other.id == node.id));
     cluster.config = config.to_toml();

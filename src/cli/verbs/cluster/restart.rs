@@ -62,6 +62,7 @@ pub(super) async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError>
 async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
     check_file(cluster, node, set).await?;
     process::stop(&[node]).await;
+
     let began = Clock::default().now().mono;
     keys::readmit(cluster, node).await?;
     run_node(node, set).await?;
@@ -72,26 +73,29 @@ async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Re
 
 /// Fails if the gateway would not start with its file and its disk.
 async fn check_file(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
-    let refused = |why: String| {
-        CliError::new(Kind::Config, why).hint("nothing was stopped; correct the file, and run this again")
-    };
-    let new = NodeConfig::load(&node.config_file(), &overrides(set)?).map_err(|error| refused(error.to_string()))?;
+    let new = NodeConfig::load(&node.config_file(), &overrides(set)?).map_err(refused)?;
     let Some(current) = running_settings(cluster, node).await else { return Ok(()) };
     preflight::check_space(new.data_dir.as_deref()).map_err(|full| CliError::failed(full.to_string()))?;
+
     let setting = |key: &str| current.get("node")?.get(key)?.as_str();
     if let Some(name) = setting("id") {
-        preflight::check_name(name, &new).map_err(|error| refused(error.to_string()))?;
+        preflight::check_name(name, &new).map_err(refused)?;
     }
+
     let dir = setting("data_dir").filter(|dir| *dir != ":memory:").map(|dir| node.dir.join(dir));
     // An emptied directory is no mistake here: the gateway is readmitted.
     if dir != new.data_dir {
-        preflight::check_data_dir(dir.as_deref(), new.data_dir.as_deref())
-            .map_err(|error| refused(error.to_string()))?;
+        preflight::check_data_dir(dir.as_deref(), new.data_dir.as_deref()).map_err(refused)?;
     }
+
     if let (Some(listen), None) = (setting("listen"), &node.namespace) {
-        preflight::check_addresses(listen, setting("api"), &new).await.map_err(|error| refused(error.to_string()))?;
+        preflight::check_addresses(listen, setting("api"), &new).await.map_err(refused)?;
     }
     Ok(())
+}
+
+fn refused(why: impl ToString) -> CliError {
+    CliError::new(Kind::Config, why.to_string()).hint("nothing was stopped; correct the file, and run this again")
 }
 
 /// The settings in effect, if the gateway runs and answers.
@@ -107,6 +111,7 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
     for node in &cluster.nodes {
         check_file(cluster, node, set).await?;
     }
+
     let running: Vec<&str> = process::running(cluster).iter().map(|(node, _)| node.id.as_str()).collect();
     let (up, down): (Vec<&LocalNode>, Vec<&LocalNode>) =
         cluster.nodes.iter().partition(|node| running.contains(&node.id.as_str()));
@@ -114,6 +119,7 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
         restart(cluster, node, set).await?;
     }
     healthy(cluster).await?;
+
     let leader = status::ask(&cluster.client(&cluster.nodes)).await?.leader;
     let (last, first): (Vec<&LocalNode>, Vec<&LocalNode>) =
         up.into_iter().partition(|node| Some(&node.id) == leader.as_ref());
@@ -121,6 +127,7 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
         restart(cluster, node, set).await?;
         healthy(cluster).await?;
     }
+
     eprintln!("all gateways of cluster {} run again, and it is healthy", cluster.name);
     Ok(())
 }
@@ -135,6 +142,7 @@ async fn healthy(cluster: &LocalCluster) -> Result<(), CliError> {
         }
         status.healthy
     };
+
     for node in &cluster.nodes {
         status::until(&cluster.client([node]), deadline - Instant::now(), is_healthy).await.map_err(|wrong| {
             let why =

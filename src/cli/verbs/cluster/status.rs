@@ -23,6 +23,7 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
         return Err(CliError::unreachable(format!("cluster {name}: none of its gateways runs"))
             .hint(format!("`sensorctl cluster start --name {name}` resumes it")));
     }
+
     let mut status = status::ask(&process::client(&cluster)).await?;
     for node in &cluster.nodes {
         let pid = running.iter().find(|(running, _)| running.id == node.id).map(|(_, pid)| *pid);
@@ -47,6 +48,7 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
         }
     }
     status.healthy = status.reasons.is_empty();
+
     status::print(cx.format, &status)?;
     if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
 }

@@ -22,6 +22,7 @@ pub(super) async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
         eprintln!("cluster {name} does not run");
         return Ok(());
     }
+
     let count = counted(running.len() as u64, "gateway");
     let nodes: Vec<_> = running.into_iter().map(|(node, _)| node).collect();
     let killed = process::stop(&nodes).await;

@@ -111,6 +111,7 @@ fn write(files: &[(&str, &[u8])], folder: &Path, force: bool) -> Result<(), CliE
         return Err(CliError::failed(format!("{} exists already", path.display()))
             .hint("write to another folder, or replace it with --force"));
     }
+
     let failed = |path: &Path, error| CliError::because(format!("cannot write {}", path.display()), &error);
     fs::create_dir_all(folder).map_err(|error| failed(folder, error))?;
     for (path, (_, content)) in paths.iter().zip(files) {

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output;
-use crate::print::output::print_note;
+use crate::print::output::{print_note, print_notes};
 use crate::signals::wait_for;
 use crate::verbs::node::overrides;
 use sensorctl_gateway::api::endpoints;
@@ -119,20 +119,16 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
         })?;
         return outcome;
     }
+
     for Checked { file, kind, doubts, .. } in &files {
         let Some(kind) = kind else { continue };
-        doubts.iter().for_each(|warning| print_note(warning));
-        if doubts.is_empty() {
-            if *kind == "rules" {
-                print_note(&format!("{file}: valid rules"))
-            } else {
-                print_note(&format!("{file}: a valid {kind}"))
-            }
-        } else if *kind == "rules" {
-            print_note(&format!("{file}: valid rules, but see the warnings above"))
-        } else {
-            print_note(&format!("{file}: this {kind} can start, but see the warnings above"))
-        }
+        print_notes(doubts);
+        print_note(&match (*kind, doubts.is_empty()) {
+            ("rules", true) => format!("{file}: valid rules"),
+            ("rules", false) => format!("{file}: valid rules, but see the warnings above"),
+            (_, true) => format!("{file}: a valid {kind}"),
+            (_, false) => format!("{file}: this {kind} can start, but see the warnings above"),
+        });
     }
     outcome
 }

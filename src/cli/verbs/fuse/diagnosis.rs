@@ -19,11 +19,12 @@ const AT_ONCE: usize = 16;
 pub(super) async fn add(client: &Client, estimates: &mut Estimates) {
     let mut parts: Vec<_> = estimates.estimates.iter_mut().flat_map(|row| &mut row.contributions).collect();
     let nodes: BTreeSet<String> = parts.iter().map(|part| part.node.clone()).collect();
-    let ask = |node: String| async move {
+    let requests = stream::iter(nodes).map(|node| async move {
         let answer = client.get(&endpoints::BASELINES.with("node", &node), TIMEOUT).await;
         (node, answer)
-    };
-    let mut answers = stream::iter(nodes).map(ask).buffered(AT_ONCE);
+    });
+    let mut answers = requests.buffered(AT_ONCE);
+
     let mut found = BTreeMap::new();
     let mut silent = Vec::new();
     while let Some((node, answer)) = answers.next().await {
@@ -34,6 +35,7 @@ pub(super) async fn add(client: &Client, estimates: &mut Estimates) {
             Err(_) => silent.push(node),
         }
     }
+
     for part in &mut parts {
         part.diagnosis = found.get(&(part.node.clone(), part.channel.clone())).cloned();
     }

@@ -62,6 +62,7 @@ pub(crate) fn omissions(found: &PastEstimates) -> Vec<String> {
 pub async fn run(format: Format, client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<(), CliError> {
     since.warn_if_empty(args.until);
     let found = ask(client, query, since, args).await?;
+
     let released = ["time", fields::ESTIMATE, fields::PAST_ESTIMATE].join(",");
     let rows = &found.estimates;
     if format == Format::Csv {
@@ -77,6 +78,7 @@ pub async fn run(format: Format, client: &Client, query: &str, since: Since, arg
     } else {
         output::print(format, &found, rows, COLUMNS)?;
     }
+
     if found.estimates.is_empty() && format.is_for_people() {
         eprintln!("the history has nothing in that time that could be fused");
     }

@@ -67,21 +67,8 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
             None => watch(cx, &client, &query).await,
         };
     }
-    let call = |subject: &Subject| endpoints::FUSE.with_encoded(&query(&args, subject));
-    let mut estimates = client.get(&call(&subject), TIMEOUT).await?;
-    if estimates.estimates.is_empty() {
-        let resolved = subject.resolve(&client).await?;
-        if resolved != subject {
-            estimates = client.get(&call(&resolved), TIMEOUT).await?;
-        }
-    }
-    if args.group.is_none() && estimates.estimates.iter().any(is_single) {
-        let all = match subject.quantity {
-            Some(_) => client.get(&call(&Subject { quantity: None, group: None }), TIMEOUT).await?,
-            None => estimates.clone(),
-        };
-        replace_rejected(&mut estimates.estimates, &all.estimates);
-    }
+
+    let mut estimates = fetch(&client, &args, &subject).await?;
     if cx.format.is_for_people() {
         remove_repeated(&mut estimates.estimates);
         estimates.estimates.sort_by_key(is_automatic);
@@ -89,6 +76,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     if args.explain && args.at.is_none() {
         diagnosis::add(&client, &mut estimates).await;
     }
+
     if cx.format.is_for_people() && args.explain {
         explained(&estimates)?
     } else {
@@ -100,6 +88,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         }
         print_exceptions(checkpoint);
     }
+
     if !estimates.unreachable.is_empty() && cx.format != Format::Json {
         let gateways = first_few(&estimates.unreachable, LISTED_MAX);
         output::print_note(&format!("sensors of offline gateways are missing, or have old values: {gateways}"));
@@ -110,6 +99,7 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
             "missing, because no gateway answers there: estimates of {regions}"
         )));
     }
+
     let explains_absence = cx.format.is_for_people() && estimates.estimates.is_empty();
     if explains_absence && let Some(at) = &args.at {
         output::print_note(&format!(
@@ -125,8 +115,30 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     } else if cx.format.is_for_people() {
         hint(&estimates.estimates, args.explain);
     }
+
     let contradicts = estimates.estimates.iter().any(|row| row.status == INCONSISTENT);
     if contradicts { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
+}
+
+/// The estimates that the arguments select. A single sensor that a room rejects is replaced by that room.
+async fn fetch(client: &Client, args: &FuseArgs, subject: &Subject) -> Result<Estimates, CliError> {
+    let call = |subject: &Subject| endpoints::FUSE.with_encoded(&query(args, subject));
+    let mut estimates = client.get(&call(subject), TIMEOUT).await?;
+    if estimates.estimates.is_empty() {
+        let resolved = subject.resolve(client).await?;
+        if resolved != *subject {
+            estimates = client.get(&call(&resolved), TIMEOUT).await?;
+        }
+    }
+
+    if args.group.is_none() && estimates.estimates.iter().any(is_single) {
+        let all = match subject.quantity {
+            Some(_) => client.get(&call(&Subject { quantity: None, group: None }), TIMEOUT).await?,
+            None => estimates.clone(),
+        };
+        replace_rejected(&mut estimates.estimates, &all.estimates);
+    }
+    Ok(estimates)
 }
 
 /// Removes the estimate over all regions of each group that has sensors in only one.
@@ -163,8 +175,8 @@ fn flat(estimates: &Estimates) -> Vec<Flat<'_>> {
 }
 
 fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), CliError> {
-    let is_plain = |row: &EstimateRow| is_single(row) && notes(row).is_empty();
-    let groups: Vec<EstimateRow> = estimates.estimates.iter().filter(|row| !is_plain(row)).cloned().collect();
+    let groups: Vec<EstimateRow> =
+        estimates.estimates.iter().filter(|row| !is_single(row) || !notes(row).is_empty()).cloned().collect();
     let singles = estimates.estimates.len() - groups.len();
     // In a table of everything, the groups would be hard to find among the single sensors.
     if cx.format == Format::Table && args.quantity.is_none() && singles > 0 && groups.iter().any(|row| row.n > 1) {
@@ -172,9 +184,11 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
         output::print_note(&format!("`-o wide` also lists each sensor that has a channel of its own: {singles} more"));
         return Ok(());
     }
+
     if cx.format != Format::Csv {
         return output::print(cx.format, estimates, &estimates.estimates, COLUMNS);
     }
+
     let columns = if args.explain {
         fields::of::<Flat<'_>>(&[fields::ESTIMATE, fields::SENSOR_OF_ESTIMATE].join(","))
     } else {
@@ -208,11 +222,10 @@ fn is_uncalibrated(row: &EstimateRow) -> bool {
 const INCONSISTENT: &str = "inconsistent";
 
 fn query(args: &FuseArgs, subject: &Subject) -> String {
-    let part = |name: &str, value: &Option<String>| value.as_ref().map(|value| format!("{name}={}", encode(value)));
     let parts = [
         Some(subject.query()),
-        part("region", &args.region),
-        part("at", &args.at),
+        args.region.as_ref().map(|region| format!("region={}", encode(region))),
+        args.at.as_ref().map(|at| format!("at={}", encode(at))),
         args.explain.then(|| "explain=true".to_owned()),
     ];
     parts.into_iter().flatten().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("&")
@@ -284,6 +297,8 @@ pub fn notes(row: &EstimateRow) -> String {
         "insufficient" => notes.push(no_estimate_reason(row).to_owned()),
         _ => {}
     }
+
+    // Where the value comes from.
     if row.value.is_some() {
         notes.extend(row.derived.clone());
     }
@@ -300,6 +315,8 @@ pub fn notes(row: &EstimateRow) -> String {
         None if row.reference => notes.push("references only".to_owned()),
         _ => {}
     }
+
+    // The sensors that are missing or doubtful.
     if !row.unreachable.is_empty() {
         notes.push(format!("offline: {}", first_few(&row.unreachable, LISTED_MAX)));
     }
@@ -312,7 +329,11 @@ pub fn notes(row: &EstimateRow) -> String {
         notes.push(format!("{count} rejected: {}{more}", listed.join(", ")));
     }
     if !row.marked.is_empty() {
-        let listed = row.marked.iter().take(LISTED_MAX).map(|it| format!("{}:{} ({})", it.node, it.channel, it.reason));
+        let listed = row
+            .marked
+            .iter()
+            .take(LISTED_MAX)
+            .map(|sensor| format!("{}:{} ({})", sensor.node, sensor.channel, sensor.reason));
         notes.push(format!("{} marked and used: {}", row.marked.len(), listed.collect::<Vec<_>>().join(", ")));
     }
     if row.stale > 0 {
@@ -388,12 +409,13 @@ fn parts<'a>() -> [Column<Part<'a>>; 9] {
         text("  node", |(part, _)| format!("  {}", part.node)),
         text("channel", |(part, _)| part.channel.clone()),
         number("value", |(part, _)| {
-            let text = |value| value_text(value, part.sigma).split(" ±").next().unwrap_or_default().to_owned();
-            or_dash(part.value.map(text))
+            or_dash(
+                part.value.map(|value| value_text(value, part.sigma).split(" ±").next().unwrap_or_default().to_owned()),
+            )
         }),
         number("sigma", |(part, _)| {
-            let rounded = |sigma: f64| format!("{sigma:.2e}").parse::<f64>().unwrap_or(sigma);
-            or_dash(part.sigma.map(|sigma| value_text(rounded(sigma), None)))
+            let rounded = part.sigma.map(|sigma| format!("{sigma:.2e}").parse().unwrap_or(sigma));
+            or_dash(rounded.map(|sigma| value_text(sigma, None)))
         }),
         number("weight", |(part, _)| format!("{:.1}%", part.weight * 100.0)),
         number("off by", |(part, _)| or_dash(part.residual.map(residual_text))),
@@ -401,20 +423,24 @@ fn parts<'a>() -> [Column<Part<'a>>; 9] {
         text("baseline", |(part, of)| {
             or_dash(part.diagnosis.as_ref().and_then(|row| diagnosis::baseline_text(row, of.unit.as_deref())))
         }),
-        text("reason", |(part, of)| {
-            if let Some(mark) = part.diagnosis.as_ref().and_then(|row| row.mark.as_ref())
-                && part.reason.as_deref().is_none_or(|reason| mark.starts_with(reason))
-            {
-                return mark.clone();
-            }
-            let off = if of.derived.is_none() { part.value.zip(of.value).map(|(value, of)| value - of) } else { None };
-            match part.reason.as_deref() {
-                Some(why) => reason(why, off, of),
-                None if of.reference && part.weight == 0.0 => "not needed beside the reference".to_owned(),
-                None => String::new(),
-            }
-        }),
+        text("reason", |(part, of)| part_reason(part, of)),
     ]
+}
+
+/// Why a sensor is marked, rejected or unused in an estimate; empty if it is none of these.
+fn part_reason(part: &ContributionRow, of: &EstimateRow) -> String {
+    if let Some(mark) = part.diagnosis.as_ref().and_then(|row| row.mark.as_ref())
+        && part.reason.as_deref().is_none_or(|reason| mark.starts_with(reason))
+    {
+        return mark.clone();
+    }
+
+    let off = if of.derived.is_none() { part.value.zip(of.value).map(|(value, of)| value - of) } else { None };
+    match part.reason.as_deref() {
+        Some(why) => reason(why, off, of),
+        None if of.reference && part.weight == 0.0 => "not needed beside the reference".to_owned(),
+        None => String::new(),
+    }
 }
 
 fn explained(estimates: &Estimates) -> Result<(), CliError> {

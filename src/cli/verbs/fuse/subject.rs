@@ -11,7 +11,7 @@ use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::spelling::encode;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{EstimateRow, Estimates, RejectedRow};
+use sensorctl_gateway::api::model::{EstimateRow, Estimates};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,12 +33,14 @@ impl Subject {
         let Some(word) = self.group.as_ref().or(self.quantity.as_ref()) else { return Ok(self.clone()) };
         let Estimates { estimates, .. } = client.get(&endpoints::FUSE, TIMEOUT).await?;
         let has_quantity = |wanted: &str| estimates.iter().any(|row| is_meant(wanted, &row.quantity));
+
         // Regions and derived values are groups too.
         let is_group = estimates.iter().any(|row| row.group == *word);
         let room = if is_group { Some(word.clone()) } else { selection::room(client, word).await? };
         if self.group.is_some() {
             return Ok(Self { group: room.or_else(|| self.group.clone()), ..self.clone() });
         }
+
         if has_quantity(word) {
             return Ok(self.clone());
         }
@@ -68,29 +70,32 @@ impl Subject {
 pub(super) fn replace_rejected(shown: &mut Vec<EstimateRow>, all: &[EstimateRow]) {
     let mut replaced = BTreeSet::new();
     for room in all.iter().filter(|row| !is_automatic(row) && !row.rejected.is_empty()) {
-        let is_rejected = |row: &EstimateRow| {
-            let is_wrong = |it: &RejectedRow| {
-                // For these reasons a room leaves out a sensor that measures correctly.
-                let is_correct =
-                    matches!(Rejection::parse(&it.reason), Rejection::Copy | Rejection::Unit(_) | Rejection::NoUnit);
-                it.channel == row.quantity && !is_correct
-            };
-            is_single(row) && row.region == room.region && room.rejected.iter().any(is_wrong)
-        };
         let before = replaced.len();
-        replaced.extend(shown.iter().enumerate().filter(|(_, row)| is_rejected(row)).map(|(index, _)| index));
-        let is_room =
-            |row: &EstimateRow| (&row.region, &row.group, &row.quantity) == (&room.region, &room.group, &room.quantity);
-        if replaced.len() > before && !shown.iter().any(is_room) {
+        replaced.extend((0..shown.len()).filter(|index| is_rejected_by(room, &shown[*index])));
+
+        let is_shown = shown
+            .iter()
+            .any(|row| (&row.region, &row.group, &row.quantity) == (&room.region, &room.group, &room.quantity));
+        if replaced.len() > before && !is_shown {
             shown.push(room.clone());
         }
     }
+
     let rows = std::mem::take(shown).into_iter().enumerate();
     *shown = rows.filter(|(index, _)| !replaced.contains(index)).map(|(_, row)| row).collect();
 }
 
+/// Whether `row` is the estimate of a single sensor that the room rejects as wrong.
+fn is_rejected_by(room: &EstimateRow, row: &EstimateRow) -> bool {
+    let is_wrong = room.rejected.iter().filter(|sensor| sensor.channel == row.quantity).any(|sensor| {
+        // For these reasons a room leaves out a sensor that measures correctly.
+        !matches!(Rejection::parse(&sensor.reason), Rejection::Copy | Rejection::Unit(_) | Rejection::NoUnit)
+    });
+    is_single(row) && row.region == room.region && is_wrong
+}
+
 /// Whether the group is that of a channel in a region, which no rule has made.
-pub(super) fn is_automatic(row: &EstimateRow) -> bool {
+pub(crate) fn is_automatic(row: &EstimateRow) -> bool {
     row.region.as_ref() == Some(&row.group)
 }
 
@@ -102,6 +107,7 @@ pub(super) fn is_single(row: &EstimateRow) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use sensorctl_gateway::api::model::RejectedRow;
 
     #[test]
     fn a_rejected_sensor_gives_way_to_its_room() {

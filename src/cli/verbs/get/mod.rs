@@ -1,7 +1,8 @@
 //! `sensorctl get`: the latest readings, those of a committed checkpoint, or those of a past period.
 
-pub mod history;
+mod history;
 mod json_document;
+pub mod pages;
 mod pivot;
 pub(crate) mod view;
 
@@ -18,7 +19,7 @@ use crate::print::order::natural;
 use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, value_text, wide};
 use crate::print::{fields, output, time};
 use crate::verbs::checkpoint::notes;
-use crate::verbs::get::history::PastArgs;
+use crate::verbs::get::pages::PastArgs;
 use crate::verbs::selection::{self, suggestions};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{ReadingRow, Readings};

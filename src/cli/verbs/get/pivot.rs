@@ -10,9 +10,9 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::escape;
 use crate::print::order::natural;
-use crate::print::output::{Format, print_note};
+use crate::print::output::{Format, print_note, print_notes};
 use crate::print::time::Since;
-use crate::verbs::get::history::PastArgs;
+use crate::verbs::get::pages::PastArgs;
 use crate::verbs::get::view::View;
 use crate::verbs::selection::Selection;
 use sensorctl_gateway::api::model::HistoryRow;
@@ -40,6 +40,7 @@ pub(super) async fn run(
     if matches!(cx.format, Format::Json | Format::Ndjson) {
         return Err(CliError::usage("--pivot prints CSV, not JSON").hint("leave one of them out"));
     }
+
     let mut view = View::new(client, selection, &selection.pattern, past, since.time);
     let mut all: BTreeMap<String, Series> = BTreeMap::new();
     let mut omitted = 0;
@@ -61,13 +62,14 @@ pub(super) async fn run(
                 .hint("summarize them, as with --every 1h"));
         }
     }
+
     print(columns(all), since)?;
     if omitted > 0 {
         print_note(&format!(
             "readings left out because they are not good: {omitted}; without --pivot they are listed with their quality"
         ));
     }
-    view.omissions().await.1.iter().for_each(|note| print_note(note));
+    print_notes(view.omissions().await.1);
     view.conclude(true).await
 }
 
@@ -97,6 +99,7 @@ fn print(mut columns: Vec<(String, Column)>, since: Since) -> io::Result<()> {
     csv::Writer::from_writer(&mut header).write_record(["time", "local_time"].into_iter().chain(headings))?;
     let mut out = io::BufWriter::new(io::stdout().lock());
     out.write_all(&header)?;
+
     let zone = since.zone();
     while let Some(time) = columns.iter().filter_map(|(_, values)| values.keys().next().copied()).min() {
         write!(out, "{time:.3},{}", zone.to_datetime(time).strftime("%Y-%m-%d %H:%M:%S"))?;

@@ -7,10 +7,10 @@ use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Format, print_note};
+use crate::print::output::{self, Format, print_note};
 use crate::print::time;
 use crate::verbs::get::TIMEOUT;
-use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_core::series::Span;
 use sensorctl_core::time::Wall;
@@ -48,14 +48,13 @@ impl<'a> View<'a> {
         past: &PastArgs,
         since: Timestamp,
     ) -> Self {
-        let wall = |time: Timestamp| Wall::from_millis(time.as_millisecond().max(0).unsigned_abs());
-        let period = wall(since)..wall(past.until.unwrap_or(Timestamp::MAX).min(Timestamp::now()));
-        let spans = |every| past.begin.unwrap_or(since.into()).parse_spans(every);
+        let period = time::wall(since)..time::wall(past.until.unwrap_or(Timestamp::MAX).min(Timestamp::now()));
+        let spans = past.every.as_deref().and_then(|every| past.begin.unwrap_or(since.into()).parse_spans(every));
         Self {
             client,
             selection,
             pages: Pages::new(client, pattern, past, since).with_all_rows(),
-            gaps: Gaps::new(period.clone(), past.every.as_deref().and_then(spans)),
+            gaps: Gaps::new(period.clone(), spans),
             period,
             calibrated: BTreeSet::new(),
             has_struck_values: false,
@@ -74,14 +73,18 @@ impl<'a> View<'a> {
         let Some(mut page) = self.pages.next_shared().await? else { return Ok(None) };
         page.rows.retain(|PageRow { template: row, .. }| self.selection.includes(&row.region, &row.node, &row.channel));
         self.has_rows |= !page.rows.is_empty();
+
         if !self.has_struck_values {
             self.drop_emptied(&mut page.rows).await;
             self.struck += page.rows.iter().filter_map(|row| row.template.struck).sum::<u64>();
         }
-        page.rows.iter().for_each(|row| self.gaps.add(row));
+        for row in &page.rows {
+            self.gaps.add(row);
+        }
+
         if !page.head.calibrated.is_empty() {
             let shown: VecSet<_> = page.rows.iter().map(|row| (&*row.template.node, &*row.template.channel)).collect();
-            page.head.calibrated.retain(|sensor| sensor.split_once(':').is_some_and(|it| shown.contains(&it)));
+            page.head.calibrated.retain(|sensor| sensor.split_once(':').is_some_and(|key| shown.contains(&key)));
             self.calibrated.extend(page.head.calibrated.iter().cloned());
         }
         Ok(Some(page))
@@ -110,17 +113,22 @@ impl<'a> View<'a> {
         if !self.has_rows {
             return Default::default();
         }
+
         // A sensor without rows may have its readings where nobody could be asked.
         if self.gaps.can_have_any() && self.pages.silent.is_empty() {
             let latest = endpoints::READINGS.with("pattern", &self.selection.pattern);
             let latest = self.client.get(&latest, TIMEOUT).await;
-            for row in latest.iter().flat_map(|it| &it.readings).filter(|row| self.selection.includes_reading(row)) {
+            for row in
+                latest.iter().flat_map(|latest| &latest.readings).filter(|row| self.selection.includes_reading(row))
+            {
                 self.gaps.expect(&row.node, &row.channel);
             }
         }
+
         self.emptied.retain(|_, is_emptied| *is_emptied);
         let mut gaps = self.gaps.list();
         gaps.retain(|gap| !self.emptied.contains_key(&gap.sensor));
+
         let mut notes = gap_notes(&gaps);
         if !self.emptied.is_empty() {
             let sensors = first_few(self.emptied.keys(), LISTED_MAX);
@@ -145,6 +153,7 @@ impl<'a> View<'a> {
         if self.has_rows || self.note_cut_summary().await || !is_for_people {
             return Ok(());
         }
+
         let pattern = &self.selection.pattern;
         let hint = suggestions(self.client, pattern).await;
         // A note names readings that may exist elsewhere.
@@ -173,7 +182,7 @@ fn name(row: &HistoryRow) -> String {
 /// Prints notes, unless the output is a JSON document.
 pub(crate) fn print_notes(format: Format, notes: &[String]) {
     if format != Format::Json {
-        notes.iter().for_each(|note| print_note(note));
+        output::print_notes(notes);
     }
 }
 
@@ -184,8 +193,11 @@ pub(crate) fn gap_notes(gaps: &[Gap]) -> Vec<String> {
         let times = own.iter().map(|gap| format!("from {} to {}", time::second(&gap.from), time::second(&gap.until)));
         by_times.entry(first_few(times, LISTED_MAX)).or_default().push(&own[0].sensor);
     }
-    let note = |(times, sensors)| format!("no usable readings of {}, at least {times}", first_few(sensors, LISTED_MAX));
-    let mut notes: Vec<String> = by_times.iter().take(LISTED_MAX).map(note).collect();
+
+    let mut notes = Vec::new();
+    for (times, sensors) in by_times.iter().take(LISTED_MAX) {
+        notes.push(format!("no usable readings of {}, at least {times}", first_few(sensors, LISTED_MAX)));
+    }
     if by_times.len() > LISTED_MAX {
         notes.push(format!("also with gaps: {}", first_few(by_times.values().skip(LISTED_MAX).flatten(), LISTED_MAX)));
     }

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, number, print_note, text};
 use crate::print::{output, time};
-use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::selection::suggestions;
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::series::Declared;
@@ -85,11 +85,11 @@ struct Report<'a> {
 }
 
 const COLUMNS: &[Column<Affected>] = &[
-    text("node", |it| it.node.clone()),
-    text("channel", |it| it.channel.clone()),
-    number("readings", |it| it.readings.to_string()),
-    text("first", |it| time::date_time(&it.first)),
-    text("last", |it| time::date_time(&it.last)),
+    text("node", |row| row.node.clone()),
+    text("channel", |row| row.channel.clone()),
+    number("readings", |row| row.readings.to_string()),
+    text("first", |row| time::date_time(&row.first)),
+    text("last", |row| time::date_time(&row.last)),
 ];
 
 /// Readings of the past that are to be corrected.
@@ -121,6 +121,7 @@ impl Selection<'_> {
                      run `sensorctl remove NAME`",
                 ));
             }
+
             page.rows.retain(self.is_selected);
             if let Some(row) = page.rows.iter().rfind(|row| row.count.is_some()) {
                 let message = format!(
@@ -141,15 +142,15 @@ impl Selection<'_> {
         let count = async |rows: Vec<HistoryRow>| {
             for HistoryRow { node, channel, time, .. } in rows {
                 let key = (node.clone(), channel.clone());
-                let it = all.entry(key).or_insert_with(|| Affected {
+                let affected = all.entry(key).or_insert_with(|| Affected {
                     node,
                     channel,
                     readings: 0,
                     first: time.clone(),
                     last: String::new(),
                 });
-                it.readings += 1;
-                it.last = time;
+                affected.readings += 1;
+                affected.last = time;
             }
             Ok(())
         };
@@ -157,6 +158,7 @@ impl Selection<'_> {
         if !all.is_empty() {
             return Ok(all.into_values().collect());
         }
+
         let message = format!("the history has no matching readings of {}; nothing was changed", self.pattern);
         Err(match gaps {
             Some(gaps) => CliError::failed(format!("{message}; it lacks the readings of {gaps}"))
@@ -190,12 +192,14 @@ impl Corrector<'_> {
     async fn strike(&mut self, mut rows: Vec<HistoryRow>) -> Result<(), CliError> {
         rows.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
         let status = self.client.get(&endpoints::STATUS, TIMEOUT).await?;
-        let find = |id: &str| status.nodes.iter().find(|node| node.id == id);
+
         for of_node in rows.chunk_by(|a, b| a.node == b.node) {
             let HistoryRow { node, region, .. } = &of_node[0];
             let is_near = status.home() == Some(region);
-            let is_offline = find(node).is_none_or(|node| matches!(node.liveness.as_str(), "dead" | "left"));
+            let gateway = status.nodes.iter().find(|known| known.id == *node);
+            let is_offline = gateway.is_none_or(|gateway| matches!(gateway.liveness.as_str(), "dead" | "left"));
             let gone = (is_near && is_offline).then(|| node.clone());
+
             let mut strike = Vec::<(String, Vec<u64>)>::new();
             let mut bytes = 0;
             for (left, row) in (0..of_node.len()).rev().zip(of_node) {
@@ -205,6 +209,7 @@ impl Corrector<'_> {
                 }
                 strike.last_mut().expect("the selection has a channel").1.extend(millis(row).map(i64::unsigned_abs));
                 bytes += 14;
+
                 if left == 0 || bytes >= PART_BYTES {
                     bytes = 0;
                     self.send(
@@ -230,9 +235,11 @@ impl Corrector<'_> {
             let reading =
                 PushReading { channel, value, unit, sigma, quality, note, time, device: None, recorded: false };
             let declared = Declared { interval_s, kind, quantity };
+
             bytes += serde_json::to_vec(&(&reading, declared)).map_or(0, |json| json.len());
             part.write.push(reading);
             part.declared.push(declared);
+
             if left == 0 || bytes >= PART_BYTES {
                 bytes = 0;
                 // Released gateways refuse the field.
@@ -294,8 +301,9 @@ pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliErro
     let until = Some(Timestamp::now() + Duration::from_secs(1));
     let selection = Selection { pattern: &args.old, since, until, is_selected: &|_| true };
     let affected = selection.count(&client).await?;
+
     let [old] = &affected[..] else {
-        let names: Vec<String> = affected.iter().take(5).map(|it| format!("{}:{}", it.node, it.channel)).collect();
+        let names: Vec<String> = affected.iter().take(5).map(|row| format!("{}:{}", row.node, row.channel)).collect();
         return Err(CliError::usage(format!("{} names several channels; choose one: {}", args.old, names.join(", "))));
     };
     let (node, channel) = args.new.split_once(':').unwrap_or((&old.node, &args.new));
@@ -304,12 +312,15 @@ pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliErro
     if (node, &channel) == (&old.node, &old.channel) {
         return Err(CliError::usage("the old and the new name are the same"));
     }
+
     let target = format!("{node}:{channel}");
     selection.each(&client, async |rows| refuse_clashes(&client, &target, &rows).await).await?;
     let what = args.common.description(&format!("renamed {}:{} to {target}", old.node, old.channel));
     if args.common.dry_run {
         return report(cx, &what, &affected, true);
     }
+
+    // The new name gets the readings before the old one loses them, so that an interruption loses none.
     crate::verbs::calibrate::follow_rename(&client, &format!("{}:{}", old.node, old.channel), &target).await?;
     let mut corrector = Corrector { client: &client, what: &what, ids: BTreeMap::new() };
     selection.each(&client, async |rows| corrector.write(node, &channel, &rows).await).await.map_err(unfinished)?;
@@ -317,6 +328,7 @@ pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliErro
         let message = format!("{target} has the readings, and the old name still has them too: {}", error.message);
         unfinished(CliError::new(error.kind, message))
     })?;
+
     report(cx, &what, &affected, false)?;
     print_note(&format!(
         "change the name in the sensor's source too; `sensorctl forget {}:{}` hides its latest value",
@@ -327,12 +339,14 @@ pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliErro
 
 /// Fails if `target` has other readings at the timestamps of `rows`.
 async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> Result<(), CliError> {
-    let time = |row: Option<&HistoryRow>| row.and_then(|row| row.time.parse::<Timestamp>().ok());
-    let (Some(since), Some(last)) = (time(rows.first()), time(rows.last())) else { return Ok(()) };
+    let [since, last] = [rows.first(), rows.last()].map(|row| row?.time.parse::<Timestamp>().ok());
+    let (Some(since), Some(last)) = (since, last) else { return Ok(()) };
+
     let values: VecMap<&str, Option<f64>> = rows.iter().map(|row| (row.time.as_str(), row.value)).collect();
     let clashes = |row: &HistoryRow| values.get(row.time.as_str()).is_some_and(|value| *value != row.value);
     let selection =
         Selection { pattern: target, since, until: Some(last + Duration::from_millis(1)), is_selected: &clashes };
+
     let refuse = async |rows: Vec<HistoryRow>| {
         let Some(row) = rows.first() else { return Ok(()) };
         let message = format!("{target} has another reading at {}; nothing was changed", time::date_time(&row.time));

@@ -63,8 +63,11 @@ pub(super) fn prove(
     let own = headers.into_iter().filter(|header| (&header.node, header.store) == (&chain.node, chain.store));
     let mut headers: BTreeMap<u64, Header> = own.map(|header| (header.number, header)).collect();
     let numbers: VecSet<u64> = headers.keys().chain(referenced.keys()).copied().collect();
+
     let mut proof = Proof::default();
+    // The number of the block that was visited last, and its parent hash if that can be trusted.
     let mut above = None::<(u64, Option<Hash>)>;
+    // The first checkpoint that proves the current block.
     let mut since: Option<CheckpointId> = None;
     for number in numbers.into_iter().rev() {
         if let Some((gap, _)) = above.filter(|(above, _)| *above - 1 > number) {
@@ -72,6 +75,7 @@ pub(super) fn prove(
             above = None;
             since = None;
         }
+
         let referenced = referenced.get(&number).map(Vec::as_slice).unwrap_or_default();
         let Some(header) = headers.remove(&number) else {
             let by =
@@ -81,13 +85,14 @@ pub(super) fn prove(
             since = None;
             continue;
         };
+
         let id = header.id();
         let other = referenced
             .iter()
             .find(|(referenced, _)| *referenced != id)
             .map(|(_, by)| format!("checkpoint {}", by.index));
-        let next =
-            above.and_then(|(_, parent)| parent).filter(|parent| *parent != id).map(|_| "the next block".to_owned());
+        let next_differs = above.and_then(|(_, parent)| parent).is_some_and(|parent| parent != id);
+        let next = next_differs.then(|| "the next block".to_owned());
         above = Some((number, Some(header.parent)));
         if let Some(who) = other.or(next) {
             proof.broken.push(BrokenBlock::altered(
@@ -100,13 +105,15 @@ pub(super) fn prove(
             since = None;
             continue;
         }
-        if let Some((_, by)) =
-            referenced.first().filter(|(_, by)| since.as_ref().is_none_or(|since| by.index < since.index))
+
+        if let Some((_, by)) = referenced.first()
+            && since.as_ref().is_none_or(|since| by.index < since.index)
         {
             since = Some(by.clone());
         }
         proof.blocks.push((header, since.clone()));
     }
+
     if let Some((lowest, _)) = above.filter(|(lowest, _)| *lowest > 1) {
         proof.broken.push(BrokenBlock::missing(chain, lowest - 1, "it is missing".to_owned()));
     }

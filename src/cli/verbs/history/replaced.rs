@@ -48,10 +48,10 @@ impl Payload {
     /// `None` if the segment has no selected samples.
     pub(super) fn piece(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Option<Self> {
         let samples = series::unpack(bytes, wanted).ok()?;
-        let times = || samples.values().flatten().map(|sample| sample.time.as_millis());
+        let times = samples.values().flatten().map(|sample| sample.time.as_millis());
         Some(Self {
-            times: times().min()?..times().max()?.saturating_add(1),
-            count: times().count() as u64,
+            times: times.clone().min()?..times.clone().max()?.saturating_add(1),
+            count: times.count() as u64,
             content: Content::Segment(bytes.to_vec()),
         })
     }
@@ -67,19 +67,19 @@ pub(super) async fn find(
     let mut found = BTreeMap::new();
     // Cache of blocks that later time ranges may need.
     let mut fetched = BTreeMap::<usize, Vec<u8>>::new();
-    let within = |times: Range<u64>| {
-        payloads.iter().enumerate().filter(move |(_, it)| it.times.start < times.end && times.start < it.times.end)
-    };
     for overlap in overlaps(payloads) {
         let times = overlap.start.max(period.start.as_millis())..overlap.end.min(period.end.as_millis());
-        let parts = within(times.clone()).map(|(_, it)| it.count).fold(0, u64::saturating_add) / PART_SAMPLES + 1;
+        let count = within(payloads, times.clone()).map(|(_, payload)| payload.count).fold(0, u64::saturating_add);
+        let parts = count / PART_SAMPLES + 1;
         let step = times.end.saturating_sub(times.start) / parts + 1;
         let starts = std::iter::successors(Some(times.start), |start| start.checked_add(step));
+
         for start in starts.take_while(|start| *start < times.end) {
             let end = start.saturating_add(step).min(times.end);
             fetched.retain(|index, _| payloads[*index].times.end > start);
+
             let mut all = Series::new();
-            for (index, payload) in within(start..end) {
+            for (index, payload) in within(payloads, start..end) {
                 let bytes = match &payload.content {
                     Content::Segment(bytes) => bytes,
                     Content::Block(_) if fetched.contains_key(&index) => &fetched[&index],
@@ -95,6 +95,7 @@ pub(super) async fn find(
                     |source, samples| all.entry(source).or_default().extend(samples),
                 );
             }
+
             for (source, mut samples) in all {
                 series::resolve(&mut samples);
                 for sample in samples.iter().filter(|sample| sample.replaced().is_some()) {
@@ -105,6 +106,7 @@ pub(super) async fn find(
             }
         }
     }
+
     let rows = found.into_iter().map(|((node, channel), (readings, first, last))| Replaced {
         node: node.to_string(),
         channel: channel.to_string(),
@@ -115,10 +117,19 @@ pub(super) async fn find(
     Ok(rows.collect())
 }
 
+/// The payloads that overlap a time range, each with its index.
+fn within(payloads: &[Payload], times: Range<u64>) -> impl Iterator<Item = (usize, &Payload)> {
+    payloads
+        .iter()
+        .enumerate()
+        .filter(move |(_, payload)| payload.times.start < times.end && times.start < payload.times.end)
+}
+
 /// The time ranges covered by two or more payloads, in order.
 fn overlaps(payloads: &[Payload]) -> Vec<Range<u64>> {
     let mut all: Vec<&Range<u64>> = payloads.iter().map(|payload| &payload.times).collect();
     all.sort_by_key(|times| times.start);
+
     let mut overlaps: Vec<Range<u64>> = Vec::new();
     let mut reached = 0;
     for times in all {

@@ -29,6 +29,7 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
             Err(_) => silent.push(node.id.clone()),
         }
     }
+
     // Each gateway's readings have two replicas, as far as it could send them.
     if silent.len() <= 2 && !silent.contains(&status.answered_by) {
         let region = home.map_or("*", String::as_str);

@@ -74,9 +74,8 @@ struct Verified {
 impl Verified {
     /// Adds the result for a chain. A metered site and its hub hold the same chain; the better result counts.
     fn add_chain(&mut self, row: Row) {
-        let rank = |row: &Row| (row.readings + row.unnamed_readings, row.readings);
         match self.chains.iter_mut().find(|known| (&known.node, &known.store) == (&row.node, &row.store)) {
-            Some(known) if rank(known) < rank(&row) => *known = row,
+            Some(known) if known.rank() < row.rank() => *known = row,
             Some(_) => {}
             None => self.chains.push(row),
         }
@@ -119,6 +118,13 @@ struct Row {
     headers_only: u64,
 }
 
+impl Row {
+    /// Orders two results for one chain: by their readings, then by the proved ones.
+    fn rank(&self) -> (u64, u64) {
+        (self.readings + self.unnamed_readings, self.readings)
+    }
+}
+
 const COLUMNS: &[Column<Row>] = &[
     text("node", |row| row.node.clone()),
     wide(text("store", |row| row.store.clone())),
@@ -153,14 +159,15 @@ impl Selection {
         roster: &Roster,
     ) -> Result<Self, CliError> {
         let pattern = Pattern::parse(&sensors.pattern).map_err(|error| CliError::usage(error.to_string()))?;
-        let wall = |time: Timestamp| Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0));
+
         let removed = roster.removed_names().into_iter();
         let mut regions: HashMap<String, String> =
             removed.filter_map(|node| Some((node.to_string(), roster.last_region_of(node)?.to_string()))).collect();
         regions.extend(status.nodes.iter().map(|node| (node.id.clone(), node.region.clone())));
         let home = regions.get(&status.answered_by).cloned().unwrap_or_default();
-        let since = args.since.map_or(Wall::default(), wall);
-        let until = args.until.map_or(Wall::from_millis(u64::MAX), wall);
+
+        let since = args.since.map_or(Wall::default(), time::wall);
+        let until = args.until.map_or(Wall::from_millis(u64::MAX), time::wall);
         let present = status.regions.iter().map(|region| region.id.clone()).collect();
         Ok(Self { sensors, pattern, has_matched: Cell::new(false), since, until, regions, home, present })
     }
@@ -199,6 +206,7 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
     let roster: Roster = roster.into_iter().flat_map(|roster| roster.lines).collect();
     let sensors = selection::resolve(&client, &args.pattern, Some(args.since.unwrap_or(Timestamp::UNIX_EPOCH))).await?;
     let mut wanted = Selection::new(sensors, &args, &status, &roster)?;
+
     let schema = "sensorctl/history-verify/v1";
     let mut verified = Verified {
         schema,
@@ -211,6 +219,7 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
         replaced: Vec::new(),
     };
     verified.checkpoint = verify_region(cx, &client, None, &wanted, &mut verified).await?;
+
     let home = wanted.home.clone();
     let only = wanted.pattern.only_node().and_then(|node| wanted.regions.get(node)).cloned();
     for region in status.regions.iter().map(|region| &region.id).filter(|region| **region != home) {
@@ -228,15 +237,18 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
             done => drop(done?),
         }
     }
+
     if !roster.removed_names().is_empty() || status.regions.len() > 1 {
         verified.silent.extend(removed_regions(&client, &wanted.sensors.pattern, wanted.since).await?);
     }
     verified.silent.sort();
     verified.silent.dedup();
+
     // A gateway that does not answer may have the sensor.
     let may_exist = args.pattern == "**" || wanted.has_matched.get() || !verified.silent.is_empty();
     let is_unknown = !may_exist && !selection::exists(&client, &wanted.sensors).await?;
     verified.ok = verified.broken.is_empty() && !is_unknown;
+
     output::print(cx.format, &verified, &verified.chains, COLUMNS)?;
     print_verdict(&verified, &args.pattern, cx.format.is_for_people() && !is_unknown);
     if is_unknown {
@@ -274,14 +286,17 @@ async fn verify_region(
     verified
         .corrections
         .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|segment| corrections(&segment.samples)));
+
     // The newest corrections of unresponsive gateways may be missing.
     let silent = incomplete(client, &wanted.home).await?;
     verified.silent.extend(silent.into_iter().filter(|node| wanted.pattern.matches_node(&wanted.home, node)));
+
     let found = client.get(&endpoints::CHAINS, TIMEOUT).await?;
     let Ledger { newest, named: references } = ledger(cx, region).await?.map_err(|why| {
         CliError::failed(format!("the ledger proves nothing, because it is broken: {why}"))
             .hint("`sensorctl checkpoint verify --node` asks another gateway for its ledger")
     })?;
+
     let mut chains: BTreeMap<Voter, BlockIds> = BTreeMap::new();
     for chain in found.chains {
         chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
@@ -300,6 +315,7 @@ async fn verify_region(
         let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
         ids.entry(chain.number).or_default().push((chain.id, by));
     }
+
     let mut payloads = BTreeMap::<&NodeId, Vec<Payload>>::new();
     for (chain, references) in &chains {
         if !stored.contains(chain) {
@@ -320,27 +336,43 @@ async fn verify_region(
             Err(error) => return Err(error),
         }
     }
+
     for tail in &tails {
         let segments = tail
             .pieces
             .iter()
-            .filter_map(|it| Payload::piece(&it.samples, |node, channel| wanted.names(node, channel)));
+            .filter_map(|segment| Payload::piece(&segment.samples, |node, channel| wanted.names(node, channel)));
         payloads.entry(&tail.chain.node).or_default().extend(segments);
     }
-    for (origin, payloads) in payloads {
-        let fetch = async |header: &Header| {
-            let chain = Voter { node: header.node.clone(), store: header.store };
-            let payload = payload_of(client, &chain, header.number).await?;
-            Ok(payload.filter(|payload| header.holds(payload)))
-        };
-        let is_own = |node: &NodeId, channel: &Channel| node == origin && wanted.names(node, channel);
-        let found = replaced::find(&payloads, wanted.since..wanted.until, is_own, fetch).await?;
-        verified
-            .replaced
-            .retain(|known| found.iter().all(|it| (&it.node, &it.channel) != (&known.node, &known.channel)));
-        verified.replaced.extend(found);
-    }
+    find_replaced(client, wanted, payloads, &mut verified.replaced).await?;
     Ok(newest)
+}
+
+/// Lists the selected readings that later writes have replaced. `payloads` are those of each gateway, in write order.
+async fn find_replaced(
+    client: &Client,
+    wanted: &Selection,
+    payloads: BTreeMap<&NodeId, Vec<Payload>>,
+    listed: &mut Vec<Replaced>,
+) -> Result<(), CliError> {
+    let fetch = async |header: &Header| {
+        let chain = Voter { node: header.node.clone(), store: header.store };
+        let payload = payload_of(client, &chain, header.number).await?;
+        Ok(payload.filter(|payload| header.holds(payload)))
+    };
+
+    for (origin, payloads) in payloads {
+        let found = replaced::find(
+            &payloads,
+            wanted.since..wanted.until,
+            |node, channel| node == origin && wanted.names(node, channel),
+            fetch,
+        )
+        .await?;
+        listed.retain(|known| found.iter().all(|new| (&new.node, &new.channel) != (&known.node, &known.channel)));
+        listed.extend(found);
+    }
+    Ok(())
 }
 
 /// A chain that no gateway stores any more. If no checkpoint in the requested period references it, it was lost
@@ -380,14 +412,17 @@ async fn check(
     let mut row = Row { node: chain.node.to_string(), store: chain.store.to_string(), ..Row::default() };
     let newest = proof.blocks.first().map_or(0, |(header, _)| header.number);
     let (blocks, others): (Vec<_>, Vec<_>) = proof.blocks.into_iter().partition(|(header, _)| wanted.overlaps(header));
+
     // A correction is recorded when it is made, which is after the period that it corrects.
     for (header, _) in others.iter().filter(|(header, _)| header.kind == Sort::Raw && header.to >= wanted.since) {
         let payload = payload_of(client, chain, header.number).await?;
         listed.extend(payload.iter().filter(|payload| header.holds(payload)).flat_map(|payload| corrections(payload)));
     }
+
     // Ignore broken blocks before the period, except the block just before it, whose times may have been altered.
     let first = blocks.last().map_or(newest.saturating_add(1), |(header, _)| header.number.saturating_sub(1));
     broken.extend(proof.broken.into_iter().filter(|broken| broken.block >= first));
+
     let progress = Progress::new();
     let all = blocks.len() as u64;
     for (done, (header, by)) in (1..).zip(blocks) {
@@ -407,6 +442,7 @@ async fn check(
         if header.kind != Sort::Raw {
             continue;
         }
+
         listed.extend(corrections(&payload));
         let readings = wanted.count(&chain.node, &payload).map_err(|error| {
             CliError::because(format!("block {} of {} cannot be read", header.number, chain.node), &error)
@@ -445,6 +481,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     if !is_for_people {
         return;
     }
+
     for Replaced { node, channel, readings, first, last } in &verified.replaced {
         print_note(&format!(
             "replaced by later writes: {} of {node}:{channel} from {} to {}; `get` shows the originals in its notes",
@@ -456,6 +493,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     for ListedCorrection { time, node, record } in &verified.corrections {
         print_note(&format!("corrected {} on {node} by {}: {}", time::date_time(time), record.by, record.what));
     }
+
     let sum = |field: fn(&Row) -> u64| verified.chains.iter().map(field).sum::<u64>();
     let blocks = sum(|row| row.blocks);
     let unnamed = sum(|row| row.unnamed_blocks);
@@ -472,6 +510,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
         None if headers_only > 0 => {}
         None => print_note(&format!("proved: nothing yet; no checkpoint names a block with readings of {pattern}")),
     }
+
     if unnamed > 0 {
         let readings = counted(sum(|row| row.unnamed_readings), "reading");
         print_note(&format!(

@@ -27,6 +27,7 @@ pub(super) fn read_lines(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -
     let mut skipped = 0;
     // The readings of one row have the same time.
     let mut time = (i64::MIN, String::new());
+
     let outcome = source.read(|row| {
         match row {
             Ok(row) => {
@@ -40,6 +41,7 @@ pub(super) fn read_lines(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -
         }
         rows % BATCH != 0 || batch.is_empty() || batches.blocking_send(std::mem::take(&mut batch)).is_ok()
     });
+
     let _ = batches.blocking_send(batch);
     outcome.map(|()| skipped)
 }

@@ -68,12 +68,14 @@ impl Conflicts {
         });
         let sequence = self.channels.value_at(index);
         sequence.rows += 1;
+
         let last = sequence.last.get_or_insert_with(|| row.clone());
         sequence.rises |= row.time_ms > last.time_ms;
         sequence.falls |= row.time_ms < last.time_ms;
         if row.time_ms == last.time_ms && row.reading != last.reading && self.found.len() < SKIPPED_MAX {
             self.found.insert((row.time_ms, row.channel.clone()));
         }
+
         last.time_ms = row.time_ms;
         // Most readings differ from the one before only in their value, and need no copy.
         last.reading.value = row.reading.value;
@@ -99,17 +101,20 @@ impl Conflicts {
         }
     }
 
+    /// Finds the conflicts in the channels whose rows are not sorted by time. Sorts about `at_once` readings per pass.
     pub(super) fn among_unsorted(
         &self,
         source: &mut Source,
         at_once: u64,
     ) -> Result<BTreeSet<(i64, Channel)>, LoggerError> {
-        let mut found = BTreeSet::new();
-        let unsorted = || self.channels.items().iter().filter(|(_, sequence)| sequence.rises && sequence.falls);
-        let mut channels: Vec<&Channel> = unsorted().map(|(channel, _)| channel).collect();
+        let unsorted = self.channels.items().iter().filter(|(_, sequence)| sequence.rises && sequence.falls);
+        let mut channels: Vec<&Channel> = unsorted.clone().map(|(channel, _)| channel).collect();
         channels.sort();
-        let shares = unsorted().map(|(_, sequence)| sequence.rows).sum::<u64>().div_ceil(at_once);
+        let shares = unsorted.map(|(_, sequence)| sequence.rows).sum::<u64>().div_ceil(at_once);
+
+        let mut found = BTreeSet::new();
         for share in 0..shares {
+            // The channel's index, the time and the fingerprint of each reading in this share.
             let mut seen: Vec<(u32, i64, u32)> = Vec::new();
             source.read(|row| {
                 if let Ok(row) = row
@@ -120,6 +125,7 @@ impl Conflicts {
                 }
                 true
             })?;
+
             seen.sort_unstable();
             for pair in seen.windows(2).filter(|two| (two[0].0, two[0].1) == (two[1].0, two[1].1) && two[0] != two[1]) {
                 found.insert((pair[0].1, channels[pair[0].0 as usize].clone()));
@@ -136,11 +142,16 @@ impl Conflicts {
 fn find_rows(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Conflict, CheckError> {
     let mut rows: Vec<Row> = Vec::new();
     source.read(|row| {
-        let is_other = |row: &Row| rows.first().is_none_or(|first| fingerprint(first) != fingerprint(row));
-        let row = row.ok().filter(|row| row.time_ms == time_ms && row.channel == *channel && is_other(row));
-        rows.extend(row.cloned());
+        if let Ok(row) = row
+            && row.time_ms == time_ms
+            && row.channel == *channel
+            && rows.first().is_none_or(|first| fingerprint(first) != fingerprint(row))
+        {
+            rows.push(row.clone());
+        }
         rows.len() < 2
     })?;
+
     let rows: [Row; 2] = rows.try_into().map_err(|_| CheckError::Changed)?;
     let columns = source.distinguishing_columns([rows[0].line, rows[1].line])?;
     Ok(Conflict { rows, columns })
@@ -149,7 +160,6 @@ fn find_rows(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Con
 impl fmt::Display for Conflict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [a, b] = &self.rows;
-        let value = |row: &Row| row.reading.value.map_or("no value".to_owned(), |value| value.to_string());
         let remedy = match &self.columns[..] {
             [] => "No column tells them apart: remove one, leave both out with --skip-unreadable, or see --time and \
              --timezone if their times should differ"
@@ -164,8 +174,10 @@ impl fmt::Display for Conflict {
                 format!("If the column {first} tells their sensors apart, pass --sensor-column {first:?}{also}")
             }
         };
+
         let time = rfc3339(wall(a.time_ms));
-        let values = format!("{} and {}", value(a), value(b));
+        let values =
+            [a, b].map(|row| row.reading.value.map_or("no value".to_owned(), |value| value.to_string())).join(" and ");
         write!(
             f,
             "lines {} and {} have two readings for {} at {time}, {values}; nothing was written. {remedy}",

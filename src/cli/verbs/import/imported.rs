@@ -73,6 +73,7 @@ impl Imported {
             }
             true
         })?;
+
         let mut sorted = Lookup::default();
         for index in 0..channels.count() {
             if let Some(mut column) = channels.value_at(index).take() {
@@ -98,9 +99,8 @@ impl Imported {
         let Some(column) = self.0.get(row.channel.as_str()) else { return Comparison::Absent };
         let Column { declared, entries, .. } = column;
         let unit = unit_hash(value, row.unit.as_deref());
-        let has_other_unit = |entry: &Entry| entry.unit.zip(unit).is_some_and(|(new, stored)| new != stored);
         match column.position(time_ms) {
-            Some(index) if entries[index].value == bits(value) && !has_other_unit(&entries[index]) => {
+            Some(index) if entries[index].value == bits(value) && entries[index].may_have_unit(unit) => {
                 let is_identical = row.count.is_none()
                     && (declared.interval_s, declared.kind) == (row.interval_s, row.kind)
                     && entries[index].details == details(value, row.unit.as_deref(), row.sigma, arrived_usable(row));
@@ -121,6 +121,13 @@ impl Imported {
 
     fn columns(&self) -> impl Iterator<Item = &Column> {
         self.0.items().iter().map(|(_, column)| column)
+    }
+}
+
+impl Entry {
+    /// False only if both units are known and differ.
+    fn may_have_unit(&self, unit: Option<NonZeroU32>) -> bool {
+        self.unit.zip(unit).is_none_or(|(own, other)| own == other)
     }
 }
 

@@ -27,6 +27,15 @@ impl KindArg {
         let kind = kind_named(word).ok_or_else(|| format!("{word:?} is not a kind; write {MEANINGS}"))?;
         Ok(Self { column: column.map(|column| column.trim().to_owned()), kind })
     }
+
+    /// Whether the option names this channel or its column, or is for all counters and the channel looks like one.
+    fn applies_to(&self, planned: &Planned) -> bool {
+        let Some(name) = &self.column else { return planned.looks_like_counter() };
+
+        let name = name.to_lowercase();
+        let channel = planned.channel.to_lowercase();
+        planned.column.to_lowercase() == name || channel == name || channel.ends_with(&format!("/{name}"))
+    }
 }
 
 fn kind_named(word: &str) -> Option<SeriesKind> {
@@ -39,16 +48,9 @@ fn kind_named(word: &str) -> Option<SeriesKind> {
 /// If an option applies to no column.
 pub(super) fn apply(plan: &mut Plan, args: &[KindArg]) -> Result<(), CliError> {
     let (named, general): (Vec<_>, Vec<_>) = args.iter().partition(|arg| arg.column.is_some());
-    for KindArg { column, kind } in general.into_iter().chain(named) {
-        let is_meant = |planned: &&mut Planned| match column {
-            Some(name) => {
-                let name = name.to_lowercase();
-                let channel = planned.channel.to_lowercase();
-                planned.column.to_lowercase() == name || channel == name || channel.ends_with(&format!("/{name}"))
-            }
-            None => planned.looks_like_counter(),
-        };
-        let meant: Vec<&mut Planned> = plan.channels.iter_mut().filter(is_meant).collect();
+    // An option that names a column comes last, and so wins.
+    for arg @ KindArg { column, kind } in general.into_iter().chain(named) {
+        let meant: Vec<&mut Planned> = plan.channels.iter_mut().filter(|planned| arg.applies_to(planned)).collect();
         if meant.is_empty() {
             let why = match column {
                 Some(name) => format!("--kind: the table has no column or channel {name:?}"),
@@ -56,15 +58,19 @@ pub(super) fn apply(plan: &mut Plan, args: &[KindArg]) -> Result<(), CliError> {
             };
             return Err(CliError::usage(why).hint("write --kind COLUMN=KIND; --dry-run lists the columns"));
         }
-        let rising = meant.iter().filter(|it| column.is_none() && it.steps.fall.is_none());
-        let rising: Vec<&str> = rising.map(|it| it.column.as_str()).take(LISTED_MAX).collect();
+
+        let rising = meant.iter().filter(|planned| column.is_none() && planned.steps.fall.is_none());
+        let rising: Vec<&str> = rising.map(|planned| planned.column.as_str()).take(LISTED_MAX).collect();
         if *kind != SeriesKind::Counter && !rising.is_empty() {
             print_note(&format!(
                 "--kind also applies to columns that never fall: {}; add --kind COLUMN=counter for a meter's total",
                 rising.join(", ")
             ));
         }
-        meant.into_iter().for_each(|planned| planned.declared.kind = Some(*kind));
+
+        for planned in meant {
+            planned.declared.kind = Some(*kind);
+        }
     }
     Ok(())
 }
@@ -74,38 +80,31 @@ pub(super) fn apply(plan: &mut Plan, args: &[KindArg]) -> Result<(), CliError> {
 /// # Errors
 /// Without a terminal, or without an answer.
 pub(super) fn settle(plan: &mut Plan, by_rule: &BTreeSet<String>) -> Result<(), CliError> {
-    let is_open = |planned: &&mut Planned| doubt(planned).is_some() && !by_rule.contains(&planned.channel);
-    let open: Vec<&mut Planned> = plan.channels.iter_mut().filter(is_open).collect();
+    let doubtful = plan.channels.iter_mut().filter(|planned| planned.doubt().is_some());
+    let open: Vec<&mut Planned> = doubtful.filter(|planned| !by_rule.contains(&planned.channel)).collect();
     let Some(first) = open.first() else { return Ok(()) };
     let hint = format!(
         "add --kind \"{}=KIND\", or --kind KIND for all columns that look like counters, also those that never fall. \
          KIND is {MEANINGS}",
         first.channel
     );
+
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        let listed: Vec<String> = open.iter().take(LISTED_MAX).filter_map(|planned| doubt(planned)).collect();
+        let listed: Vec<String> = open.iter().take(LISTED_MAX).filter_map(|planned| planned.doubt()).collect();
         let more =
             if open.len() > LISTED_MAX { format!(", as do {} more", open.len() - LISTED_MAX) } else { String::new() };
         return Err(CliError::usage(format!("{}{more}; nothing was written", listed.join("; "))).hint(hint));
     }
+
     for planned in open {
-        print_note(&format!("{}. Answer {MEANINGS}", doubt(planned).unwrap_or_default()));
+        print_note(&format!("{}. Answer {MEANINGS}", planned.doubt().unwrap_or_default()));
         eprint!("What is it? [sum/counter/amount] ");
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;
-        let refusal = || CliError::usage("no kind was given; nothing was written").hint(hint.clone());
-        planned.declared.kind = Some(kind_named(&answer).ok_or_else(refusal)?);
+        let Some(kind) = kind_named(&answer) else {
+            return Err(CliError::usage("no kind was given; nothing was written").hint(hint));
+        };
+        planned.declared.kind = Some(kind);
     }
     Ok(())
-}
-
-/// Why the kind of a channel has to be stated, if it has.
-pub(super) fn doubt(planned: &Planned) -> Option<String> {
-    let fall = planned.steps.fall?;
-    (planned.declared.kind.is_none() && planned.looks_like_counter()).then(|| {
-        format!(
-            "{} looks like a counter, but falls from {} to {} (line {})",
-            planned.column, fall.from, fall.to, fall.line
-        )
-    })
 }

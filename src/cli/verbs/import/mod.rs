@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::print_note;
+use crate::print::output::{print_note, print_notes};
 use crate::verbs::put::lines;
 use sensorctl_core::id::Channel;
 use sensorctl_core::series::Declared;
@@ -121,50 +121,34 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     if args.time.len() > 2 {
         return Err(CliError::usage("--time names one column, or two for date and time of day"));
     }
+
     let path = args.file.clone();
     let options = args.options();
-    let describe = |why: &dyn Display| CliError::usage(format!("{}: {why}", args.file.display()));
-    let checked = task::spawn_blocking(move || {
-        let mut source = Source::open(&path, options)?;
-        let mut refused = Refused::default();
-        if args.skip_unreadable || args.undo {
-            source.skips_conflicts = true;
-            Plan::of(&mut source, drop)?;
-        }
-        let plan = Plan::of(&mut source, |why| refused.add(&why))?;
-        // An earlier version may have mixed the sensors, and that import must be undone as it was made.
-        if !args.undo
-            && let Some(mixed) = source.mixed_labels()
-        {
-            return Err(CheckError::MixedLabels(mixed.clone()));
-        }
-        Ok::<_, CheckError>((source, plan, refused))
-    });
-    let checked = checked.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let (mut source, mut plan, refused) = checked.map_err(|error| describe(&error))?;
+    let checked = read_in_background(move || check_table(&path, options, args.skip_unreadable, args.undo)).await?;
+    let (mut source, mut plan, refused) = checked.map_err(|error| unusable(&args.file, error))?;
     if args.undo {
-        let read = task::spawn_blocking(move || Imported::of(&mut source, |_| Some(Declared::default())));
-        let imported = read
-            .await
-            .map_err(|error| CliError::because("reading the file", &error))?
-            .map_err(|error| describe(&error))?;
+        let imported = read_in_background(move || Imported::of(&mut source, |_| Some(Declared::default()))).await?;
+        let imported = imported.map_err(|error| unusable(&args.file, error))?;
         return undo::run(cx, &imported, &plan, &args.file, args.dry_run).await;
     }
+
     refused.print_summary();
     kinds::apply(&mut plan, &args.kind)?;
     if args.dry_run {
         plan.print(cx)?;
         return refused.end();
     }
-    source.remarks().iter().for_each(|remark| print_note(remark));
+
+    print_notes(source.remarks());
     if refused.0 > 0 && !args.skip_unreadable {
         let error =
             CliError::failed(format!("{}: not all of it can be read; nothing was written", args.file.display()));
         return Err(error.hint("correct the lines above, or import the rest with --skip-unreadable"));
     }
     if plan.is_empty() && refused.0 == 0 {
-        return Err(describe(&"no column has readings; nothing was written"));
+        return Err(unusable(&args.file, "no column has readings; nothing was written"));
     }
+
     let client = cx.client()?.pinned().await?.0;
     let is_compact = upload::is_supported(&client).await;
     // A released gateway does not say whether it has rules for units, which may have changed since the last import.
@@ -174,9 +158,10 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         let by_rule = upload::by_rule(&client, &channels).await?;
         kinds::settle(&mut plan, &by_rule.kind)?;
         may_skip = by_rule.unit.is_empty();
-    } else if plan.channels.iter().any(|planned| kinds::doubt(planned).is_some()) || !args.kind.is_empty() {
+    } else if plan.channels.iter().any(|planned| planned.doubt().is_some()) || !args.kind.is_empty() {
         print_note("this gateway runs an older version, which stores no kinds: set `kind` in a rule");
     }
+
     let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
     let record = Overlap::path(cx, &writer.node, &plan);
     let (source, is_stored) = check_stored(&client, &writer.node, &record, source, &plan, args.replace).await?;
@@ -187,6 +172,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         lines::report(cx, &StreamReply { taken: plan.readings, ack: "mirrored".to_owned(), ..writer })?;
         return refused.end();
     }
+
     if write(cx, &client, source, &plan, is_compact, &args.file).await? > refused.0 {
         return Err(CliError::failed(format!("{} has changed since it was checked", args.file.display()))
             .hint("import it again when nothing writes to it"));
@@ -195,6 +181,38 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         receipt.give();
     }
     refused.end()
+}
+
+/// Reads the whole table, before anything is written.
+fn check_table(
+    path: &Path,
+    options: Options,
+    skips_unreadable: bool,
+    is_undo: bool,
+) -> Result<(Source, Plan, Refused), CheckError> {
+    let mut source = Source::open(path, options)?;
+    if skips_unreadable || is_undo {
+        // A first pass finds the conflicts, so that the second one can skip them.
+        source.skips_conflicts = true;
+        Plan::of(&mut source, drop)?;
+    }
+
+    let mut refused = Refused::default();
+    let plan = Plan::of(&mut source, |why| refused.add(&why))?;
+
+    // An earlier version may have mixed the sensors, and that import must be undone as it was made.
+    if !is_undo && let Some(mixed) = source.mixed_labels() {
+        return Err(CheckError::MixedLabels(mixed.clone()));
+    }
+    Ok((source, plan, refused))
+}
+
+async fn read_in_background<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Result<T, CliError> {
+    task::spawn_blocking(read).await.map_err(|error| CliError::because("reading the file", &error))
+}
+
+fn unusable(file: &Path, why: impl Display) -> CliError {
+    CliError::usage(format!("{}: {why}", file.display()))
 }
 
 /// Sends all readings of the table, and reports the result. Returns how many rows cannot be read.
@@ -216,13 +234,15 @@ async fn write(
             compat::read_lines(&mut source, &batches)
         }
     });
+
     let sent = if is_compact {
         upload::send(client, waiting, is_export).await.and_then(|reply| lines::report(cx, &reply))
     } else {
         compat::send_lines(cx, waiting).await
     };
+
     let skipped = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let skipped = skipped.map_err(|error| CliError::usage(format!("{}: {error}", file.display())))?;
+    let skipped = skipped.map_err(|error| unusable(file, error))?;
     sent.map(|()| skipped)
 }
 
@@ -246,14 +266,15 @@ async fn check_stored(
         Overlap::default().save(record);
         return Ok((source, false));
     }
+
     let are_all_known = plan.channels().all(|channel| known.contains(channel));
     let declarations = plan.declarations();
     let wanted = move |channel: &Channel| {
         known.contains(&*channel.written()).then(|| declarations.get(channel).copied().unwrap_or_default())
     };
-    let read = task::spawn_blocking(move || (Imported::of(&mut source, wanted), source));
-    let (imported, source) = read.await.map_err(|error| CliError::because("reading the file", &error))?;
+    let (imported, source) = read_in_background(move || (Imported::of(&mut source, wanted), source)).await?;
     let imported = imported.map_err(|error| CliError::usage(error.to_string()))?;
+
     let stored = stored::compare(client, node, &imported, Overlap::load(record)).await?;
     stored::confirm(&stored, replace)?;
     stored.overlap.save(record);

@@ -7,12 +7,12 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{Column, number, or_dash, print_note, text};
+use crate::print::output::{Column, number, or_dash, print_note, print_notes, text};
 use crate::print::{output, time};
 use crate::verbs::import::conflicts::{CheckError, Conflicts};
-use crate::verbs::import::source::Source;
+use crate::verbs::import::source::{Row, Source};
 use crate::verbs::import::steps::Steps;
-use crate::verbs::import::{kinds, wall};
+use crate::verbs::import::wall;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::id::{Channel, Hash};
 use sensorctl_core::lookup::Lookup;
@@ -68,7 +68,34 @@ pub(super) struct Planned {
 impl Planned {
     /// Whether the history takes it for a counter, by its name and unit.
     pub(super) fn looks_like_counter(&self) -> bool {
-        Channel::new(&self.channel).is_ok_and(|it| Kind::told(it.as_str(), self.unit.as_deref()) == Some(Kind::Counter))
+        Channel::new(&self.channel)
+            .is_ok_and(|channel| Kind::told(channel.as_str(), self.unit.as_deref()) == Some(Kind::Counter))
+    }
+
+    /// Why its kind has to be stated, if it has.
+    pub(super) fn doubt(&self) -> Option<String> {
+        let fall = self.steps.fall?;
+        (self.declared.kind.is_none() && self.looks_like_counter()).then(|| {
+            format!(
+                "{} looks like a counter, but falls from {} to {} (line {})",
+                self.column, fall.from, fall.to, fall.line
+            )
+        })
+    }
+
+    fn add(&mut self, row: &Row) {
+        if self.unit.is_none() {
+            self.unit.clone_from(&row.reading.unit);
+        }
+        self.readings += 1;
+        self.steps.add(row);
+
+        self.declared.interval_s = self.declared.interval_s.max(row.reading.interval_s);
+        self.declared.kind = row.reading.kind.or(self.declared.kind);
+        if let Some(value) = row.reading.value {
+            self.min = Some(self.min.map_or(value, |min| min.min(value)));
+            self.max = Some(self.max.map_or(value, |max| max.max(value)));
+        }
     }
 }
 
@@ -98,6 +125,7 @@ impl Plan {
         let mut checksum = 0u64;
         let mut span: Option<(i64, i64)> = None;
         let mut conflicts = Conflicts::default();
+
         source.read(|row| {
             match row {
                 Ok(row) => {
@@ -105,39 +133,32 @@ impl Plan {
                     if index == channels.len() {
                         channels.push((row.channel.clone(), Planned::default()));
                     }
+                    channels[index].1.add(row);
+
                     let bits = row.reading.value.map_or(0, f64::to_bits) ^ row.time_ms.cast_unsigned();
                     checksum = checksum.rotate_left(7).wrapping_add(bits);
                     let (first, last) = span.unwrap_or((row.time_ms, row.time_ms));
                     span = Some((first.min(row.time_ms), last.max(row.time_ms)));
-                    let planned = &mut channels[index].1;
-                    if planned.unit.is_none() {
-                        planned.unit.clone_from(&row.reading.unit);
-                    }
-                    planned.readings += 1;
-                    planned.steps.add(row);
-                    planned.declared.interval_s = planned.declared.interval_s.max(row.reading.interval_s);
-                    planned.declared.kind = row.reading.kind.or(planned.declared.kind);
-                    if let Some(value) = row.reading.value {
-                        planned.min = Some(planned.min.map_or(value, |min| min.min(value)));
-                        planned.max = Some(planned.max.map_or(value, |max| max.max(value)));
-                    }
                 }
                 Err(why) => refuse(why.to_string()),
             }
             true
         })?;
+
         let found = conflicts.check(source)?;
         source.conflicts.extend(found);
-        let with_name = |(channel, planned): (Channel, Planned)| {
+
+        channels.sort_by(|a, b| a.0.cmp(&b.0));
+        let channels = channels.into_iter().map(|(channel, planned)| {
             let column = source.origin(&channel);
             let mut declared = planned.declared;
             if !source.is_full_export() {
                 declared.interval_s = planned.steps.interval_s();
             }
             Planned { column, channel: channel.to_string(), declared, ..planned }
-        };
-        channels.sort_by(|a, b| a.0.cmp(&b.0));
-        let channels: Vec<Planned> = channels.into_iter().map(with_name).collect();
+        });
+        let channels: Vec<Planned> = channels.collect();
+
         let left_out = source.left_out().into_iter().map(|left| SkippedColumn { column: left.name, why: left.why });
         Ok(Self {
             schema: "sensorctl/import-plan/v1",
@@ -191,8 +212,8 @@ impl Plan {
     pub(super) fn print(&self, cx: &Context) -> Result<(), CliError> {
         output::print(cx.format, self, &self.channels, COLUMNS)?;
         if cx.format.is_for_people() {
-            self.remarks.iter().for_each(|remark| print_note(remark));
-            for doubt in self.channels.iter().filter_map(kinds::doubt) {
+            print_notes(&self.remarks);
+            for doubt in self.channels.iter().filter_map(Planned::doubt) {
                 print_note(&format!("{doubt}: unless a rule sets its kind, the import needs --kind"));
             }
             let span = self.first.as_deref().zip(self.last.as_deref());

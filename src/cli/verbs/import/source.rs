@@ -63,6 +63,7 @@ impl Source {
             }
             row.reading.check().map_err(|error| RefusedRow::Invalid { line, error })
         };
+
         self.logger.read_rows(|row| {
             if let Ok(row) = row
                 && let Err(why) = check(row)

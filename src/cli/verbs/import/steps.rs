@@ -55,12 +55,14 @@ impl Steps {
         }
         self.rows += 1;
         self.pauses.add(row.time_ms);
-        if self.earliest.len() < EARLIEST_MAX || self.earliest.last() > Some(&row.time_ms) {
+
+        if self.earliest.len() < EARLIEST_MAX || self.earliest.last().is_some_and(|last| row.time_ms < *last) {
             self.earliest.insert(row.time_ms);
             if self.earliest.len() > EARLIEST_MAX {
                 self.earliest.pop_last();
             }
         }
+
         let Some(value) = row.reading.usable_value() else { return };
         if let Some((last_ms, last)) = self.last_value.replace((row.time_ms, value)) {
             let (from, to) = if last_ms < row.time_ms { (last, value) } else { (value, last) };
@@ -76,8 +78,11 @@ impl Steps {
         if self.turns <= self.rows / 100 {
             return self.pauses.interval_s();
         }
+
         let mut sorted = Pauses::default();
-        self.earliest.iter().for_each(|time_ms| sorted.add(*time_ms));
+        for time_ms in &self.earliest {
+            sorted.add(*time_ms);
+        }
         sorted.interval_s()
     }
 }

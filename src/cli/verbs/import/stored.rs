@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::print::output::print_note;
-use crate::verbs::get::history::{Pages, PastArgs};
+use crate::verbs::get::pages::{Pages, PastArgs};
 use crate::verbs::import::imported::{Comparison, Imported};
 use crate::verbs::import::overlap::Overlap;
 use sensorctl_gateway::api::history_page::PageRow;
@@ -58,10 +58,12 @@ pub(super) async fn compare(
 ) -> Result<Stored, CliError> {
     let mut stored = Stored::default();
     let Some((since, until)) = imported.span() else { return Ok(stored) };
+
     let mut patterns: Vec<&str> = imported.channels().collect();
     if patterns.len() > CHANNELS_MAX || patterns.iter().any(|name| name.contains(['[', '*', '?'])) {
         patterns = vec!["**"];
     }
+
     let past = PastArgs { begin: None, until: Some(until), every: None };
     for pattern in patterns {
         let mut pages = Pages::new(client, &format!("{node}:{pattern}"), &past, since).with_limit(PAGE_ROWS);
@@ -71,7 +73,7 @@ pub(super) async fn compare(
                     Comparison::Different => *stored.different.entry(row.channel.clone()).or_default() += 1,
                     Comparison::Same { index, is_identical } => {
                         stored.identical += usize::from(is_identical);
-                        if earlier.as_ref().is_none_or(|it| it.contains(&row.channel, index)) {
+                        if earlier.as_ref().is_none_or(|earlier| earlier.contains(&row.channel, index)) {
                             stored.overlap.add(row.channel.clone(), index);
                         }
                     }
@@ -91,6 +93,7 @@ pub(super) fn confirm(Stored { different: counts, .. }: &Stored, is_wanted: bool
     if counts.is_empty() {
         return Ok(());
     }
+
     let listed: Vec<String> =
         counts.iter().take(CHANNELS_MAX).map(|(name, count)| format!("{count} of {name}")).collect();
     let total: u64 = counts.values().sum();
@@ -102,6 +105,7 @@ pub(super) fn confirm(Stored { different: counts, .. }: &Stored, is_wanted: bool
     if is_wanted || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(());
     }
+
     eprint!("Replace them? [y/N] ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;

@@ -75,7 +75,9 @@ fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
     let now = Wall::from_millis(1_700_000_000_000);
     let parsed: Vec<_> = all(&mut source).iter().map(|row| read_line(&line(row), now).unwrap()).collect();
     let mut batch = ImportBatch::default();
-    all(&mut source).iter().for_each(|row| batch.add(&row.channel, wall(row.time_ms), &row.reading));
+    for row in all(&mut source) {
+        batch.add(&row.channel, wall(row.time_ms), &row.reading);
+    }
     assert_eq!(ImportBatch::read(&batch.take_json(), now).unwrap(), ImportRequest::Store(parsed.clone()));
     assert_eq!(parsed, readings.map(|(channel, reading)| (channel.parse().unwrap(), reading)));
     assert_eq!(source.remarks(), [""; 0]);

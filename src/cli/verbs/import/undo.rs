@@ -27,6 +27,7 @@ pub(super) async fn run(
     let client = cx.client()?.pinned().await?.0;
     let writer = client.command(&lines::empty_stream(), DISK_TIMEOUT).await?;
     let pattern = format!("{}:**", writer.node);
+
     let overlap = Overlap::load(&Overlap::path(cx, &writer.node, plan)).unwrap_or_else(|| {
         print_note(
             "this import is not on record here: all readings that match the file are affected, whoever wrote them",
@@ -36,13 +37,15 @@ pub(super) async fn run(
     if overlap.count() > 0 {
         print_note(&format!("{} readings stay, since they were stored before this file was imported", overlap.count()));
     }
-    let is_added = |row: &HistoryRow| match correct::millis(row)
-        .map_or(Comparison::Absent, |ms| imported.compare(ms, row.value, row))
-    {
-        Comparison::Same { index, .. } => !overlap.contains(&row.channel, index),
-        // Selecting a rollup aborts the correction.
-        Comparison::Rollup => true,
-        Comparison::Different | Comparison::Absent => false,
+
+    let is_added = |row: &HistoryRow| {
+        let comparison = correct::millis(row).map_or(Comparison::Absent, |ms| imported.compare(ms, row.value, row));
+        match comparison {
+            Comparison::Same { index, .. } => !overlap.contains(&row.channel, index),
+            // Selecting a rollup aborts the correction.
+            Comparison::Rollup => true,
+            Comparison::Different | Comparison::Absent => false,
+        }
     };
     let selection = Selection { pattern: &pattern, since, until: Some(until), is_selected: &is_added };
     let what = format!("undid the import of {}", file.file_name().unwrap_or_default().display());

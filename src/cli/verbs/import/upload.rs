@@ -58,21 +58,10 @@ pub(super) async fn send(
     is_export: bool,
 ) -> Result<StreamReply, CliError> {
     let reconnect = Reconnect::default();
-    let deliver =
-        async |body: Vec<u8>| match request(client, &body, is_export).await {
-            // The gateway runs, and has waited long enough for a confirmation.
-            Err(error) if error.is("timeout") => Err(CliError::from(error)
-                .hint("`sensorctl status` shows what is wrong; it is safe to import the file again")),
-            first => match reply_of(first).await {
-                Err(error) if is_transient(&error) => {
-                    reconnect.retry(&error, async || attempt(client, &body, is_export).await).await
-                }
-                done => done,
-            },
-        };
     let mut in_flight = FuturesUnordered::new();
     let mut total: Option<StreamReply> = None;
     let mut has_more = true;
+
     while has_more || !in_flight.is_empty() {
         let is_idle = in_flight.is_empty();
         let has_room = in_flight.len() < IN_FLIGHT_MAX;
@@ -82,18 +71,41 @@ pub(super) async fn send(
             }
             batches.recv().await
         };
+
         tokio::select! {
             Some(reply) = in_flight.next() => {
                 let ImportReply { written: reply, .. } = reply?;
                 total = Some(StreamReply { taken: reply.taken + total.map_or(0, |total| total.taken), ..reply });
             }
             batch = next, if has_more && has_room => match batch {
-                Some(body) => in_flight.push(deliver(body)),
+                Some(body) => in_flight.push(deliver(client, &reconnect, body, is_export)),
                 None => has_more = false,
             },
         }
     }
     total.ok_or_else(|| CliError::failed("nothing was written"))
+}
+
+/// Sends a batch, and again after a restart of the gateway.
+async fn deliver(
+    client: &Client,
+    reconnect: &Reconnect,
+    body: Vec<u8>,
+    is_export: bool,
+) -> Result<ImportReply, CliError> {
+    match request(client, &body, is_export).await {
+        // The gateway runs, and has waited long enough for a confirmation.
+        Err(error) if error.is("timeout") => {
+            Err(CliError::from(error)
+                .hint("`sensorctl status` shows what is wrong; it is safe to import the file again"))
+        }
+        first => match reply_of(first).await {
+            Err(error) if is_transient(&error) => {
+                reconnect.retry(&error, async || attempt(client, &body, is_export).await).await
+            }
+            done => done,
+        },
+    }
 }
 
 async fn attempt(client: &Client, body: &[u8], is_export: bool) -> Result<ImportReply, CliError> {
@@ -110,8 +122,12 @@ async fn reply_of(response: Result<Response, RequestError>) -> Result<ImportRepl
         Err(error) if error.is("busy") => return Err(CliError::unreachable(CliError::from(error).message)),
         answer => answer?,
     };
-    let broken = |error| CliError::unreachable(format!("the connection to the gateway broke: {}", chain(&error)));
-    serde_json::from_slice(&answer.bytes().await.map_err(broken)?)
+
+    let bytes = answer
+        .bytes()
+        .await
+        .map_err(|error| CliError::unreachable(format!("the connection to the gateway broke: {}", chain(&error))))?;
+    serde_json::from_slice(&bytes)
         .map_err(|error| CliError::because("this version of sensorctl does not understand the answer", &error))
 }
 

@@ -39,6 +39,7 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
         }
         return Ok(false);
     }
+
     let token = source.read().map_err(|why| CliError::new(Kind::Config, format!("access.token {why}")))?;
     let welcome = ask(config, dir, &token).await?;
     if let Some((path, own_setting, assigned)) = config.contradicts(&welcome) {
@@ -47,6 +48,7 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
             "write {assigned:?}, or leave {path} out, and start again: the token is still valid for it"
         )));
     }
+
     // Writing the roster completes the join: all other files exist by then.
     lost::on_joined(dir, &welcome)
         .and_then(|()| joined::write_with(dir, &welcome, token.uplink))
@@ -66,10 +68,12 @@ fn is_member(dir: &Path) -> Result<bool, CliError> {
     if seed::exists(dir) {
         return Ok(true);
     }
+
     let opened = Storage::open(dir)?;
     if let Some((path, why)) = opened.set_aside {
         warn!(path = %path.display(), err = %why, "the store was corrupt and has been set aside");
     }
+
     let is_open = !opened.recovered.roster.is_closed() && opened.recovered.cluster.is_some();
     if is_open {
         warn!("access.token is ignored: this gateway belongs to an open cluster already, which takes no tokens");

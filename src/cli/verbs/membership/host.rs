@@ -64,10 +64,8 @@ impl FromStr for Host {
         if let Ok(ip) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
             return if ip.is_unspecified() { Err(ParseHostError::Unspecified) } else { Ok(Self::Ip(ip)) };
         }
+
         let name = text.trim_end_matches('.');
-        let is_label = |label: &str| {
-            (1..=63).contains(&label.len()) && label.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
-        };
         // An all-numeric last label is a mistyped IP address (RFC 1123, section 2.1).
         let ends_in_digits = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|c| c.is_ascii_digit()));
         if name.len() <= 253 && name.split('.').all(is_label) && !ends_in_digits {
@@ -78,17 +76,25 @@ impl FromStr for Host {
     }
 }
 
+/// Whether this can be a part of a DNS name.
+fn is_label(label: &str) -> bool {
+    (1..=63).contains(&label.len()) && label.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
+}
+
 /// The address under which others most likely reach this machine: that of its default route, or else of a network that
 /// is no bridge for containers.
 pub(super) fn own_address() -> Option<IpAddr> {
-    let is_reached = |ip: &IpAddr| !ip.is_loopback() && !ip.is_unspecified() && !is_link_local(ip);
-    default_route_address().filter(is_reached).or_else(|| {
+    default_route_address().filter(is_reachable).or_else(|| {
         let networks = Networks::new_with_refreshed_list().ok()?;
         let all =
             networks.iter().flat_map(|(name, network)| network.ip_networks().iter().map(move |net| (name, net.addr)));
-        let reached = all.filter(|(name, ip)| is_reached(ip) && !is_container_bridge(&name.to_string_lossy()));
-        reached.min_by_key(|(name, ip)| (ip.is_ipv6(), *name, *ip)).map(|(_, ip)| ip)
+        let reachable = all.filter(|(name, ip)| is_reachable(ip) && !is_container_bridge(&name.to_string_lossy()));
+        reachable.min_by_key(|(name, ip)| (ip.is_ipv6(), *name, *ip)).map(|(_, ip)| ip)
     })
+}
+
+fn is_reachable(ip: &IpAddr) -> bool {
+    !ip.is_loopback() && !ip.is_unspecified() && !is_link_local(ip)
 }
 
 /// Such a bridge has the same address on every machine.

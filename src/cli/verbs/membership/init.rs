@@ -14,7 +14,7 @@ use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::{Host, own_address};
 use crate::verbs::membership::join::until;
-use crate::verbs::membership::{Gateway, is_new, print_location, staging_dir};
+use crate::verbs::membership::{Gateway, print_location, require_new, staging_dir};
 use crate::verbs::token;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::params::UplinkKind;
@@ -45,7 +45,7 @@ pub struct InitArgs {
 }
 
 pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
-    is_new(cx, &args.cluster)?;
+    require_new(cx, &args.cluster)?;
     let host = match args.address {
         Some(host) => host,
         None if let Some(ip) = own_address() => {
@@ -57,6 +57,8 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
             return Err(CliError::failed(why).hint("set one with --address IP; 127.0.0.1 is for this machine alone"));
         }
     };
+
+    // The first gateway admits itself.
     let data = staging_dir(cx, &args.cluster)?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
     let assignment = Assignment { node: args.name.clone(), region: None };
@@ -74,10 +76,12 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
             (identity.key(), line),
         ],
     };
+
     let node = Gateway { welcome, host, port: args.port, data, uplink: UplinkKind::Unmetered }.install(cx)?;
     process::run_node(&node, &[]).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADER_TIMEOUT, |status| status.leader.is_some()).await?;
+
     print_note(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));
     print_location(&node);
     token::for_gateway(&client, &token::GatewayArgs::default()).await

@@ -58,16 +58,7 @@ pub struct JoinArgs {
 }
 
 pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
-    let token = match (&args.token_file, args.token.clone().unwrap_or_default()) {
-        (Some(path), _) => read_token(path)?,
-        (None, token) if token == "-" => read_token(Path::new("-"))?,
-        (None, token) => token,
-    };
-    let token: Token = token.trim().parse().map_err(|error| CliError::usage(format!("{error}")))?;
-    if token.kind != Kind::Gateway {
-        return Err(CliError::usage("this token is for clients of the API")
-            .hint("for a gateway: sensorctl token gateway; to use this one: sensorctl context add NAME TOKEN"));
-    }
+    let token = gateway_token(&args)?;
     let data = staging_dir(cx, &token.id().short())?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
     let (welcome, ip) = if args.rejoin {
@@ -75,34 +66,37 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     } else {
         request_admission(cx, &token, &args, &identity).await?
     };
+
     let name = welcome.cluster.clone();
     let node = welcome.node.clone();
     let host = args.address.clone().unwrap_or(Host::Ip(ip));
     let region = welcome.region.clone();
-    let before: Vec<String> = cx.home.cluster(&name).into_iter().flat_map(|it| it.nodes).map(|it| it.id).collect();
+    let former_names: Vec<String> =
+        cx.home.cluster(&name).into_iter().flat_map(|cluster| cluster.nodes).map(|node| node.id).collect();
     let roster: Roster = welcome.roster.iter().cloned().collect();
     let own = install(cx, Gateway { welcome, host, port: args.port, data, uplink: token.uplink }, &args).await?;
     process::run_node(&own, &[]).await?;
-    let target = Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) };
+
+    let client = Client::new(Target { addrs: vec![own.api.clone()], cluster: Some(name.clone()) });
     let others = |status: &Status| status.nodes.iter().filter(|other| other.id != *node.as_str()).count();
-    let client = Client::new(target);
-    // The leader adds a region that is new, and recovers one whose only gateway was replaced.
-    let has_region =
-        |status: &Status| status.regions.iter().any(|known| known.id == region.as_str() && known.leader.is_some());
-    let status =
-        until(&client, JOIN_TIMEOUT, |status| others(status) > 0 && status.leader.is_some() && has_region(status))
-            .await?;
-    if before.contains(&own.id) && !status.nodes.iter().any(|it| it.id == own.id && it.voter) {
+    let status = until(&client, JOIN_TIMEOUT, |status| {
+        // The leader adds a region that is new, and recovers one whose only gateway was replaced.
+        let has_region = status.regions.iter().any(|known| known.id == region.as_str() && known.leader.is_some());
+        others(status) > 0 && status.leader.is_some() && has_region
+    })
+    .await?;
+
+    if former_names.contains(&own.id) && !status.nodes.iter().any(|known| known.id == own.id && known.voter) {
         allow_vote(&client, &own.id).await;
     }
-    let is_here = |id: &NodeId| cx.home.cluster(&name).is_ok_and(|cluster| cluster.node(id.as_str()).is_ok());
-    // What the gateway has measured under a former name since its removal would count as further sensors.
-    for former in roster.removed_names().into_iter().filter(|it| before.contains(&it.to_string()) && !is_here(it)) {
-        let forget = async || client.command(&endpoints::FORGET.at(former), JOIN_TIMEOUT).await.ok();
-        if poll::until(FORGET_TIMEOUT, forget).await.is_none() {
-            print_note(&format!("if readings of {former} are still listed, run `sensorctl forget {former}`"));
+    for removed in roster.removed_names() {
+        if former_names.contains(&removed.to_string())
+            && !cx.home.cluster(&name).is_ok_and(|cluster| cluster.node(removed.as_str()).is_ok())
+        {
+            forget_former_name(&client, removed).await;
         }
     }
+
     let others = others(&status);
     println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
     if !args.rejoin {
@@ -115,6 +109,30 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         );
     }
     Ok(())
+}
+
+/// Reads the token from the argument, a file or standard input, and checks that it admits a gateway.
+fn gateway_token(args: &JoinArgs) -> Result<Token, CliError> {
+    let token = match (&args.token_file, args.token.clone().unwrap_or_default()) {
+        (Some(path), _) => read_token(path)?,
+        (None, token) if token == "-" => read_token(Path::new("-"))?,
+        (None, token) => token,
+    };
+
+    let token: Token = token.trim().parse().map_err(|error| CliError::usage(format!("{error}")))?;
+    if token.kind != Kind::Gateway {
+        return Err(CliError::usage("this token is for clients of the API")
+            .hint("for a gateway: sensorctl token gateway; to use this one: sensorctl context add NAME TOKEN"));
+    }
+    Ok(token)
+}
+
+/// Deletes what the gateway has measured under a former name since its removal: it would count as further sensors.
+async fn forget_former_name(client: &Client, former: &NodeId) {
+    let attempt = async || client.command(&endpoints::FORGET.at(former), JOIN_TIMEOUT).await.ok();
+    if poll::until(FORGET_TIMEOUT, attempt).await.is_none() {
+        print_note(&format!("if readings of {former} are still listed, run `sensorctl forget {former}`"));
+    }
 }
 
 /// Ends the ban on voting that a removal has put on the gateway's store.
@@ -145,6 +163,7 @@ async fn request_admission(
     {
         known = local_part(cx, &found)?;
     }
+
     let ask = async |name| {
         let (welcome, _, from) = transport::join(token, name, args.region.clone(), identity).await?;
         Ok((welcome, from.ip()))
@@ -194,15 +213,16 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
         // An issuer of an older version has not named its cluster before.
         local_part(cx, &ClusterIdentity::new(&welcome.cluster, &roster))?
     };
+
     // A new name on the port of a stopped gateway renames it, such as an old hub whose name a restore has taken.
     let is_renamed = args.name.is_some() && args.port.is_some();
-    let gives_way = |node: &&LocalNode| {
-        roster.removed_names().iter().any(|name| name.as_str() == node.id)
-            || (is_renamed && process::Processes::running(node).is_none())
+    let is_replaced = |node: &&LocalNode| {
+        let is_removed = roster.removed_names().iter().any(|name| name.as_str() == node.id);
+        is_removed || (is_renamed && process::Processes::running(node).is_none())
     };
     if let Some(cluster) = &known
         && let Some(former) =
-            cluster.node(welcome.node.as_str()).ok().or_else(|| replaceable(cluster, args).find(gives_way))
+            cluster.node(welcome.node.as_str()).ok().or_else(|| replaceable(cluster, args).find(is_replaced))
     {
         if args.port.is_some() && former.ports().next() != args.port {
             print_note(&format!("warning: --port has no effect: {} keeps its port", former.id));
@@ -218,8 +238,10 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
         }
         return Ok(node);
     }
+
     if let Some(member) = known.iter().flat_map(|cluster| replaceable(cluster, args)).next() {
-        let (member, new) = (&member.id, &welcome.node);
+        let member = &member.id;
+        let new = &welcome.node;
         print_note(&format!(
             "warning: {member} of this machine is still a member, so {new} is a second gateway here; \
              `sensorctl remove {new}` undoes that"
@@ -243,6 +265,7 @@ async fn request_readmission(
         (None, [only]) => only,
         (None, _) => return Err(CliError::usage("this machine has several gateways").hint("choose one with --name")),
     };
+
     let old = Identity::open(&node.dir.join("data")).map_err(|error| CliError::failed(error.to_string()))?;
     let answer = rejoin::ask(token, &rejoin::load(node)?.params, new, &old).await.map_err(|error| refused(&error))?;
     if answer.keeps_key {

@@ -59,8 +59,10 @@ impl Gateway {
 
         // A stopped gateway keeps its ports, unless the user gives them to one of another cluster.
         let reserved = cx.home.reserved_ports();
-        let is_reserved = |it| reserved.get(&it).is_some_and(|cluster| port.is_none() || cluster == name);
-        let (listen, api) = free_ports(host.listens_on(), port, is_reserved)?;
+        let (listen, api) = free_ports(host.listens_on(), port, |candidate| {
+            reserved.get(&candidate).is_some_and(|cluster| port.is_none() || cluster == name)
+        })?;
+
         let mut config = match &known {
             Some(cluster) => files::config_of(cluster)?,
             None => {
@@ -74,13 +76,15 @@ impl Gateway {
         // Validate the received settings like user input.
         ClusterConfig::parse(&text, "the new configuration")
             .map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
+
         let node = files::local_node(&config, index, &cx.home.cluster_dir(name));
         files::write_node(&config, index, &node)?;
         let roster: Roster = welcome.roster.iter().cloned().collect();
-        let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
         keys::write(&data, &roster)?;
-        move_data(&data, &node.dir.join("data")).map_err(failed)?;
+        move_data(&data, &node.dir.join("data"))
+            .map_err(|error| CliError::because(format!("cannot write {}", node.dir.display()), &error))?;
         member::mark(&node.config_file())?;
+
         let mut cluster = known.unwrap_or_else(|| LocalCluster {
             name: name.clone(),
             nodes: Vec::new(),
@@ -99,9 +103,10 @@ impl Gateway {
 
 /// Makes `staged` the data directory. It replaces what an interrupted installation has left, but no store or history.
 fn move_data(staged: &Path, target: &Path) -> std::io::Result<()> {
-    if std::fs::read_dir(target)
-        .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|it| staged.join(it.file_name()).is_file())))
-    {
+    let has_only_leftovers = std::fs::read_dir(target).is_ok_and(|mut entries| {
+        entries.all(|entry| entry.is_ok_and(|entry| staged.join(entry.file_name()).is_file()))
+    });
+    if has_only_leftovers {
         std::fs::remove_dir_all(target)?;
     }
     std::fs::rename(staged, target)
@@ -115,6 +120,7 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
     let (host, port) = backup.addr.rsplit_once(':').ok_or_else(damaged)?;
     let host = host.trim_matches(['[', ']']).parse().map_err(|_| damaged())?;
     let port = Some(port.parse::<NonZeroU16>().map_err(|_| damaged())?.get());
+
     let data = staging_dir(cx, &cluster)?;
     let voters = [(region.clone(), vec![node.clone()])].into();
     let welcome = Welcome {
@@ -149,7 +155,7 @@ fn staging_dir(cx: &Context, purpose: &str) -> Result<PathBuf, CliError> {
 }
 
 /// Fails if this machine has a cluster of that name already.
-fn is_new(cx: &Context, name: &str) -> Result<(), CliError> {
+fn require_new(cx: &Context, name: &str) -> Result<(), CliError> {
     if !cx.home.clusters().iter().any(|known| known == name) {
         return Ok(());
     }
@@ -165,11 +171,11 @@ pub(crate) fn free_ports(
     is_reserved: impl Fn(u16) -> bool,
 ) -> Result<(u16, u16), CliError> {
     let first = wanted.unwrap_or(BASE_PORT + 1);
-    let listen = |ip: IpAddr, port: u16| !is_reserved(port) && TcpListener::bind((ip, port)).is_ok();
-    let is_free =
-        |port: &u16| listen(ip, *port) && listen(Ipv4Addr::LOCALHOST.into(), port.saturating_add(API_PORT_OFFSET));
     let last = if wanted.is_some() { first } else { first.saturating_add(PORTS_TRIED) };
-    let found = (first..=last).find(is_free).map(|port| (port, port.saturating_add(API_PORT_OFFSET)));
+    let is_free = |ip: IpAddr, port: u16| !is_reserved(port) && TcpListener::bind((ip, port)).is_ok();
+
+    let mut pairs = (first..=last).map(|port| (port, port.saturating_add(API_PORT_OFFSET)));
+    let found = pairs.find(|(listen, api)| is_free(ip, *listen) && is_free(Ipv4Addr::LOCALHOST.into(), *api));
     found.ok_or_else(|| {
         CliError::failed(format!("port {first}, or {} for its API, is in use", first.saturating_add(API_PORT_OFFSET)))
             .hint("run the same command with another --port; a stopped gateway keeps its ports")
@@ -178,13 +184,15 @@ pub(crate) fn free_ports(
 
 /// The cluster's local configuration, without any local gateway yet.
 fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
-    let list = |names: Vec<String>| Value::from(names.into_iter().map(Value::from).collect::<Vec<_>>());
-    let names = |nodes: &Vec<NodeId>| list(nodes.iter().map(ToString::to_string).collect());
-    let voters = welcome.voters.iter().map(|(region, nodes)| (region.to_string(), names(nodes)));
+    let mut voters = Table::new();
+    for (region, nodes) in &welcome.voters {
+        voters.insert(region.to_string(), nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().into());
+    }
     let cluster = Table::from_iter([
-        ("bootstrap".to_owned(), list(welcome.peers.clone())),
-        ("voters".to_owned(), Value::Table(voters.collect())),
+        ("bootstrap".to_owned(), welcome.peers.clone().into()),
+        ("voters".to_owned(), Value::Table(voters)),
     ]);
+
     ClusterConfig {
         name: welcome.cluster.clone(),
         base_port: first_port - 1,

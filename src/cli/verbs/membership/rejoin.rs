@@ -56,6 +56,7 @@ pub(crate) async fn ask(
     } else if matches!(joined, Err(JoinError::NotAdmitted(NotAdmitted::Other(_)))) {
         joined = transport::join(token, name(), None, new).await;
     }
+
     let (mut welcome, _, from) = joined?;
     if keeps_key {
         welcome.region = params.region.clone();
@@ -83,11 +84,13 @@ pub(super) async fn apply(
         dir: former.dir.with_file_name(welcome.node.as_str()),
         ..former.clone()
     };
-    let folder = |node: &LocalNode| format!("{}/", node.dir.display());
-    let settings = new_settings(former, gateway, host)?.replace(&folder(former), &folder(&node));
+    let settings = new_settings(former, gateway, host)?
+        .replace(&format!("{}/", former.dir.display()), &format!("{}/", node.dir.display()));
+
     process::stop(&[former]).await;
     // This fails while the gateway runs by other means, so it comes before all other changes.
     leave_former_cluster(&former.dir.join("data"), welcome)?;
+
     fs::rename(&former.dir, &node.dir)?;
     let data = node.dir.join("data");
     replace(&node.config_file(), settings.as_bytes())?;
@@ -101,7 +104,9 @@ pub(super) async fn apply(
     fs::remove_dir(&gateway.data)?;
 
     let mut config = files::config_of(&cluster)?;
-    for (settings, listed) in config.nodes.iter_mut().zip(&mut cluster.nodes).filter(|(_, it)| it.id == former.id) {
+    for (settings, listed) in
+        config.nodes.iter_mut().zip(&mut cluster.nodes).filter(|(_, listed)| listed.id == former.id)
+    {
         settings.id.clone_from(&node.id);
         settings.region.clone_from(&node.region);
         listed.clone_from(&node);
@@ -115,6 +120,7 @@ pub(super) async fn apply(
 fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Result<String, CliError> {
     let params = load(node)?.params;
     let welcome = &gateway.welcome;
+
     let mut changes = Vec::new();
     if params.node != welcome.node {
         changes.push(("node", "id", Value::from(welcome.node.as_str())));
@@ -130,6 +136,7 @@ fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Res
     if uplink != params.uplink.kind() {
         changes.push(("node", "uplink", Value::from(uplink.as_str())));
     }
+
     let mut peers: Vec<&str> = params.bootstrap.iter().map(|addr| &**addr).collect();
     if let Some(issuer) = welcome.peers.first()
         && !peers.contains(&issuer.as_str())
@@ -137,13 +144,16 @@ fn new_settings(node: &LocalNode, gateway: &Gateway, host: Option<&Host>) -> Res
         peers.insert(0, issuer);
         changes.push(("cluster", "bootstrap", Value::from(peers)));
     }
+
     let path = node.config_file();
-    changes.iter().try_fold(fs::read_to_string(&path)?, |text, (section, key, value)| {
-        edit::with_setting(&text, section, key, value).ok_or_else(|| {
+    let mut text = fs::read_to_string(&path)?;
+    for (section, key, value) in &changes {
+        text = edit::with_setting(&text, section, key, value).ok_or_else(|| {
             CliError::failed(format!("{} cannot be changed automatically", path.display()))
                 .hint(format!("write {key} = {value} below [{section}], and run this again"))
-        })
-    })
+        })?;
+    }
+    Ok(text)
 }
 
 /// Writes the new roster, and sets the store aside if it belongs to a cluster with another id.
@@ -152,6 +162,7 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
     let mut roster: Roster = welcome.roster.iter().cloned().collect();
     let mut known = stored.roster.clone();
     known.merge(seed::read(data)?.into_lines());
+
     if let Some(Restore { by, .. }) = roster.last_restore()
         && roster.keys_of(&by).all(|key| known.mentions(&key) && known.gateway(&key).is_none())
         && roster.keys_of(&by).next().is_some()
@@ -159,8 +170,10 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
         return Err(CliError::failed(format!("{by} was restored with a key that was removed after the backup"))
             .hint(format!("run `sensorctl rekey {by}` on {by}, and then this command with a new token")));
     }
+
     merge_removals(&mut roster, known);
     keys::write(data, &roster)?;
+
     if stored.cluster.zip(welcome.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
         && let Some(aside) = set_aside(data, stored, &welcome.node)?
     {
@@ -199,7 +212,7 @@ fn merge_removals(roster: &mut Roster, known: Roster) {
     let (valid, removed): (Vec<_>, Vec<_>) = known.into_lines().partition(|(_, line)| line.holds());
     roster.merge(removed);
     keyless.retain(|node| roster.keys_of(node).next().is_none());
-    roster.merge(valid.into_iter().filter(|(_, line)| line.place().is_some_and(|it| keyless.contains(&it.node))));
+    roster.merge(valid.into_iter().filter(|(_, line)| line.place().is_some_and(|place| keyless.contains(&place.node))));
 }
 
 /// Entries copied to the new store: latest readings, missed excursions, the progress of outputs, the region's
@@ -209,6 +222,7 @@ fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
     let headers = stored.documents.iter().map(|document| document.header());
     let newest =
         headers.filter(|header| matches!(header.group, GroupId::Region(_))).max_by_key(|header| header.taken_at.time);
+
     let mut entries = stored.own;
     if let Some((alarms, cluster)) = newest.and_then(|header| header.alarms.as_ref()).zip(stored.cluster) {
         // Entries carried over by an earlier restore are in the document by now.
@@ -223,6 +237,7 @@ fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
         entries.retain(|entry| entry.channel != key.channel);
         entries.push(KeyedEntry::new(&key, &Entry { value: entry::Value::of(&cluster), stamp, scope: Scope::Region }));
     }
+
     entries.into_iter().map(Record::Own).chain([Record::ClockMark(stamp)]).collect()
 }
 

@@ -33,12 +33,14 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
     print_note(&format!(
         "a client on another machine that reaches only {id} needs a new token once the key has changed"
     ));
+
     let own = if cx.is_remote(None)? { None } else { cx.local_cluster(None).ok() };
     let own = own.filter(|cluster| !cluster.in_process);
     let Some(node) = own.and_then(|cluster| cluster.node(id).ok().cloned()) else {
         print_note(&format!("{id} takes its new key when it starts again: restart its program, where it runs"));
         return Ok(());
     };
+
     process::stop(&[&node]).await;
     process::run_node(&node, &[]).await?;
     until_used(&client, &node).await?;

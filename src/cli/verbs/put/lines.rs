@@ -81,12 +81,16 @@ pub(super) async fn run(cx: &Context, query: &str, timeout: Duration) -> Result<
         };
         Some((read, (stdin, buffer)))
     });
+
     let mut duplicates = Duplicates::load(&cx.client()?, "**").await;
     let mut lines = Lines::default();
     let input = input.inspect(|read: &io::Result<Vec<u8>>| {
         lines.add(read.as_deref().unwrap_or_default());
-        lines.by_ref().for_each(|line| duplicates.check_line(&line));
+        for line in lines.by_ref() {
+            duplicates.check_line(&line);
+        }
     });
+
     let outcome = send(cx, query, timeout, input).await;
     if let Some(last) = lines.end() {
         duplicates.check_line(&last);
@@ -107,6 +111,7 @@ pub async fn send(
     let reconnect = Reconnect::default();
     let batch_sender = BatchSender { client, endpoint, timeout, reconnect, ahead_ms: Cell::new(0) };
     batch_sender.compare_clocks(&answer);
+
     let mut lines = Lines::default();
     let mut arrivals = Arrivals::after(batch_sender.now());
     let mut batch = Batch::default();
@@ -116,9 +121,11 @@ pub async fn send(
     let mut late = pin!(sleep(PIPELINE_AFTER));
     let mut has_ended = false;
     let mut is_late = false;
+
     loop {
         // Send one request even without lines, to learn the gateway's name.
-        let has_more = !batch.numbers.is_empty() || has_ended && waiting.is_empty() && total.reply.is_none();
+        let needs_empty_request = has_ended && waiting.is_empty() && total.reply.is_none();
+        let has_more = !batch.numbers.is_empty() || needs_empty_request;
         if has_more && (waiting.is_empty() || is_late) {
             waiting.push(batch_sender.deliver(std::mem::take(&mut batch)));
             late.as_mut().reset(Instant::now() + PIPELINE_AFTER);
@@ -127,6 +134,7 @@ pub async fn send(
         if has_ended && waiting.is_empty() {
             return total.conclude(cx);
         }
+
         tokio::select! {
             Some(answered) = waiting.next(), if !waiting.is_empty() => total.add(answered?),
             read = input.next(), if !has_ended && !batch.is_full() => match read {
@@ -136,7 +144,8 @@ pub async fn send(
                     if let Err((line, error)) = batch.add(timed) {
                         total.refuse(&RefusedLines { line, to: None, error });
                         // Stop here: input without a newline would be read forever.
-                        (total.ended, has_ended) = (Some("a line was too long".to_owned()), true);
+                        total.ended = Some("a line was too long".to_owned());
+                        has_ended = true;
                     }
                 }
                 None => {
@@ -223,6 +232,7 @@ impl BatchSender {
         let text = answer.bytes().await.map_err(|error| {
             CliError::unreachable(format!("the connection to the gateway broke: {}", chain(&error)))
         })?;
+
         let mut refused = Vec::new();
         for line in text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
             let answer = serde_json::from_slice(line).map_err(|error| {
@@ -277,7 +287,9 @@ struct Total {
 impl Total {
     fn add(&mut self, answered: BatchOutcome) {
         self.taken += answered.reply.taken;
-        answered.refused.iter().for_each(|refused| self.refuse(refused));
+        for refused in &answered.refused {
+            self.refuse(refused);
+        }
         self.reply = Some(answered.reply);
     }
 

@@ -69,6 +69,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     if args.value.is_none() && args.quality.as_deref() != Some("bad") {
         return Err(CliError::usage("the value is missing; if the sensor gave none, pass --quality bad"));
     }
+
     let client = cx.client()?;
     let timeout = Duration::from_secs_f64(args.timeout);
     let write = endpoints::WRITE.with_encoded(&write_query(&args));
@@ -89,6 +90,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let unit = own_unit.or(unit);
     let value = value.map(Into::into);
     let reading = PushReading { channel, value, unit, sigma, quality, note, time: None, device, recorded: false };
+
     let mut duplicates = Duplicates::load(&client, &reading.channel).await;
     let answer_timeout = timeout + Duration::from_secs(2);
     let reply = client.try_command(&write.json(&reading), answer_timeout).await;
@@ -103,6 +105,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         error if error.is("timeout") => CliError::from(error).hint(again),
         error => error.into(),
     })?;
+
     // The gateway may have supplied the unit from its settings.
     if reading.unit.is_none()
         && reading.value.is_some()

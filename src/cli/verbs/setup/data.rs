@@ -74,10 +74,11 @@ impl DataDir {
         if self.is_founded() {
             return Ok(());
         }
+
         let node = machine.gateway_name();
         let region = RegionId::new("main").expect("the name is valid");
         self.write(|| {
-            let identity = Identity::open(&self.path).map_err(|error| CliError::failed(chain(&error)))?;
+            let identity = open_identity(&self.path)?;
             let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
             let line = Line::new(grant, &node, Clock::new(0).now().wall);
             let welcome = Welcome {
@@ -101,13 +102,14 @@ impl DataDir {
     /// address as seen from there.
     pub(super) async fn ask(&self, token: &Token, name: NodeId) -> Result<IpAddr, CliError> {
         let staging_dir = self.path.join(JOINING);
-        let identity = self.write(|| Identity::open(&staging_dir).map_err(|error| CliError::failed(chain(&error))))?;
+        let identity = self.write(|| open_identity(&staging_dir))?;
         let joined = match transport::join(token, Some(name), None, &identity).await {
             // The token is bound to another name, so retry without a name.
             Err(JoinError::NotAdmitted(NotAdmitted::Other(_))) => transport::join(token, None, None, &identity).await,
             joined => joined,
         };
         let (welcome, _, from) = joined.map_err(|error| admission_error(&error))?;
+
         self.write(|| lost::on_joined(&staging_dir, &welcome).map_err(|error| failed(&staging_dir, &error)))?;
         self.write(|| {
             persist_membership(&staging_dir, welcome, token.uplink).map_err(|error| failed(&staging_dir, &error))
@@ -118,10 +120,10 @@ impl DataDir {
     /// Like [`DataDir::ask`], for a gateway that belongs or belonged to that cluster.
     pub(crate) async fn request_readmission(&self, token: &Token, params: &Params) -> Result<IpAddr, CliError> {
         let staging_dir = self.path.join(JOINING);
-        let open = |dir| self.write(|| Identity::open(dir).map_err(|error| CliError::failed(chain(&error))));
-        let answer = rejoin::ask(token, params, &open(&staging_dir)?, &open(&self.path)?)
-            .await
-            .map_err(|error| admission_error(&error))?;
+        let new = self.write(|| open_identity(&staging_dir))?;
+        let old = self.write(|| open_identity(&self.path))?;
+        let answer = rejoin::ask(token, params, &new, &old).await.map_err(|error| admission_error(&error))?;
+
         let uplink = params.uplink_after_rejoin(&answer.welcome.region, token.uplink);
         self.write(|| {
             if answer.keeps_key {
@@ -175,16 +177,28 @@ impl DataDir {
         if !self.is_image {
             return self.account.act(write).map_err(|error| failed(&self.path, &error))?;
         }
+
         // The gateway's user may lack access to an image's folder, so write first and change the owner afterwards. That
         // is safe, since nothing else is using the folder.
         let done = write()?;
-        let own = |dir: &Path| -> io::Result<()> {
-            fs::read_dir(dir)?.try_for_each(|entry| self.account.own(&entry?.path(), false))
-        };
-        let staging_dir = self.path.join(JOINING);
-        let owned = own(&self.path).and_then(|()| if staging_dir.is_dir() { own(&staging_dir) } else { Ok(()) });
-        owned.map_err(|error| failed(&self.path, &error)).map(|()| done)
+        self.own_files().map_err(|error| failed(&self.path, &error))?;
+        Ok(done)
     }
+
+    /// Makes the gateway's user the owner of the files in the directory and in its staging folder.
+    fn own_files(&self) -> io::Result<()> {
+        let staging_dir = self.path.join(JOINING);
+        for dir in [&self.path].into_iter().chain(staging_dir.is_dir().then_some(&staging_dir)) {
+            for entry in fs::read_dir(dir)? {
+                self.account.own(&entry?.path(), false)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn open_identity(dir: &Path) -> Result<Identity, CliError> {
+    Identity::open(dir).map_err(|error| CliError::failed(chain(&error)))
 }
 
 /// Persists a gateway's cluster membership. It takes effect with the last file.
@@ -223,10 +237,13 @@ fn switch_cluster(dir: &Path) -> io::Result<()> {
         }
         fs::rename(staging_dir.join(KEY), dir.join(KEY))?;
     }
+
     let mut rest: Vec<_> =
         fs::read_dir(&staging_dir)?.map(|entry| entry.map(|entry| entry.file_name())).collect::<Result<_, _>>()?;
     rest.sort_by_key(|name| name == JOINED);
-    rest.iter().try_for_each(|name| fs::rename(staging_dir.join(name), dir.join(name)))?;
+    for name in &rest {
+        fs::rename(staging_dir.join(name), dir.join(name))?;
+    }
     fs::remove_dir(staging_dir)?;
     sync_dir(dir)
 }
@@ -272,6 +289,7 @@ mod tests {
         for name in [KEY, "roster.json", JOINED] {
             write(&staging_dir(name), "new");
         }
+
         // Simulate a crash after the key was moved.
         switch_cluster(dir).unwrap();
         for name in ["roster.json", JOINED] {
@@ -279,6 +297,7 @@ mod tests {
             fs::rename(dir.join(name), dir.join(staging_dir(name))).unwrap();
         }
         switch_cluster(dir).unwrap();
+
         assert_eq!((read(KEY), read("roster.json"), read(JOINED)), ("new".into(), "new".into(), "new".into()));
         assert_eq!((read("history/blocks"), read("before-1/store.redb")), ("readings".into(), "old".into()));
         assert_eq!((read("store.redb"), dir.join("before-2").exists()), (String::new(), false));

@@ -49,18 +49,20 @@ impl ConfigFile {
         if file.path.exists() {
             return Ok((file, false));
         }
+
         let (peers, api) =
             if machine.is_image { (7401, 7501) } else { free_ports(Ipv4Addr::LOCALHOST.into(), None, |_| false)? };
-        let write = || {
-            if !folder.is_dir() {
-                fs::create_dir_all(&folder)?;
-                // The gateway needs access regardless of the caller's umask.
-                fs::set_permissions(&folder, fs::Permissions::from_mode(0o755))?;
-            }
-            file.replace(&first(peers, api), MODE, |new| account.own(new, true))
-        };
-        write().map_err(|error| file.failed("written", &error))?;
+        file.create(&folder, &first(peers, api), account).map_err(|error| file.failed("written", &error))?;
         Ok((file, true))
+    }
+
+    fn create(&self, folder: &Path, text: &str, account: Account) -> io::Result<()> {
+        if !folder.is_dir() {
+            fs::create_dir_all(folder)?;
+            // The gateway needs access regardless of the caller's umask.
+            fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
+        }
+        self.replace(text, MODE, |new| account.own(new, true))
     }
 
     /// Loads and validates the file as the gateway will.
@@ -125,18 +127,19 @@ impl ConfigFile {
         if config.listen == listen && config.params.addr.to_string() == reached {
             return Ok(false);
         }
-        let failed = |error: &io::Error| self.failed("changed", error);
-        let text = fs::read_to_string(&self.path).map_err(|error| failed(&error))?;
+
+        let failed = |error| self.failed("changed", &error);
+        let text = fs::read_to_string(&self.path).map_err(failed)?;
         let new = with_addresses(&text, &listen, &reached).ok_or_else(|| {
             CliError::failed(format!("{} cannot be changed automatically", self.path.display()))
                 .hint(format!("write listen = \"{listen}\" and advertise = \"{reached}\" below [node]"))
         })?;
-        let before = fs::metadata(&self.path).map_err(|error| failed(&error))?;
-        let own = |new: &Path| {
-            let new = OpenOptions::new().write(true).open(new)?;
-            fchown(new, Some(before.uid()), Some(before.gid()))
-        };
-        self.replace(&new, before.permissions().mode() & 0o777, own).map_err(|error| failed(&error))?;
+
+        let before = fs::metadata(&self.path).map_err(failed)?;
+        self.replace(&new, before.permissions().mode() & 0o777, |new| {
+            fchown(OpenOptions::new().write(true).open(new)?, Some(before.uid()), Some(before.gid()))
+        })
+        .map_err(failed)?;
         Ok(true)
     }
 

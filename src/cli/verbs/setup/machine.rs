@@ -46,8 +46,10 @@ impl Machine {
         if let Some(name) = std::env::var("SENSORCTL_NODE_ID").ok().and_then(|name| name.parse().ok()) {
             return name;
         }
+
         let host = if self.is_image { self.path("etc/hostname") } else { "/proc/sys/kernel/hostname".into() };
         let host = fs::read_to_string(host).unwrap_or_default();
+
         // machine-id(5): the id is confidential, but a value derived from it may be shown.
         let id = fs::read_to_string(self.path("etc/machine-id")).ok();
         let id =
@@ -59,8 +61,8 @@ impl Machine {
 
 fn name_from_host(host: &str, digits: &str) -> NodeId {
     let first = host.trim().split('.').next().unwrap_or_default().to_ascii_lowercase();
-    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
-    let host: String = first.chars().map(plain).take(HOST_LENGTH_MAX).collect();
+    let sanitized = first.chars().map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' });
+    let host: String = sanitized.take(HOST_LENGTH_MAX).collect();
     let host = match host.trim_matches('-') {
         "" => "gateway",
         host => host,

@@ -79,11 +79,13 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
             data.ask(&token, name).await?
         });
     }
+
     let mut changed = data.is_admitted();
     if changed {
         service.stop().await?;
         data.switch_cluster()?;
     }
+
     if is_ours {
         if !data.is_founded() {
             if args.run {
@@ -97,6 +99,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
             file.mark_as_member()?;
         }
     }
+
     if let Some(host) = args.address {
         changed |= file.listen_for_others(&host)?;
     } else if let Some(ip) = reached.filter(|ip| !ip.is_loopback())
@@ -104,6 +107,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     {
         changed |= file.listen_for_others(&Host::Ip(ip))?;
     }
+
     if args.run {
         return Err(file.run());
     }
@@ -111,6 +115,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
         // The unit runs this before each start, and the gateway checks its own configuration next.
         return Ok(());
     }
+
     let config = check(&file, &data)?;
     if machine.is_image && !is_new && !changed {
         return Ok(());
@@ -150,12 +155,14 @@ fn print_next_steps(config: &NodeConfig, runs: bool) -> std::io::Result<()> {
         None | Some(DEFAULT_API) => String::new(),
         Some(api) => format!(" --node {api}"),
     };
+
     let mut out = std::io::stdout().lock();
     if alone {
         writeln!(out, "sensorctl {state} as {name}, on this machine only.")?
     } else {
         writeln!(out, "sensorctl {state} as {name}, and other gateways reach it at {}.", config.params.addr)?
     }
+
     let mut line = |command: &str, what: &str| writeln!(out, "  {command:<42} {what}");
     if runs {
         line(&format!("sensorctl status{node}"), "look at it")?

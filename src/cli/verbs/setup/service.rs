@@ -52,6 +52,7 @@ impl Service {
         if !self.has_systemd {
             return Ok(false);
         }
+
         if self.property("LoadState").await? == "not-found" {
             write_unit()?;
         }
@@ -62,6 +63,7 @@ impl Service {
                 return Err(failed("enabled", &enabled));
             }
         }
+
         let runs_another = runs_other_binary(&self.property("MainPID").await?);
         if runs_another
             && !changed
@@ -69,6 +71,7 @@ impl Service {
         {
             await_turn(api).await?;
         }
+
         let verb = if changed || runs_another { "restart" } else { "start" };
         // The unit has `Type=notify`, so the command returns when the gateway is ready.
         let log_command = "sudo journalctl -u sensorctl -n 20";
@@ -121,9 +124,13 @@ fn failed(done: &str, output: &Output) -> CliError {
 
 /// Whether the process runs another program than this one: that of a package before the upgrade, for instance.
 fn runs_other_binary(pid: &str) -> bool {
-    let file = |path: String| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
-    let running = file(format!("/proc/{pid}/exe"));
-    pid != "0" && running.is_some() && running != file("/proc/self/exe".to_owned())
+    let running = inode(&format!("/proc/{pid}/exe"));
+    pid != "0" && running.is_some() && running != inode("/proc/self/exe")
+}
+
+/// The device and inode of a file.
+fn inode(path: &str) -> Option<(u64, u64)> {
+    fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
 }
 
 /// Writes a unit that starts this program from its current path.

@@ -14,7 +14,7 @@ use super::{TrialReport, config_error, show, spelling};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::print_note;
+use crate::print::output::{print_note, print_notes};
 use crate::values;
 use crate::verbs::gateway_file::{self, API_TIMEOUT, find_gateway, render, replace};
 use crate::verbs::reload;
@@ -51,6 +51,7 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     if args.room.is_some() && client.is_none() {
         return Err(CliError::failed("--room needs a running gateway").hint("start it, and run this again"));
     }
+
     let elsewhere = match &client {
         Some(client) => readings_elsewhere(client).await?,
         None => Vec::new(),
@@ -60,13 +61,10 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
         Some((name, client)) => Some(Room::new(client, name, &args.channels, &edit.raw.fusion.group).await?),
         None => None,
     };
+
     let trial = Trial { config: &edit.source, timeout, room: room.as_ref() };
     let port = port_of(&edit.source);
     let is_mqtt = matches!(edit.source, SourceConfig::Mqtt(_));
-    let not_added = || {
-        CliError::new(Kind::Unhealthy, "the source delivers no value, so it was not added")
-            .hint("correct its settings, or add it as it is with --force")
-    };
     let tried = match &client {
         // Test on the gateway: devices need an open port, and must pass the gateway's access rules. And a device that has
         // just reported may not do so again for hours, so its reading has to reach the gateway.
@@ -78,13 +76,16 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
                 check_free(port)?;
             }
             edit.apply(Some(client)).await?;
+
             if let Some(port) = port {
                 print_note(&format!("waiting for devices on {port}; Ctrl-C ends the wait, and keeps the source"));
             }
-            let tried = TrialReport::new(vec![trial.watch(client, is_mqtt && edit.is_new()).await?]);
+            let is_new_subscription = is_mqtt && edit.is_new();
+            let tried = TrialReport::new(vec![trial.watch(client, is_new_subscription).await?]);
             show(cx, &tried)?;
-            if is_mqtt && edit.is_new() && !delivers(&tried) && !args.force {
-                edit.take_back(client).await?;
+
+            if is_new_subscription && !delivers(&tried) && !args.force {
+                edit.revert(client).await?;
                 return Err(not_added());
             }
             tried
@@ -99,6 +100,7 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
             tried
         }
     };
+
     if is_mqtt && tried.sources.iter().flat_map(|source| &source.readings).any(|row| is_zigbee_switch(&row.channel)) {
         print_note(
             "give doors and leak sensors `qos: 1` in zigbee2mqtt, or a change during a restart of the gateway is lost",
@@ -107,11 +109,17 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     if let Some(room) = room {
         room.add(&edit.source, &tried.sources[0], if args.force { &[] } else { &elsewhere }).await?;
     }
+
     if delivers(&tried) || args.force {
         Ok(())
     } else {
         Err(CliError::new(Kind::Unhealthy, "the source runs, and has no value yet"))
     }
+}
+
+fn not_added() -> CliError {
+    CliError::new(Kind::Unhealthy, "the source delivers no value, so it was not added")
+        .hint("correct its settings, or add it as it is with --force")
 }
 
 /// The readings of the other gateways. A group includes a channel from every gateway that has it.
@@ -153,26 +161,22 @@ impl Edit {
         let (before, raw) = gateway_file::read(&path)?;
         let wanted =
             table.clone().try_into::<SourceConfig>().map_err(|error| CliError::usage(error.message().to_owned()))?;
-        let settings = |source: &SourceConfig| Table::try_from(source).unwrap_or_default();
-        let is_same =
-            |source: &SourceConfig| table.keys().all(|key| settings(source).get(key) == settings(&wanted).get(key));
-        let existing = raw.sources.iter().position(is_same);
+        let existing =
+            raw.sources.iter().position(|source| table.keys().all(|key| setting(source, key) == setting(&wanted, key)));
         let is_named = table.contains_key("name");
+
         let mut after = before.clone();
         if existing.is_none() {
-            let prefixes = elsewhere.iter().filter_map(|row| row.channel.split('/').next());
-            let taken: VecSet<&str> = raw.sources.iter().map(SourceConfig::name).chain(prefixes).collect();
-            let is_free = |name: &String| !taken.contains(name.as_str());
-            let numbered = (2..taken.len() + 2).map(|number| format!("{}-{number}", wanted.kind()));
-            let name = [wanted.kind().to_owned()].into_iter().chain(numbered).find(is_free);
-            table.entry("name").or_insert(name.unwrap_or_default().into());
+            table.entry("name").or_insert(unused_name(wanted.kind(), &raw, elsewhere).into());
             complete(wanted.kind(), &mut table)?;
             after += &render("sources", &table);
         }
         let (mut all, _) =
             load::parse_sources(&after, &path).map_err(|error| config_error(error).hint("the file was not changed"))?;
         let source = all.swap_remove(existing.unwrap_or(raw.sources.len()));
-        let is_second_allowed = existing.is_some() || is_named && port_of(&source).is_none();
+
+        // A second source may read the same device if the user has named it, but two cannot listen on one port.
+        let is_second_allowed = existing.is_some() || (is_named && port_of(&source).is_none());
         if !is_second_allowed && let Some(other) = all.iter().find(|other| reads_the_same(other, &source)) {
             let error = CliError::failed(format!("the source {} has this address, with other settings", other.name()));
             return Err(error.hint(format!(
@@ -188,7 +192,7 @@ impl Edit {
         self.before != self.after
     }
 
-    async fn take_back(&self, client: &Client) -> Result<(), CliError> {
+    async fn revert(&self, client: &Client) -> Result<(), CliError> {
         replace(&self.path, &self.after, &self.before)?;
         client.command(&endpoints::RELOAD, API_TIMEOUT).await.map(drop)
     }
@@ -197,13 +201,14 @@ impl Edit {
         let name = self.source.name();
         let file = self.path.display();
         replace(&self.path, &self.before, &self.after)?;
+
         let Some(client) = client else {
             print_note(&format!("{name} is in {file}; it runs once the gateway is started or reloaded"));
             return Ok(());
         };
         match client.try_command(&endpoints::RELOAD, API_TIMEOUT).await {
             Ok(Reloaded { node, warnings, .. }) => {
-                warnings.iter().for_each(|warning| print_note(warning));
+                print_notes(warnings);
                 print_note(&format!("{node} runs the source {name}, which is in {file}"));
                 Ok(())
             }
@@ -216,11 +221,25 @@ impl Edit {
     }
 }
 
+fn setting(source: &SourceConfig, key: &str) -> Option<toml::Value> {
+    Table::try_from(source).ok()?.remove(key)
+}
+
+/// The kind, with a number if a source of the file or the channels of another gateway have that name already.
+fn unused_name(kind: &str, raw: &RawNode, elsewhere: &[ReadingRow]) -> String {
+    let prefixes = elsewhere.iter().filter_map(|row| row.channel.split('/').next());
+    let taken: VecSet<&str> = raw.sources.iter().map(SourceConfig::name).chain(prefixes).collect();
+
+    let numbered = (2..taken.len() + 2).map(|number| format!("{kind}-{number}"));
+    [kind.to_owned()].into_iter().chain(numbered).find(|name| !taken.contains(name.as_str())).unwrap_or_default()
+}
+
 fn reads_the_same(one: &SourceConfig, other: &SourceConfig) -> bool {
     match (one, other) {
         (SourceConfig::Http(one), SourceConfig::Http(other)) => one.url == other.url,
         (SourceConfig::Mqtt(one), SourceConfig::Mqtt(other)) => {
-            let [here, there] = [one, other].map(|source| source.broker.as_ref().map(|it| (&it.host, it.port)));
+            let [here, there] =
+                [one, other].map(|source| source.broker.as_ref().map(|broker| (&broker.host, broker.port)));
             here == there && one.topics.iter().any(|topic| topic == "#" || other.topics.contains(topic))
         }
         _ => port_of(one).is_some() && port_of(one) == port_of(other),

@@ -39,26 +39,24 @@ pub(super) fn of(candidates: &[Candidate], is_alone: impl Fn(&str) -> bool) -> V
     for candidate in candidates {
         by_parent.entry(parent_of(&candidate.channel)).or_default().push(candidate.clone());
     }
+
     let grandparents: VecSet<&str> = by_parent.keys().map(|parent| parent_of(parent)).collect();
-    let are_parts = by_parent.len() == candidates.len()
+    let are_one_device = by_parent.len() == candidates.len()
         && grandparents.len() == 1
         && !grandparents.contains("")
         && differ_in_quantity(candidates);
+
     let mut choices = Vec::new();
     for (parent, members) in by_parent {
-        let by_name = |members: Vec<Candidate>| Choice {
-            patterns: members.iter().map(|member| member.channel.clone()).collect(),
-            members,
-        };
         if !differ_in_quantity(&members) {
-            choices.extend(members.into_iter().map(|member| by_name(vec![member])));
+            choices.extend(members.into_iter().map(|member| Choice::by_name(vec![member])));
         } else if !parent.is_empty() && is_alone(parent) {
             choices.push(Choice { patterns: vec![format!("{parent}/**")], members });
         } else {
-            choices.push(by_name(members));
+            choices.push(Choice::by_name(members));
         }
     }
-    if are_parts { vec![Choice::join(choices)] } else { choices }
+    if are_one_device { vec![Choice::join(choices)] } else { choices }
 }
 
 /// Lists the choices, and asks which are in the room.
@@ -73,11 +71,13 @@ pub(super) fn ask(room: &str, mut choices: Vec<Choice>) -> Result<Choice, CliErr
     if choices.len() > LISTED_MAX {
         print_note(&format!("and {} more", choices.len() - LISTED_MAX));
     }
+
     let unanswered = CliError::failed(format!("the source runs, but it is not known which sensors are in {room}"))
         .hint("run this again with --channels PATTERN for each of them");
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
         return Err(unanswered);
     }
+
     eprint!("which of them are in {room}? Type their numbers: ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
@@ -86,16 +86,21 @@ pub(super) fn ask(room: &str, mut choices: Vec<Choice>) -> Result<Choice, CliErr
 }
 
 impl Choice {
+    fn by_name(members: Vec<Candidate>) -> Self {
+        Self { patterns: members.iter().map(|member| member.channel.clone()).collect(), members }
+    }
+
     fn join(choices: Vec<Self>) -> Self {
         let patterns = choices.iter().flat_map(|choice| choice.patterns.clone()).collect();
         Self { patterns, members: choices.into_iter().flat_map(|choice| choice.members).collect() }
     }
 
     fn line(&self) -> String {
-        let show = |member: &Candidate| {
-            format!("{} {}", member.quantity, member.value.as_deref().unwrap_or("not reported yet"))
-        };
-        format!("{}  ({})", self.patterns.join(" "), self.members.iter().map(show).collect::<Vec<_>>().join(", "))
+        let values = self
+            .members
+            .iter()
+            .map(|member| format!("{} {}", member.quantity, member.value.as_deref().unwrap_or("not reported yet")));
+        format!("{}  ({})", self.patterns.join(" "), values.collect::<Vec<_>>().join(", "))
     }
 }
 

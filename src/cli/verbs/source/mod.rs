@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, NONE, number, print_note, text};
+use crate::print::output::{Column, NONE, number, print_note, print_notes, text};
 use crate::print::{output, skipped};
 use crate::values;
 use sensorctl_gateway::api::model::SkippedInput;
@@ -107,15 +107,17 @@ async fn try_file(cx: &Context, args: &TryArgs) -> Result<(), CliError> {
     let timeout = args.wait.timeout()?;
     let (configs, warnings) = load::sources(&args.file).map_err(config_error)?;
     let units = load::units(&args.file).map_err(config_error)?;
-    warnings.iter().for_each(|warning| print_note(warning));
-    let one = async |config| {
+    print_notes(warnings);
+
+    let trials = configs.iter().map(async |config| {
         let trial = Trial { config, timeout, room: None };
         match trial.gateway_on_its_port(cx, &args.file).await {
             Some(client) => trial.watch(&client, false).await,
             None => Ok(trial.run(&units).await),
         }
-    };
-    let tried = TrialReport::new(join_all(configs.iter().map(one)).await.into_iter().collect::<Result<_, _>>()?);
+    });
+    let tried = TrialReport::new(join_all(trials).await.into_iter().collect::<Result<_, _>>()?);
+
     show(cx, &tried)?;
     if tried.ok { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
 }
@@ -136,11 +138,14 @@ fn show(cx: &Context, tried: &TrialReport) -> Result<(), CliError> {
     if !cx.format.is_for_people() {
         return Ok(());
     }
+
     for source in &tried.sources {
-        source.registers.iter().for_each(|register| println!("\n{}", register.table(&source.name)));
+        for register in &source.registers {
+            println!("\n{}", register.table(&source.name));
+        }
     }
     for source in &tried.sources {
-        skipped::lines(&source.name, &source.skipped).iter().for_each(|line| print_note(line));
+        print_notes(skipped::lines(&source.name, &source.skipped));
         if let Some(error) = &source.error {
             print_note(&format!("{} ({}): {error}", source.name, source.kind));
         }

@@ -42,12 +42,14 @@ pub(super) async fn read_all(config: &ModbusSource) -> Vec<Register> {
 
 fn register(seen: RegisterDump) -> Register {
     let RegisterDump { register, table, words } = seen;
-    let fitting = Type::ALL.into_iter().filter(|kind| kind.registers() <= words.len());
-    let value = |(kind, order): (Type, Order)| {
-        let number = registers::number(&words[..kind.registers()], kind, order) * register.scale + register.offset;
-        Value { kind, order, value: Some(number).filter(|number| number.is_finite()) }
-    };
-    let values = fitting.flat_map(|kind| Order::ALL.map(|order| (kind, order))).map(value).collect();
+    let mut values = Vec::new();
+    for kind in Type::ALL.into_iter().filter(|kind| kind.registers() <= words.len()) {
+        for order in Order::ALL {
+            let number = registers::number(&words[..kind.registers()], kind, order) * register.scale + register.offset;
+            values.push(Value { kind, order, value: number.is_finite().then_some(number) });
+        }
+    }
+
     let (_, address) = register.place().unwrap_or((table, 0));
     let chosen = (register.kind, register.order);
     Register { channel: register.channel, table: table.as_str(), address, words, values, unit: register.unit, chosen }

@@ -1,6 +1,10 @@
-//! The room of `source add`: a group that has the user's patterns, and selects its members by quantity.
+//! The room of `source add --room`: a fusion group whose members are the channels that match its patterns and
+//! measure a temperature, humidity or CO2.
 //!
-//! Invariant: without a pattern, a sensor is taken unasked only if it is the only one that can be meant.
+//! The patterns are those of `--channels`. Without that option they are derived from what the source delivers (see
+//! `choices`).
+//!
+//! Invariant: without `--channels`, the user is asked unless only one sensor can be meant.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,14 +28,18 @@ const CLIMATE: [&str; 3] = ["temperature", "humidity", "co2"];
 /// The released versions that refuse a group with `quantities`.
 const WITHOUT_QUANTITIES: [&str; 2] = ["0.1.0", "0.1.1"];
 
-/// A room, before the source has been tried.
+/// The channels of a source, each with the quantity that the source states for it, if any.
+type Channels<'a> = BTreeMap<&'a str, Option<&'a str>>;
+
+/// The room to which a source's sensors are to be added.
 pub(super) struct Room {
     client: Client,
-    /// The user's patterns, and the quantities that they select.
+    /// The room as requested: its name, the patterns of `--channels`, and the climate quantities.
     wanted: GroupRule,
+    /// The group of this name in the gateway's file. Used if the cluster has agreed on none.
     in_file: Option<GroupRule>,
     /// The channels that are in other groups, and not in this one.
-    taken: BTreeSet<String>,
+    in_other_rooms: BTreeSet<String>,
 }
 
 impl Room {
@@ -43,30 +51,25 @@ impl Room {
     ) -> Result<Self, CliError> {
         let members = client.get_if_known(&endpoints::GROUP_MEMBERS, API_TIMEOUT).await?;
         let members = members.map(|answer| answer.members).unwrap_or_default();
-        let mut taken: BTreeSet<String> = members.iter().map(|member| member.channel.clone()).collect();
+        let mut in_other_rooms: BTreeSet<String> = members.iter().map(|member| member.channel.clone()).collect();
         for member in members.iter().filter(|member| member.group == name) {
-            taken.remove(&member.channel);
+            in_other_rooms.remove(&member.channel);
         }
+
         let quantities = CLIMATE.map(str::to_owned).into();
-        Ok(Self {
-            client: client.clone(),
-            wanted: GroupRule {
-                name: name.to_owned(),
-                channels: patterns.to_vec(),
-                quantities,
-                ..GroupRule::default()
-            },
-            in_file: in_file.iter().find(|group| group.name == name).cloned(),
-            taken,
-        })
+        let wanted =
+            GroupRule { name: name.to_owned(), channels: patterns.to_vec(), quantities, ..GroupRule::default() };
+        let in_file = in_file.iter().find(|group| group.name == name).cloned();
+        Ok(Self { client: client.clone(), wanted, in_file, in_other_rooms })
     }
 
     /// Whether the wait for devices can end once this channel has a reading.
     pub(super) fn awaits(&self, channel: &str, quantity: Option<&str>) -> bool {
-        if self.wanted.channels.is_empty() {
-            self.wanted.selects(channel, quantity) && !self.taken.contains(channel)
+        if self.has_patterns() {
+            self.matches(channel)
+                || self.wanted.channels.iter().any(|pattern| spelling::respelled(pattern, channel).is_some())
         } else {
-            self.matches(channel) || self.wanted.channels.iter().any(|it| spelling::respelled(it, channel).is_some())
+            self.wanted.selects(channel, quantity) && !self.in_other_rooms.contains(channel)
         }
     }
 
@@ -77,146 +80,237 @@ impl Room {
         source: &Source,
         elsewhere: &[ReadingRow],
     ) -> Result<(), CliError> {
-        let mut channels = channels_of(source);
-        for pattern in &mut self.wanted.channels {
-            if !channels.keys().any(|channel| spelling::matches(pattern, channel))
-                && let Some(spelled) = channels.keys().find_map(|channel| spelling::respelled(pattern, channel))
-            {
-                *pattern = spelled;
-            }
-        }
-        let name = &self.wanted.name;
-        let Choice { patterns, members } = if self.wanted.channels.is_empty() {
-            channels.retain(|channel, _| source.copies.iter().all(|copy| copy != channel));
-            self.choose(config, &self.candidates(&channels, source))?
+        let channels = channels_of(source);
+        self.respell_patterns(&channels);
+
+        let Choice { patterns, members } = if self.has_patterns() {
+            self.select_by_patterns(config, source, &channels)?
         } else {
-            let matching = channels.iter().filter(|(channel, _)| self.matches(channel));
-            let members = self.candidates(&matching.map(|(channel, quantity)| (*channel, *quantity)).collect(), source);
-            if members.is_empty() && !config.listens() && !channels.is_empty() {
-                return Err(no_sensor());
-            }
-            Choice { patterns: self.wanted.channels.clone(), members }
+            self.select_sensor(config, source, &channels)?
         };
         let members: Vec<String> = members.into_iter().map(|member| member.channel).collect();
-        if let Some(ReadingRow { node, channel, .. }) = elsewhere.iter().find(|row| members.contains(&row.channel)) {
-            let why = format!(
-                "the source runs, but {node} has {channel} too, which would also become part of the room {name}"
-            );
-            return Err(
-                CliError::failed(why).hint("give this device another name; if both are in the room, add --force")
-            );
-        }
+        self.refuse_shared_channels(&members, elsewhere)?;
+
         let stored = self.store(&patterns, &members).await?.join(", ");
+        let summary = format!("{} takes {stored}", self.wanted.name);
+        if members.is_empty() {
+            return Err(self.empty_room_error(&summary, config, &channels));
+        }
+
         for row in source.readings.iter().filter(|row| row.unit.is_none() && members.contains(&row.channel)) {
             print_note(&format!(
                 "{} has no unit, so it is not fused with sensors that have one; [[units]] gives it one",
                 row.channel
             ));
         }
-        if !members.is_empty() {
-            print_note(&format!("{name} takes {stored}, now {}; `sensorctl fuse` shows it", members.join(", ")));
-        } else if channels.keys().any(|channel| self.matches(channel)) {
-            let why = format!("{name} takes {stored}, where no channel is known as a temperature, humidity or CO2");
-            return Err(CliError::new(Kind::Unhealthy, why)
-                .hint("one joins once it is reported; --channels CHANNEL, without a wildcard, takes any other"));
-        } else {
-            let error = CliError::new(Kind::Unhealthy, format!("{name} takes {stored}, which matches no channel yet"));
-            return Err(
-                error.hint(format!("{}; a whole device is 'NAME/**', as its channels spell it", when_it_joins(config)))
-            );
-        }
+        print_note(&format!("{summary}, now {}; `sensorctl fuse` shows it", members.join(", ")));
         Ok(())
     }
 
+    /// Whether the user has given `--channels`.
+    fn has_patterns(&self) -> bool {
+        !self.wanted.channels.is_empty()
+    }
+
+    /// Whether a pattern of `--channels` matches the channel.
     fn matches(&self, channel: &str) -> bool {
         self.wanted.channels.iter().any(|pattern| spelling::matches(pattern, channel))
     }
 
-    /// Those of the channels that the room selects.
-    fn candidates(&self, channels: &BTreeMap<&str, Option<&str>>, source: &Source) -> Vec<Candidate> {
-        let selected = channels.iter().filter(|(channel, stated)| self.wanted.selects(channel, **stated));
-        let candidate = |(channel, stated): (&&str, &Option<&str>)| {
-            let row = source.readings.iter().find(|row| row.channel == *channel);
-            let value = row.and_then(|row| {
-                Some(format!("{} {}", registers::short(row.value?), row.unit.as_deref().unwrap_or_default()))
-            });
-            let quantity = self.wanted.listed_quantity(channel, *stated).unwrap_or_default().to_owned();
-            Candidate { channel: (*channel).to_owned(), quantity, value }
-        };
-        selected.map(candidate).collect()
+    /// Corrects the case and punctuation of each pattern that matches no channel as it was typed.
+    fn respell_patterns(&mut self, channels: &Channels<'_>) {
+        for pattern in &mut self.wanted.channels {
+            if !channels.keys().any(|channel| spelling::matches(pattern, channel))
+                && let Some(respelled) = channels.keys().find_map(|channel| spelling::respelled(pattern, channel))
+            {
+                *pattern = respelled;
+            }
+        }
     }
 
-    /// The only sensor that is in no other group, or else those that the user names.
-    fn choose(&self, config: &SourceConfig, all: &[Candidate]) -> Result<Choice, CliError> {
-        if all.is_empty() {
+    /// The patterns of `--channels`, with the members that they have now.
+    fn select_by_patterns(
+        &self,
+        config: &SourceConfig,
+        source: &Source,
+        channels: &Channels<'_>,
+    ) -> Result<Choice, CliError> {
+        let mut members = self.candidates(source, channels);
+        members.retain(|member| self.matches(&member.channel));
+
+        // A polled device that has answered has shown its channels. Devices that push may still report later.
+        let has_shown_all = !config.listens() && !channels.is_empty();
+        if members.is_empty() && has_shown_all {
             return Err(no_sensor());
         }
-        let configured = config.channels();
-        let is_alone = |parent: &str| {
-            let has_deeper = all.iter().any(|it| parent_of(&it.channel).starts_with(&format!("{parent}/")));
-            !has_deeper && configured.iter().all(|(channel, _)| parent_of(channel) != parent)
-        };
-        let mut choices = choices::of(all, is_alone);
-        let is_free = |choice: &Choice| choice.members.iter().all(|member| !self.taken.contains(&member.channel));
-        let free: Vec<usize> = (0..choices.len()).filter(|at| is_free(&choices[*at])).collect();
-        match free[..] {
-            [only] if config.listens() && choices[only].members.iter().any(|member| member.value.is_some()) => {
-                Ok(choices.swap_remove(only))
-            }
-            _ if choices.len() == 1 && (free.len() == 1 || !config.listens()) => Ok(choices.swap_remove(0)),
-            _ => choices::ask(&self.wanted.name, choices),
+        Ok(Choice { patterns: self.wanted.channels.clone(), members })
+    }
+
+    /// Without `--channels`: the only sensor that can be meant, or else those that the user picks from a list.
+    fn select_sensor(
+        &self,
+        config: &SourceConfig,
+        source: &Source,
+        channels: &Channels<'_>,
+    ) -> Result<Choice, CliError> {
+        let mut candidates = self.candidates(source, channels);
+        candidates.retain(|candidate| !source.copies.contains(&candidate.channel));
+        if candidates.is_empty() {
+            return Err(no_sensor());
+        }
+
+        let mut sensors = choices::of(&candidates, |parent| allows_wildcard(parent, &candidates, config));
+        match self.obvious_sensor(config, &sensors) {
+            Some(index) => Ok(sensors.swap_remove(index)),
+            None => choices::ask(&self.wanted.name, sensors),
         }
     }
 
-    /// Adds patterns to the group, and returns those that were added.
+    /// The index of the only sensor that can be meant, if there is one.
+    fn obvious_sensor(&self, config: &SourceConfig, sensors: &[Choice]) -> Option<usize> {
+        let is_only_sensor = sensors.len() == 1;
+
+        // The user has named a polled device by its address, so its only sensor is meant even if it is in another room.
+        if !config.listens() {
+            return is_only_sensor.then_some(0);
+        }
+
+        // Many devices may push to one source. The new one is the one that is in no room yet.
+        let unassigned: Vec<usize> = (0..sensors.len()).filter(|index| self.is_unassigned(&sensors[*index])).collect();
+        let [index] = unassigned[..] else { return None };
+        let has_reported = sensors[index].members.iter().any(|member| member.value.is_some());
+        (has_reported || is_only_sensor).then_some(index)
+    }
+
+    /// Whether none of a sensor's channels is in another room.
+    fn is_unassigned(&self, sensor: &Choice) -> bool {
+        sensor.members.iter().all(|member| !self.in_other_rooms.contains(&member.channel))
+    }
+
+    /// The channels that the room would accept as members, each with its last value.
+    fn candidates(&self, source: &Source, channels: &Channels<'_>) -> Vec<Candidate> {
+        let mut candidates = Vec::new();
+        for (&channel, &stated) in channels {
+            if self.wanted.selects(channel, stated) {
+                let quantity = self.wanted.listed_quantity(channel, stated).unwrap_or_default().to_owned();
+                candidates.push(Candidate {
+                    channel: channel.to_owned(),
+                    quantity,
+                    value: last_value(source, channel),
+                });
+            }
+        }
+        candidates
+    }
+
+    /// Fails if another gateway has a channel with a member's name: a group takes a channel from every gateway.
+    fn refuse_shared_channels(&self, members: &[String], elsewhere: &[ReadingRow]) -> Result<(), CliError> {
+        let Some(ReadingRow { node, channel, .. }) = elsewhere.iter().find(|row| members.contains(&row.channel)) else {
+            return Ok(());
+        };
+
+        let name = &self.wanted.name;
+        let why =
+            format!("the source runs, but {node} has {channel} too, which would also become part of the room {name}");
+        Err(CliError::failed(why).hint("give this device another name; if both are in the room, add --force"))
+    }
+
+    /// Explains why the patterns, which `summary` names, have brought the room no member.
+    fn empty_room_error(&self, summary: &str, config: &SourceConfig, channels: &Channels<'_>) -> CliError {
+        if channels.keys().any(|channel| self.matches(channel)) {
+            let why = format!("{summary}, where no channel is known as a temperature, humidity or CO2");
+            CliError::new(Kind::Unhealthy, why)
+                .hint("one joins once it is reported; --channels CHANNEL, without a wildcard, takes any other")
+        } else {
+            CliError::new(Kind::Unhealthy, format!("{summary}, which matches no channel yet"))
+                .hint(format!("{}; a whole device is 'NAME/**', as its channels spell it", when_it_joins(config)))
+        }
+    }
+
+    /// Creates or extends the room's group in the agreed rules. Returns the patterns that were added.
     async fn store(&self, patterns: &[String], members: &[String]) -> Result<Vec<String>, CliError> {
         let name = &self.wanted.name;
-        let known = rules::agreed_group(&self.client, name).await?.or_else(|| self.in_file.clone());
-        let create = known.is_none();
-        let mut group = known.unwrap_or_default();
+        let existing = rules::agreed_group(&self.client, name).await?.or_else(|| self.in_file.clone());
+        let is_new = existing.is_none();
+        let mut group = existing.unwrap_or_default();
         let mut keys = Map::from_iter([("name".to_owned(), name.as_str().into())]);
+
         if group.quantities.is_empty() {
             match self.why_no_quantities(&group).await? {
                 None => {
-                    let is_wanted = |listed: &&str| group.quantity.as_ref().is_none_or(|own| is_meant(own, listed));
-                    group.quantities = CLIMATE.into_iter().filter(is_wanted).map(str::to_owned).collect();
+                    group.quantities = climate_quantities_for(&group);
                     keys.insert("quantities".to_owned(), group.quantities.clone().into());
                 }
-                Some(why) if !self.wanted.channels.iter().all(|pattern| ends_in_name(pattern)) => {
+                Some(why) if self.wanted.channels.iter().any(|pattern| ends_in_wildcard(pattern)) => {
                     print_note(&format!("{name} takes every channel that matches, whatever it measures: {why}"));
                 }
                 Some(_) => {}
             }
         }
-        let added = if group.quantities.is_empty() && self.wanted.channels.is_empty() { members } else { patterns };
+
+        // Without `quantities`, a derived wildcard would also match battery levels, so the members are listed by name.
+        let lists_members = group.quantities.is_empty() && !self.has_patterns();
+        let added = if lists_members { members } else { patterns };
         let new: Vec<String> = added.iter().filter(|pattern| !group.channels.contains(pattern)).cloned().collect();
         group.channels.extend(new);
         keys.insert("channels".to_owned(), group.channels.into());
-        rules::set_group_keys(&self.client, keys, create).await?;
+
+        rules::set_group_keys(&self.client, keys, is_new).await?;
         Ok(added.to_vec())
     }
 
-    /// Why a group cannot begin to select by quantity.
+    /// Why `quantities` cannot be added to a group, or `None` if it can.
     async fn why_no_quantities(&self, group: &GroupRule) -> Result<Option<String>, CliError> {
-        let is_climate = |quantity: &String| CLIMATE.iter().any(|listed| is_meant(quantity, listed));
-        if !group.channels.iter().all(|pattern| ends_in_name(pattern)) || !group.quantity.iter().all(is_climate) {
+        // Such a group may have members that the climate quantities would exclude.
+        let has_wildcard = group.channels.iter().any(|pattern| ends_in_wildcard(pattern));
+        let has_other_quantity = group.quantity.as_deref().is_some_and(|quantity| !is_climate(quantity));
+        if has_wildcard || has_other_quantity {
             return Ok(Some("its rule has no `quantities`".to_owned()));
         }
+
         let status = self.client.get(&endpoints::STATUS, API_TIMEOUT).await?;
-        let is_older =
-            |version: &str| WITHOUT_QUANTITIES.contains(&version.split([' ', '+', '-']).next().unwrap_or(""));
-        let older = status.nodes.iter().find(|node| is_older(&node.version));
+        let older = status.nodes.iter().find(|node| refuses_quantities(&node.version));
         Ok(older.map(|node| format!("a gateway runs version {}, which knows no `quantities`", node.version)))
     }
 }
 
 /// The channels that have reported or were announced, each with its stated quantity.
-fn channels_of(source: &Source) -> BTreeMap<&str, Option<&str>> {
+fn channels_of(source: &Source) -> Channels<'_> {
     let announced = source.quantities.iter().map(|(channel, quantity)| (channel.as_str(), Some(quantity.as_str())));
     announced.chain(source.readings.iter().map(|row| (row.channel.as_str(), row.quantity.as_deref()))).collect()
 }
 
-/// An existing source is used again, and may not read the topics of the device that is meant.
+/// The last value of a channel with its unit, if it has reported one.
+fn last_value(source: &Source, channel: &str) -> Option<String> {
+    let row = source.readings.iter().find(|row| row.channel == channel)?;
+    Some(format!("{} {}", registers::short(row.value?), row.unit.as_deref().unwrap_or_default()))
+}
+
+/// Whether `PARENT/**` can stand for the candidates directly below `parent`. It cannot if further candidates lie deeper,
+/// or if the source's settings name a channel there.
+fn allows_wildcard(parent: &str, candidates: &[Candidate], config: &SourceConfig) -> bool {
+    let prefix = format!("{parent}/");
+    let has_deeper = candidates.iter().any(|candidate| parent_of(&candidate.channel).starts_with(&prefix));
+    !has_deeper && config.channels().iter().all(|(channel, _)| parent_of(channel) != parent)
+}
+
+/// All climate quantities, or only the one that the group has as its `quantity`.
+fn climate_quantities_for(group: &GroupRule) -> Vec<String> {
+    let fitting =
+        CLIMATE.into_iter().filter(|climate| group.quantity.as_ref().is_none_or(|own| is_meant(own, climate)));
+    fitting.map(str::to_owned).collect()
+}
+
+fn is_climate(quantity: &str) -> bool {
+    CLIMATE.iter().any(|climate| is_meant(quantity, climate))
+}
+
+fn refuses_quantities(version: &str) -> bool {
+    let release = version.split([' ', '+', '-']).next().unwrap_or_default();
+    WITHOUT_QUANTITIES.contains(&release)
+}
+
+/// A hint on when a sensor will join. An existing MQTT source is reused, and may not read the device's topics.
 fn when_it_joins(config: &SourceConfig) -> String {
     match config {
         SourceConfig::Mqtt(source) if source.topics.iter().all(|topic| topic != "#") => format!(
@@ -228,8 +322,9 @@ fn when_it_joins(config: &SourceConfig) -> String {
     }
 }
 
-fn ends_in_name(pattern: &str) -> bool {
-    !pattern.rsplit('/').next().unwrap_or_default().contains(['*', '?', '[', '{'])
+/// Whether the last part of a pattern has a wildcard, so that it matches channels of any quantity.
+fn ends_in_wildcard(pattern: &str) -> bool {
+    pattern.rsplit('/').next().unwrap_or_default().contains(['*', '?', '[', '{'])
 }
 
 fn no_sensor() -> CliError {

@@ -41,12 +41,14 @@ impl SettingsArgs {
         if self.anyone {
             table.insert("anyone".to_owned(), true.into());
         }
+
         for setting in &self.set {
             let (key, text) = setting
                 .split_once('=')
                 .ok_or_else(|| CliError::usage(format!("--set {setting} has no value; write KEY=VALUE")))?;
             table.insert(key.trim().to_owned(), self.value(key.trim(), text));
         }
+
         for (key, value) in &mut table {
             if key.ends_with("_file") || ["path", "root", "serial", "profiles"].contains(&key.as_str()) {
                 make_absolute(value);
@@ -109,7 +111,11 @@ pub(super) fn complete(kind: &str, table: &mut Table) -> Result<(), CliError> {
 /// Makes relative file paths absolute, since the gateway has a different working directory.
 fn make_absolute(value: &mut Value) {
     match value {
-        Value::Array(paths) => paths.iter_mut().for_each(make_absolute),
+        Value::Array(paths) => {
+            for path in paths {
+                make_absolute(path);
+            }
+        }
         Value::String(text) => {
             if let Some(path) = std::path::absolute(&*text).ok().filter(|path| path.exists()) {
                 *text = path.display().to_string();

@@ -11,8 +11,11 @@ pub(super) fn pattern(text: &str) -> Result<String, PatternError> {
         Some((gateway, channel)) if !gateway.contains(' ') && !channel.starts_with(' ') => channel,
         _ => text,
     };
-    let plain = |c: char| if c.is_ascii_alphanumeric() || is_letter(c) || "/.-+%*?[!]{}".contains(c) { c } else { '_' };
-    Ok(if channel == "*" { "**".to_owned() } else { composed(channel).chars().map(plain).collect() })
+    Ok(if channel == "*" { "**".to_owned() } else { composed(channel).chars().map(sanitized).collect() })
+}
+
+fn sanitized(c: char) -> char {
+    if c.is_ascii_alphanumeric() || is_letter(c) || "/.-+%*?[!]{}".contains(c) { c } else { '_' }
 }
 
 pub(super) fn matches(pattern: &str, channel: &str) -> bool {
@@ -28,8 +31,9 @@ pub(super) fn respelled(pattern: &str, channel: &str) -> Option<String> {
         let name = piece.trim_end_matches(['*', '?', '/']);
         let length = name.chars().count();
         if length > 0 {
-            let is_name = |found: &[char]| found.iter().copied().map(folded).eq(name.chars().map(folded));
-            let start = rest.windows(length).position(is_name)?;
+            let start = rest
+                .windows(length)
+                .position(|found| found.iter().copied().map(folded).eq(name.chars().map(folded)))?;
             spelled.extend(&rest[start..start + length]);
             rest = &rest[start + length..];
         }

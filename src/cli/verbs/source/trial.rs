@@ -13,7 +13,8 @@ use super::{Row, Source, registers};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::print_note;
+use crate::print::output::{print_note, print_notes};
+use crate::print::skipped;
 use crate::values;
 use crate::verbs::gateway_file::{API_TIMEOUT, api_in};
 use sensorctl_core::id::NodeId;
@@ -77,6 +78,7 @@ impl Trial<'_> {
         let node = NodeId::new("try").expect("the name is valid");
         let (out, mut sensed) = mpsc::channel(INBOX);
         let running = sensors::start(std::slice::from_ref(self.config), &node, Clock::default(), &out);
+
         let mut last = BTreeMap::new();
         let mut wait = Wait::new(self);
         let status = loop {
@@ -98,6 +100,7 @@ impl Trial<'_> {
             }
         };
         drop(running);
+
         let rows = last.into_iter().map(|(channel, reading)| Row {
             source: status.name.clone(),
             channel: channel.to_string(),
@@ -121,6 +124,7 @@ impl Trial<'_> {
         if error.kind() != std::io::ErrorKind::AddrInUse {
             return None;
         }
+
         let default_client = cx.client().ok()?;
         for client in api_in(file).iter().chain(&default_client.target.addrs).map(|addr| default_client.at(addr)) {
             if let Ok((node, _)) = self.status_at(&client).await {
@@ -145,6 +149,7 @@ impl Trial<'_> {
                 break (node, status);
             }
         };
+
         let all = client.get(&endpoints::READINGS.with("pattern", format!("{node}:**")), API_TIMEOUT).await?;
         let rows = all.readings.into_iter().filter(|row| status.channels.contains(&row.channel)).map(|row| Row {
             source: status.name.clone(),
@@ -198,7 +203,7 @@ struct Wait<'a> {
     start: Instant,
     least: Duration,
     /// When the source first had a reading or a failure.
-    last_received: Option<Instant>,
+    first_received: Option<Instant>,
     is_announced: bool,
 }
 
@@ -208,7 +213,7 @@ impl<'a> Wait<'a> {
             trial,
             start: Instant::now(),
             least: trial.timeout.unwrap_or(LISTEN_MIN),
-            last_received: None,
+            first_received: None,
             is_announced: false,
         }
     }
@@ -220,25 +225,33 @@ impl<'a> Wait<'a> {
             _ if config.listens() => LISTEN_MIN,
             _ => ANSWER_TIMEOUT,
         });
-        // Devices say that they are online long before they measure.
-        let is_awaited = |channel: &String| {
-            let quantity = status.quantities.get(channel).map(String::as_str);
-            !config.listens()
-                || !channel.ends_with("online") && self.trial.room.is_none_or(|room| room.awaits(channel, quantity))
-        };
-        if !status.ok || status.channels.iter().any(is_awaited) {
-            self.last_received.get_or_insert_with(Instant::now);
+
+        if !status.ok || status.channels.iter().any(|channel| self.is_awaited(channel, status)) {
+            self.first_received.get_or_insert_with(Instant::now);
         }
+
         let waited = self.start.elapsed();
-        if self.last_received.is_none() && !self.is_announced && (LISTEN_MIN..limit).contains(&waited) {
+        if self.first_received.is_none() && !self.is_announced && (LISTEN_MIN..limit).contains(&waited) {
             self.is_announced = true;
-            crate::print::skipped::lines(&status.name, &status.skipped).iter().for_each(|line| print_note(line));
+            print_notes(skipped::lines(&status.name, &status.skipped));
             print_note(&format!("{}: no reading yet; waiting up to {} s", status.name, limit.as_secs()));
         }
-        waited >= limit
-            || self
-                .last_received
-                .is_some_and(|last_seen| !config.listens() || waited >= self.least && last_seen.elapsed() >= BURST)
+
+        let has_listened_enough =
+            waited >= self.least && self.first_received.is_some_and(|first| first.elapsed() >= BURST);
+        let is_complete = if config.listens() { has_listened_enough } else { self.first_received.is_some() };
+        is_complete || waited >= limit
+    }
+
+    /// Whether a reading of this channel is what the trial waits for.
+    fn is_awaited(&self, channel: &str, status: &SourceStatus) -> bool {
+        if !self.trial.config.listens() {
+            return true;
+        }
+
+        // Devices say that they are online long before they measure.
+        let quantity = status.quantities.get(channel).map(String::as_str);
+        !channel.ends_with("online") && self.trial.room.is_none_or(|room| room.awaits(channel, quantity))
     }
 }
 

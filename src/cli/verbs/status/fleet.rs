@@ -22,12 +22,15 @@ pub(super) fn is_large(status: &Status) -> bool {
 
 /// A table of the regions, those with problems first.
 pub(super) fn regions(status: &Status) -> String {
-    let row = |region| {
+    let mut rows: Vec<Row<'_>> = Vec::new();
+    for region in &status.regions {
         let nodes: Vec<&NodeStatus> = nodes_of(status, region).collect();
-        (region, state(status, region, &nodes), nodes.len().max(region.alive as usize))
-    };
-    let mut rows: Vec<Row<'_>> = status.regions.iter().map(row).collect();
-    rows.sort_by(|a, b| (a.0.closed, a.1 == OK).cmp(&(b.0.closed, b.1 == OK)).then_with(|| natural(&a.0.id, &b.0.id)));
+        rows.push((region, state(status, region, &nodes), nodes.len().max(region.alive as usize)));
+    }
+    rows.sort_by(|(a, a_state, _), (b, b_state, _)| {
+        (a.closed, a_state == OK).cmp(&(b.closed, b_state == OK)).then_with(|| natural(&a.id, &b.id))
+    });
+
     let columns: [Column<Row<'_>>; 7] = [
         text("region", |(region, ..)| region.id.clone()),
         text("state", |(_, state, _)| state.clone()),
@@ -77,21 +80,24 @@ fn group(reasons: &[String], names: &BTreeSet<&str>) -> Vec<String> {
     // For each cause: the words that its reasons share, its first reason, and the names in its other reasons.
     let mut causes: Vec<(Vec<&str>, &String, Vec<&str>)> = Vec::new();
     for reason in reasons {
-        let is_common = |word: &&str| {
-            !names.contains(word) && word.parse::<f64>().is_err() && !["ms", "s", "min", "h", "d"].contains(word)
-        };
-        let cause: Vec<&str> = words(reason).filter(is_common).collect();
+        let cause: Vec<&str> = words(reason).filter(|word| !names.contains(word) && !is_quantity(word)).collect();
         let subject = words(reason).find(|word| names.contains(word));
         match causes.iter_mut().find(|(known, ..)| *known == cause).zip(subject) {
             Some(((.., others), subject)) => others.push(subject),
             None => causes.push((cause, reason, Vec::new())),
         }
     }
-    let line = |(_, first, mut others): (_, &String, Vec<&str>)| {
+
+    let lines = causes.into_iter().map(|(_, first, mut others)| {
         others.sort_by(|a, b| natural(a, b));
         if others.is_empty() { first.clone() } else { format!("{first}; likewise {}", first_few(others, LISTED_MAX)) }
-    };
-    causes.into_iter().map(line).collect()
+    });
+    lines.collect()
+}
+
+/// Whether a word is a number or a unit of time.
+fn is_quantity(word: &str) -> bool {
+    word.parse::<f64>().is_ok() || ["ms", "s", "min", "h", "d"].contains(&word)
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {

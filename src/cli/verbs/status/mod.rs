@@ -56,6 +56,7 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
         print(cx.format, &status)?;
         return if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) };
     }
+
     if !(0.05..=3600.0).contains(&args.interval) {
         return Err(CliError::usage(format!("--interval {} is not between 0.05 and 3600", args.interval)));
     }
@@ -110,16 +111,13 @@ pub(crate) struct StillWrong(String);
 
 async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError> {
     let mut status = client.get(call, TIMEOUT).await?;
-    // No requests are sent over a metered link.
+
     let home = status.home();
-    let is_metered = |id: &String| {
-        status.regions.iter().any(|region| region.id == *id && region.uplink.as_ref().is_some_and(|it| !it.filtered))
-    };
     let is_asked = |node: &NodeStatus| {
-        let is_free = Some(&node.region) == home || !home.into_iter().chain([&node.region]).any(is_metered);
-        node.id != status.answered_by && node.is_alive() && is_free
+        node.id != status.answered_by && node.is_alive() && !crosses_metered_link(&status, home, &node.region)
     };
     let survey = client.ask_each(&status, is_asked, &endpoints::NODE, OWN_PART_TIMEOUT).await;
+
     let mut parts: BTreeMap<String, NodeStatus> = survey.bodies().map(|part| (part.id.clone(), part)).collect();
     for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {
         let Some(part) = parts.remove(&node.id) else { continue };
@@ -130,25 +128,37 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
         }
         node.own = part.own;
     }
+
     for region in &mut status.regions {
         let lags = status.nodes.iter().filter(|node| node.region == region.id).filter_map(|node| node.own.lag_ms);
         region.lag_ms = lags.reduce(f64::max);
     }
+
     clear_stale_leader(&mut status);
     status.reasons.dedup();
     status.healthy = status.reasons.is_empty();
     Ok(status)
 }
 
+/// Whether a request from the region `home` to `region` would use a metered uplink.
+fn crosses_metered_link(status: &Status, home: Option<&String>, region: &String) -> bool {
+    let mut metered =
+        status.regions.iter().filter(|known| known.uplink.as_ref().is_some_and(|uplink| !uplink.filtered));
+    Some(region) != home && metered.any(|known| Some(&known.id) == home || known.id == *region)
+}
+
 /// Clears a leader that is gone or reports that it does not lead, overriding the stale view of others.
 fn clear_stale_leader(status: &mut Status) {
     let Some(leader) = status.leader.clone() else { return };
     let hierarchical = status.mode == "hierarchical";
-    let leads =
-        |node: &NodeStatus| if hierarchical { node.own.leads_top } else { node.own.role.as_deref() == Some("leader") };
-    // A live node that did not respond in time may still be the leader.
-    let silent = |node: &NodeStatus| node.own.role.is_none() && node.is_alive();
-    if !status.nodes.iter().any(|node| node.id == leader && (leads(node) || silent(node))) {
+    let may_lead = status.nodes.iter().filter(|node| node.id == leader).any(|node| {
+        let leads = if hierarchical { node.own.leads_top } else { node.own.role.as_deref() == Some("leader") };
+        // A live node that did not respond in time may still be the leader.
+        let is_silent = node.own.role.is_none() && node.is_alive();
+        leads || is_silent
+    });
+
+    if !may_lead {
         let subject = if hierarchical { "the regions have" } else { "the cluster has" };
         status.reasons.push(format!("{subject} no leader since {leader} stopped leading; a new one is being elected"));
         status.leader = None;

@@ -10,7 +10,7 @@ use crate::print::order::natural;
 use crate::print::output::{Column, Format, duration_ms, number, or_dash, printable, size, text, until_full, wide};
 use crate::print::{fields, output, time, wrap};
 use crate::verbs::status::fleet;
-use sensorctl_gateway::api::model::{NodeStatus, Status};
+use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
 use sensorctl_gateway::text::{and_more, counted};
 
 /// Maximum faulty sensors listed; `sensorctl sensors` lists all of a gateway.
@@ -55,6 +55,7 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
             unreachable!("table output is handled separately")
         });
     }
+
     let mut out = anstream::stdout().lock();
     writeln!(out, "{}\n", summary(status, format == Format::Wide))?;
     if fleet::is_large(status) && format != Format::Wide {
@@ -64,6 +65,7 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     } else {
         writeln!(out, "{}\n", table(status, &status.nodes, format == Format::Wide))?;
     }
+
     let width = wrap::width().unwrap_or(usize::MAX);
     for note in alarms_line(status).into_iter().chain(notes(status)) {
         writeln!(out, "{}", wrap::wrap_lines(&printable(&in_context(&note)), width).join("\n"))?;
@@ -129,56 +131,62 @@ fn tree(status: &Status, wide: bool) -> String {
     let is_metered = status.regions.iter().any(|region| Some(&region.id) == home && region.uplink.is_some());
     for region in &status.regions {
         let is_asked_at_site = is_metered && Some(&region.id) != home;
-        let leader = match &region.leader {
-            _ if region.closed => "closed".to_owned(),
-            Some(leader) => format!("leader \x1b[1m{leader}\x1b[0m"),
-            None if region.alive == 0 => "\x1b[31munreachable\x1b[0m".to_owned(),
-            None if 2 * region.voters_alive <= region.voters => "\x1b[31mno majority\x1b[0m".to_owned(),
-            None => "\x1b[31mno leader\x1b[0m".to_owned(),
-        };
-        let checkpoint = region.checkpoint.as_ref().map_or_else(
-            || if is_asked_at_site { "checkpoints not sent here" } else { "no checkpoint" }.to_owned(),
-            |at| format!("checkpoint {} ({} ago)", at.index, duration_ms(at.age_ms)),
-        );
-        let observers = match region.observers_alive {
-            0 => String::new(),
-            count => format!(", observers {count}"),
-        };
-        let label = if wide { region.label.as_deref().map(|label| format!(" ({})", printable(label))) } else { None };
-        let _ = writeln!(
-            text,
-            "\x1b[1m{}\x1b[0m{}  {leader}, {checkpoint}, voters {}/{}{observers}",
-            region.id,
-            label.unwrap_or_default(),
-            region.voters_alive,
-            region.voters
-        );
+        let _ = writeln!(text, "{}", region_heading(region, is_asked_at_site, wide));
         if let Some(uplink) = &region.uplink {
             let hub = uplink.hub.as_ref().map(|hub| format!(" to {hub}")).unwrap_or_default();
             let _ = writeln!(text, "  uplink{hub}: {}", fleet::traffic(uplink));
         }
-        let all: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region.id).collect();
-        let notable = |node: &NodeStatus| Some(&node.id) == region.leader.as_ref() || !node.is_alive();
-        let listed: Vec<&NodeStatus> =
-            all.iter().filter(|node| wide || all.len() <= LISTED || notable(node)).copied().collect();
-        table(status, listed.iter().copied(), wide).lines().for_each(|line| {
+
+        let mut listed: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region.id).collect();
+        let all = listed.len();
+        if !wide && all > LISTED {
+            listed.retain(|node| Some(&node.id) == region.leader.as_ref() || !node.is_alive());
+        }
+        for line in table(status, listed.iter().copied(), wide).lines() {
             let _ = writeln!(text, "  {line}");
-        });
-        if listed.len() < all.len() {
-            let _ = writeln!(text, "  … and {} more, all alive; `-o wide` lists them", all.len() - listed.len());
+        }
+        if listed.len() < all {
+            let _ = writeln!(text, "  … and {} more, all alive; `-o wide` lists them", all - listed.len());
         }
         let _ = writeln!(text);
     }
-    let placed = |region: &str| status.regions.iter().any(|known| known.id == region);
-    let mut others: Vec<&str> =
-        status.nodes.iter().map(|node| node.region.as_str()).filter(|region| !placed(region)).collect();
-    others.sort_unstable();
-    others.dedup();
+
+    let mut others: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
+    others.retain(|region| status.regions.iter().all(|known| known.id != *region));
     for region in others {
         let nodes = status.nodes.iter().filter(|node| node.region == region);
         let _ = writeln!(text, "{region}  is not a region of the cluster\n{}\n", table(status, nodes, wide));
     }
     text
+}
+
+/// A line with a region's name, leader, newest checkpoint and voters.
+fn region_heading(region: &RegionStatus, is_asked_at_site: bool, wide: bool) -> String {
+    let leader = match &region.leader {
+        _ if region.closed => "closed".to_owned(),
+        Some(leader) => format!("leader \x1b[1m{leader}\x1b[0m"),
+        None if region.alive == 0 => "\x1b[31munreachable\x1b[0m".to_owned(),
+        None if 2 * region.voters_alive <= region.voters => "\x1b[31mno majority\x1b[0m".to_owned(),
+        None => "\x1b[31mno leader\x1b[0m".to_owned(),
+    };
+    let checkpoint = match &region.checkpoint {
+        Some(at) => format!("checkpoint {} ({} ago)", at.index, duration_ms(at.age_ms)),
+        None if is_asked_at_site => "checkpoints not sent here".to_owned(),
+        None => "no checkpoint".to_owned(),
+    };
+    let observers = match region.observers_alive {
+        0 => String::new(),
+        count => format!(", observers {count}"),
+    };
+    let label = match &region.label {
+        Some(label) if wide => format!(" ({})", printable(label)),
+        _ => String::new(),
+    };
+
+    format!(
+        "\x1b[1m{}\x1b[0m{label}  {leader}, {checkpoint}, voters {}/{}{observers}",
+        region.id, region.voters_alive, region.voters
+    )
 }
 
 /// The leader, since when it leads, and the progress of consensus and repair.
@@ -191,20 +199,23 @@ fn summary(status: &Status, wide: bool) -> String {
         Some(leader) => write!(text, "{what} \x1b[1m{leader}\x1b[0m in term {}", status.term),
         None => write!(text, "\x1b[31mno leader\x1b[0m in term {}", status.term),
     };
+
     let checkpoint = status.checkpoint.as_ref().map(|checkpoint| {
         let what = if hierarchical { "global checkpoint" } else { "checkpoint" };
         format!("{what} {} ({}) {} ago", checkpoint.index, short(&checkpoint.hash), duration_ms(checkpoint.age_ms))
     });
     let converged = if wide { status.converged.map(|share| format!("{:.0}% converged", share * 100.0)) } else { None };
     let versions: BTreeSet<&str> =
-        status.nodes.iter().map(|node| node.version.as_str()).filter(|it| !it.is_empty()).collect();
+        status.nodes.iter().map(|node| node.version.as_str()).filter(|version| !version.is_empty()).collect();
     let version =
         (!versions.is_empty()).then(|| format!("version {}", printable(&Vec::from_iter(versions).join(" and "))));
     let second: Vec<String> = checkpoint.into_iter().chain(converged).chain(version).collect();
     if !second.is_empty() {
         let _ = write!(text, "\n{}", second.join(", "));
     }
-    if let Some((history, since)) = status.history.as_ref().and_then(|history| Some((history, history.since.as_ref()?)))
+
+    if let Some(history) = &status.history
+        && let Some(since) = &history.since
     {
         let full = history.full_in_days.map(|days| format!(", full {}", until_full(days))).unwrap_or_default();
         let _ = write!(text, "\nhistory complete since {}, {}{full}", time::date_time(since), size(history.bytes));

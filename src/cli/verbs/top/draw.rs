@@ -42,6 +42,7 @@ impl Top {
             Constraint::Length(1),
         ])
         .areas(frame.area());
+
         self.draw_head(frame, head);
         frame.render_widget(Paragraph::new(reasons), wrong);
         self.draw_gateways(frame, table);
@@ -92,9 +93,11 @@ impl Top {
         if let Some(checkpoint) = &status.checkpoint {
             words.push(format!("   checkpoint {} {} ago", checkpoint.index, duration_ms(checkpoint.age_ms)).into());
         }
+
         let rate = format!("   {:.1} readings/s ", self.rate());
         let width = words.iter().map(Span::width).sum::<usize>() + rate.chars().count();
         words.push(rate.bold());
+
         let [left, right] = Layout::horizontal([Constraint::Length(width as u16), Constraint::Min(0)])
             .areas(Rect { height: 1, ..area });
         frame.render_widget(Line::from(words), left);
@@ -115,31 +118,17 @@ impl Top {
     }
 
     fn draw_estimates(&self, frame: &mut Frame<'_>, area: Rect) {
-        let texts = |row: &EstimateRow| {
-            let value = or_dash(fuse::estimate_text(row));
-            let used = format!("{} of {}", row.used, row.n);
-            [
-                row.group.clone(),
-                row.quantity.clone(),
-                value,
-                row.unit.clone().unwrap_or_default(),
-                used,
-                fuse::notes(row),
-            ]
-        };
-        let rows: Vec<[String; 6]> =
-            self.estimates.iter().take(usize::from(area.height.saturating_sub(2))).map(texts).collect();
+        let listed = self.estimates.iter().take(usize::from(area.height.saturating_sub(2)));
+        let rows: Vec<[String; 6]> = listed.map(estimate_texts).collect();
+
         let width = |column: usize, least| Constraint::Length(widest(rows.iter().map(|row| &*row[column]), least, 18));
         let widths = [width(0, 5), width(1, 8), width(2, 8), width(3, 4), width(4, 4), Constraint::Fill(1)];
         let title = match self.estimates.len() {
             all if all > rows.len() => format!(" {} of {all} estimates: `sensorctl fuse` shows all ", rows.len()),
             _ => " estimates ".to_owned(),
         };
-        let row = |[group, quantity, value, unit, used, notes]: [String; 6]| {
-            let notes = Cell::from(notes).fg(Color::Yellow);
-            Row::new([group.into(), quantity.into(), right(value), unit.into(), used.into(), notes])
-        };
-        let table = Table::new(rows.into_iter().map(row), widths)
+
+        let table = Table::new(rows.into_iter().map(estimate), widths)
             .header(header(["GROUP", "QUANTITY", "ESTIMATE", "UNIT", "USED", "NOTES"], [2]))
             .block(Block::new().title(title).borders(Borders::TOP).border_style(GREY));
         frame.render_widget(table, area);
@@ -151,6 +140,7 @@ impl Top {
         let chosen = if self.focus == Focus::Gateways { self.gateways_at.selected() } else { None };
         let chosen = chosen.and_then(|i| self.status.nodes.get(i)).map(|node| node.id.as_str());
         visible.sort_by_key(|visible| Some(visible.row.node.as_str()) != chosen);
+
         let liveness_by_node: VecMap<&str, &str> =
             self.status.nodes.iter().map(|node| (node.id.as_str(), node.liveness.as_str())).collect();
         let now_us = machine_micros();
@@ -160,14 +150,16 @@ impl Top {
                 texts(visible, liveness_by_node.get(visible.row.node.as_str()).copied().unwrap_or("alive"), now_us)
             })
             .collect();
-        let width = |column: usize, least, most| widest(rows.iter().map(|row| &*row[column]), least, most);
+
+        let width =
+            |column: usize, least, most| Constraint::Length(widest(rows.iter().map(|row| &*row[column]), least, most));
         let widths = [
-            Constraint::Length(width(0, 4, 18)),
-            Constraint::Length(width(1, 7, 28)),
-            Constraint::Length(width(2, 5, 18)),
-            Constraint::Length(width(3, 4, 8)),
-            Constraint::Length(width(4, 3, 8)),
-            Constraint::Length(width(5, 7, 9)),
+            width(0, 4, 18),
+            width(1, 7, 28),
+            width(2, 5, 18),
+            width(3, 4, 8),
+            width(4, 3, 8),
+            width(5, 7, 9),
             Constraint::Fill(1),
         ];
         let title = match self.readings.filter.as_str() {
@@ -179,6 +171,7 @@ impl Top {
                 self.readings.sort.name()
             ),
         };
+
         let names = ["NODE", "CHANNEL", "VALUE", "UNIT", "AGE", "QUALITY", "LATELY"];
         let cells = rows.into_iter().zip(&visible).map(|(texts, visible)| reading(texts, visible));
         let table = Table::new(cells, widths)
@@ -197,8 +190,11 @@ fn widest<'a>(texts: impl Iterator<Item = &'a str>, least: u16, most: u16) -> u1
 /// The header row. Headings of numeric columns are right-aligned.
 fn header<const N: usize>(names: [&'static str; N], numbers: impl IntoIterator<Item = usize>) -> Row<'static> {
     let numbers: Vec<usize> = numbers.into_iter().collect();
-    let cell = |(i, name)| if numbers.contains(&i) { right(name) } else { Cell::from(name) };
-    Row::new(names.into_iter().enumerate().map(cell)).style(GREY)
+    let cells = names
+        .into_iter()
+        .enumerate()
+        .map(|(i, name)| if numbers.contains(&i) { right(name) } else { Cell::from(name) });
+    Row::new(cells).style(GREY)
 }
 
 fn right(text: impl Into<Text<'static>>) -> Cell<'static> {
@@ -226,6 +222,17 @@ fn gateway(node: &NodeStatus) -> Row<'static> {
         right(or_dash(node.own.checkpoint_age_ms.map(duration_ms))),
         right(or_dash(node.own.lag_ms.map(|lag| duration_ms(lag as u64)))),
     ])
+}
+
+fn estimate_texts(row: &EstimateRow) -> [String; 6] {
+    let value = or_dash(fuse::estimate_text(row));
+    let used = format!("{} of {}", row.used, row.n);
+    [row.group.clone(), row.quantity.clone(), value, row.unit.clone().unwrap_or_default(), used, fuse::notes(row)]
+}
+
+fn estimate([group, quantity, value, unit, used, notes]: [String; 6]) -> Row<'static> {
+    let notes = Cell::from(notes).fg(Color::Yellow);
+    Row::new([group.into(), quantity.into(), right(value), unit.into(), used.into(), notes])
 }
 
 /// The cells of a reading. The last reading of an offline gateway is marked as such.
@@ -261,11 +268,11 @@ fn sparkline(values: &VecDeque<f64>) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let low = values.iter().copied().fold(f64::INFINITY, f64::min);
     let high = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    let bar = |value: &f64| match high - low {
+    let bars = values.iter().map(|value| match high - low {
         width if width > 0.0 => BARS[(((value - low) / width) * 7.0).round().clamp(0.0, 7.0) as usize],
         _ => BARS[3],
-    };
-    values.iter().map(bar).collect()
+    });
+    bars.collect()
 }
 
 #[cfg(test)]

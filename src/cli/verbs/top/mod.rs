@@ -54,11 +54,13 @@ pub async fn run(cx: &Context, args: TopArgs) -> Result<(), CliError> {
     if !(0.1..=3600.0).contains(&args.interval) {
         return Err(CliError::usage(format!("--interval {} is not between 0.1 and 3600", args.interval)));
     }
+
     let client = cx.client()?;
     // Report request errors before taking over the screen.
     let first = status::ask_in_full(&client).await?;
     let selection = selection::resolve(&client, &args.pattern, None).await?;
     let events = Events::open(&client, &selection.pattern, true).await?;
+
     let mut screen = ratatui::init();
     let done = show(&mut screen, &client, &args, &selection, Top::new(first), events).await;
     ratatui::restore();
@@ -78,6 +80,7 @@ async fn show(
     let mut frames = tokio::time::interval(FRAME);
     let mut poll_timer = tokio::time::interval(Duration::from_secs_f64(args.interval));
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
+
     loop {
         tokio::select! {
                     key = keys.recv() => match key {
@@ -163,15 +166,14 @@ const PAGE: u16 = 10;
 
 impl Top {
     fn new(status: Status) -> Self {
-        let first = || TableState::default().with_selected(0);
         Self {
             status,
             problem: None,
             estimates: Vec::new(),
             readings: Readings::default(),
             focus: Focus::Readings,
-            gateways_at: first(),
-            readings_at: first(),
+            gateways_at: TableState::default().with_selected(0),
+            readings_at: TableState::default().with_selected(0),
             typing: false,
             arrived: 0,
             rates: VecDeque::new(),
@@ -187,6 +189,7 @@ impl Top {
             self.type_filter(key.code);
             return true;
         }
+
         let at = match self.focus {
             Focus::Gateways => &mut self.gateways_at,
             Focus::Readings => &mut self.readings_at,
@@ -240,7 +243,10 @@ impl Top {
 
     fn on_status(&mut self, status: Result<Status, CliError>) {
         match status {
-            Ok(status) => (self.status, self.problem) = (status, None),
+            Ok(status) => {
+                self.status = status;
+                self.problem = None;
+            }
             Err(error) => self.problem = Some(error.message),
         }
     }
@@ -312,7 +318,9 @@ mod tests {
     #[test]
     fn the_screen_shows_gateways_readings_and_what_is_wrong() {
         let mut top = Top::new(status());
-        (0..40).for_each(|i| top.on_reading(reading(f64::from(i))));
+        for i in 0..40 {
+            top.on_reading(reading(f64::from(i)));
+        }
         top.on_second();
         let text = screen(&mut top);
         for word in

@@ -25,10 +25,6 @@ impl Trend {
     pub(super) fn age_ms(&self, now_us: u64) -> u64 {
         self.row.age_ms + now_us.saturating_sub(self.received_us) / 1000
     }
-
-    fn name(&self) -> (&str, &str) {
-        (&self.row.node, &self.row.channel)
-    }
 }
 
 /// What readings are sorted by.
@@ -81,8 +77,8 @@ impl Readings {
     /// Adds a received reading.
     pub(super) fn add(&mut self, row: ReadingRow) {
         let key = (row.node.clone(), row.channel.clone());
-        let fresh = || Trend { row: row.clone(), received_us: 0, values: VecDeque::new() };
-        let trend = self.all.entry(key).or_insert_with(fresh);
+        let trend =
+            self.all.entry(key).or_insert_with(|| Trend { row: row.clone(), received_us: 0, values: VecDeque::new() });
         trend.values.extend(row.value);
         if trend.values.len() > MEMORY {
             trend.values.pop_front();
@@ -99,21 +95,20 @@ impl Readings {
     /// The filtered and sorted readings.
     pub(super) fn visible(&self) -> Vec<&Trend> {
         let filter = self.filter.to_lowercase();
-        let matches =
-            |trend: &&Trend| format!("{}:{}", trend.row.node, trend.row.channel).to_lowercase().contains(&filter);
-        let mut trend: Vec<&Trend> = self.all.values().filter(matches).collect();
+        let mut trends: Vec<&Trend> = self.all.values().collect();
+        trends.retain(|trend| format!("{}:{}", trend.row.node, trend.row.channel).to_lowercase().contains(&filter));
+
         let now_us = machine_micros();
-        trend.sort_by(|a, b| {
-            let by_name = || natural(a.name().0, b.name().0).then_with(|| natural(a.name().1, b.name().1));
+        trends.sort_by(|a, b| {
             let first = match self.sort {
                 Sort::Name => Ordering::Equal,
                 Sort::Value => value(b).total_cmp(&value(a)),
                 Sort::Age => b.age_ms(now_us).cmp(&a.age_ms(now_us)),
                 Sort::Quality => a.row.is_good().cmp(&b.row.is_good()),
             };
-            first.then_with(by_name)
+            first.then_with(|| natural(&a.row.node, &b.row.node)).then_with(|| natural(&a.row.channel, &b.row.channel))
         });
-        trend
+        trends
     }
 }
 

@@ -65,12 +65,14 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
         println!("http://{addr}/");
         return Ok(());
     }
+
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port)).await.map_err(|error| {
         CliError::failed(format!("port {} cannot be used: {error}", args.port))
             .hint("leave --port out to get one that is free")
     })?;
     println!("http://{}/", listener.local_addr()?);
     print_note("the page is served until you press Ctrl-C, for your own programs on this machine");
+
     let web = Web { client, gate: Arc::new(OriginCheck::new(Vec::new(), Vec::new())), found: Arc::default() };
     let service = Router::new().fallback(answer).with_state(web);
     Ok(axum::serve(listener, service.into_make_service_with_connect_info::<SocketAddr>()).await?)
@@ -82,6 +84,7 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
     if acknowledge && client.get_if_known(&endpoints::EFFECTIVE_RULES, TIMEOUT).await?.is_none() {
         return Err(CliError::failed("this gateway's version only makes read-only links").hint("upgrade it"));
     }
+
     let issued = client.command(&endpoints::INVITE.with("acknowledge", acknowledge), TIMEOUT).await?;
     let api = issued.api.ok_or_else(|| {
         CliError::failed("this gateway has no API address that other machines can reach")
@@ -92,6 +95,7 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
             "only this machine reaches {api}: for others set `api` in [node] of the gateway's configuration"
         ));
     }
+
     let Some(until) = issued.until_ms else {
         println!("http://{api}{}", issued.path);
         return Ok(());
@@ -101,6 +105,7 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
         qr_code::show(&link);
     }
     println!("{link}");
+
     print_note(&format!(
         "it works once, until {}. The browser warns of the gateway's own certificate",
         time::minute_at(until)
@@ -129,9 +134,11 @@ async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAdd
             Some("run it yourself, with a token of your own".to_owned()),
         );
     }
+
     if let Some(file) = page::file(&head.method, head.uri.path(), &head.headers) {
         return file;
     }
+
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     let request = if head.method == Method::GET {
         request::Request::get(path)
@@ -142,6 +149,7 @@ async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAdd
     } else {
         return refuse(StatusCode::METHOD_NOT_ALLOWED, "bad_request", "`sensorctl web` only reads", None);
     };
+
     match web.ask(request).await {
         Ok(answer) => forward(answer),
         Err(error) => refuse(StatusCode::BAD_GATEWAY, "unreachable", &error.message, error.hint),

@@ -21,13 +21,13 @@ pub(super) fn show(text: &str) {
 fn lines(code: &QrCode) -> impl Iterator<Item = String> {
     let all = -MARGIN..code.size() + MARGIN;
     all.clone().step_by(2).map(move |y| {
-        let pair = |x| match (code.get_module(x, y), code.get_module(x, y + 1)) {
+        let blocks = all.clone().map(|x| match (code.get_module(x, y), code.get_module(x, y + 1)) {
             (false, false) => '█',
             (false, true) => '▀',
             (true, false) => '▄',
             (true, true) => ' ',
-        };
-        all.clone().map(pair).collect()
+        });
+        blocks.collect()
     })
 }
 

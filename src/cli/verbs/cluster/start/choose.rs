@@ -23,12 +23,14 @@ pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterCon
         }
         (None, _) => parse(include_str!("../../../configs/flat-3.toml"), "configs/flat-3.toml")?,
     };
+
     if let Some(name) = &args.name {
         config.name.clone_from(name);
     }
-    if args.config.is_none() && args.regions > Some(1) {
+    if args.config.is_none() && args.regions.is_some_and(|regions| regions > 1) {
         show_global_checkpoints(cx, &mut config);
     }
+
     match values::cluster_name(&config.name) {
         Ok(_) => Ok(config),
         Err(why) => Err(CliError::usage(format!("{:?} is not a valid name for a cluster", config.name)).hint(why)),

@@ -12,7 +12,7 @@ use crate::verbs::cluster::start::{show, wait};
 use sensorctl_core::id::RegionId;
 use sensorctl_core::params::CROWD;
 use sensorctl_core::vec_map::VecMap;
-use sensorctl_core::view::{Liveness, MemberView, View};
+use sensorctl_core::view::{Liveness, View};
 use sensorctl_gateway::api::model::Status;
 use sensorctl_gateway::config::{ClusterConfig, NodeConfig, Overrides};
 use sensorctl_gateway::gateway::{Gateway, SharedProcess};
@@ -36,26 +36,29 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     telemetry::init("warn", LogFormat::Text).map_err(CliError::failed)?;
     open_files::allow(FILES_PER_GATEWAY * cluster.nodes.len() as u64 + FILES_BASE)?;
-    let crowded = cluster.nodes.len() > CROWD;
-    if crowded {
+
+    let is_crowded = cluster.nodes.len() > CROWD;
+    if is_crowded {
         eprintln!(
             "{} gateways share this machine's disk, so they do not wait until a write is on it: a power failure can lose \
              the last writes",
             cluster.nodes.len()
         );
     }
-    let together =
-        SharedProcess { net: MemoryNet::beside_tcp(), depth: if crowded { Depth::System } else { Depth::Disk } };
+    let depth = if is_crowded { Depth::System } else { Depth::Disk };
+    let shared = SharedProcess { net: MemoryNet::beside_tcp(), depth };
+
     let mut gateways = tokio::select! {
-        gateways = start_all(cluster, config, &together) => gateways?,
-        () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
-    };
+    gateways = start_all(cluster, config, &shared) => gateways?,
+            () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
+        };
     let status = tokio::select! {
         status = wait::settled(cluster, || None) => status?,
         () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
     };
     report(&status).await?;
     show::live(cluster).await;
+
     futures_util::future::join_all(gateways.iter_mut().map(Gateway::leave)).await;
     for gateway in &mut gateways {
         let _ = gateway.run().await;
@@ -70,19 +73,20 @@ pub(super) async fn run(
 async fn start_all(
     cluster: &LocalCluster,
     config: &ClusterConfig,
-    together: &SharedProcess,
+    shared: &SharedProcess,
 ) -> Result<Vec<Gateway>, CliError> {
     let mut gateways: Vec<Gateway> = Vec::new();
     let (voters, others): (Vec<usize>, Vec<usize>) = (0..cluster.nodes.len()).partition(|i| config.nodes[*i].voter);
     let all = cluster.nodes.len();
     let progress = Progress::new();
+
     for (nth, i) in voters.iter().chain(&others).copied().enumerate() {
         let joined = if all > CROWD { nth.checked_sub(voters.len()) } else { None };
         if joined.is_some_and(|joined| joined.is_multiple_of(CROWD)) {
             wait_for_membership(&gateways).await;
         }
         progress.show(&format!("{} starting gateways, {nth} of {all}", bar(nth as u64, all as u64)));
-        gateways.push(start_one(cluster, config, i, together).await?);
+        gateways.push(start_one(cluster, config, i, shared).await?);
     }
     Ok(gateways)
 }
@@ -91,13 +95,14 @@ async fn start_one(
     cluster: &LocalCluster,
     config: &ClusterConfig,
     i: usize,
-    together: &SharedProcess,
+    shared: &SharedProcess,
 ) -> Result<Gateway, CliError> {
     let node = &cluster.nodes[i];
     let text = config.node_toml(i, &node.dir.join("data"));
     let parsed = NodeConfig::parse(&text, &node.id, &Overrides::default());
     let parsed = parsed.map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
-    let gateway = Gateway::start(parsed, Some(together)).await.map_err(|error| CliError::failed(chain(&error)))?;
+
+    let gateway = Gateway::start(parsed, Some(shared)).await.map_err(|error| CliError::failed(chain(&error)))?;
     write_json(&node.pid_file(), &process_ref(std::process::id()))?;
     Ok(gateway)
 }
@@ -109,19 +114,22 @@ async fn wait_for_membership(gateways: &[Gateway]) {
     for gateway in gateways {
         *regions.entry(&gateway.node.params().region).or_default() += 1;
     }
+
     let poll = async {
         // A poll takes longer with more members.
         let mut poll_timer = tokio::time::interval(Duration::from_millis(10 + gateways.len() as u64 / 5));
         for gateway in gateways {
             let region = &gateway.node.params().region;
-            let known = |view: &View| {
-                let alive = |member: &&MemberView| member.region == *region && member.liveness == Liveness::Alive;
-                view.members.iter().filter(alive).count() >= regions[region] && view.group.checkpoint.is_some()
-            };
-            while gateway.node.view().await.is_ok_and(|view| !known(&view)) {
+            while gateway.node.view().await.is_ok_and(|view| !knows_region(&view, region, regions[region])) {
                 poll_timer.tick().await;
             }
         }
     };
     let _ = tokio::time::timeout(MEMBERSHIP_TIMEOUT, poll).await;
+}
+
+/// Whether a gateway has a checkpoint, and sees `size` live members in the region.
+fn knows_region(view: &View, region: &RegionId, size: usize) -> bool {
+    let alive = view.members.iter().filter(|member| member.region == *region && member.liveness == Liveness::Alive);
+    alive.count() >= size && view.group.checkpoint.is_some()
 }

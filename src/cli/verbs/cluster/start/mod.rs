@@ -76,6 +76,7 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
              (`… --in-process &`), and wait with `sensorctl wait`",
         ));
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(start(cx, &args));
     runtime.shutdown_timeout(Duration::from_secs(1));
@@ -86,11 +87,12 @@ async fn start(cx: &Context, args: &StartArgs) -> Result<(), CliError> {
     let Prepared { cluster, config, down, is_new } = prepare::prepare(cx, args).await?;
     let name = &cluster.name;
     let is_stopped = down.len() == cluster.nodes.len();
-    // Ctrl-C here is not to stop gateways that another command has started.
+    // Ctrl-C must not stop gateways that another command has started.
     let detach = args.detach || !is_stopped;
     if down.is_empty() {
         print_note(&format!("cluster {name} is running already"));
     }
+
     let report = async |status: &Status| {
         if args.demo && is_new {
             demo::add_history(&cluster, &config).await?;
@@ -100,10 +102,12 @@ async fn start(cx: &Context, args: &StartArgs) -> Result<(), CliError> {
             let _ = show::welcome(cx, &cluster, status, args.demo);
             return Ok(());
         }
+
         print_note(&format!("cluster {name} is running, but is not healthy: {}", status.reasons.join("; ")));
         // One machine of a fleet has started well even if others are down.
         if detach && !cluster.is_part_of_fleet() { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
     };
+
     if args.in_process && is_stopped {
         in_process::run(&cluster, &config, report).await
     } else {

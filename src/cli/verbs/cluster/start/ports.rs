@@ -26,27 +26,32 @@ pub(super) fn are_derived(config: &ClusterConfig) -> bool {
 
 /// The configuration on the `wanted` ports; or else on its own if they are free, and on others if not.
 pub(super) fn choose(home: &Home, config: &ClusterConfig, wanted: Option<u16>) -> Result<ClusterConfig, CliError> {
-    let on = |base_port| {
-        let mut moved = ClusterConfig { base_port, ..config.clone() };
-        if base_port != config.base_port {
-            // Adding or removing a gateway has written down the addresses of all.
-            for node in &mut moved.nodes {
-                node.listen = None;
-                node.api = None;
-            }
-        }
-        moved
-    };
-    let preferred = on(wanted.unwrap_or(config.base_port));
+    let preferred = moved_to(config, wanted.unwrap_or(config.base_port));
     let Some(why) = conflict(home, &preferred) else { return Ok(preferred) };
-    let Some(free) = (BASE_PORT..BASE_PORT_MAX).step_by(STEP).map(on).find(|it| conflict(home, it).is_none()) else {
+
+    let mut candidates = (BASE_PORT..BASE_PORT_MAX).step_by(STEP).map(|port| moved_to(config, port));
+    let Some(free) = candidates.find(|candidate| conflict(home, candidate).is_none()) else {
         return Err(CliError::failed(why).hint("choose free ports with --base-port"));
     };
     if wanted.is_some() {
         return Err(CliError::failed(why).hint(format!("`--base-port {}` is free", free.base_port)));
     }
+
     print_note(&format!("{why}; {} takes the ports from {} instead", config.name, free.base_port + 1));
     Ok(free)
+}
+
+/// The configuration with another base port.
+fn moved_to(config: &ClusterConfig, base_port: u16) -> ClusterConfig {
+    let mut moved = ClusterConfig { base_port, ..config.clone() };
+    if base_port != config.base_port {
+        // Adding or removing a gateway has written down the addresses of all.
+        for node in &mut moved.nodes {
+            node.listen = None;
+            node.api = None;
+        }
+    }
+    moved
 }
 
 /// Why a simulation cannot have its ports. Those in other network namespaces cannot be checked.
@@ -71,6 +76,7 @@ pub(super) fn rewrite_files(before: &[LocalNode], after: &[LocalNode]) -> Result
     for (old, new) in before.iter().flat_map(LocalNode::ports).zip(after.iter().flat_map(LocalNode::ports)) {
         moves.extend(["127.0.0.1", "0.0.0.0", "[::]"].map(|host| (format!("{host}:{old}"), format!("{host}:{new}"))));
     }
+
     for path in after.iter().map(LocalNode::config_file).filter(|path| path.exists()) {
         let text = fs::read_to_string(&path).map_err(|error| gateway_file::file_error(&path, "read", &error))?;
         let parts: Vec<&str> = text.split('"').map(|part| moves.get(part).map_or(part, String::as_str)).collect();

@@ -42,6 +42,28 @@ pub(super) async fn prepare(cx: &Context, args: &StartArgs) -> Result<Prepared, 
     if let Some(port) = args.base_port.filter(|port| *port != config.base_port) {
         print_note(&format!("warning: --base-port {port} has no effect: the gateways run, or have fixed addresses"));
     }
+
+    write_files(&prepared)?;
+
+    // Gateways in one process use in-memory links and need no keys. Those in other network namespaces are queried from
+    // outside, where a closed cluster would require a token.
+    let are_here = cluster.nodes.iter().all(|node| node.namespace.is_none());
+    if down.len() < cluster.nodes.len() {
+        for node in down {
+            keys::readmit(cluster, node).await?;
+        }
+    } else if !args.in_process {
+        keys::enroll(&cluster.nodes, *is_new && are_here && !args.open)?;
+    }
+
+    choose::make_current(cx, cluster, args.demo)?;
+    cx.home.save_cluster(cluster)?;
+    cx.acts_on(cluster);
+    Ok(prepared)
+}
+
+/// Writes the files that the gateways lack.
+fn write_files(Prepared { cluster, config, is_new, .. }: &Prepared) -> Result<(), CliError> {
     let is_part_of_fleet = cluster.is_part_of_fleet();
     for (i, node) in cluster.nodes.iter().enumerate() {
         // The user may have added sensors to an existing file.
@@ -53,20 +75,7 @@ pub(super) async fn prepare(cx: &Context, args: &StartArgs) -> Result<Prepared, 
             member::mark(&node.config_file())?;
         }
     }
-    // Gateways in one process use in-memory links and need no keys. Those in other network namespaces are queried from
-    // outside, where a closed cluster would require a token.
-    let are_here = cluster.nodes.iter().all(|node| node.namespace.is_none());
-    if down.len() < cluster.nodes.len() {
-        for node in down {
-            keys::readmit(cluster, node).await?;
-        }
-    } else if !args.in_process {
-        keys::enroll(&cluster.nodes, *is_new && are_here && !args.open)?;
-    }
-    choose::make_current(cx, cluster, args.demo)?;
-    cx.home.save_cluster(cluster)?;
-    cx.acts_on(cluster);
-    Ok(prepared)
+    Ok(())
 }
 
 fn create(
@@ -82,6 +91,7 @@ fn create(
         config.base_port = base_port.unwrap_or(config.base_port);
         require_ports(cx, &config)?;
     }
+
     let root = std::path::absolute(args.data_dir.clone().unwrap_or_else(|| cx.home.cluster_dir(&config.name)))?;
     require_no_gateway(&root)?;
     let cluster = LocalCluster {
@@ -106,14 +116,16 @@ async fn resume(
     let mut cluster = LocalCluster { folder: requested.folder.clone(), ..cx.home.cluster(name)? };
     let mut config = config_of(&cluster)?;
     let original = toml::from_str(&cluster.made_from).unwrap_or_else(|_| config.clone());
-    let settings = |config: &ClusterConfig| ClusterConfig { base_port: BASE_PORT, ..config.clone() }.to_toml();
-    if ![settings(&config), settings(&original)].contains(&settings(requested)) {
+    if ![without_ports(&config), without_ports(&original)].contains(&without_ports(requested)) {
         return Err(other_configuration(&cluster));
     }
+
     let root = folder_of(&cluster, &config, args.data_dir.as_deref())?;
     if args.open && !cluster.identity().keys.is_empty() {
         print_note(&format!("warning: --open has no effect, since {name} exists; see `sensorctl secure --help`"));
     }
+
+    // While some gateways run, ports and mode stay as they are.
     let down = down(&cluster).await;
     if down.len() < cluster.nodes.len() {
         if args.in_process && !cluster.in_process {
@@ -121,6 +133,7 @@ async fn resume(
         }
         return Ok(Prepared { cluster, config, down, is_new: false });
     }
+
     if ports::are_derived(&original) {
         config = ports::choose(&cx.home, &config, base_port)?;
         ports::rewrite_files(&cluster.nodes, &local_nodes(&config, &root))?;
@@ -131,6 +144,11 @@ async fn resume(
     cluster.config = config.to_toml();
     cluster.in_process = args.in_process;
     Ok(Prepared { down: cluster.nodes.clone(), cluster, config, is_new: false })
+}
+
+/// The text of a configuration, for a comparison that ignores its base port.
+fn without_ports(config: &ClusterConfig) -> String {
+    ClusterConfig { base_port: BASE_PORT, ..config.clone() }.to_toml()
 }
 
 /// The refusal of a cluster file that has been edited. Its gateways have files of their own by now.
@@ -162,15 +180,17 @@ fn folder_of(cluster: &LocalCluster, config: &ClusterConfig, wanted: Option<&Pat
     let known = cluster.nodes.first().and_then(|node| node.dir.parent()?.parent());
     let known = known.ok_or_else(|| CliError::failed("the cluster's directory has no parent"))?;
     let wanted = std::path::absolute(wanted.unwrap_or(known))?;
-    let has_data = |node: &LocalNode| {
-        NodeConfig::load(&node.config_file(), &Overrides::default())
-            .is_ok_and(|it| it.data_dir.is_some_and(|dir| dir.exists()))
-    };
+
     if wanted == known || local_nodes(config, &wanted).iter().all(has_data) {
         return Ok(wanted);
     }
     Err(CliError::usage(format!("cluster {} has its data in {}", cluster.name, known.display()))
         .hint("leave out --data-dir, or choose another --name for a new cluster"))
+}
+
+fn has_data(node: &LocalNode) -> bool {
+    NodeConfig::load(&node.config_file(), &Overrides::default())
+        .is_ok_and(|config| config.data_dir.is_some_and(|dir| dir.exists()))
 }
 
 /// Checks the ports of a simulation whose file sets its addresses.

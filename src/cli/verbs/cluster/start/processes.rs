@@ -33,6 +33,7 @@ pub(super) async fn run(
         started = start => started,
         () = terminated() => Err(CliError::silent(Kind::Interrupted)),
     };
+
     match started {
         Ok(()) if !detach => show::live(cluster).await,
         Err(error) if !detach && error.kind == Kind::Interrupted => {

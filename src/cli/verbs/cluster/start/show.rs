@@ -30,6 +30,7 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
     let count = cluster.nodes.len();
     let gateways = counted(count.max(status.nodes.iter().filter(|node| node.is_alive()).count()) as u64, "gateway");
     writeln!(out, "cluster \x1b[1m{name}\x1b[0m is healthy: {gateways}{regions}, \x1b[1m{leader}\x1b[0m leads")?;
+
     for node in cluster.nodes.iter().take(LISTED) {
         writeln!(out, "  {:<8} http://{}", node.id, node.api)?;
     }
@@ -46,12 +47,14 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
         writeln!(out, "the page is at \x1b[1mhttp://{}/\x1b[0m", first.api)?;
         writeln!(out, "each gateway has a configuration file, such as {}", first.config_file().display())?;
     }
+
     writeln!(out, "try, in another terminal:")?;
     // Use the name as invoked: a program started by cargo is not on the PATH.
     let mut program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
     if cx.selected_name()?.as_ref() != Some(name) || cx.context_option().is_some() {
         program += &format!(" --context {name}");
     }
+
     let kill = format!("cluster kill {leader}");
     // Gateways of one process cannot be killed one by one, and a real one should not be.
     let last = if cluster.in_process || cluster.is_part_of_fleet() || count < 3 {
@@ -71,6 +74,7 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
             last,
         ]
     };
+
     let width = next.iter().map(|(verb, _)| verb.chars().count()).max().unwrap_or(0);
     for (verb, about) in next {
         writeln!(out, "  {program} {verb:<width$}  {about}")?;
@@ -84,6 +88,7 @@ pub(super) async fn live(cluster: &LocalCluster) {
     let progress = Progress::new();
     let terminal = std::io::stderr().is_terminal();
     let mut output = String::new();
+
     let show = async {
         loop {
             let began = tokio::time::Instant::now();
@@ -92,12 +97,14 @@ pub(super) async fn live(cluster: &LocalCluster) {
                 Err(error) => error.message,
             };
             progress.show(&line);
+
             // Without a terminal, one line per checkpoint is enough.
             let stable = line.split(" (").next().unwrap_or_default().to_owned();
             if !terminal && stable != output {
                 print_note(&line);
                 output = stable;
             }
+
             // Each round asks every gateway, which must leave hundreds of them their share of the machine.
             tokio::time::sleep(POLL_INTERVAL.max(20 * began.elapsed()).min(30 * POLL_INTERVAL)).await;
         }

@@ -37,6 +37,7 @@ pub(super) async fn settled(
     let is_part_of_fleet = cluster.is_part_of_fleet();
     let mut last = None;
     let mut started_at = None;
+
     let attempt = async || {
         if let Some(why) = ended() {
             return Some(Err(CliError::failed(why)));
@@ -45,6 +46,7 @@ pub(super) async fn settled(
             progress.show(&format!("{} starting gateways", bar(0, 1)));
             return None;
         };
+
         let alive = alive_in(&status);
         let committed = status.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.index >= 1);
         let stage = match (&status.leader, committed) {
@@ -54,6 +56,7 @@ pub(super) async fn settled(
         };
         let done = alive + u64::from(status.leader.is_some()) + u64::from(committed);
         progress.show(&format!("{} {stage}", bar(done, all + 2)));
+
         // More gateways may run on other machines.
         let is_formed = committed && alive >= all;
         if status.healthy && is_formed {
@@ -63,17 +66,22 @@ pub(super) async fn settled(
             status.healthy = false;
             status.reasons.push(format!("{alive} of {all} gateways are up"));
         }
-        let of_gateways: usize = status.nodes.iter().map(|node| node.own.reasons.len()).sum();
-        let has_started = is_part_of_fleet || (is_formed && status.reasons.len() <= of_gateways);
+
+        // Reasons that the gateways report about themselves, such as a failing source, are no part of the start.
+        let own_reasons: usize = status.nodes.iter().map(|node| node.own.reasons.len()).sum();
+        let has_only_own_reasons = is_formed && status.reasons.len() <= own_reasons;
+        let has_started = is_part_of_fleet || has_only_own_reasons;
         if has_started && started_at.get_or_insert_with(Instant::now).elapsed() >= TROUBLE_WAIT {
             return Some(Ok(status));
         }
         last = Some(status);
         None
     };
+
     let timeout = START_TIMEOUT + START_TIMEOUT_PER_GATEWAY * gateways;
     let outcome = until_every(POLL_INTERVAL + POLL_PER_GATEWAY * gateways, timeout, attempt).await;
     progress.clear();
+
     outcome.or(last.map(Ok)).unwrap_or_else(|| {
         let logs = cluster.nodes[0].dir.parent().unwrap_or(Path::new("."));
         let why = format!("no gateway of cluster {} answers after {} s", cluster.name, timeout.as_secs());
@@ -83,7 +91,7 @@ pub(super) async fn settled(
 
 /// Number of live gateways. For other regions a gateway may know only the count that their leader reports.
 fn alive_in(status: &Status) -> u64 {
-    let agreed = |id: &str| status.regions.iter().any(|region| region.id == id);
-    let others = status.nodes.iter().filter(|node| node.is_alive() && !agreed(&node.region)).count() as u64;
+    let is_listed = |id: &str| status.regions.iter().any(|region| region.id == id);
+    let others = status.nodes.iter().filter(|node| node.is_alive() && !is_listed(&node.region)).count() as u64;
     status.regions.iter().map(|region| region.alive).sum::<u64>() + others
 }

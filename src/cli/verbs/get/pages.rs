@@ -1,0 +1,161 @@
+//! Reads the history page by page.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use jiff::Timestamp;
+
+use crate::client::Client;
+use crate::client::compat::lacks_packed_history;
+use crate::error::CliError;
+use crate::print::output::print_note;
+use crate::print::time::{self, Since};
+use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::api::history_page::Page;
+use sensorctl_gateway::api::model::HistoryPage;
+use sensorctl_gateway::api::request::Call;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Which part of the past.
+#[derive(Args, Clone)]
+pub struct PastArgs {
+    /// Show what was measured since then: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
+    #[arg(long = "since", id = "since", value_name = "TIME", value_parser = Since::parse)]
+    pub begin: Option<Since>,
+    /// End of the period [default: now]
+    #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
+    pub until: Option<Timestamp>,
+    /// Aggregate: one row with mean, minimum and maximum for each 5m, 1h, 1d, 1w or 1mo; of a counter its increase
+    #[arg(long, value_name = "DURATION", requires = "since")]
+    pub every: Option<String>,
+}
+
+/// A paginated history query.
+pub struct Pages<'a> {
+    client: &'a Client,
+    question: Call<HistoryPage>,
+    next: Option<String>,
+    /// Gateways whose readings could not be fetched.
+    pub silent: Vec<String>,
+    pub(super) missing_since: BTreeMap<String, String>,
+    /// The notes that were printed.
+    pub(super) notes: Vec<String>,
+    /// Whether rows without readings are kept.
+    has_all_rows: bool,
+    /// False once a gateway has refused `format=packed`.
+    asks_packed: bool,
+}
+
+impl<'a> Pages<'a> {
+    /// Asks for readings since a time. Rows without readings, such as those of struck ones, are left out.
+    pub fn new(client: &'a Client, pattern: &str, past: &PastArgs, since: Timestamp) -> Self {
+        let every =
+            past.every.as_deref().map(|every| past.begin.unwrap_or(since.into()).spans(every)).unwrap_or_default();
+        let question = endpoints::HISTORY.with("pattern", pattern).with_some("until", past.until).with_encoded(&every);
+        Self {
+            client,
+            question,
+            next: Some(since.to_string()),
+            silent: Vec::new(),
+            missing_since: BTreeMap::new(),
+            notes: Vec::new(),
+            has_all_rows: false,
+            asks_packed: true,
+        }
+    }
+
+    /// Keeps the rows of struck readings, and of spans in which only an earlier value holds.
+    pub(crate) fn with_all_rows(self) -> Self {
+        Self { has_all_rows: true, ..self }
+    }
+
+    /// Asks for the values of struck readings.
+    pub(super) fn with_struck_values(self) -> Self {
+        Self { question: self.question.with("struck", true), ..self }
+    }
+
+    /// Asks for pages of so many rows.
+    pub(crate) fn with_limit(self, rows: usize) -> Self {
+        Self { question: self.question.with("limit", rows), ..self }
+    }
+
+    /// The next page; `None` after the last.
+    pub async fn next(&mut self) -> Result<Option<HistoryPage>, CliError> {
+        Ok(self.next_shared().await?.map(Page::into_plain))
+    }
+
+    /// Like [`next`](Self::next), without a copy of its template for each row.
+    pub(crate) async fn next_shared(&mut self) -> Result<Option<Page>, CliError> {
+        let Some(since) = self.next.take() else { return Ok(None) };
+        let Page { head: page, mut rows } = Page::try_from(self.fetch(&since).await?)
+            .map_err(|error| CliError::because("this version of sensorctl does not understand the answer", &error))?;
+        rows.retain(|row| self.has_all_rows || row.template.has_readings());
+
+        self.next.clone_from(&page.next);
+        self.silent.extend(page.silent.iter().filter(|node| !self.silent.contains(node)).cloned().collect::<Vec<_>>());
+        for (name, since) in &page.missing_since {
+            self.missing_since.entry(name.clone()).or_insert_with(|| since.clone());
+        }
+        for note in &page.notes {
+            if !self.notes.contains(note) {
+                print_note(note);
+                self.notes.push(note.clone());
+            }
+        }
+        Ok(Some(Page { head: page, rows }))
+    }
+
+    async fn fetch(&mut self, since: &str) -> Result<HistoryPage, CliError> {
+        let question = self.question.clone().with("since", since);
+        if self.asks_packed {
+            match self.client.get(&question.clone().with("format", "packed"), TIMEOUT).await {
+                Err(error) if lacks_packed_history(&error) => self.asks_packed = false,
+                answer => return answer,
+            }
+        }
+        self.client.get(&question, TIMEOUT).await
+    }
+
+    /// Lists the unresponsive gateways, each with the time from which its readings may be missing.
+    pub fn missing(&self) -> String {
+        let names = self.silent.iter().map(|name| match self.missing_since.get(name) {
+            Some(since) => format!("{name} since {}", time::date_time(since)),
+            None => name.clone(),
+        });
+        names.collect::<Vec<_>>().join(", ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::extract::RawQuery;
+    use axum::http::StatusCode;
+    use axum::routing::get;
+    use axum::{Json, Router};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_gateway_that_refuses_packed_pages_is_asked_for_plain_ones() {
+        let released = async |RawQuery(query): RawQuery| {
+            if query.unwrap_or_default().contains("format=") {
+                let error = json!({"kind": "bad_request", "message": "format \"packed\" is neither json nor csv"});
+                return (StatusCode::BAD_REQUEST, Json(json!({"error": error})));
+            }
+            let row = json!({"time": "2024-01-01T00:00:00.000Z", "node": "gw-1", "region": "main", "channel": "a",
+                "value": 1.5, "quality": "good"});
+            let page =
+                json!({"schema": "", "answered_by": "gw-1", "since": "", "until": "", "rows": [row], "silent": []});
+            (StatusCode::OK, Json(page))
+        };
+        let client = Client::of_mock(Router::new().route("/v1/history", get(released))).await;
+        let past = PastArgs { begin: None, until: None, every: None };
+
+        let page = Pages::new(&client, "a", &past, Timestamp::UNIX_EPOCH).next().await.unwrap().unwrap();
+
+        assert_eq!((&*page.rows[0].time, page.rows[0].value), ("2024-01-01T00:00:00.000Z", Some(1.5)));
+    }
+}
