@@ -8,10 +8,10 @@ use indicatif::ProgressBar;
 use rustix::process::Signal;
 use serde::Serialize;
 
-use crate::bench::convergence::List;
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::mark::Mark;
+use crate::bench::list::List;
 use crate::bench::pool::WorkerPool;
+use crate::bench::pool::mark::Mark;
 use crate::bench::pool::plan::{PoolPlan, name};
 use crate::figure;
 use crate::figure::{Figure, Measured, Threshold, measured, time, verdict};

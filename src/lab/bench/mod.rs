@@ -10,7 +10,7 @@ mod driver;
 mod failover;
 mod fusion;
 mod html;
-mod mark;
+mod list;
 mod progress;
 mod reconcile;
 mod svg;

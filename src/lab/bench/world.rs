@@ -8,9 +8,9 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 
-use crate::bench::convergence::List;
-use crate::bench::mark::{Agreement, Marked, TOP};
+use crate::bench::list::List;
 use crate::bench::pool::WorkerPool;
+use crate::bench::pool::mark::{Agreement, Marked, TOP};
 use crate::bench::pool::plan::{PoolPlan, name};
 use crate::stats::whole_us;
 use sensorctl_cli::error::CliError;

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
 use crate::bench::failover::{round_trip, us};
-use crate::bench::mark::Mark;
+use crate::bench::pool::mark::Mark;
 use crate::bench::world::{Cluster, Transport, WorldArgs};
 use crate::figure;
 use crate::figure::{Figure, Threshold, time};

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::bench::mark::{Mark, Marked};
+use crate::bench::pool::mark::{Mark, Marked};
 
 /// The stages of a global checkpoint in µs. Their sum is its whole time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -19,6 +19,7 @@ use clap::builder::ArgPredicate::IsPresent;
 use indicatif::ProgressBar;
 
 use crate::bench::driver::{Driver, Outcome};
+use crate::bench::list::List;
 use crate::figure;
 use crate::figure::{Measured, Threshold, verdict};
 use crate::host::Host;
@@ -31,8 +32,6 @@ use sensorctl_runtime::task;
 use phases::{Phases, RunOptions};
 use result::{FIGURES, Report, Run};
 use setting::{Setting, Transport};
-
-pub(super) use setting::List;
 
 /// Defaults of the simulated links.
 const LINK_MS: f64 = 1.0;

@@ -2,11 +2,11 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::bench::convergence::ConvergenceArgs;
+use crate::bench::list::List;
 use crate::bench::pool::plan::Schedule;
 
 /// How the gateways are connected.
@@ -220,29 +220,6 @@ pub(super) fn grid(args: &ConvergenceArgs) -> Vec<Setting> {
 /// Each setting with each value.
 fn combine<T: Copy>(settings: &[Setting], values: &List<T>, with: impl Fn(Setting, T) -> Setting) -> Vec<Setting> {
     settings.iter().flat_map(|setting| values.0.iter().map(|value| with(*setting, *value))).collect()
-}
-
-/// Values separated by commas.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct List<T>(pub Vec<T>);
-
-/// A part of a [`List`] that cannot be parsed.
-#[derive(Debug, PartialEq, thiserror::Error)]
-#[error("{part:?}: {error}")]
-pub(crate) struct ListError<E> {
-    part: String,
-    error: E,
-}
-
-impl<T: FromStr<Err: fmt::Display>> FromStr for List<T> {
-    type Err = ListError<T::Err>;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let values = text.split(',').map(|part| {
-            part.trim().replace('_', "").parse().map_err(|error| ListError { part: part.to_owned(), error })
-        });
-        values.collect::<Result<Vec<T>, _>>().map(Self)
-    }
 }
 
 #[cfg(test)]

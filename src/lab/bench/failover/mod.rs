@@ -235,7 +235,7 @@ fn check_thresholds(report: &Report, thresholds: &[Threshold]) -> Result<(), Cli
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::convergence::List;
+    use crate::bench::list::List;
 
     fn world(transport: Transport) -> WorldArgs {
         WorldArgs { transport, link_ms: 1.0, far_ms: List(vec![5.0]), disk_ms: 2.0 }

@@ -1,6 +1,7 @@
 //! Starts the workers of a benchmark and sends them commands. A worker runs some of the gateways, in its own process or
 //! in this one.
 
+pub(super) mod mark;
 pub(super) mod nodes;
 pub(super) mod orders;
 pub(super) mod plan;
@@ -25,7 +26,6 @@ use tokio::process::Child;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::bench::mark::Marked;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::roster;
 use sensorctl_core::roster::{Change, Grant, Line};
@@ -33,6 +33,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_runtime::task;
 
+use mark::Marked;
 use orders::{Bind, Bound, Command, Join, WorkerMessage};
 use plan::{Hosting, NodePlan, PoolPlan, node_id};
 

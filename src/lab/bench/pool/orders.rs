@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::bench::mark::Marked;
+use crate::bench::pool::mark::Marked;
 use crate::bench::pool::plan::{NodePlan, PoolPlan, Schedule, Traffic};
 use sensorctl_core::id::Hash;
 use sensorctl_core::roster::Change;

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::bench::mark::Marked;
+use crate::bench::pool::mark::Marked;
 use crate::bench::pool::nodes::{Nodes, SharedReceived, cpu_us, note, stopped, update_of, write_paced};
 use crate::bench::pool::orders::{
     AnyCommand, ArrivalLog, AwaitHotKey, AwaitKeys, Bind, Bound, Command, Flood, Join, Share, Stream, WorkerMessage,

@@ -16,11 +16,11 @@ use sensorctl_core::system::SystemValue;
 use sensorctl_core::view::Activity;
 
 /// Name of the top in marks. A region has its own name.
-pub(super) const TOP: &str = "top";
+pub(crate) const TOP: &str = "top";
 
 /// Something that happened at a gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Mark {
+pub(crate) enum Mark {
     /// Gateway `node` says that it leads a group.
     Leads { group: String, node: String, term: u64 },
     /// Gateway `node`, the leader of a group, says that this index is committed and durable.
@@ -45,7 +45,7 @@ pub(super) enum Mark {
 
 /// A mark, with its time and the number of the gateway at which it happened.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Marked {
+pub(crate) struct Marked {
     pub at_us: u64,
     pub node_index: usize,
     pub mark: Mark,
@@ -53,7 +53,7 @@ pub(super) struct Marked {
 
 impl Marked {
     /// The marks in an event at a gateway.
-    pub(super) fn all_of(seen: Activity<'_>, node_index: usize, at_us: u64) -> impl Iterator<Item = Self> + use<> {
+    pub(crate) fn all_of(seen: Activity<'_>, node_index: usize, at_us: u64) -> impl Iterator<Item = Self> + use<> {
         Mark::of(seen, &plan::name(node_index)).into_iter().map(move |mark| Self { at_us, node_index, mark })
     }
 }
