@@ -57,6 +57,7 @@ impl Gossip {
         let Some(peer) = self.peers.get(&link) else { return settled };
         let from = peer.node.clone();
         let is_from_other_region = peer.region != self.params.region;
+
         let mut confirmed = Vec::new();
         self.facts.reserve_exact(entries.len());
         for keyed in entries {
@@ -91,6 +92,7 @@ impl Gossip {
             }
             confirmed.extend(confirmation);
         }
+
         if !confirmed.is_empty() {
             cx.send(link, GossipMessage::Confirm(Confirm { entries: confirmed }));
         }
@@ -123,6 +125,7 @@ impl Gossip {
         } else {
             Tree::OfOrigin
         };
+
         Arrival {
             link,
             mechanism,
@@ -157,10 +160,15 @@ impl Gossip {
         if arrival.stamp.wall() >= now.wall - self.params.gossip.settle_after {
             return;
         }
+
         let is_first = settled.insert(key.origin.clone());
-        let has_own_tree = !(arrival.is_reading || is_batch(&key.channel)) || !self.push.uses_shared_tree(now.mono);
-        if arrival.mechanism == Mechanism::Repair && has_own_tree && (is_first || self.push.is_looking_for(&key.origin))
-        {
+        let suits_shared_tree = arrival.is_reading || is_batch(&key.channel);
+        let has_own_tree = !suits_shared_tree || !self.push.uses_shared_tree(now.mono);
+        if arrival.mechanism != Mechanism::Repair || !has_own_tree {
+            return;
+        }
+
+        if is_first || self.push.is_looking_for(&key.origin) {
             self.push.on_missed(now.mono, arrival.link, &key.origin, arrival.lag(now));
         }
     }
@@ -171,6 +179,7 @@ impl Gossip {
         if let SystemValue::Node(info) = meaning {
             self.push.on_start(origin, info.start);
         }
+
         if arrival.mechanism == Mechanism::Uplink {
             self.push.on_uplink_entry(arrival.link, origin);
         } else if !arrival.is_own {
@@ -200,22 +209,28 @@ impl Gossip {
         let link = arrival.link;
         let offer = Offer::From { link, repaired: self.gets_mark(now.mono, arrival, key) };
         let marked_on = matches!(arrival.tree, Tree::Shared(_)).then_some(link);
-        let passing = SharedEntry { key, stamp: arrival.stamp, lag: arrival.lag(now), marked_on };
+        let entry = SharedEntry { key, stamp: arrival.stamp, lag: arrival.lag(now), marked_on };
+
         // A new node, filled by one neighbour's repair, would otherwise send everything to the others, which have it.
         let is_from_repair = arrival.mechanism == Mechanism::Repair;
         let skip = |other| (is_from_repair && !self.repair.has_compared(other)) || self.routes.is_spare(home, other);
-        let is_foreign = || match meaning {
-            SystemValue::Node(info) => info.region != self.params.region,
-            _ => self.overlay.is_foreign(&key.origin),
-        };
-        if !arrival.is_reading && self.push.marks_foreign(is_from_repair) && is_foreign() {
+
+        if !arrival.is_reading && self.push.marks_foreign(is_from_repair) && self.has_foreign_origin(key, meaning) {
             // Its origin's tree among voters, and the shared tree for observers (P20).
-            self.push.offer_foreign(now.mono, passing, (scope, offer), skip);
+            self.push.offer_foreign(now.mono, entry, (scope, offer), skip);
         } else if marked_on.is_some() || is_newcomer || policy(&key.channel).suits_shared_tree {
             // The shared tree if it came on that or that is in use, and otherwise its origin's (P17).
-            self.push.offer_shared(now.mono, passing, (scope, offer), skip);
+            self.push.offer_shared(now.mono, entry, (scope, offer), skip);
         } else {
             self.push.offer(key, scope, offer, skip);
+        }
+    }
+
+    /// True if an entry's origin is of another region. A `@node` entry states that itself.
+    fn has_foreign_origin(&self, key: &Key, meaning: &SystemValue) -> bool {
+        match meaning {
+            SystemValue::Node(info) => info.region != self.params.region,
+            _ => self.overlay.is_foreign(&key.origin),
         }
     }
 
@@ -238,8 +253,8 @@ impl Gossip {
     /// A copy of an entry that we hold prunes its link (P2), or goes on along the shared tree (P17).
     fn on_copy(&mut self, now: Mono, arrival: &Arrival) {
         if let Tree::Shared(key) = &arrival.tree {
-            let passing = SharedEntry { key, stamp: arrival.stamp, lag: Duration::ZERO, marked_on: Some(arrival.link) };
-            self.push.on_marked_copy(now, passing);
+            let entry = SharedEntry { key, stamp: arrival.stamp, lag: Duration::ZERO, marked_on: Some(arrival.link) };
+            self.push.on_marked_copy(now, entry);
         } else if arrival.mechanism == Mechanism::Push && !matches!(arrival.tree, Tree::Spare) {
             let has_overtaken = matches!(arrival.tree, Tree::Overtaken);
             // Cross-region and off-tree duplicates occur even after all trees have formed.

@@ -34,6 +34,7 @@ impl Gossip {
         let peer = self.uplinks.own().and_then(|link| self.peers.get(&link));
         let is_usable = peer.is_none_or(|peer| self.overlay.may_be_hub(&peer.region, peer.dialed.as_ref()));
         let is_wanted = is_wanted && is_usable;
+
         self.overlay.want_uplink(is_wanted, hubs);
         if !is_wanted && let Some(link) = self.uplinks.own() {
             self.decline(cx, link);
@@ -45,9 +46,11 @@ impl Gossip {
         if peer.dialed.is_none() || !self.overlay.lacks_uplink() {
             return self.decline(cx, peer.link);
         }
+
         self.overlay.on_uplink(peer.link);
         self.uplinks.open(peer.link, self.params.region.clone(), true, self.params.uplink.filtered);
         self.uplinks.ask(cx, replica, peer.link, true);
+
         // Offer our `@node` entry now. A hub that does not know that we are metered dials us, and its link may replace
         // this one before the hub has requested our entries.
         self.uplinks.offer(replica, &Key::new(self.params.node.clone(), node_channel()), true, None, false);
@@ -65,6 +68,7 @@ impl Gossip {
     pub(crate) fn on_uplink_sync(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, sync: UplinkSync) {
         let Some(peer) = self.peers.get(&link).filter(|peer| peer.region != self.params.region) else { return };
         let Some(peer_fingerprints) = sync.held else { return self.overlay.part(cx, link) };
+
         if !self.uplinks.has(link) {
             self.uplinks.open(link, peer.region.clone(), false, sync.prompt);
             self.overlay.on_uplink(link);

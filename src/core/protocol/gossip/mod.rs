@@ -114,12 +114,14 @@ impl Gossip {
         if foreign && self.overlay.is_metered() {
             return self.on_hub_up(cx, replica, peer);
         }
+
         self.routes.on_link_up(&peer);
         self.push.on_link_up(cx.now.mono, peer.link, &peer.node, foreign);
         if self.overlay.is_temporary(peer.link) {
             self.push.on_temporary(peer.link, true);
         }
         self.push.flush(cx, replica);
+
         self.repair.on_link_up(cx, replica, &peer);
         self.peers.insert(peer.link, peer);
     }
@@ -131,11 +133,13 @@ impl Gossip {
         self.uplinks.close(link);
         self.repair.on_link_down(cx, link);
         let grafted = self.push.on_link_down(cx.now.mono, link);
+
         self.push.flush(cx, replica);
         if let Some(grafted) = grafted {
             // Fetches what push has missed since the link broke.
             self.repair.start_with(cx, replica, grafted);
         }
+
         self.overlay.on_link_down(cx, link)
     }
 
@@ -229,11 +233,12 @@ impl Gossip {
                 && policy(&key.channel).suits_shared_tree
                 && let Some(entry) = replica.held(key)
             {
-                let passing = SharedEntry { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
-                self.push.offer_shared(cx.now.mono, passing, (*scope, offer), is_spare);
+                let shared_entry = SharedEntry { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
+                self.push.offer_shared(cx.now.mono, shared_entry, (*scope, offer), is_spare);
             } else {
                 self.push.offer(key, *scope, offer, is_spare)
             }
+
             self.offer_to_uplinks(replica, key, *scope, None, confirm);
         }
         self.push.flush(cx, replica);
@@ -259,6 +264,7 @@ impl Gossip {
         if self.uplinks.has(link) && !matches!(message, GossipMessage::Confirm(_)) {
             return;
         }
+
         match message {
             GossipMessage::SensorUpdate(update) => self.on_sensor_update(cx, replica, link, update),
             GossipMessage::Confirm(confirm) => {
@@ -301,22 +307,18 @@ impl Gossip {
 
     /// Repair brought entries.
     fn on_state_update(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, link: LinkId, update: StateUpdate) {
-        let is_newer = |keyed: &&KeyedEntry| {
-            replica
-                .get(&Key::new(keyed.origin.clone(), keyed.channel.clone()))
-                .is_none_or(|held| held.stamp < keyed.stamp)
-        };
         if let Some(peer) = self.peers.get(&link) {
-            let entries = update.entries.iter().filter(is_newer).count() as u64;
+            let entries = update.entries.iter().filter(|keyed| is_newer_than_held(replica, keyed)).count() as u64;
             self.anti_entropy.note(&peer.node, update.session, cx.now.mono, entries);
         }
+
         let settled = self.merge(cx, replica, (link, Mechanism::Repair), update.entries);
         let merged = Merged { session: update.session, settled: &settled, more: update.more };
         self.repair.on_update(cx, replica, link, merged);
         self.push.flush(cx, replica);
     }
 
-    /// Sets the region's voters if they put other regions' system entries on the shared tree (P20); otherwise empty.
+    /// Sets the voters that put other regions' system entries on the shared tree. An empty set turns P20 off.
     pub(crate) fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
         self.push.share_foreign(voters);
     }
@@ -390,23 +392,33 @@ impl Gossip {
     /// Acts on whatever is due.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
         self.overlay.on_deadline(cx);
-        let staying = self.overlay.take_made_permanent();
-        staying.into_iter().for_each(|link| self.push.on_permanent(link));
+        for link in self.overlay.take_made_permanent() {
+            self.push.on_permanent(link);
+        }
         let seen = self.overlay.take_last_seen(cx.now.mono);
         self.facts.extend(seen.map(|addrs| Fact::LastSeen { addrs }));
+
         if self.push.deadline() <= cx.now.mono {
             self.push.flush(cx, replica);
         }
         self.uplinks.flush(cx, replica);
+
         if self.repair.deadline() <= cx.now.mono {
             // A node that keeps up only because of the shared tree has no time to spare either (R10).
             self.repair.on_behind(if self.push.uses_shared_tree(cx.now.mono) { Duration::MAX } else { self.behind });
             let links: Vec<LinkId> = self.peers.keys().copied().collect();
-            let afar = self.repair.on_deadline(cx, replica, &links);
-            if afar && let Some(node) = self.overlay.draw_any(cx.rng, self.push.is_served_by_voters()) {
+            let wants_unlinked_partner = self.repair.on_deadline(cx, replica, &links);
+            if wants_unlinked_partner && let Some(node) = self.overlay.draw_any(cx.rng, self.push.is_served_by_voters())
+            {
                 // The repair begins once the link is up.
                 self.overlay.want(cx.now.mono, &node);
             }
         }
     }
+}
+
+/// True if the replica lacks this entry's key, or holds an older entry for it.
+fn is_newer_than_held(replica: &Replica, keyed: &KeyedEntry) -> bool {
+    let key = Key::new(keyed.origin.clone(), keyed.channel.clone());
+    replica.get(&key).is_none_or(|held| held.stamp < keyed.stamp)
 }

@@ -222,12 +222,14 @@ impl Repair {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         self.session += 1;
         self.awaiting_first.remove(&link);
+
         let mine = Vec::new();
         let horizon = Wall::default();
         let session = self.session;
         let summary = Some(replica.summary_of(partner.share));
         partner.open = Some(Open { session, young, summary, requested: 0, mine, horizon, last_seen: cx.now.mono });
         partner.missed = false;
+
         let digest = digest(cx, replica, partner.share, self.session, &Run::default());
         cx.send(link, GossipMessage::StateDigest(digest));
     }
@@ -250,6 +252,7 @@ impl Repair {
             // While another peer fills our replica, a second one would only send the same again.
             return;
         }
+
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let session = theirs.session;
         let share = partner.share;
@@ -260,12 +263,14 @@ impl Repair {
             let done = StateUpdate { session, entries: Vec::new(), more: false };
             return cx.send(link, GossipMessage::StateUpdate(done));
         }
+
         if summary.0 == 0 {
             partner.filling = Some(cx.now.mono);
             let rest = Rest { filter: Vec::new(), salt: 0, both: false };
             let request = StateRequest { rest: Some(rest), young: true, ..request(cx, replica, share, session) };
             return cx.send(link, GossipMessage::StateRequest(request));
         }
+
         let run = Run::of(&replica.symbols_of(share, FIRST_SYMBOLS + FIRST_COUNTS), FIRST_SYMBOLS, FIRST_COUNTS);
         let answer = digest(cx, replica, share, session, &run);
         cx.send(link, GossipMessage::StateDigest(answer));
@@ -277,6 +282,7 @@ impl Repair {
         let Some(open) = partner.open.as_mut().filter(|open| open.session == theirs.session) else { return };
         open.last_seen = cx.now.mono;
         open.summary = None;
+
         let run = match Run::decode(theirs.count, &theirs.symbols, &theirs.counts) {
             Ok(run) => run,
             Err(error) => {
@@ -284,23 +290,28 @@ impl Repair {
                 return reject(cx, link, &error.to_string());
             }
         };
+
         // Takes only as many as the peer has sent. To copy all would cost more than the rest of the exchange.
         let ours = replica.symbols_of(partner.share, run.all_counts().len());
-        let in_all = replica.symbols_len(partner.share);
+        let symbols_max = replica.symbols_len(partner.share);
         let common = ours.len().min(run.symbols.len());
         if let Some(difference) = sketch::difference(&ours[..common], &run.symbols[..common]) {
             return self.request_missing(cx, replica, link, theirs.horizon, difference);
         }
+
+        // Too few symbols to decode the difference: estimate how many it takes.
         let guess = sketch::distance(&ours, &run.all_counts()).saturating_mul(GUESS_MARGIN.0) / GUESS_MARGIN.1;
-        let wanted = sketch::symbols_for(guess).max(if open.requested == 0 { 0 } else { run.symbols.len() * 2 });
-        let filters = (theirs.count + replica.summary_of(partner.share).0).saturating_mul(FILTER_BYTES);
-        let too_many = wanted as u64 * SYMBOL_BYTES > filters.max(SYMBOLS_PREFERRED_BYTES);
+        let symbols_wanted =
+            sketch::symbols_for(guess).max(if open.requested == 0 { 0 } else { run.symbols.len() * 2 });
+        let filter_bytes = (theirs.count + replica.summary_of(partner.share).0).saturating_mul(FILTER_BYTES);
+        let are_filters_shorter = symbols_wanted as u64 * SYMBOL_BYTES > filter_bytes.max(SYMBOLS_PREFERRED_BYTES);
         // A peer that sends fewer symbols than were asked for has no more.
-        if too_many || wanted > in_all || run.symbols.len() < open.requested {
+        if are_filters_shorter || symbols_wanted > symbols_max || run.symbols.len() < open.requested {
             return self.exchange_filters(cx, replica, link, theirs);
         }
-        open.requested = wanted;
-        let more = u32::try_from(wanted).ok();
+
+        open.requested = symbols_wanted;
+        let more = u32::try_from(symbols_wanted).ok();
         let request = StateRequest { symbols: more, ..request(cx, replica, partner.share, theirs.session) };
         cx.send(link, GossipMessage::StateRequest(request));
     }
@@ -318,6 +329,7 @@ impl Repair {
         let Some(open) = &mut partner.open else { return };
         open.mine = difference.ours;
         open.horizon = horizon;
+
         if difference.theirs.is_empty() {
             return self.finish(cx, replica, link);
         }
@@ -330,11 +342,13 @@ impl Repair {
     fn finish(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = partner.open.take() else { return };
+
         let selection = self.params.selection(cx, replica, partner.share, open.horizon, open.young);
         let (keys, settled) = self.params.find(cx, replica, &selection, &open.mine);
         partner.equal = Some(!partner.missed && !settled);
         partner.equal_at = open.summary;
         partner.missed = false;
+
         if !keys.is_empty() {
             self.answer(
                 cx,
@@ -353,13 +367,15 @@ impl Repair {
         let session = open.session;
         let young = open.young;
         let share = partner.share;
+
         // A very small replica is sent whole: that is shorter than the other's filter.
-        let all = replica.summary_of(share).0.saturating_mul(MUCH_SMALLER) <= theirs.count;
+        let sends_whole_replica = replica.summary_of(share).0.saturating_mul(MUCH_SMALLER) <= theirs.count;
         partner.filling = Some(cx.now.mono);
-        let rest = self.params.rest(cx, replica, share, !all);
+        let rest = self.params.rest(cx, replica, share, !sends_whole_replica);
         let request = StateRequest { rest: Some(rest), young, ..request(cx, replica, share, session) };
         cx.send(link, GossipMessage::StateRequest(request));
-        if all {
+
+        if sends_whole_replica {
             let selection = self.params.selection(cx, replica, share, theirs.horizon, young);
             let remaining = Remaining::Rest { from: Cursor::start(), filter: Filter::default(), both: None };
             self.answer(cx, replica, link, Answer { session, selection, remaining });
@@ -372,14 +388,17 @@ impl Repair {
         if scope_of(partner.share) != asked.scope {
             return reject(cx, link, "a request has a scope that the two nodes do not share");
         }
+
         let session = asked.session;
         let share = partner.share;
         let selection = self.params.selection(cx, replica, share, asked.horizon, asked.young);
+
         if let Some(symbols) = asked.symbols {
             let run = Run::of(&replica.symbols_of(share, symbols as usize), symbols as usize, 0);
             let digest = digest(cx, replica, share, session, &run);
             cx.send(link, GossipMessage::StateDigest(digest));
         }
+
         if !asked.want.is_empty() {
             let mut wanted: Vec<u64> = asked.want.chunks_exact(8).map(le_u64).collect();
             wanted.sort_unstable();
@@ -389,10 +408,11 @@ impl Repair {
             }
             self.answer(cx, replica, link, Answer { session, selection, remaining: Remaining::Keys(keys) });
         }
+
         if let Some(Rest { filter, salt, both }) = asked.rest {
-            let likewise = StateRequest { young: asked.young, ..request(cx, replica, share, session) };
+            let reverse_request = StateRequest { young: asked.young, ..request(cx, replica, share, session) };
             let filter = Filter::from_bytes(filter, salt);
-            let remaining = Remaining::Rest { from: Cursor::start(), filter, both: both.then_some(likewise) };
+            let remaining = Remaining::Rest { from: Cursor::start(), filter, both: both.then_some(reverse_request) };
             self.answer(cx, replica, link, Answer { session, selection, remaining });
         }
     }
@@ -402,6 +422,7 @@ impl Repair {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         partner.missed |= !update.settled.is_empty();
         let now = cx.now.mono;
+
         if update.more {
             partner.filling = partner.filling.map(|_| now);
             if let Some(open) = &mut partner.open {
@@ -409,6 +430,7 @@ impl Repair {
             }
             return;
         }
+
         partner.filling = None;
         if partner.open.as_ref().is_some_and(|open| open.session == update.session) {
             return self.finish(cx, replica, link);
@@ -430,6 +452,7 @@ impl Repair {
     fn send(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         let Some(partner) = self.partners.get_mut(&link).filter(|partner| !partner.sending) else { return };
         let Some(answer) = partner.answers.front_mut() else { return };
+
         let (entries, more) = answer.take(replica);
         let update = StateUpdate { session: answer.session, entries, more };
         partner.sending = true;
@@ -437,6 +460,7 @@ impl Repair {
         if more {
             return;
         }
+
         let done = partner.answers.pop_front().map(|answer| answer.remaining);
         if let Some(Remaining::Rest { both: Some(request), .. }) = done
             && !self.is_filled_by_another(cx.now.mono, link)
@@ -470,19 +494,23 @@ impl Repair {
         if self.due > now {
             return false;
         }
+
         let interval = self.params.gossip.repair_interval + self.delay;
         self.due = now + cx.rng.between(interval / 2, interval * 3 / 2);
+
         if self.partners.keys().any(|link| self.is_filled(now, *link)) {
             return false;
         }
+
         if let Some(link) = self.awaiting_first.pop_first() {
             self.open(cx, replica, link, true);
             self.schedule_first_repair(cx);
             return false;
         }
-        let is_free = |link: &LinkId| !self.is_busy(now, *link) && self.is_worth_comparing(now, replica, *link);
-        let free: Vec<LinkId> = links.iter().copied().filter(is_free).collect();
-        if let Some(link) = cx.rng.pick(&free) {
+
+        let free_links = links.iter().copied().filter(|link| !self.is_busy(now, *link));
+        let candidates: Vec<LinkId> = free_links.filter(|link| self.is_worth_comparing(now, replica, *link)).collect();
+        if let Some(link) = cx.rng.pick(&candidates) {
             if self.partners.get(link).is_some_and(|partner| partner.share == Share::Global) {
                 self.cross_due = now + self.params.uplink.keepalive_interval;
             }
@@ -490,6 +518,7 @@ impl Repair {
         } else if !links.is_empty() {
             return false;
         }
+
         self.rounds += 1;
         self.rounds.is_multiple_of(UNLINKED_PARTNER_EVERY)
     }
@@ -497,10 +526,12 @@ impl Repair {
     /// Whether a repair on this link is worthwhile. A cross-region link whose last exchange found no difference is
     /// skipped while our entries are unchanged, and for a while after any cross-region exchange (R11).
     fn is_worth_comparing(&self, now: Mono, replica: &Replica, link: LinkId) -> bool {
-        self.partners.get(&link).is_some_and(|partner| {
-            let has_changed = || partner.equal_at != Some(replica.summary_of(Share::Global));
-            partner.share == Share::All || partner.equal != Some(true) || (self.cross_due <= now && has_changed())
-        })
+        let Some(partner) = self.partners.get(&link) else { return false };
+        if partner.share == Share::All || partner.equal != Some(true) {
+            return true;
+        }
+
+        self.cross_due <= now && partner.equal_at != Some(replica.summary_of(Share::Global))
     }
 
     /// Lets the first repair of a new link begin as soon as no other exchange is under way.
@@ -552,12 +583,14 @@ impl Answer {
     fn take(&mut self, replica: &Replica) -> (Vec<KeyedEntry>, bool) {
         let mut entries = Vec::new();
         let mut bytes = 0;
+        // Returns true once the chunk is full.
         let mut add = |key: KeyRef<'_>, entry: &Entry| {
             // 64 bytes for field names, quotes and the stamp.
             bytes += 64 + key.origin.as_str().len() + key.channel.as_str().len() + entry.value.as_str().len();
             entries.push(KeyedEntry::of(key, entry));
             bytes >= CHUNK_BYTES
         };
+
         match &mut self.remaining {
             Remaining::Keys(keys) => {
                 while let Some(key) = keys.pop_front() {
@@ -572,20 +605,23 @@ impl Answer {
                         break;
                     }
                 }
+
                 let more = !keys.is_empty();
                 (entries, more)
             }
             Remaining::Rest { from, filter, .. } => {
-                let mut reached = None;
+                let mut resume_at = None;
                 for (scanned, (fingerprint, key, entry)) in replica.stream(self.selection.share, from).enumerate() {
-                    let sent = self.selection.allow(entry) && !filter.holds(fingerprint);
-                    if (sent && add(key, entry)) || scanned >= CHUNK_SCAN_MAX {
-                        reached = Some(Cursor::after(key));
+                    let is_wanted = self.selection.allow(entry) && !filter.holds(fingerprint);
+                    let is_full = is_wanted && add(key, entry);
+                    if is_full || scanned >= CHUNK_SCAN_MAX {
+                        resume_at = Some(Cursor::after(key));
                         break;
                     }
                 }
-                let more = reached.is_some();
-                *from = reached.unwrap_or(Cursor::start());
+
+                let more = resume_at.is_some();
+                *from = resume_at.unwrap_or(Cursor::start());
                 (entries, more)
             }
         }
@@ -612,6 +648,7 @@ impl Params {
         if wanted.is_empty() {
             return (keys, settled);
         }
+
         let settled_by = cx.now.wall - self.gossip.settle_after;
         for (key, entry) in replica.with_fingerprints(selection.share, wanted) {
             if selection.allow(entry) {

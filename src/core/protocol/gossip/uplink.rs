@@ -16,7 +16,7 @@ use crate::message::gossip::{Rest, SensorUpdate};
 use crate::message::uplink::{BATCH_INTERVAL, UplinkBatch, UplinkDigest, UplinkSync};
 use crate::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
 use crate::replica::{Replica, Share};
-use crate::state::entry::{Entry, Key, KeyRef, KeyedEntry};
+use crate::state::entry::{Key, KeyRef, KeyedEntry};
 use crate::state::filter::Filter;
 use crate::system;
 use crate::system::{TopClaim, policy};
@@ -97,13 +97,30 @@ fn region_of<'a>(replica: &'a Replica, node: &NodeId) -> Option<&'a RegionId> {
 /// The entries that a site and its hub share, with their fingerprints.
 fn shared<'a>(replica: &'a Replica, site: &RegionId) -> impl Iterator<Item = (u64, KeyRef<'a>)> {
     let members: VecSet<&NodeId> =
-        replica.members().filter(|(_, it)| it.region == *site).map(|(node, _)| node).collect();
+        replica.members().filter(|(_, info)| info.region == *site).map(|(node, _)| node).collect();
     let global = replica.fingerprints(Share::Global).map(|(fingerprint, key, _)| (fingerprint, key));
     global.filter(move |(_, key)| policy(key.channel).reaches_sites || members.contains(key.origin))
 }
 
 fn digest(replica: &Replica, site: &RegionId) -> (u64, u64) {
     shared(replica, site).fold((0, 0), |(count, sum), (fingerprint, _)| (count + 1, sum.wrapping_add(fingerprint)))
+}
+
+/// Merges `message` into one that is `waiting`, if both are region reports or both are tails. Returns true if it has.
+fn merge_into(waiting: &mut Message, message: &mut Message) -> bool {
+    match (waiting, message) {
+        (Message::News(NewsMessage::RegionNews(old)), Message::News(NewsMessage::RegionNews(new))) => {
+            std::mem::swap(old, new);
+            true
+        }
+        (Message::History(HistoryMessage::HistoryTail(old)), Message::History(HistoryMessage::HistoryTail(new))) => {
+            old.pieces.append(&mut new.pieces);
+            old.pieces.sort_by_key(|segment| segment.place);
+            old.pieces.dedup_by_key(|segment| segment.place);
+            true
+        }
+        _ => false,
+    }
 }
 
 impl Uplinks {
@@ -178,8 +195,10 @@ impl Uplinks {
         for (fingerprint, key) in shared(replica, &uplink.site) {
             let suspect = suspect_in(key.channel);
             // A false positive of the filter must not hide a suspicion, its withdrawal or its refutation.
-            let is_recent = |entry: &Entry| cx.now.wall < entry.stamp.wall() + SUSPICION_RESENT_FOR;
-            let is_resent = suspect.is_some() && replica.held(&key.to_key()).is_some_and(is_recent);
+            let is_resent = suspect.is_some()
+                && replica
+                    .held(&key.to_key())
+                    .is_some_and(|entry| cx.now.wall < entry.stamp.wall() + SUSPICION_RESENT_FOR);
             if is_resent || !filter.holds(fingerprint) {
                 uplink.keys.entry(key.to_key()).or_default();
                 if let Some(refutation) = refutation_of(replica, &key.to_key()) {
@@ -189,6 +208,7 @@ impl Uplinks {
                 uplink.suspected.extend(suspect);
             }
         }
+
         uplink.due = Mono::ZERO;
         if theirs.both && !uplink.is_own {
             // A filter has 0.3% false positives, so checksums are compared soon after the first one.
@@ -222,6 +242,7 @@ impl Uplinks {
         if !policy(&key.channel).reaches_sites && !self.0.values().next().is_some_and(|first| first.is_own) {
             return;
         }
+
         let name = key.channel.as_str();
         let suspect = suspect_in(&key.channel);
         let home = suspect.as_ref().and_then(|suspect| region_of(replica, suspect));
@@ -233,6 +254,7 @@ impl Uplinks {
                 source.due = Mono::ZERO;
             }
         }
+
         let claim = if name == system::TOP {
             replica.held(key).and_then(|top| top.value.read::<TopClaim>().ok())
         } else {
@@ -241,9 +263,13 @@ impl Uplinks {
         let notified = if name == system::TOLD { regions_with_receipts(replica, key) } else { BTreeSet::new() };
         let stale = claim.as_ref().map_or(0, count_stale);
         let top = claim.map(|claim| (claim.term, claim.outline.map_or(0, |outline| outline.layout)));
-        for (_, uplink) in
-            self.0.iter_mut().filter(|(link, uplink)| Some(**link) != from && (is_near || !uplink.is_own))
-        {
+
+        for (link, uplink) in &mut self.0 {
+            // A site sends its hub only the entries of its own region.
+            if Some(*link) == from || (uplink.is_own && !is_near) {
+                continue;
+            }
+
             let is_urgent = match name {
                 _ if uplink.is_own => confirm || !policy(&key.channel).may_wait,
                 system::TELL => true,
@@ -253,6 +279,7 @@ impl Uplinks {
                 _ if suspect.as_ref().is_some_and(|suspect| uplink.suspected.contains(suspect)) => true,
                 _ => home == Some(&uplink.site),
             };
+
             *uplink.keys.entry(key.clone()).or_default() |= confirm && uplink.is_own;
             if is_urgent || uplink.is_prompt {
                 uplink.due = Mono::ZERO;
@@ -267,25 +294,12 @@ impl Uplinks {
         if let Message::History(HistoryMessage::HistoryTail(tail)) = &message {
             uplink.bytes += tail.pieces.iter().map(|segment| segment.samples.len()).sum::<usize>();
         }
-        let is_merged = uplink.messages.iter_mut().any(|waiting| match (waiting, &mut message) {
-            (Message::News(NewsMessage::RegionNews(old)), Message::News(NewsMessage::RegionNews(new))) => {
-                std::mem::swap(old, new);
-                true
-            }
-            (
-                Message::History(HistoryMessage::HistoryTail(old)),
-                Message::History(HistoryMessage::HistoryTail(new)),
-            ) => {
-                old.pieces.append(&mut new.pieces);
-                old.pieces.sort_by_key(|segment| segment.place);
-                old.pieces.dedup_by_key(|segment| segment.place);
-                true
-            }
-            _ => false,
-        });
+
+        let is_merged = uplink.messages.iter_mut().any(|waiting| merge_into(waiting, &mut message));
         if !is_merged && uplink.messages.len() < MESSAGES_MAX {
             uplink.messages.push(message);
         }
+
         if uplink.bytes > 4 * BATCH_BYTES {
             // The link is stalled. The hub will request the segments that it lacks.
             uplink.messages.retain(|message| !matches!(message, Message::History(_)));
@@ -319,21 +333,23 @@ impl Uplinks {
             let entries = uplink.take_entries(replica);
             let update = (!entries.is_empty()).then(|| GossipMessage::SensorUpdate(SensorUpdate { entries }).into());
             let mut messages: Vec<Message> = update.into_iter().chain(uplink.messages.drain(..)).collect();
-            let is_all = uplink.keys.is_empty();
-            if is_all && !uplink.is_own && uplink.digest_due <= now {
+
+            let is_drained = uplink.keys.is_empty();
+            if is_drained && !uplink.is_own && uplink.digest_due <= now {
                 uplink.digest_due = now + DIGEST_INTERVAL;
                 let entries = Some(digest(replica, &uplink.site));
                 messages.push(UplinkMessage::UplinkDigest(UplinkDigest { entries, history: None }).into());
             }
-            if is_all {
+            if is_drained {
                 uplink.due = if uplink.is_own { now + BATCH_INTERVAL } else { Mono::NEVER };
             }
+
             uplink.bytes = 0;
             uplink.is_sending = true;
             if uplink.is_prompt {
                 uplink.paused_until = now + PROMPT_PAUSE;
             }
-            let polls = is_all && uplink.is_own && !uplink.is_prompt;
+            let polls = is_drained && uplink.is_own && !uplink.is_prompt;
             cx.send_then_notify(*link, UplinkMessage::UplinkBatch(UplinkBatch::of(&messages, polls)));
         }
     }

@@ -33,19 +33,21 @@ impl Overlay {
     /// regions keeps its target number of cross-region links.
     pub(crate) fn on_release(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let Some(asking) = self.links.get(link) else { return };
-        let everyone = !asking.foreign && self.is_small();
-        if everyone || self.is_kept(&asking.node) || asking.is_closing {
+        let is_in_full_mesh = !asking.foreign && self.is_small();
+        if is_in_full_mesh || self.is_kept(&asking.node) || asking.is_closing {
             return;
         }
+
         // Among sites that only dial out, a replacement link would go to the same hub again.
         let is_scarce = asking.foreign && asking.ours && cx.now.mono < self.remote_hold_until;
         if is_scarce && !asking.temporary && self.count(true).0 <= self.remote_links_wanted() {
             return;
         }
-        let lasts = |other: &Neighbour| other.foreign == asking.foreign && !other.is_closing && !other.temporary;
-        let same = |(id, other): (LinkId, &Neighbour)| id != link && lasts(other);
+
         let is_needed = !asking.foreign || self.votes;
-        if !is_needed || self.links.iter().any(same) {
+        let has_substitute =
+            self.links.iter().any(|(id, other)| id != link && other.foreign == asking.foreign && other.is_lasting());
+        if !is_needed || has_substitute {
             self.part(cx, link);
         }
     }
@@ -69,8 +71,9 @@ impl Overlay {
     /// Neighbours in our region, or in others if `foreign`, that count towards the wanted number: not pinned, not
     /// temporary, not being closed.
     fn free(&self, foreign: bool) -> impl Iterator<Item = (LinkId, &Neighbour)> {
-        let is_free = |n: &Neighbour| !n.temporary && !n.is_closing && !n.uplink && !self.is_kept(&n.node);
-        self.links.iter().filter(move |(_, n)| n.foreign == foreign && is_free(n))
+        self.links
+            .iter()
+            .filter(move |(_, n)| n.foreign == foreign && n.is_lasting() && !n.uplink && !self.is_kept(&n.node))
     }
 
     /// Number of [`Self::free`] links to other regions that we want. Only voters keep any.
@@ -79,8 +82,9 @@ impl Overlay {
             return 0;
         }
         // Beside a border link, the others are only spares, and pinned ones serve as well (B5).
-        let counts = |n: &Neighbour| self.bordered_regions.contains(&n.region) && self.pinned.contains(&n.node);
-        self.params.gossip.cross_links.saturating_sub(self.links.iter().filter(|(_, n)| counts(n)).count())
+        let bordered = self.links.iter().filter(|(_, n)| self.bordered_regions.contains(&n.region));
+        let pinned = bordered.filter(|(_, n)| self.pinned.contains(&n.node)).count();
+        self.params.gossip.cross_links.saturating_sub(pinned)
     }
 
     /// Number of [`Self::free`] neighbours, and of those among them that we dialed.
@@ -91,19 +95,23 @@ impl Overlay {
     /// Makes a temporary link permanent if it is pinned, if it is the only one within the region, or if the region is
     /// small enough for a full mesh.
     pub(super) fn promote_needed_links(&mut self) {
-        let alone = self.free(false).next().is_none() || self.is_small();
-        let stays = |n: &Neighbour| n.temporary && ((alone && !n.foreign) || self.pinned.contains(&n.node));
-        let made_permanent: Vec<LinkId> = self.links.iter().filter(|(_, n)| stays(n)).map(|(link, _)| link).collect();
-        made_permanent.iter().for_each(|link| self.on_permanent(*link));
-        self.made_permanent.extend(made_permanent);
+        let needs_near_links = self.free(false).next().is_none() || self.is_small();
+        let temporary = self.links.iter().filter(|(_, n)| n.temporary);
+        let needed = temporary.filter(|(_, n)| (needs_near_links && !n.foreign) || self.pinned.contains(&n.node));
+        let needed: Vec<LinkId> = needed.map(|(link, _)| link).collect();
+
+        for link in needed {
+            self.on_permanent(link);
+            self.made_permanent.push(link);
+        }
     }
 
     /// Ends temporary links whose time is over, unless there are too few others.
     pub(super) fn close_expired_links(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        let over: Vec<NodeId> =
+        let expired: Vec<NodeId> =
             self.wanted.iter().filter(|(_, until)| **until <= now).map(|(node, _)| node.clone()).collect();
-        for node in over {
+        for node in expired {
             self.wanted.remove(&node);
             let Some(link) = self.links.to(&node) else { continue };
             // An intra-region link that has become permanent now carries trees, so it stays.
@@ -112,16 +120,18 @@ impl Overlay {
                 self.request_close(cx, link);
             }
         }
-        let over = |n: &Neighbour| n.temporary && n.ours && !n.is_closing && !self.is_kept(&n.node);
-        let over: Vec<(LinkId, Mono)> =
-            self.links.iter().filter(|(_, n)| over(n)).map(|(link, n)| (link, n.requested_at)).collect();
-        for (link, requested_at) in over {
+
+        let unneeded =
+            self.links.iter().filter(|(_, n)| n.temporary && n.ours && !n.is_closing && !self.is_kept(&n.node));
+        let unneeded: Vec<(LinkId, Mono)> = unneeded.map(|(link, n)| (link, n.requested_at)).collect();
+        for (link, requested_at) in unneeded {
             // The peer may still need the link, so it is asked again later.
             if requested_at <= now {
                 self.request_close(cx, link);
             }
             self.wait_for(if requested_at <= now { now + REQUESTED_FOR } else { requested_at });
         }
+
         if let Some(until) = self.wanted.values().min().copied() {
             self.wait_for(until);
         }
@@ -144,12 +154,14 @@ impl Overlay {
         if under_way > 0 {
             self.wait_for(now + dials::COUNTS_AS_NEIGHBOUR_FOR);
         }
+
         let near = self.missing_near(now);
         let mut far = self.remote_links_wanted().saturating_sub(self.count(true).0);
         if far > 0 && self.far_retry.due > now && self.links.iter().any(|(_, n)| n.foreign && !n.uplink) {
             far = 0;
             self.wait_for(self.far_retry.due);
         }
+
         let wanted = (near + far).saturating_sub(under_way);
         if wanted == 0 {
             return;
@@ -157,6 +169,7 @@ impl Overlay {
         if self.pick_due > now {
             return self.wait_for(self.pick_due);
         }
+
         for n in 0..wanted {
             let drawn = self.members.draw(cx.rng, n >= near, |node| self.links.has(node));
             if let Some(node) = drawn {
@@ -172,6 +185,7 @@ impl Overlay {
         if !self.met || self.is_small() {
             return 0;
         }
+
         let degree = self.params.gossip.overlay_degree;
         let (all, ours) = self.count(false);
         // A node that many others dial needs to dial none itself: it would soon ask some of them to leave.
@@ -195,6 +209,7 @@ impl Overlay {
             if candidates.len() <= limit || (!foreign && self.is_small()) {
                 continue;
             }
+
             if settled {
                 cx.rng.shuffle(&mut candidates);
                 candidates.drain(..limit);
@@ -204,7 +219,9 @@ impl Overlay {
                     !foreign || n.requested_at == Mono::ZERO || n.requested_at + REMOTE_RETRY <= cx.now.mono
                 };
                 candidates.retain(|link| self.links.get(*link).is_some_and(may_ask));
-                candidates.into_iter().for_each(|link| self.request_close(cx, link));
+                for link in candidates {
+                    self.request_close(cx, link);
+                }
             }
             self.wait_for(self.settle_due);
         }
@@ -227,11 +244,8 @@ impl Overlay {
 
     /// Asks the peers of [`Self::unneeded_remote_links`] to close them.
     pub(super) fn release_remote_links(&mut self, cx: &mut Cx<'_>) {
-        let due = |n: &Neighbour| {
-            if n.requested_at == Mono::ZERO { n.up + BOOTSTRAP_KEPT_FOR } else { n.requested_at + REMOTE_RETRY }
-        };
         let links: Vec<(LinkId, Mono)> =
-            self.unneeded_remote_links().into_iter().map(|(link, n)| (link, due(n))).collect();
+            self.unneeded_remote_links().into_iter().map(|(link, neighbour)| (link, release_due(neighbour))).collect();
         for (link, due) in links {
             if due <= cx.now.mono {
                 self.request_close(cx, link);
@@ -244,7 +258,7 @@ impl Overlay {
 
     /// The peers that have been sent RELEASE, and may still close their links.
     pub(crate) fn released_peers(&self, now: Mono) -> Vec<NodeId> {
-        self.links.iter().filter(|(_, it)| it.requested_at > now).map(|(_, it)| it.node.clone()).collect()
+        self.links.iter().filter(|(_, n)| n.requested_at > now).map(|(_, n)| n.node.clone()).collect()
     }
 
     fn request_close(&mut self, cx: &mut Cx<'_>, link: LinkId) {
@@ -275,5 +289,14 @@ impl Overlay {
     pub(super) fn postpone_swap(&mut self, cx: &mut Cx<'_>) {
         let interval = self.params.gossip.swap_interval;
         self.swap_due = cx.now.mono + cx.rng.between(interval / 2, interval * 3 / 2);
+    }
+}
+
+/// When the peer of an unneeded link to another region is asked to close it.
+fn release_due(neighbour: &Neighbour) -> Mono {
+    if neighbour.requested_at == Mono::ZERO {
+        neighbour.up + BOOTSTRAP_KEPT_FOR
+    } else {
+        neighbour.requested_at + REMOTE_RETRY
     }
 }

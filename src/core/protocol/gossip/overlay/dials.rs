@@ -89,8 +89,8 @@ impl Dials {
 
     /// Number of recent dials that may still become neighbours.
     pub(super) fn fresh(&self, now: Mono, is_in_use: impl Fn(LinkId) -> bool) -> usize {
-        let fresh = |dial: &&Dial| dial.since + COUNTS_AS_NEIGHBOUR_FOR > now && !dial.link.is_some_and(&is_in_use);
-        self.all.values().filter(fresh).count()
+        let recent = self.all.values().filter(|dial| dial.since + COUNTS_AS_NEIGHBOUR_FOR > now);
+        recent.filter(|dial| !dial.link.is_some_and(&is_in_use)).count()
     }
 
     /// Number of dials that have not become neighbours.

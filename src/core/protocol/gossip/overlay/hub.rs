@@ -27,7 +27,9 @@ impl Overlay {
             self.hubs = metered.then(Hubs::default);
             self.due = Mono::ZERO;
             let foreign: Vec<LinkId> = self.links.iter().filter(|(_, n)| n.foreign).map(|(link, _)| link).collect();
-            foreign.into_iter().for_each(|link| self.part(cx, link));
+            for link in foreign {
+                self.part(cx, link);
+            }
         }
     }
 
@@ -49,7 +51,9 @@ impl Overlay {
             hubs.is_uplink_elsewhere = !is_wanted;
             hubs.nodes = nodes.clone();
             self.due = Mono::ZERO;
-            nodes.iter().for_each(|node| self.note_seen(node));
+            for node in &nodes {
+                self.note_seen(node);
+            }
         }
     }
 
@@ -106,26 +110,33 @@ impl Overlay {
     /// Dials one of the hubs, if the link is missing.
     pub(super) fn dial_hub(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        let lacks = self.lacks_uplink();
+        let lacks_uplink = self.lacks_uplink();
         let is_lasting = self.links.iter().any(|(_, n)| n.uplink && n.up + self.params.gossip.redial_max <= now);
         let least = self.params.gossip.redial_min * 10;
         let most = self.params.gossip.redial_max;
+
         let Some(hubs) = &mut self.hubs else { return };
         if is_lasting {
             hubs.retry = Retry::default();
         }
-        if !lacks {
+        if !lacks_uplink {
             return;
         }
+
         // The hub that was lost is dialed first, and has a moment to answer.
         let is_due = hubs.retry.due != Mono::ZERO && hubs.retry.due <= now;
         if hubs.retry.due <= now {
             hubs.retry.back_off(now, cx.rng, least.min(most), most);
         }
-        let node = cx.rng.pick(&hubs.nodes).filter(|_| is_due).cloned();
+        // The draw is made even if no dial is due.
+        let drawn = cx.rng.pick(&hubs.nodes).cloned();
         let due = hubs.retry.due;
-        if let Some(addr) = node.as_ref().and_then(|node| self.members.addr(node)).filter(|addr| !self.is_busy(addr)) {
-            self.dials.dial(cx, addr, node);
+        if is_due
+            && let Some(node) = &drawn
+            && let Some(addr) = self.members.addr(node)
+            && !self.is_busy(&addr)
+        {
+            self.dials.dial(cx, addr, drawn);
         }
         self.wait_for(due);
     }

@@ -32,6 +32,13 @@ pub(super) struct Neighbour {
     pub uplink: bool,
 }
 
+impl Neighbour {
+    /// True if the link is neither temporary nor being closed.
+    pub(super) fn is_lasting(&self) -> bool {
+        !self.temporary && !self.is_closing
+    }
+}
+
 impl Links {
     /// A link is in use.
     pub(super) fn insert(&mut self, link: LinkId, neighbour: Neighbour) {

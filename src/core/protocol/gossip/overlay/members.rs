@@ -118,6 +118,7 @@ impl Members {
     /// Moves a member to another pool.
     pub(crate) fn move_to_pool(&mut self, node: &NodeId, membership: Membership) {
         let Some((old, at)) = self.all.get(node).map(|known| (known.membership, known.at)) else { return };
+
         let moved = match old {
             Membership::Nowhere => None,
             Membership::Near => self.near.remove(at),
@@ -130,6 +131,7 @@ impl Members {
         if let Some(moved) = moved.and_then(|moved| self.all.get_mut(&moved)) {
             moved.at = at;
         }
+
         let at = match membership {
             Membership::Nowhere => 0,
             Membership::Near => self.near.push(node),
@@ -144,6 +146,7 @@ impl Members {
             known.membership = membership;
             known.at = at;
         }
+
         let pooled = self.near.0.len() + self.far.0.len() + self.dead.len();
         debug_assert!(pooled <= self.all.count(), "each member is in one pool at most, and once");
     }

@@ -167,8 +167,8 @@ impl Overlay {
             self.met = true;
             self.unmentioned.on_met(cx.now.mono);
         }
+
         let foreign = peer.region != self.params.region;
-        let ours = peer.dialed.is_some();
         for addr in peer.dialed.iter().chain([&peer.addr]) {
             if let Some(contact) = self.bootstrap.get_mut(addr) {
                 let region = Some(peer.region.clone());
@@ -177,27 +177,31 @@ impl Overlay {
         }
         self.retries.remove(&peer.node);
         self.record_addr(&peer.node, &peer.addr, foreign);
-        let node = peer.node.clone();
-        let addr = peer.addr.clone();
-        let region = peer.region.clone();
-        let up = cx.now.mono;
-        let requested_at = Mono::ZERO;
-        let temporary = false;
-        let is_closing = false;
-        let uplink = false;
-        self.links.insert(
-            peer.link,
-            Neighbour { node, addr, region, foreign, ours, up, requested_at, temporary, is_closing, uplink },
-        );
+
+        let neighbour = Neighbour {
+            node: peer.node.clone(),
+            addr: peer.addr.clone(),
+            region: peer.region.clone(),
+            foreign,
+            ours: peer.dialed.is_some(),
+            up: cx.now.mono,
+            requested_at: Mono::ZERO,
+            temporary: false,
+            is_closing: false,
+            uplink: false,
+        };
+        self.links.insert(peer.link, neighbour);
         let wanted = self.wanted.contains_key(&peer.node) && !self.pinned.contains(&peer.node);
         if wanted && self.is_spare(peer.link) {
             self.on_temporary(peer.link);
         }
+
         self.note_seen(&peer.node);
         if self.swap_due == Mono::NEVER {
             self.postpone_swap(cx);
         }
         self.due = Mono::ZERO;
+
         let stays = !peer.founding || !foreign || self.founders.stays(&self.params.node, &peer.node);
         if !stays {
             self.part(cx, peer.link);
@@ -235,6 +239,7 @@ impl Overlay {
         let now = cx.now.mono;
         let Some(gone) = self.links.remove(link) else { return true };
         let parted = gone.requested_at > now || gone.is_closing;
+
         if gone.foreign && !parted {
             self.far_retry = Retry::default();
         } else if gone.foreign && gone.ours && now.since(gone.up) < SETTLE {
@@ -242,6 +247,7 @@ impl Overlay {
             // redial too.
             self.postpone_dials(&gone, now + SETTLE);
         }
+
         if !parted {
             // Avoid a tight redial loop if the link breaks immediately.
             let is_early = now.since(gone.up) < SETTLE;
@@ -253,6 +259,7 @@ impl Overlay {
             }
             self.lost.push(Lost { node: gone.node, due: now + wait, tries: 0 });
         }
+
         self.due = Mono::ZERO;
         parted
     }
@@ -263,7 +270,7 @@ impl Overlay {
         if self.is_kept(&gone.node) || (self.is_small() && !gone.foreign) {
             self.retries.insert(gone.node.clone(), retry);
         }
-        for contact in self.bootstrap.values_mut().filter(|it| it.node.as_ref() == Some(&gone.node)) {
+        for contact in self.bootstrap.values_mut().filter(|contact| contact.node.as_ref() == Some(&gone.node)) {
             contact.retry = retry;
         }
     }
@@ -292,6 +299,7 @@ impl Overlay {
         let wait = cx.rng.between(self.params.gossip.redial_min / 2, self.params.gossip.redial_min * 3 / 2);
         self.pick_due = self.pick_due.max(cx.now.mono + wait);
         self.due = Mono::ZERO;
+
         let node = node.filter(|node| self.members.get(node).is_some_and(|known| known.addr == *addr));
         if node.as_ref().and_then(|node| self.members.get(node)).is_some_and(|member| member.foreign) {
             self.remote_hold_until = cx.now.mono + degree::REMOTE_HOLD;
@@ -354,16 +362,20 @@ impl Overlay {
     /// non-neighbour, a local member a remote one, and any member a dead one.
     fn note_seen(&mut self, node: &NodeId) {
         let Some(known) = self.members.get(node) else { return };
-        let foreign = |node: &NodeId| self.members.get(node).is_some_and(|known| known.foreign);
-        let dead = |node: &NodeId| {
-            self.members.has_dead() && self.members.get(node).is_some_and(|known| known.membership == Membership::Dead)
-        };
         let linked = self.links.has(node);
         if !linked && known.membership != Membership::Near && !self.is_hub(node) {
             return;
         }
+
         self.last_seen.note(node, &known.addr, |existing| {
-            dead(existing) || (linked && (!self.links.has(existing) || (!known.foreign && foreign(existing))))
+            let is_dead = self.members.has_dead()
+                && self.members.get(existing).is_some_and(|member| member.membership == Membership::Dead);
+            if is_dead || !linked {
+                return is_dead;
+            }
+
+            let is_farther = !known.foreign && self.members.get(existing).is_some_and(|member| member.foreign);
+            is_farther || !self.links.has(existing)
         });
         if self.last_seen.is_changed() {
             self.due = Mono::ZERO;
@@ -410,7 +422,7 @@ impl Overlay {
     /// Since when there is a permanent link to a node.
     pub(super) fn linked_since(&self, node: &NodeId) -> Option<Mono> {
         let neighbour = self.links.get(self.links.to(node)?)?;
-        let lasts = !neighbour.temporary && !neighbour.is_closing && !neighbour.uplink;
+        let lasts = neighbour.is_lasting() && !neighbour.uplink;
         lasts.then_some(neighbour.up)
     }
 
@@ -427,7 +439,8 @@ impl Overlay {
     }
 
     pub(super) fn set_relies_on_voters(&mut self, relies: bool) {
-        if std::mem::replace(&mut self.relies_on_voters, relies) != relies {
+        if self.relies_on_voters != relies {
+            self.relies_on_voters = relies;
             self.due = Mono::ZERO;
         }
     }
@@ -466,6 +479,7 @@ impl Overlay {
             return;
         }
         self.due = Mono::NEVER;
+
         self.promote_needed_links();
         self.close_expired_links(cx);
         self.redial_lost(cx);
@@ -476,6 +490,7 @@ impl Overlay {
         self.dial_hub(cx);
         self.pick(cx);
         self.try_dead(cx);
+
         let settled = self.settle_due <= now;
         if settled {
             self.settle_due = now + SETTLE;

@@ -2,9 +2,9 @@
 //! lost neighbours, and now and then a dead member.
 
 use crate::cx::Cx;
-use crate::gossip::overlay::members::{Candidate, Membership};
+use crate::gossip::overlay::members::Membership;
 use crate::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
-use crate::id::{NodeId, RegionId};
+use crate::id::NodeId;
 use crate::system::Addr;
 use crate::time::Mono;
 
@@ -40,29 +40,12 @@ impl Overlay {
         let now = cx.now.mono;
         let least = self.params.gossip.redial_min;
         let most = self.params.gossip.redial_max;
-        let member_of = |contact: &Contact| contact.node.as_ref().and_then(|node| self.members.get(node));
         let has_remote_link = self.links.iter().any(|(_, n)| n.foreign);
-        let wanted = |addr: &Addr, contact: &Contact| {
-            let is_missing = |known: &Candidate| matches!(known.membership, Membership::Dead | Membership::Nowhere);
-            match member_of(contact) {
-                _ if !self.met => true,
-                Some(known) if known.foreign && known.metered => false,
-                known if self.hubs.is_some() && known.is_none_or(|known| known.foreign) => {
-                    // A link to another site would be closed at once, and could displace the link to a hub.
-                    let is_other_site =
-                        |region: &RegionId| *region != self.params.region && !self.may_be_hub(region, Some(addr));
-                    self.lacks_uplink() && !contact.region.as_ref().is_some_and(is_other_site)
-                }
-                Some(known) if known.foreign && self.relies_on_voters => self.links.is_empty(),
-                // Behind NAT these addresses are the only way to the other regions, once the voters that had links are gone.
-                Some(known) if known.foreign && !self.founding && !has_remote_link => true,
-                known => self.links.is_empty() || known.is_none_or(is_missing),
-            }
-        };
+
         let mut next = Mono::NEVER;
         let mut due: Vec<(Addr, Option<NodeId>)> = Vec::new();
         for (addr, contact) in &self.bootstrap {
-            if !wanted(addr, contact) || self.is_busy(addr) {
+            if !self.needs_contact(addr, contact, has_remote_link) || self.is_busy(addr) {
                 continue;
             }
             if contact.retry.due <= now {
@@ -72,6 +55,7 @@ impl Overlay {
             }
         }
         self.wait_for(next);
+
         if !self.founding && self.bootstrap.len() > FIRST_AT_ONCE && !due.is_empty() {
             if self.contact_due > now {
                 return self.wait_for(self.contact_due);
@@ -83,10 +67,35 @@ impl Overlay {
             cx.rng.shuffle(&mut due);
             due.truncate(FIRST_AT_ONCE.saturating_sub(under_way));
         }
+
         for (addr, node) in due {
             let Some(contact) = self.bootstrap.get_mut(&addr) else { continue };
             contact.retry.back_off(now, cx.rng, least, most);
             self.dials.dial(cx, addr, node);
+        }
+    }
+
+    /// True if a bootstrap address is worth a dial.
+    fn needs_contact(&self, addr: &Addr, contact: &Contact, has_remote_link: bool) -> bool {
+        if !self.met {
+            return true;
+        }
+
+        match contact.node.as_ref().and_then(|node| self.members.get(node)) {
+            Some(known) if known.foreign && known.metered => false,
+            known if self.is_metered() && known.is_none_or(|known| known.foreign) => {
+                // A link to another site would be closed at once, and could displace the link to a hub.
+                let is_other_site = contact
+                    .region
+                    .as_ref()
+                    .is_some_and(|region| *region != self.params.region && !self.may_be_hub(region, Some(addr)));
+                self.lacks_uplink() && !is_other_site
+            }
+            Some(known) if known.foreign && self.relies_on_voters => self.links.is_empty(),
+            // Behind NAT these addresses are the only way to the other regions, once the voters that had links are gone.
+            Some(known) if known.foreign && !self.founding && !has_remote_link => true,
+            Some(known) => self.links.is_empty() || matches!(known.membership, Membership::Dead | Membership::Nowhere),
+            None => true,
         }
     }
 
@@ -116,6 +125,7 @@ impl Overlay {
         if self.poll_due > now {
             return self.wait_for(self.poll_due);
         }
+
         self.poll_due = Mono::NEVER;
         let deaths = std::mem::take(&mut self.deaths);
         if deaths < DEATH_BURST || self.is_small() {
@@ -140,6 +150,7 @@ impl Overlay {
         let everyone = if self.is_small() { self.members.near() } else { &[] };
         let must = self.pinned.iter().chain(self.wanted.keys()).chain(everyone);
         let missing: Vec<NodeId> = must.filter(|node| !self.links.has(node) && self.may_dial(node)).cloned().collect();
+
         for node in missing {
             let Some(addr) = self.members.addr(&node) else { continue };
             if self.is_busy(&addr) {
@@ -163,8 +174,9 @@ impl Overlay {
         }
         if self.dead_due <= now {
             let node = self.members.draw_dead(cx.rng);
-            let near = |node: &NodeId| self.members.get(node).is_some_and(|known| !known.foreign);
-            if let Some(node) = node.filter(|node| self.votes || near(node)) {
+            if let Some(node) = node
+                && (self.votes || self.members.get(&node).is_some_and(|known| !known.foreign))
+            {
                 self.dial_member(cx, &node);
             }
             let interval = self.params.gossip.redial_max / 2;

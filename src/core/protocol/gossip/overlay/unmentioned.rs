@@ -60,6 +60,7 @@ impl Unmentioned {
         if self.addrs.is_empty() {
             return (Vec::new(), Mono::NEVER);
         }
+
         if self.until == Mono::ZERO {
             self.until = now + params.retain;
         }
@@ -67,11 +68,13 @@ impl Unmentioned {
             self.addrs.clear();
             return (Vec::new(), Mono::NEVER);
         }
+
         let mut sought = Vec::new();
         if self.due <= now {
             let free = self.addrs.iter().filter(|(_, (addr, retry))| retry.due <= now && !is_busy(addr));
             let mut free: Vec<NodeId> = free.map(|(node, _)| node.clone()).collect();
             rng.shuffle(&mut free);
+
             let least = params.gossip.redial_min * 2;
             let most = params.gossip.redial_max;
             for node in free.into_iter().take(AT_ONCE) {
@@ -81,6 +84,7 @@ impl Unmentioned {
             }
             self.due = now + params.gossip.redial_min;
         }
+
         let next = self.addrs.values().map(|(_, retry)| retry.due).min().unwrap_or(Mono::NEVER);
         (sought, next.max(self.due))
     }

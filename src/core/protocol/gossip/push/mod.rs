@@ -80,7 +80,7 @@ pub(super) struct Push {
     busy: Busy,
     lag: Lag,
     shared: SharedTree,
-    /// The voters of the region while they put entries of other regions on the shared tree (P20); otherwise empty.
+    /// The voters that put other regions' system entries on the shared tree. An empty set turns P20 off.
     sharing_voters: BTreeSet<NodeId>,
     /// Time for which entries of others are collected after each message; zero unless the node is behind.
     pause: Duration,
@@ -172,6 +172,7 @@ impl Push {
             uplink: None,
             retest: Retest::default(),
         };
+
         let number = match self.free.pop() {
             Some(number) => {
                 self.origins[number as usize] = origin;
@@ -182,18 +183,22 @@ impl Push {
                 self.origins.len() as u32 - 1
             }
         };
+
         self.numbers.add(number, |number| &self.origins[number].node);
-        self.push_links.values_mut().for_each(|push_link| push_link.on_origin(number));
+        for push_link in self.push_links.values_mut() {
+            push_link.on_origin(number);
+        }
         number
     }
 
     /// A link is ready for use. It begins pruned for every origin that has a parent, except the peer's own (P11).
     /// Otherwise each new link would bring copies of everything at once. It is tested later (P21).
     pub(super) fn on_link_up(&mut self, now: Mono, link: LinkId, node: &NodeId, foreign: bool) {
+        let numbered = (0..).zip(&self.origins);
+        let unwanted = numbered.filter(|(_, origin)| origin.parent.is_some() && origin.node != *node);
+        let unwanted: Vec<u32> = unwanted.map(|(number, _)| number).collect();
+
         let mut push_link = PushLink::new(now, node.clone(), foreign);
-        let unwanted =
-            |(number, origin): (u32, &Origin)| (origin.parent.is_some() && origin.node != *node).then_some(number);
-        let unwanted: Vec<u32> = (0..).zip(&self.origins).filter_map(unwanted).collect();
         push_link.prune_at_first(now, &unwanted, self.numbers.count());
         self.push_links.insert(link, push_link);
         self.note_work(link);
@@ -268,6 +273,7 @@ impl Push {
             origin.faster_link = None;
             origin.missed_at = Mono::NEVER;
         }
+
         if origin.parent.is_none() || (origin.faster_link == Some(link) && origin.parent != Some(link)) {
             // This link delivered first twice in a row, with nothing from the parent in between.
             self.adopt(link, number);
@@ -312,9 +318,11 @@ impl Push {
         } else if origin.faster_link == Some(link) {
             origin.faster_link = None;
         }
+
         if self.prefer_origin(link, number) {
             return;
         }
+
         if parent.is_none() {
             // We have the entry from a repair that was faster than push. If push alone brought this copy, its tree
             // works.
@@ -323,12 +331,14 @@ impl Push {
             }
             return;
         }
+
         // The parent is never pruned, or the node would eventually be cut off. But a faster link replaces it (P4), and
         // then the old parent is pruned. The faster link must not be pruned: the parent's slower copy may have come
         // through us, and then we would prune our only source.
         if parent == Some(link) && !self.replace_parent(now, number) {
             return;
         }
+
         debug_assert_ne!(self.origins[number as usize].parent, Some(link), "a parent is never pruned");
         if let Some(push_link) = self.push_links.get_mut(&link)
             && (!push_link.prune_sent.has(number) || push_link.prune_sent_at + PRUNE_RETRY <= now)
@@ -346,6 +356,7 @@ impl Push {
         if !self.push_links.contains_key(&faster_link) || origin.replaced.is_some_and(|at| now < at + PRUNE_RETRY) {
             return false;
         }
+
         origin.replaced = Some(now);
         if self.lag.is_quick() {
             self.claim(faster_link, number)
@@ -397,6 +408,7 @@ impl Push {
         if origin.parent == Some(link) {
             return true;
         }
+
         if let Some(parent) = origin.parent
             && let Some(old) = self.push_links.get_mut(&parent)
         {
@@ -426,12 +438,13 @@ impl Push {
             let Some(push_link) = self.push_links.get_mut(&link) else { return };
             push_link.prune(number, origin);
         }
+
         if let (Some(wanted), Some(push_link)) = (&prune.all_but, self.push_links.get_mut(&link)) {
             let peer = push_link.node.clone();
             let wanted: VecSet<&NodeId> = wanted.iter().chain([&self.params.node, &peer]).collect();
-            let is_enrolled = |number: u32, origin: &Origin| self.numbers.has(&origin.node, number);
-            for (number, origin) in (0..).zip(&self.origins).filter(|(number, origin)| is_enrolled(*number, origin)) {
-                if !wanted.contains(&origin.node) {
+            for (number, origin) in (0..).zip(&self.origins) {
+                let is_enrolled = self.numbers.has(&origin.node, number);
+                if is_enrolled && !wanted.contains(&origin.node) {
                     push_link.prune(number, &origin.node);
                 }
             }
@@ -453,10 +466,12 @@ impl Push {
     pub(super) fn on_forgotten(&mut self, origin: &NodeId) {
         let Some(number) = self.known(origin) else { return };
         self.numbers.remove(origin, number);
+
         let gone = &mut self.origins[number as usize];
         gone.parent = None;
         gone.missed_at = Mono::NEVER;
         gone.requested.clear();
+
         self.last_number = u32::MAX;
         self.shared.on_forgotten(number);
         for push_link in self.push_links.values_mut() {
@@ -478,26 +493,35 @@ impl Push {
         let parent = if mark == Travel::Overtaking { self.origins[number as usize].parent } else { None };
         // A refutation must arrive in time (L3), so system channels skip the pause (P15).
         let is_urgent = from.is_none() || has_priority(&key.channel);
+
         for (link, push_link) in &mut self.push_links {
             if Some(*link) == from {
                 push_link.outbox.remove(key);
                 continue;
             }
+
             // Every neighbour is asked to confirm, whether it has pruned the origin or not (P13).
-            let wanted = mark == Travel::ToConfirm || !(push_link.pruned.has(number) || parent == Some(*link));
-            let reaches = scope.is_global() || !push_link.foreign;
-            if wanted && reaches && push_link.node != key.origin && !skip(*link) {
-                let was_empty = push_link.outbox.is_empty();
-                push_link.outbox.add(key, mark);
-                if was_empty {
-                    push_link.paused_until = self.paused_until;
-                }
-                let may_not_wait = is_urgent || push_link.outbox.len() >= ENTRIES_ENOUGH;
-                let ends_pause = may_not_wait && std::mem::take(&mut push_link.paused_until) > push_link.next_flush;
-                if was_empty || ends_pause {
-                    self.busy.insert(*link);
-                    self.due = self.due.min(push_link.due());
-                }
+            let is_unwanted = push_link.pruned.has(number) || parent == Some(*link);
+            let is_wanted = mark == Travel::ToConfirm || !is_unwanted;
+            let is_in_scope = scope.is_global() || !push_link.foreign;
+            if !is_wanted || !is_in_scope || push_link.node == key.origin || skip(*link) {
+                continue;
+            }
+
+            let was_empty = push_link.outbox.is_empty();
+            push_link.outbox.add(key, mark);
+            if was_empty {
+                push_link.paused_until = self.paused_until;
+            }
+
+            let mut is_due_sooner = was_empty;
+            if is_urgent || push_link.outbox.len() >= ENTRIES_ENOUGH {
+                is_due_sooner |= push_link.paused_until > push_link.next_flush;
+                push_link.paused_until = Mono::ZERO;
+            }
+            if is_due_sooner {
+                self.busy.insert(*link);
+                self.due = self.due.min(push_link.due());
             }
         }
     }
@@ -518,46 +542,45 @@ impl Push {
 
     /// Sends what is due: at once on an idle link, every `push_delay` on a busy one, and one message at a time (P12).
     pub(super) fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
-        self.follow_shared_tree(cx.now.mono);
-        if self.deadline() > cx.now.mono {
+        let now = cx.now.mono;
+        self.follow_shared_tree(now);
+        if self.deadline() > now {
             return;
         }
-        self.check_parents(cx.now.mono);
-        let mut next = Mono::NEVER;
+        self.check_parents(now);
+
         let params = &self.params.gossip;
         let may_burst = self.push_links.len() <= FEW_LINKS && self.pause.is_zero();
-        let push_links = &mut self.push_links;
-        let origins = &self.origins;
-        let numbers = &self.numbers;
+        // GRAFT and PRUNE name neither a forgotten origin nor this node.
         let name = |number: u32| {
-            let node = &origins[number as usize].node;
-            (numbers.has(node, number) && *node != self.params.node).then(|| node.clone())
+            let node = &self.origins[number as usize].node;
+            (self.numbers.has(node, number) && *node != self.params.node).then(|| node.clone())
         };
+
+        self.due = Mono::NEVER;
         self.busy.retain(|link| {
-            let Some(push_link) = push_links.get_mut(link) else { return false };
-            if push_link.control_due() <= cx.now.mono {
-                push_link.next_control = cx.now.mono + params.push_delay * PRUNE_DELAY_FACTOR;
-                push_link.send_control(cx, *link, origins.len() as u32, name);
+            let Some(push_link) = self.push_links.get_mut(link) else { return false };
+            if push_link.control_due() <= now {
+                push_link.next_control = now + params.push_delay * PRUNE_DELAY_FACTOR;
+                push_link.send_control(cx, *link, self.origins.len() as u32, name);
             }
-            if push_link.is_due(cx.now.mono) {
+
+            if push_link.is_due(now) {
                 let entries = push_link.outbox.take(replica, params.flush_bytes);
                 if !entries.is_empty() {
+                    let burst = if may_burst && !push_link.foreign { BURST } else { 1 };
                     push_link.sending = true;
-                    push_link.pace(
-                        cx.now.mono,
-                        params.push_delay,
-                        if may_burst && !push_link.foreign { BURST } else { 1 },
-                    );
-                    if self.paused_until <= cx.now.mono {
-                        self.paused_until = cx.now.mono + self.pause;
+                    push_link.pace(now, params.push_delay, burst);
+                    if self.paused_until <= now {
+                        self.paused_until = now + self.pause;
                     }
                     cx.send_then_notify(*link, GossipMessage::SensorUpdate(SensorUpdate { entries }));
                 }
             }
-            next = next.min(push_link.due());
+
+            self.due = self.due.min(push_link.due());
             push_link.has_work()
         });
-        self.due = next;
     }
 
     /// When to call [`Push::flush`] next. It may turn out that nothing is due.

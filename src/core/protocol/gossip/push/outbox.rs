@@ -32,34 +32,36 @@ struct Queue {
 }
 
 impl Outbox {
-    fn half(&mut self, channel: &Channel) -> &mut Queue {
+    fn queue_of(&mut self, channel: &Channel) -> &mut Queue {
         if has_priority(channel) { &mut self.system } else { &mut self.readings }
     }
 
     /// Adds a key.
     pub(super) fn add(&mut self, key: &Key, mark: Travel) {
-        self.half(&key.channel).add(key, mark);
+        self.queue_of(&key.channel).add(key, mark);
     }
 
     /// True if the key waits.
     pub(super) fn has(&self, key: &Key) -> bool {
-        let half = if has_priority(&key.channel) { &self.system } else { &self.readings };
-        half.index_of(key).map_or_else(|| half.next.contains_key(key), |at| half.round[at].1.is_some())
+        let queue = if has_priority(&key.channel) { &self.system } else { &self.readings };
+        queue.index_of(key).map_or_else(|| queue.next.contains_key(key), |at| queue.round[at].1.is_some())
     }
 
     /// Removes a key.
     pub(super) fn remove(&mut self, key: &Key) {
-        self.half(&key.channel).remove(key);
+        self.queue_of(&key.channel).remove(key);
     }
 
     /// Removes the keys of an origin that the peer has pruned.
     pub(crate) fn drop_origin(&mut self, origin: &NodeId) {
-        for half in [&mut self.system, &mut self.readings].into_iter().filter(|half| half.len > 0) {
+        for queue in [&mut self.system, &mut self.readings].into_iter().filter(|queue| queue.len > 0) {
             // Entries to be confirmed go to every neighbour, also to those that pruned the origin (P13).
             // Nor does a PRUNE concern the shared tree.
-            let gone = half.of_origin(origin).filter(|(_, mark)| matches!(mark, Travel::OnTree | Travel::Overtaking));
+            let gone = queue.of_origin(origin).filter(|(_, mark)| matches!(mark, Travel::OnTree | Travel::Overtaking));
             let gone: Vec<Key> = gone.map(|(key, _)| key.clone()).collect();
-            gone.iter().for_each(|key| half.remove(key));
+            for key in &gone {
+                queue.remove(key);
+            }
         }
     }
 
@@ -72,11 +74,11 @@ impl Outbox {
     pub(super) fn take(&mut self, replica: &Replica, bytes_max: usize) -> Vec<KeyedEntry> {
         let mut entries = Vec::with_capacity(self.len().min(bytes_max / ENTRY_OVERHEAD + 1));
         let mut bytes = 0;
-        for half in [&mut self.system, &mut self.readings] {
+        for queue in [&mut self.system, &mut self.readings] {
             let first = entries.len();
-            let is_one_round = half.next.is_empty();
+            let is_one_round = queue.next.is_empty();
             while bytes < bytes_max
-                && let Some((key, travel)) = half.pop()
+                && let Some((key, travel)) = queue.pop()
             {
                 // The entry may be forgotten by now.
                 let Some(entry) = replica.held(&key) else { continue };
@@ -84,6 +86,7 @@ impl Outbox {
                 bytes += ENTRY_OVERHEAD;
                 entries.push(KeyedEntry::new(&key, entry).with_travel(travel));
             }
+
             if !is_one_round {
                 // Sorted entries are faster for the peer to look up.
                 entries[first..].sort_by(|a, b| (&a.origin, &a.channel).cmp(&(&b.origin, &b.channel)));
@@ -104,6 +107,7 @@ impl Queue {
             self.len += 1;
             return self.round.push_back((key.clone(), Some(mark)));
         }
+
         let index = self.index_of(key);
         let new = || {
             self.len += 1;
@@ -113,6 +117,7 @@ impl Queue {
             Some(at) => self.round[at].1.get_or_insert_with(new),
             None => self.next.entry(key.clone()).or_insert_with(new),
         };
+
         if *waiting != Travel::ToConfirm {
             *waiting = mark;
         }

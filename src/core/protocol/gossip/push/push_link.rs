@@ -92,11 +92,15 @@ impl PushLink {
         }
 
         if unwanted.len() >= ALL_BUT_MIN && origins - unwanted.len() <= unwanted.len() / ALL_BUT_RATIO {
-            unwanted.iter().for_each(|number| self.prune_uncertain.set(*number));
+            for number in unwanted {
+                self.prune_uncertain.set(*number);
+            }
             self.prune_all_at = Some(now);
             self.prune_all_due = true;
         } else {
-            unwanted.iter().for_each(|number| self.send_prune(*number));
+            for number in unwanted {
+                self.send_prune(*number);
+            }
         }
     }
 
@@ -149,8 +153,8 @@ impl PushLink {
 
     /// Asks the peer to send an origin again, by the next GRAFT, if a PRUNE has stopped it or may have.
     pub(crate) fn revoke_prune(&mut self, number: u32) {
-        let may_be_told = self.prune_uncertain.clear(number);
-        if self.prune_sent.clear(number) || may_be_told {
+        let was_uncertain = self.prune_uncertain.clear(number);
+        if self.prune_sent.clear(number) || was_uncertain {
             self.prunes.remove(&number);
             self.grafts.insert(number);
         }
@@ -210,18 +214,16 @@ impl PushLink {
         numbers: u32,
         name: impl Fn(u32) -> Option<NodeId>,
     ) {
-        let names_of = |numbers: &mut dyn Iterator<Item = u32>| -> Vec<NodeId> { numbers.filter_map(&name).collect() };
         if std::mem::take(&mut self.prune_all_due) {
             // The peer still sends its own entries, whatever `all_but` says.
             self.prunes.retain(|number| name(*number).as_ref() == Some(&self.node));
-            let mut wanted =
-                (0..numbers).filter(|number| !self.prune_sent.has(*number) && !self.prune_uncertain.has(*number));
-            let all_but = names_of(&mut wanted).into_iter().filter(|node| *node != self.node).collect();
+            let wanted = (0..numbers).filter(|number| !self.is_pruned_by_us(*number));
+            let all_but = wanted.filter_map(&name).filter(|node| *node != self.node).collect();
             cx.send(link, GossipMessage::Prune(Prune { origins: Vec::new(), all_but: Some(all_but) }));
         }
-        let take = |numbers: &mut BTreeSet<u32>| names_of(&mut std::mem::take(numbers).into_iter());
-        let grafted = take(&mut self.grafts);
-        let pruned = take(&mut self.prunes);
+
+        let grafted: Vec<NodeId> = std::mem::take(&mut self.grafts).into_iter().filter_map(&name).collect();
+        let pruned: Vec<NodeId> = std::mem::take(&mut self.prunes).into_iter().filter_map(&name).collect();
         if !grafted.is_empty() {
             cx.send(link, GossipMessage::Graft(Graft { origins: grafted }));
         }

@@ -18,22 +18,25 @@ impl Push {
     /// A link is gone: looks for new parents of the origins that came over it, or were asked for on it. If there were
     /// any, returns a link on which to repair at once, if possible to a neighbour that does not depend on us.
     pub(super) fn replace_lost_parents(&mut self, now: Mono, gone: LinkId, was_foreign: bool) -> Option<LinkId> {
-        let is_lost = |(number, origin): (u32, &Origin)| {
-            (origin.parent == Some(gone) || origin.requested.contains(&gone)).then_some(number)
-        };
-        let orphans: Vec<u32> = (0..).zip(&self.origins).filter_map(is_lost).collect();
+        let numbered = (0..).zip(&self.origins);
+        let orphans = numbered.filter(|(_, origin)| origin.parent == Some(gone) || origin.requested.contains(&gone));
+        let orphans: Vec<u32> = orphans.map(|(number, _)| number).collect();
         let partner = orphans.iter().find_map(|number| self.independent_links(*number).first().copied());
         let partner = partner.or_else(|| self.push_links.keys().next().copied());
-        // Few links lead to other regions, so graft all neighbours.
-        orphans.iter().for_each(|number| self.find_parent(now, *number, was_foreign, None));
+
+        for number in &orphans {
+            // Few links lead to other regions, so all neighbours are grafted if such a link is lost.
+            self.find_parent(now, *number, was_foreign, None);
+        }
+
         if orphans.is_empty() { None } else { partner }
     }
 
     /// Permanent links within the region to neighbours that do not depend on us for an origin: neither end sends it to
     /// the other.
     fn independent_links(&self, number: u32) -> Vec<LinkId> {
-        let those = self.push_links.iter().filter(|(_, push_link)| push_link.is_independent(number));
-        those.map(|(link, _)| *link).collect()
+        let independent = self.push_links.iter().filter(|(_, push_link)| push_link.is_independent(number));
+        independent.map(|(link, _)| *link).collect()
     }
 
     /// Gives up the parent of an origin, and revokes all PRUNEs: the first link that brings something new is the
@@ -57,19 +60,21 @@ impl Push {
     /// Sends GRAFT to [`GRAFT_FANOUT`] neighbours that do not depend on us. With `all`, or if there are fewer of those, sends
     /// it to everybody except `but`.
     fn find_parent(&mut self, now: Mono, number: u32, all: bool, but: Option<LinkId>) {
-        let near = self.independent_links(number);
-        if all || near.len() < GRAFT_FANOUT {
+        let independent = self.independent_links(number);
+        if all || independent.len() < GRAFT_FANOUT {
             return self.graft_all(number, but);
         }
+
         // Choose different neighbours for each origin, so that the origins of a lost link do not all move to the same
         // one.
         let requested: Vec<LinkId> =
-            near.iter().cycle().skip(number as usize % near.len()).take(GRAFT_FANOUT).copied().collect();
+            independent.iter().cycle().skip(number as usize % independent.len()).take(GRAFT_FANOUT).copied().collect();
         self.with_push_links(|link, push_link| {
             if requested.contains(&link) || (push_link.foreign && !push_link.temporary) {
                 push_link.revoke_prune(number);
             }
         });
+
         let origin = &mut self.origins[number as usize];
         origin.forget_parent();
         origin.requested = requested;
@@ -98,9 +103,10 @@ impl Push {
         origin.faster_link = origin.faster_link.filter(|faster_link| *faster_link != link);
         let had_asked = origin.requested.len();
         origin.requested.retain(|requested| *requested != link);
-        let in_vain = had_asked > 0 && origin.requested.is_empty();
+        let was_last_candidate = had_asked > 0 && origin.requested.is_empty();
         let was_parent = origin.parent == Some(link);
-        if in_vain || was_parent {
+
+        if was_last_candidate || was_parent {
             // The same as if that link were lost.
             let was_foreign = was_parent && self.push_links.get(&link).is_some_and(|push_link| push_link.foreign);
             self.find_parent(now, number, was_foreign, Some(link));
@@ -144,9 +150,11 @@ impl Push {
             }
             return;
         }
+
         if is_quick || origin.parent.is_none() {
             return self.graft(number);
         }
+
         origin.missed_at = origin.missed_at.min(now);
         self.parent_check_due = self.parent_check_due.min(origin.missed_at + self.lag.timeout());
         if let Some(push_link) = self.push_links.get_mut(&link) {
@@ -160,6 +168,7 @@ impl Push {
         if self.parent_check_due > now {
             return;
         }
+
         self.parent_check_due = Mono::NEVER;
         for number in 0..self.origins.len() as u32 {
             let origin = &self.origins[number as usize];

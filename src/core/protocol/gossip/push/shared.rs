@@ -105,6 +105,7 @@ impl SharedTree {
         if is_behind {
             self.cautious_until = now + CAUTIOUS_FOR;
         }
+
         if is_from_parent {
             self.send_at = now;
         } else if self.send_at < now {
@@ -145,13 +146,14 @@ impl SharedTree {
 impl Push {
     /// `root` announced at `stamp` whether to use its tree.
     pub(crate) fn on_shared_tree(&mut self, now: Mono, root: &NodeId, stamp: Hlc, used: bool) {
-        let announced = Some((stamp, root.clone()));
-        if announced <= self.shared.announced {
+        let announced = (stamp, root.clone());
+        if self.shared.announced.as_ref().is_some_and(|newest| announced <= *newest) {
             return;
         }
+
         self.shared.root = Some(self.number(root));
         self.shared.is_root = *root == self.params.node;
-        self.shared.announced = announced;
+        self.shared.announced = Some(announced);
         self.shared.used_until = if used { now + USED_FOR } else { Mono::ZERO };
         self.follow_shared_tree(now);
     }
@@ -188,14 +190,15 @@ impl Push {
     pub(crate) fn offer_shared(
         &mut self,
         now: Mono,
-        passing: SharedEntry<'_>,
+        entry: SharedEntry<'_>,
         (scope, offer): (Scope, Offer),
         skip: impl Fn(LinkId) -> bool,
     ) {
         self.shared.suitable += 1;
-        if passing.marked_on.is_none() && !self.uses_shared_tree(now) {
-            return self.offer(passing.key, scope, offer, skip);
+        if entry.marked_on.is_none() && !self.uses_shared_tree(now) {
+            return self.offer(entry.key, scope, offer, skip);
         }
+
         let foreign = self.push_links.iter().filter(|(_, push_link)| push_link.foreign);
         let foreign: SmallVec<[(LinkId, bool); 8]> =
             foreign.map(|(link, push_link)| (*link, push_link.outbox.is_empty())).collect();
@@ -205,7 +208,7 @@ impl Push {
                 Offer::From { link, .. } => Offer::From { link, repaired: true },
                 own => own,
             };
-            self.offer(passing.key, scope, offer, |link| skip(link) || foreign.iter().all(|(other, _)| *other != link));
+            self.offer(entry.key, scope, offer, |link| skip(link) || foreign.iter().all(|(other, _)| *other != link));
             // `forward_shared` shortens this pause to `ROOT_PAUSE`.
             for (link, _) in foreign.iter().filter(|(_, was_empty)| *was_empty) {
                 if let Some(push_link) = self.push_links.get_mut(link) {
@@ -213,33 +216,41 @@ impl Push {
                 }
             }
         }
-        if passing.marked_on.is_some() {
-            self.lag.on_pushed(passing.lag);
+
+        if entry.marked_on.is_some() {
+            self.lag.on_pushed(entry.lag);
         }
-        self.forward_shared(now, passing, |link| passing.is_old() && skip(link));
+        self.forward_shared(now, entry, |link| entry.is_old() && skip(link));
     }
 
     /// Forwards a marked duplicate of a stored entry, unless it was already forwarded with the mark.
-    pub(crate) fn on_marked_copy(&mut self, now: Mono, passing: SharedEntry<'_>) {
-        let is_same = |(key, stamp, _): &(Key, Hlc, Mono)| *stamp == passing.stamp && key == passing.key;
-        if passing.stamp > self.shared.dropped && !self.shared.recent.iter().rev().any(is_same) {
-            self.forward_shared(now, passing, |_| false);
+    pub(crate) fn on_marked_copy(&mut self, now: Mono, entry: SharedEntry<'_>) {
+        // Whether an evicted entry was forwarded is unknown, so it is not forwarded again.
+        if entry.stamp <= self.shared.dropped {
+            return;
+        }
+
+        let mut recent = self.shared.recent.iter().rev();
+        if !recent.any(|(key, stamp, _)| *stamp == entry.stamp && key == entry.key) {
+            self.forward_shared(now, entry, |_| false);
         }
     }
 
     /// Puts an entry into the outboxes of the tree: to be sent at once towards the root, and with others away from it.
-    pub(super) fn forward_shared(&mut self, now: Mono, passing: SharedEntry<'_>, skip: impl Fn(LinkId) -> bool) {
-        let SharedEntry { key, stamp, marked_on, .. } = passing;
+    pub(super) fn forward_shared(&mut self, now: Mono, entry: SharedEntry<'_>, skip: impl Fn(LinkId) -> bool) {
+        let SharedEntry { key, stamp, marked_on, .. } = entry;
         let shared = &mut self.shared;
         let parent = shared.root.and_then(|root| self.origins[root as usize].parent);
         let send_at = shared.schedule(now, parent.is_some() && marked_on == parent, !self.pause.is_zero());
         shared.recent.push_back((key.clone(), stamp, now));
         shared.trim(now);
+
         for (link, push_link) in &mut self.push_links {
             let was_empty = push_link.outbox.is_empty();
             if marked_on != Some(*link) && shared.has(push_link, &self.origins) && !skip(*link) {
                 push_link.outbox.add(key, Travel::Shared);
             }
+
             if push_link.outbox.is_empty() {
                 continue;
             }
@@ -258,10 +269,15 @@ impl Push {
             return;
         }
         self.shared.trim(now);
+
         for (link, push_link) in &mut self.push_links {
             let is_shared = self.shared.has(push_link, &self.origins);
-            if !std::mem::replace(&mut push_link.is_shared, is_shared) && is_shared {
-                self.shared.recent.iter().for_each(|(key, ..)| push_link.outbox.add(key, Travel::Shared));
+            let has_joined = is_shared && !push_link.is_shared;
+            push_link.is_shared = is_shared;
+            if has_joined {
+                for (key, ..) in &self.shared.recent {
+                    push_link.outbox.add(key, Travel::Shared);
+                }
                 push_link.paused_until = Mono::ZERO;
                 self.busy.insert(*link);
                 self.due = self.due.min(push_link.due());

@@ -407,6 +407,7 @@ fn hostile_repairs_cost_nothing_but_a_notice() {
         symbols: vec![0xff; 100],
         counts: vec![0xff; 100],
     };
+
     pair.act(0, |side, cx| {
         side.repair.open(cx, side.replica, LINK, false);
         let session = side.repair.session;
@@ -416,6 +417,7 @@ fn hostile_repairs_cost_nothing_but_a_notice() {
             side.repair.on_digest(cx, side.replica, LinkId(9), &digest);
             side.repair.on_digest(cx, side.replica, LINK, &StateDigest { scope: Scope::Global, ..digest });
         }
+
         for n in 0..20 {
             let rest = Rest { filter: vec![0; n], salt: u64::MAX, both: true };
             let ask = StateRequest {
@@ -427,11 +429,13 @@ fn hostile_repairs_cost_nothing_but_a_notice() {
             };
             side.repair.on_request(cx, side.replica, LINK, ask);
         }
+
         let answers = side.repair.partners[&LINK].answers.len();
         assert!(answers <= ANSWERS_MAX);
         let rejected = cx.fx.iter().filter(|fx| matches!(fx, Effect::Notice(Notice::Rejected { .. }))).count();
         assert!(rejected >= 10, "{rejected}");
     });
+
     assert_eq!(pair.sides[0].replica.summary(), summary);
 }
 
