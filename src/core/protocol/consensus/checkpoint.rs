@@ -67,6 +67,7 @@ impl Group {
         if !leading.settled {
             return;
         }
+
         let change = leading.change.take();
         let next = leading.next.take();
         // A region's ledger may begin with a global document, whose lists it does not inherit.
@@ -74,14 +75,17 @@ impl Group {
         let metered = leading.metered.take().or_else(|| Some(inherited?.metered.clone())).unwrap_or_default();
         let mut epochs = inherited.map(|header| header.epochs.clone()).unwrap_or_default();
         epochs.append(&mut leading.epochs);
+
         let (body, fused, regions, top, removed, history, alarms) = match snapshot.contents {
             Contents::Readings { body, fused, founds_top, removed, history, alarms } => {
                 (Some(body), fused, BTreeMap::new(), self.top_origin(founds_top), removed, history, alarms)
             }
             Contents::Regions { regions, fused } => (None, fused, regions, None, BTreeSet::new(), Vec::new(), None),
         };
+
         let voters = next.unwrap_or_else(|| self.next_voters(cx, change));
         assert!(self.voters_of(&self.accepted).may_become(&voters), "neighbouring configurations intersect");
+
         let document = Document::seal(Header {
             group: self.id.clone(),
             index: self.hard.accepted.index.next(),
@@ -103,6 +107,7 @@ impl Group {
             genesis: None,
             epochs,
         });
+
         let accepted = Accepted { ballot: self.hard.term, index: document.header().index, hash: document.hash() };
         self.take_accepted(cx, documents, accepted, document);
         self.send_proposal(cx);
@@ -141,6 +146,7 @@ impl Group {
         leading.acks = BTreeSet::new();
         leading.settled = false;
         leading.resend_due = resend_due;
+
         let group = self.id.clone();
         let term = self.hard.term;
         cx.notice(Notice::Proposed { group, term, position: position_of(accepted) });
@@ -206,6 +212,7 @@ impl Group {
         if let Some(ours) = self.bypassed_by(&document) {
             return self.on_forked(cx, ours, Position { index: propose.index, hash: propose.hash });
         }
+
         let accepted = Accepted { ballot: propose.term, index: propose.index, hash: propose.hash };
         if accepted != self.hard.accepted {
             if self.fetch_missing_body(documents, &document, &propose.leader) {
@@ -217,6 +224,7 @@ impl Group {
             let term = propose.term;
             cx.notice(Notice::Accepted { group, term, position: position_of(accepted) });
         }
+
         self.bodyless = None;
         let ack = self.answer(propose, None);
         self.send_after(cx, self.accepted_write, propose.leader.clone(), ack);
@@ -228,24 +236,34 @@ impl Group {
         if (propose.term, propose.index) < ours.pair() {
             return Err(Refusal::Behind);
         }
+
         let document = if propose.hash == self.accepted.hash() {
             self.accepted.clone()
         } else {
             Document::parse_as(&propose.document, propose.hash).map_err(|_| Refusal::Malformed)?
         };
-        let other = (propose.term, propose.index) == ours.pair() && propose.hash != ours.hash;
-        let misplaced = document.index_in(&self.id) != Some(propose.index);
+
+        // In its term, a leader proposes only one document for each index.
+        let equivocates = (propose.term, propose.index) == ours.pair() && propose.hash != ours.hash;
+        let is_misplaced = document.index_in(&self.id) != Some(propose.index);
+
         // C9: what is committed at an index stays there.
-        let forked = self.hard.committed.is_some_and(|position| {
+        let undoes_commit = self.hard.committed.is_some_and(|position| {
             propose.index < position.index || (propose.index == position.index && propose.hash != position.hash)
         });
+
         // C7: if we hold the parent, we know which voters may follow.
-        let parent = document.header().parent == Some(ours.hash) && propose.hash != ours.hash;
-        let skips_a_step = parent
+        let holds_parent = document.header().parent == Some(ours.hash) && propose.hash != ours.hash;
+        let skips_a_step = holds_parent
             && document.voters_in(&self.id).is_none_or(|voters| !self.voters_of(&self.accepted).may_become(&voters));
+
         // H4: no region may fall back behind the parent.
-        let falls = parent && self.id == GroupId::Top && regresses(&self.accepted, &document);
-        if other || misplaced || forked || skips_a_step || falls { Err(Refusal::Malformed) } else { Ok(document) }
+        let falls_back = holds_parent && self.id == GroupId::Top && regresses(&self.accepted, &document);
+
+        if equivocates || is_misplaced || undoes_commit || skips_a_step || falls_back {
+            return Err(Refusal::Malformed);
+        }
+        Ok(document)
     }
 
     fn refuse_proposal(&mut self, cx: &Cx<'_>, propose: &CheckpointPropose, refusal: Refusal) {
@@ -281,6 +299,7 @@ impl Group {
         if self.hard.committed.is_some_and(|committed| committed.index > self.hard.accepted.index) {
             return;
         }
+
         let voters = self.voters_of(&self.accepted);
         let Part::Leader(leading) = &mut self.part else { return };
         leading.acks.insert(voter.clone());
@@ -288,6 +307,7 @@ impl Group {
         if leading.settled || !voters.counts_region_of(&voter, acked) || !voters.is_quorum(acked) {
             return;
         }
+
         leading.settled = true;
         leading.current = true;
         let round = leading.round;
@@ -299,6 +319,7 @@ impl Group {
             self.start_heartbeat_round(cx)
         }
         self.start_reads(cx);
+
         // C7: a leader that has committed its own removal steps down. A top-level leader does not: it only has to
         // remain the leader of its region.
         if !voters.contains(&self.me) && self.id != GroupId::Top {
@@ -313,8 +334,10 @@ impl Group {
         }
         let index = self.hard.committed.map(|committed| committed.index);
         assert!(index.is_none_or(|index| index < position.index), "a committed index keeps its hash for ever");
+
         self.hard.committed = Some(position);
         self.committed = Some(document.clone());
+
         let group = self.id.clone();
         let term = self.hard.term;
         cx.notice(Notice::Committed { group: group.clone(), term, position });
@@ -331,11 +354,13 @@ impl Group {
         if let Some(ours) = self.contradicted_by(position) {
             return self.on_forked(cx, ours, position);
         }
-        let known = self.hard.committed.map(|committed| committed.index);
-        let awaited = self.learning.map(|learning| learning.index);
-        if known >= Some(position.index) || awaited > Some(position.index) {
+
+        let is_known = self.hard.committed.is_some_and(|committed| committed.index >= position.index);
+        let awaits_later = self.learning.is_some_and(|learning| learning.index > position.index);
+        if is_known || awaits_later {
             return;
         }
+
         if position == position_of(self.hard.accepted) {
             let document = self.accepted.clone();
             return self.commit(cx, position, document, Vec::new());
@@ -352,6 +377,7 @@ impl Group {
         }
         let Some(document) = self.complete(documents, position.hash, from) else { return };
         self.learning = None;
+
         if let Some(ours) = self.bypassed_by(&document) {
             return self.on_forked(cx, ours, position);
         }

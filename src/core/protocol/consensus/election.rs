@@ -25,13 +25,15 @@ impl Group {
     pub(super) fn on_election_timeout(&mut self, cx: &mut Cx<'_>) {
         self.rearm_election(cx);
         self.is_leader_silent = true;
+
         // An observer does not campaign, nor a node whose disk hangs, which could not even vote for itself. At the top
         // the leader of a region may not be a voter yet, and campaigns all the same (H9): its peers may be as new.
-        let may = self.hard.fork.is_none() && self.eligible && (self.is_voter() || self.id == GroupId::Top);
-        if !may || cx.writes.oldest_wait(cx.now.mono) >= self.params.election_timeout {
+        let may_campaign = self.hard.fork.is_none() && self.eligible && (self.is_voter() || self.id == GroupId::Top);
+        if !may_campaign || cx.writes.oldest_wait(cx.now.mono) >= self.params.election_timeout {
             self.part = Part::Follower;
             return;
         }
+
         // The last campaign's fetch may have failed. The refusals of this one start it again (C3).
         self.catch_up_to = None;
         let term = self.hard.term.next();
@@ -129,6 +131,7 @@ impl Group {
         }));
         self.catch_up_to = None;
         self.bodyless = None;
+
         cx.notice(Notice::BecameLeader { group: self.id.clone(), term: self.hard.term });
         self.facts.push(Fact::LeadershipChanged);
         self.start_heartbeat_round(cx);
@@ -145,6 +148,7 @@ impl Group {
             }
             self.refuse_vote(request)
         };
+
         if refusal.is_none() && !request.pre && self.hard.voted_for.is_none() {
             // C2: term and vote are one write, which is durable before the answer leaves.
             self.hard.voted_for = Some(request.candidate.clone());
@@ -162,6 +166,7 @@ impl Group {
         if request.pre && refusal.is_none() {
             self.yield_to_candidate(cx, request);
         }
+
         let answer = AgreementMessage::ElectionVote(ElectionVote {
             group: self.id.clone(),
             term: if refusal.is_none() { request.term } else { self.hard.term },
@@ -197,14 +202,15 @@ impl Group {
     }
 
     fn refuse_pre_vote(&self, now: Mono, request: &ElectionRequest) -> Option<Refusal> {
-        let hears = self.leader.is_some()
+        let hears_leader = self.leader.is_some()
             && now.since(self.leader_seen_at) < self.leader_interval + self.params.election_timeout;
-        if self.is_leader() || hears {
+        if self.is_leader() || hears_leader {
             return Some(Refusal::HearsLeader);
         }
-        let free = self.hard.voted_for.as_ref().is_none_or(|voted| *voted == request.candidate);
-        let votable = request.term > self.hard.term || (request.term == self.hard.term && free);
-        if votable { self.refuse_behind(request) } else { Some(Refusal::StaleTerm) }
+
+        let is_vote_free = self.hard.voted_for.as_ref().is_none_or(|voted| *voted == request.candidate);
+        let may_vote = request.term > self.hard.term || (request.term == self.hard.term && is_vote_free);
+        if may_vote { self.refuse_behind(request) } else { Some(Refusal::StaleTerm) }
     }
 
     fn refuse_vote(&self, request: &ElectionRequest) -> Option<Refusal> {
@@ -228,6 +234,7 @@ impl Group {
         if vote.term > self.hard.term && !(vote.pre && vote.granted) {
             self.move_to_term(cx, vote.term);
         }
+
         if let Part::Candidate(campaign) = &mut self.part
             && vote.granted
             && vote.pre == campaign.pre
@@ -236,6 +243,7 @@ impl Group {
             campaign.granted.insert(vote.voter.clone());
             return self.count_votes(cx);
         }
+
         // C3: a candidate that was refused for being behind fetches the document that the voter has accepted.
         let target = self.catch_up_to.map_or(self.hard.accepted.pair(), |target| target.pair());
         if vote.reason == Some(Refusal::Behind) && vote.accepted.pair() > target.max(self.hard.accepted.pair()) {
@@ -258,6 +266,7 @@ impl Group {
         if document.index_in(&self.id) != Some(target.index) {
             return;
         }
+
         self.take_accepted(cx, documents, target, document);
         let position = Position { index: target.index, hash: target.hash };
         cx.notice(Notice::Raised { group: self.id.clone(), ballot: target.ballot, position });
@@ -303,6 +312,7 @@ impl Group {
                 self.learn(cx, documents, position, &heartbeat.leader);
             }
         }
+
         let ack = AgreementMessage::HeartbeatAck(HeartbeatAck {
             group: self.id.clone(),
             term: self.hard.term,
@@ -321,6 +331,7 @@ impl Group {
         if self.is_leader() || *leader == self.me.node {
             return false;
         }
+
         self.part = Part::Follower;
         if self.leader.as_ref() != Some(leader) {
             self.leader = Some(leader.clone());
@@ -328,6 +339,7 @@ impl Group {
             let leader = self.leader.clone();
             cx.notice(Notice::BecameFollower { group, term, leader });
         }
+
         self.leader_seen_at = cx.now.mono;
         self.is_leader_silent = false;
         self.rearm_election(cx);
@@ -343,6 +355,7 @@ impl Group {
         if ack.term != self.hard.term || ack.round > leading.round {
             return;
         }
+
         let first = LastAnswer { round: ack.round, at: cx.now.mono, holds: ack.holds };
         let last_answer = leading.last_answers.entry(ack.voter.clone()).or_insert(first);
         last_answer.round = last_answer.round.max(ack.round);
@@ -360,6 +373,7 @@ impl Group {
         if !self.is_quorum_active(now) {
             return self.become_follower(cx, StepDown::NoQuorum);
         }
+
         let checkpoint_interval = self.params.checkpoint_interval;
         let resend_interval = self.params.election_timeout;
         let Part::Leader(leading) = &mut self.part else { return };
@@ -371,6 +385,7 @@ impl Group {
             leading.resend_due = now + resend_interval;
             self.resend_proposal(|_| true);
         }
+
         if matches!(&self.part, Part::Leader(leading) if leading.heartbeat_due <= now) && !self.retry_heartbeats(cx) {
             self.start_heartbeat_round(cx);
         }
@@ -380,9 +395,11 @@ impl Group {
     /// responsive.
     fn is_quorum_active(&self, now: Mono) -> bool {
         let Part::Leader(leading) = &self.part else { return false };
-        let last = |voter: &Voter| leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
-        let fresh = |voter: &Voter| *voter == self.me || now.since(last(voter)) < self.answer_timeout();
-        self.active_voter_sets().iter().all(|voters| voters.is_quorum(fresh))
+        let is_responsive = |voter: &Voter| {
+            let last_seen = leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
+            *voter == self.me || now.since(last_seen) < self.answer_timeout()
+        };
+        self.active_voter_sets().iter().all(|voters| voters.is_quorum(is_responsive))
     }
 
     /// Begins the next round of heartbeats.

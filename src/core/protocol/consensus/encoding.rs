@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::consensus::{AfterWrite, Group, Part, VoterChange};
 use crate::hard_state::{Accepted, HardState, Position};
-use crate::id::{Hash, NodeId, PersistSeq, Voter};
+use crate::id::{Hash, NodeId, Voter};
 use crate::message::AgreementMessage;
 use crate::message::agreement::{CheckpointPropose, Refusal};
 use crate::writes::Writes;
@@ -149,7 +149,11 @@ impl<'a, N: Names> Encoder<'a, N> {
     fn deferred_action(&mut self, deferred_action: &AfterWrite) {
         match deferred_action {
             AfterWrite::Send { to, message } => self.addressed(to, message),
-            AfterWrite::Ask { to, message } => to.iter().for_each(|to| self.addressed(to, message)),
+            AfterWrite::Ask { to, message } => {
+                for node in to {
+                    self.addressed(node, message);
+                }
+            }
             AfterWrite::OwnVote { term } => {
                 self.number(20);
                 self.number(term.get());
@@ -169,9 +173,9 @@ impl<'a, N: Names> Encoder<'a, N> {
 impl Group {
     /// Adds everything on which the further steps of this group depend.
     pub fn encode_state<N: Names>(&self, writes: &Writes, encoder: &mut Encoder<'_, N>) {
-        let ahead = |write: PersistSeq| writes.ahead(write);
         encoder.node(Some(&self.me.node));
         encoder.hard(&self.hard);
+
         match &self.part {
             Part::Follower => encoder.number(0),
             Part::Candidate(campaign) => {
@@ -189,14 +193,16 @@ impl Group {
                 }
             }
         }
+
         encoder.number(u64::from(self.eligible));
         encoder.node(self.leader.as_ref());
-        encoder.number(ahead(self.term_write));
-        encoder.number(ahead(self.accepted_write));
+
+        encoder.number(writes.ahead(self.term_write));
+        encoder.number(writes.ahead(self.accepted_write));
         for (write, deferred_action) in &self.deferred {
             for deferred_action in deferred_action {
                 let mut item = Encoder::new(encoder.names);
-                item.number(ahead(*write));
+                item.number(writes.ahead(*write));
                 item.deferred_action(deferred_action);
                 // Duplicate messages count once.
                 if !encoder.unordered.contains(&item.tokens) {
@@ -204,6 +210,7 @@ impl Group {
                 }
             }
         }
+
         match &self.bodyless {
             Some(propose) => encoder.propose(propose),
             None => encoder.number(0),

@@ -30,17 +30,20 @@ impl Group {
         if position.index.epoch() <= self.epoch() {
             return;
         }
+
         self.become_follower(cx, StepDown::HigherTerm);
         self.leader = None;
         self.catch_up_to = None;
         self.bodyless = None;
         self.learning = None;
+
         self.hard.term = position.index.epoch_term();
         self.hard.voted_for = None;
         self.hard.fork = None;
         self.hard.committed = None;
         self.hard.accepted = Accepted { ballot: self.hard.term, index: position.index, hash: position.hash };
         self.accepted = first.clone();
+
         let records = documents.adopt(&first);
         self.commit(cx, position, first, records);
         self.term_write = self.write_hard(cx, Vec::new());

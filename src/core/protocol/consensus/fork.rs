@@ -25,8 +25,9 @@ impl Group {
     /// Our committed document, if `document` has the next index but another parent. A document is only proposed or
     /// committed after its parent is committed.
     pub(super) fn bypassed_by(&self, document: &Document) -> Option<Position> {
-        let is_next = |ours: &Position| document.index_in(&self.id) == Some(ours.index.next());
-        self.hard.committed.filter(|ours| is_next(ours) && document.header().parent != Some(ours.hash))
+        let ours = self.hard.committed?;
+        let is_next = document.index_in(&self.id) == Some(ours.index.next());
+        (is_next && document.header().parent != Some(ours.hash)).then_some(ours)
     }
 
     /// Notes that `ours` is committed here while the group has committed `theirs`, and takes part no more.
@@ -34,12 +35,14 @@ impl Group {
         if self.hard.fork.is_some() {
             return;
         }
+
         self.become_follower(cx, StepDown::Forked);
         self.part = Part::Follower;
         self.catch_up_to = None;
         self.bodyless = None;
         self.learning = None;
         self.election_due = Mono::NEVER;
+
         self.hard.fork = Some(Fork { ours, theirs });
         self.write_hard(cx, Vec::new());
         cx.notice(Notice::Forked { group: self.id.clone(), ours, theirs });

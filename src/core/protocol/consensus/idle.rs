@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::consensus::{Fact, Group, Part};
+use crate::consensus::{Fact, Group, LeaderState, Part};
 use crate::cx::Cx;
 use crate::id::{NodeId, Voter};
 use crate::time::Mono;
@@ -15,15 +15,22 @@ impl Group {
     /// Sets the time between rounds of heartbeats while this node leads. Zero is `heartbeat_interval`.
     pub(crate) fn set_idle_interval(&mut self, now: Mono, interval: Duration) {
         let shorter_by = std::mem::replace(&mut self.idle_interval, interval).saturating_sub(interval);
-        if let (Part::Leader(leading), false) = (&mut self.part, shorter_by.is_zero()) {
+        if let Part::Leader(leading) = &mut self.part
+            && !shorter_by.is_zero()
+        {
             // Responses that were fresh under the old interval stay fresh until the next round is answered.
-            leading.last_answers.values_mut().for_each(|answer| answer.at = now.min(answer.at + shorter_by));
+            for answer in leading.last_answers.values_mut() {
+                answer.at = now.min(answer.at + shorter_by);
+            }
         }
     }
 
     /// Sets how long the current leader may be silent between rounds. Zero if it is suspected.
     pub(crate) fn set_leader_interval(&mut self, cx: &mut Cx<'_>, interval: Duration) {
-        if interval < std::mem::replace(&mut self.leader_interval, interval) && self.election_due != Mono::NEVER {
+        let is_shorter = interval < self.leader_interval;
+        self.leader_interval = interval;
+
+        if is_shorter && self.election_due != Mono::NEVER {
             let due = self.election_due;
             self.rearm_election(cx);
             self.election_due = self.election_due.min(due);
@@ -34,7 +41,10 @@ impl Group {
     pub(crate) fn on_voter_returned(&mut self, now: Mono, node: &NodeId) {
         let until = now + self.leader_timeout();
         let votes = self.voters().of_node(node).is_some();
-        if let (Part::Leader(leading), true) = (&mut self.part, votes && !self.idle_interval.is_zero()) {
+        if let Part::Leader(leading) = &mut self.part
+            && votes
+            && !self.idle_interval.is_zero()
+        {
             leading.returned.insert(node.clone(), until);
         }
     }
@@ -59,28 +69,34 @@ impl Group {
     /// Between two rounds, repeats the heartbeat for those who need it. Returns false if a new round is due instead.
     pub(super) fn retry_heartbeats(&mut self, cx: &Cx<'_>) -> bool {
         let now = cx.now.mono;
-        let timeout = self.answer_timeout();
         let Part::Leader(leading) = &self.part else { return false };
         if leading.round_began + self.idle_interval <= now {
             return false;
         }
-        // A long-silent voter gets only the regular rounds, or its region would never be idle.
-        let is_silent = |voter: &Voter| {
-            let answer = leading.last_answers.get(voter);
-            let last_seen = answer.map_or(leading.since, |answer| answer.at);
-            let has_returned =
-                leading.returned.get(&voter.node).is_some_and(|until| last_seen + self.leader_timeout() < *until);
-            let is_late = answer.is_none_or(|answer| answer.round < leading.round) && now.since(last_seen) < timeout;
-            is_late || has_returned || leading.learners.contains(voter)
-        };
-        let to: Vec<NodeId> = self.recipients(leading).into_iter().filter(is_silent).map(|voter| voter.node).collect();
+
+        let recipients = self.recipients(leading).into_iter().filter(|voter| self.needs_retry(now, leading, voter));
+        let to: Vec<NodeId> = recipients.map(|voter| voter.node).collect();
         if !to.is_empty() {
             self.facts.push(Fact::Ask { to, message: self.heartbeat(leading.round) });
         }
+
         if let Part::Leader(leading) = &mut self.part {
             leading.heartbeat_due = now + self.params.heartbeat_interval;
             leading.returned.retain(|_, until| now < *until);
         }
         true
+    }
+
+    /// True if a voter gets the heartbeat again between two rounds.
+    fn needs_retry(&self, now: Mono, leading: &LeaderState, voter: &Voter) -> bool {
+        let answer = leading.last_answers.get(voter);
+        let last_seen = answer.map_or(leading.since, |answer| answer.at);
+        let has_returned =
+            leading.returned.get(&voter.node).is_some_and(|until| last_seen + self.leader_timeout() < *until);
+
+        // A long-silent voter gets only the regular rounds, or its region would never be idle.
+        let has_missed_round = answer.is_none_or(|answer| answer.round < leading.round);
+        let is_late = has_missed_round && now.since(last_seen) < self.answer_timeout();
+        is_late || has_returned || leading.learners.contains(voter)
     }
 }

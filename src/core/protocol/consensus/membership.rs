@@ -46,6 +46,7 @@ impl Group {
         let step = self.wanted_step(now, members, unwanted);
         let voters = self.voters_of(&self.accepted);
         let ready = step.as_ref().is_some_and(|step| self.is_ready(now, &voters, step));
+
         let Part::Leader(leading) = &mut self.part else { return };
         // A new voter gets heartbeats before it votes. Its answers tell which documents it holds.
         leading.learners = match &step {
@@ -68,12 +69,11 @@ impl Group {
     fn wanted_step(&self, now: Mono, members: &[Member], unwanted: &BTreeSet<NodeId>) -> Option<VoterChange> {
         let voters = self.voters_of(&self.accepted);
         // A voter that answered a moment ago may be known to be dead by now.
-        let is_present = |voter: &Voter| !members.iter().any(|m| m.is_gone(voter));
-        let may_go = |voter: &Voter| {
+        let is_present = |voter: &Voter| !members.iter().any(|member| member.is_gone(voter));
+        self.next_step(&voters, members, unwanted, |voter| {
             self.is_ready(now, &voters, &VoterChange::Remove(voter.clone()))
                 && voters.without(voter).is_some_and(|next| next.is_quorum(is_present))
-        };
-        self.next_step(&voters, members, unwanted, may_go)
+        })
     }
 
     /// At the top: plans the next change of voters, so that they follow those of the regions (H9). A document changes
@@ -85,18 +85,20 @@ impl Group {
         let Part::Leader(leading) = &mut self.part else { return };
         // New voters get heartbeats before they vote. Their answers tell which documents they hold.
         leading.learners = wanted.values().flatten().filter(|voter| !voters.contains(voter)).cloned().collect();
+
         let Part::Leader(leading) = &self.part else { return };
         if !leading.settled || leading.next.is_some() {
             return;
         }
+
         let next = self.next_regions(now, &voters, wanted);
         let Some(next) = next.filter(|next| *next != voters && voters.may_become(next)) else { return };
         if !next.is_quorum(|voter| self.answers(now, voter)) {
             return;
         }
-        let all = |of: &Voters, but: &Voters| of.iter().filter(|v| !but.contains(v)).cloned().collect::<Vec<_>>();
-        let added = all(&next, &voters).pop();
-        let removed = all(&voters, &next).pop();
+
+        let added = next.iter().filter(|voter| !voters.contains(voter)).last().cloned();
+        let removed = voters.iter().filter(|voter| !next.contains(voter)).last().cloned();
         cx.notice(Notice::VotersChanging { group: self.id.clone(), added, removed });
         let Part::Leader(leading) = &mut self.part else { return };
         leading.next = Some(next);
@@ -116,6 +118,7 @@ impl Group {
         leading.metered = Some(listed).filter(|listed| *listed != header.metered);
     }
 
+    /// The voters of the next global document: one step from `voters` towards `wanted`.
     fn next_regions(&self, now: Mono, voters: &Voters, wanted: &BTreeMap<RegionId, BTreeSet<Voter>>) -> Option<Voters> {
         let mut next = voters.regions().clone();
         for (region, have) in next.iter_mut() {
@@ -132,12 +135,14 @@ impl Group {
                 have.insert(new);
             }
         }
-        let exists = |region: &RegionId| voters.regions().contains_key(region);
-        let arriving = wanted.iter().filter(|(region, _)| !exists(region)).find(|(_, all)| {
-            let known = all.iter().filter(|voter| self.is_up_to_date(now, voter)).count();
-            2 * known > all.len() && all.iter().all(|voter| voters.of_node(&voter.node).is_none())
+
+        // A region joins once a majority of its voters is up to date.
+        let arriving = wanted.iter().filter(|(region, _)| !voters.regions().contains_key(*region)).find(|(_, all)| {
+            let up_to_date = all.iter().filter(|voter| self.is_up_to_date(now, voter)).count();
+            2 * up_to_date > all.len() && all.iter().all(|voter| voters.of_node(&voter.node).is_none())
         });
         let leaving = voters.regions().keys().find(|region| !wanted.contains_key(*region));
+
         if let Some((region, all)) = arriving {
             next.insert(region.clone(), all.clone());
         } else if next.len() > 1
@@ -153,15 +158,19 @@ impl Group {
         if *newcomer == self.me {
             return true;
         }
+
         let holds = leading.last_answers.get(newcomer).and_then(|last_answer| last_answer.holds);
-        holds.is_some() && holds >= self.hard.committed && self.answers(now, newcomer)
+        let Some(holds) = holds else { return false };
+        self.hard.committed.is_none_or(|committed| holds >= committed) && self.answers(now, newcomer)
     }
 
     fn answers(&self, now: Mono, voter: &Voter) -> bool {
         let Part::Leader(leading) = &self.part else { return false };
-        *voter == self.me || leading.last_answers.get(voter).is_some_and(|h| now.since(h.at) < self.answer_timeout())
+        *voter == self.me
+            || leading.last_answers.get(voter).is_some_and(|answer| now.since(answer.at) < self.answer_timeout())
     }
 
+    /// The next change of a region's voters, if one is wanted. `may_go` says whether an unwanted voter can be spared.
     pub(super) fn next_step(
         &self,
         voters: &Voters,
@@ -169,32 +178,40 @@ impl Group {
         unwanted: &BTreeSet<NodeId>,
         may_go: impl Fn(&Voter) -> bool,
     ) -> Option<VoterChange> {
-        let replace_after = self.params.voter_replace_after;
-        let lost = |voter: &Voter| members.iter().any(|m| m.is_gone(voter) && m.since >= replace_after);
-        let spare: Vec<&Voter> = members
-            .iter()
-            .filter(|m| m.alive && !voters.contains(&m.voter) && !unwanted.contains(&m.voter.node))
-            .map(|m| &m.voter)
-            .collect();
         let remove = |voter: &Voter| (voters.len() > 1).then(|| VoterChange::Remove(voter.clone()));
+
         // An unwanted voter stays as long as the others have no quorum without it. Meanwhile lost voters are replaced.
         if let Some(voter) = voters.iter().find(|voter| unwanted.contains(&voter.node) && may_go(voter)) {
             return remove(voter);
         }
-        let even = voters.len().is_multiple_of(2);
-        let several_lost = voters.iter().filter(|voter| lost(voter)).count() > 1;
-        let free: Vec<&Voter> = spare.into_iter().filter(|spare| voters.of_node(&spare.node).is_none()).collect();
-        let replaced = |lost: &Voter| members.iter().any(|m| m.alive && m.voter.node == lost.node && m.voter != *lost);
-        if let Some(voter) = voters.iter().find(|voter| lost(voter))
-            && (even || several_lost || !free.is_empty() || replaced(voter))
-        {
-            // Two voters tolerate no failure. So if one of three is lost, its replacement is added first.
-            let spare = if voters.len() == 3 && self.params.voters_max > 3 { free.first() } else { None };
-            return spare.map_or_else(|| remove(voter), |spare| Some(VoterChange::Add((*spare).clone())));
+
+        let is_even = voters.len().is_multiple_of(2);
+        let spares: Vec<&Voter> = members
+            .iter()
+            .filter(|m| m.alive && voters.of_node(&m.voter.node).is_none() && !unwanted.contains(&m.voter.node))
+            .map(|m| &m.voter)
+            .collect();
+
+        let replace_after = self.params.voter_replace_after;
+        let mut lost =
+            voters.iter().filter(|voter| members.iter().any(|m| m.is_gone(voter) && m.since >= replace_after));
+        if let Some(voter) = lost.next() {
+            let are_several_lost = lost.next().is_some();
+            let has_new_store = members.iter().any(|m| m.alive && m.voter.node == voter.node && m.voter != *voter);
+            if is_even || are_several_lost || !spares.is_empty() || has_new_store {
+                // Two voters tolerate no failure. So if one of three is lost, its replacement is added first.
+                let adds_first = voters.len() == 3 && self.params.voters_max > 3;
+                return match spares.first() {
+                    Some(&spare) if adds_first => Some(VoterChange::Add(spare.clone())),
+                    _ => remove(voter),
+                };
+            }
         }
-        let room = voters.len() + if even { 1 } else { 2 } <= self.params.voters_max.max(1);
-        let enough = free.len() >= if even { 1 } else { 2 };
-        (room && enough).then(|| VoterChange::Add(free[0].clone()))
+
+        // Voters are added only if the next odd number can be reached.
+        let missing = if is_even { 1 } else { 2 };
+        let has_room = voters.len() + missing <= self.params.voters_max.max(1);
+        (has_room && spares.len() >= missing).then(|| VoterChange::Add(spares[0].clone()))
     }
 
     /// True if a change can be made (C7): a quorum of the new voters answers, and a new voter holds everything that is
@@ -221,6 +238,7 @@ impl Group {
         let ready = change.as_ref().filter(|change| self.is_ready(cx.now.mono, &voters, change));
         let Some(next) = ready.and_then(|change| self.changed(&voters, change)) else { return voters };
         assert!(voters.may_become(&next), "a document changes one voter");
+
         let (added, removed) = match change {
             Some(VoterChange::Add(voter)) => (Some(voter), None),
             Some(VoterChange::Remove(voter)) => (None, Some(voter)),

@@ -233,6 +233,7 @@ impl Group {
     ) -> Self {
         assert_eq!(accepted.hash(), hard.accepted.hash, "a store gives back the document it accepted");
         assert_eq!(committed.as_ref().map(Document::hash), hard.committed.map(|position| position.hash));
+
         let id_is_region = matches!(id, GroupId::Region(_));
         let mut group = Self {
             id,
@@ -259,6 +260,7 @@ impl Group {
             leader_interval: Duration::ZERO,
             facts: Vec::new(),
         };
+
         group.rearm_election(cx);
         group
     }
@@ -451,8 +453,9 @@ impl Group {
                 }
             }
             Part::Candidate(campaign) if self.id == GroupId::Top => {
-                let silent = |voter: &&Voter| **voter != self.me && !campaign.granted.contains(*voter) && wanted(voter);
-                let to: Vec<NodeId> = self.electorate().iter().filter(silent).map(|v| v.node.clone()).collect();
+                let electorate = self.electorate();
+                let silent = electorate.iter().filter(|voter| **voter != self.me && !campaign.granted.contains(*voter));
+                let to: Vec<NodeId> = silent.filter(|voter| wanted(voter)).map(|voter| voter.node.clone()).collect();
                 let message = self.election_request(campaign);
                 if !to.is_empty() && self.is_own_vote_announced(campaign) {
                     self.facts.push(Fact::Ask { to, message });
@@ -496,8 +499,11 @@ impl Group {
 
     /// The newer of the accepted and the committed document.
     pub fn newest(&self) -> &Document {
-        let index = |document: &Document| document.index_in(&self.id);
-        self.committed.as_ref().filter(|committed| index(committed) > index(&self.accepted)).unwrap_or(&self.accepted)
+        let Some(committed) = &self.committed else { return &self.accepted };
+        let accepted_index = self.accepted.index_in(&self.id);
+        let is_newer =
+            committed.index_in(&self.id).is_some_and(|index| accepted_index.is_none_or(|accepted| accepted < index));
+        if is_newer { committed } else { &self.accepted }
     }
 
     /// The voters of this group, by one of its documents.
@@ -588,6 +594,7 @@ impl Group {
         if why != StepDown::Removed && !matches!(self.part, Part::Follower) {
             self.facts.retain(|fact| !matches!(fact, Fact::Ask { .. }));
         }
+
         match std::mem::replace(&mut self.part, Part::Follower) {
             Part::Follower => {}
             Part::Candidate(_) => self.rearm_election(cx),

@@ -1,8 +1,8 @@
 //! Linearizable reads of the newest committed checkpoint (C10).
 
-use crate::consensus::{Fact, Group, Part, Read};
+use crate::consensus::{Fact, Group, LeaderState, Part, Read};
 use crate::cx::Cx;
-use crate::id::{RequestId, Voter};
+use crate::id::{RequestId, Round, Voter};
 
 impl Group {
     /// Reads the newest committed checkpoint. The answer comes when a quorum has confirmed this leader in a round of
@@ -22,6 +22,7 @@ impl Group {
         if !leading.current || leading.reads.iter().all(|read| read.round.is_some()) {
             return;
         }
+
         self.start_heartbeat_round(cx);
         let Part::Leader(leading) = &mut self.part else { return };
         let round = leading.round;
@@ -37,17 +38,25 @@ impl Group {
         if leading.reads.is_empty() {
             return;
         }
+
         let active_voter_sets = self.active_voter_sets();
-        let echoed = |read: &Read, voter: &Voter| {
-            *voter == self.me || leading.last_answers.get(voter).map(|last_answer| last_answer.round) >= read.round
-        };
-        let confirmed = |read: &Read| {
-            read.round.is_some() && active_voter_sets.iter().all(|voters| voters.is_quorum(|voter| echoed(read, voter)))
-        };
-        let (ready, waiting): (Vec<Read>, Vec<Read>) = leading.reads.iter().partition(|read| confirmed(read));
+        let (ready, waiting): (Vec<Read>, Vec<Read>) = leading.reads.iter().partition(|read| {
+            let Some(round) = read.round else { return false };
+            active_voter_sets
+                .iter()
+                .all(|voters| voters.is_quorum(|voter| *voter == self.me || leading.has_answered(voter, round)))
+        });
+
         let latest = self.hard.committed;
         let Part::Leader(leading) = &mut self.part else { return };
         leading.reads = waiting;
         self.facts.extend(ready.iter().map(|read| Fact::ReadReady { request: read.request, latest }));
+    }
+}
+
+impl LeaderState {
+    /// True if a voter has answered the heartbeat of `round`, or a later one.
+    fn has_answered(&self, voter: &Voter, round: Round) -> bool {
+        self.last_answers.get(voter).is_some_and(|last_answer| last_answer.round >= round)
     }
 }

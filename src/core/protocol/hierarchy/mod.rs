@@ -14,7 +14,8 @@ mod relay;
 
 pub use regions::{Claim, Regions, total};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::consensus;
 use crate::consensus::Group;
@@ -27,8 +28,6 @@ use crate::message::{AgreementMessage, ContentMessage, Message, RelayMessage};
 use crate::params::ConsensusParams;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
-use crate::voters::Voters;
-use std::time::Duration;
 
 use relay::Relays;
 
@@ -177,8 +176,7 @@ impl Hierarchy {
     /// the top yet. Then it can lead without counting itself (H9).
     fn evaluate(&mut self, cx: &mut Cx<'_>, lead: Lead) {
         self.region_term = lead.term;
-        let takes_part = || self.group.newest().header().voters.regions().contains_key(&self.region);
-        let eligible = lead.leads && takes_part();
+        let eligible = lead.leads && self.group.newest().header().voters.regions().contains_key(&self.region);
         self.group.set_eligible(cx, eligible);
     }
 
@@ -269,30 +267,34 @@ impl Hierarchy {
         reaches: &impl Fn(&NodeId) -> bool,
     ) -> Option<Carried> {
         let Direction::Request(question, named) = direction(&relay.message) else { return None };
-        let first_hand = from.node == relay.asker;
-        let forged =
-            named.is_some_and(|named| *named != relay.asker) || (first_hand && !relay.message.is_said_by(from));
-        if forged || relay.asker == self.me.node {
+        let is_from_asker = from.node == relay.asker;
+        let names_another = named.is_some_and(|named| *named != relay.asker);
+        let is_forged = names_another || (is_from_asker && !relay.message.is_said_by(from));
+        if is_forged || relay.asker == self.me.node {
             return None;
         }
-        let mine = relay.to.contains(&self.me.node);
-        let via = if first_hand { &self.me.node } else { &from.node };
-        if first_hand {
+
+        let is_addressed = relay.to.contains(&self.me.node);
+        // Only the node that the requester has chosen relays the request.
+        if is_from_asker {
             let others = relay.to.iter().filter(|to| **to != self.me.node && reaches(to));
             let others: Vec<NodeId> = others.cloned().collect();
             for to in &others {
                 let message = RelayMessage::Relay(Relay { to: vec![to.clone()], ..relay.clone() }).into();
                 self.facts.push(Fact::Send { to: to.clone(), message });
             }
-            let waiting = others.into_iter().chain(mine.then(|| self.me.node.clone()));
+            let waiting = others.into_iter().chain(is_addressed.then(|| self.me.node.clone()));
             self.relays.on_forwarded(now, &relay.asker, relay.seq, waiting.collect());
         }
-        if !mine {
+
+        if !is_addressed {
             return None;
         }
+
         while self.return_paths.len() >= RETURN_PATHS_MAX {
             self.return_paths.pop_first_if(|_| true);
         }
+        let via = if is_from_asker { &self.me.node } else { &from.node };
         self.return_paths.insert((relay.asker.clone(), question), ReturnPath { via: via.clone(), seq: relay.seq });
         Some(relay.message.clone())
     }
@@ -354,6 +356,7 @@ impl Hierarchy {
         let voters = self.group.voters();
         let route = self.routes.entry(region.clone()).or_default();
         let leader = self.regions.leader(region).map(|claim| &claim.node);
+
         // The leader of the region relays. If none is known or it is silent, any voter there does, also one that needs
         // not be asked itself, since it may be the only one with a link. Nodes that vote in the region and not at the
         // top yet relay as well.
@@ -361,12 +364,14 @@ impl Hierarchy {
         let in_region = at_top.chain(self.regions.voters(region).into_iter().flatten()).map(|voter| &voter.node);
         let all = leader.into_iter().chain(&to).chain(in_region);
         let mut relays: Vec<&NodeId> = all.filter(|node| reaches(node)).collect();
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         relays.retain(|node| seen.insert((*node).clone()));
+
         let turn = (route.unanswered / UNANSWERED_MAX) as usize;
         // Hand the message to the node even without a link. It then opens one, which the next request can use.
         let unlinked = leader.or(to.first());
         let Some(relay) = relays.get(turn % relays.len().max(1)).copied().or(unlinked).cloned() else { return false };
+
         route.unanswered = route.unanswered.saturating_add(1);
         self.seq += 1;
         let question = RelayMessage::Relay(Relay { asker: self.me.node.clone(), seq: self.seq, to, message });
@@ -410,10 +415,9 @@ impl Hierarchy {
 
     /// The region in which a node votes, or will vote soon.
     fn home(&self, node: &NodeId) -> Option<RegionId> {
-        let by = |voters: &Voters| voters.region_of(node).cloned();
-        by(&self.group.voters())
-            .or_else(|| self.group.committed().and_then(|document| by(&document.header().voters)))
-            .or_else(|| self.regions.home(node))
+        let voters = self.group.voters();
+        let at_top = voters.region_of(node).or_else(|| self.group.committed()?.header().voters.region_of(node));
+        at_top.cloned().or_else(|| self.regions.home(node))
     }
 }
 

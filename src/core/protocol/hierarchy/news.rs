@@ -45,18 +45,21 @@ impl Outbox {
         summary: Option<Value>,
         routine_interval: Duration,
     ) {
-        let differs = |(previous, (body, rules, observers)): &(CheckpointRef, Substance)| {
+        let has_changed = self.newest.as_ref().is_none_or(|(previous, (body, rules, observers))| {
             let elapsed_ms = checkpoint.taken_at.wall().millis_after(previous.taken_at.wall()).max(0) as u64;
             let is_routine = Duration::from_millis(elapsed_ms) >= routine_interval;
-            substance != (if is_routine { substance.0 } else { *body }, *rules, *observers)
-        };
-        if self.newest.as_ref().is_none_or(differs) {
+            let has_early_readings = !is_routine && substance.0 != *body;
+            has_early_readings || substance.1 != *rules || substance.2 != *observers
+        });
+        if has_changed {
             self.changed = checkpoint.index;
         }
+
         self.summaries.extend(summary.map(|summary| (checkpoint.index, summary)));
         if self.summaries.len() > UNACKNOWLEDGED_MAX {
             self.summaries.remove(1);
         }
+
         self.newest = Some((checkpoint, substance));
         self.due = Mono::ZERO;
     }
@@ -68,11 +71,13 @@ impl Outbox {
             self.acknowledged = None;
             self.due = Mono::ZERO;
         }
+
         if self.due > now {
             return None;
         }
         let (checkpoint, _) = self.newest.as_ref()?;
         self.due = now + retry;
+
         let whole = self.summaries.back().map(|(_, summary)| summary);
         let base = self.summaries.front().filter(|(index, _)| Some(*index) == self.acknowledged).zip(whole);
         let difference = base.map(|((_, base), whole)| between(base.as_str().as_bytes(), whole.as_str().as_bytes()));
@@ -93,12 +98,13 @@ impl Outbox {
         if ack.lacks_base {
             self.acknowledged = None;
             self.due = Mono::ZERO;
-        } else if self.acknowledged < Some(ack.index) {
+        } else if self.acknowledged.is_none_or(|acknowledged| acknowledged < ack.index) {
             self.acknowledged = Some(ack.index);
             while self.summaries.get(1).is_some_and(|(index, _)| *index <= ack.index) {
                 self.summaries.pop_front();
             }
         }
+
         if self.newest.as_ref().is_some_and(|(newest, _)| Some(newest.index) == self.acknowledged) {
             self.due = Mono::NEVER;
         }
@@ -127,9 +133,10 @@ impl Inbox {
         let CheckpointRef { region, index, observers, .. } = news.checkpoint.clone();
         let received = self.0.entry(region.clone()).or_default();
         let base = received.bases.iter().find(|(index, _)| Some(*index) == news.base);
-        let made = base.and_then(|(_, base)| apply(base, &news.difference, VALUE_BYTES_MAX).ok());
-        let lacks_base = news.base.is_some() && made.is_none();
-        let text = made.or_else(|| news.summary.as_ref().map(|summary| summary.as_str().as_bytes().to_vec()));
+        let patched = base.and_then(|(_, base)| apply(base, &news.difference, VALUE_BYTES_MAX).ok());
+        let lacks_base = news.base.is_some() && patched.is_none();
+        let text = patched.or_else(|| news.summary.as_ref().map(|summary| summary.as_str().as_bytes().to_vec()));
+
         if received.index <= index {
             received.index = index;
             received.changed = news.changed;

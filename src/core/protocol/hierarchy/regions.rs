@@ -105,8 +105,7 @@ impl Regions {
 
     /// The leader of a region has published its newest checkpoint.
     pub fn committed(&mut self, checkpoint: CheckpointRef) {
-        let known = self.checkpoints.get(&checkpoint.region).map(|known| known.index);
-        if known < Some(checkpoint.index) {
+        if self.checkpoints.get(&checkpoint.region).is_none_or(|known| known.index < checkpoint.index) {
             self.checkpoints.insert(checkpoint.region.clone(), checkpoint);
         }
     }
@@ -118,8 +117,8 @@ impl Regions {
 
     /// The leader of a region has published its voters.
     pub fn voting(&mut self, announced: RegionVoters) {
-        let known = self.voters.get(&announced.region).map(|(index, _)| *index);
-        if known < Some(announced.index) && !announced.voters.is_empty() {
+        let is_newer = self.voters.get(&announced.region).is_none_or(|(index, _)| *index < announced.index);
+        if is_newer && !announced.voters.is_empty() {
             self.voters.insert(announced.region, (announced.index, announced.voters));
         }
     }
@@ -160,18 +159,15 @@ impl Regions {
 
     /// The region in which a node votes, or will vote soon.
     pub(super) fn home(&self, node: &NodeId) -> Option<RegionId> {
-        let of = |all: &BTreeSet<Voter>| all.iter().any(|voter| voter.node == *node);
-        let added = self.added.iter().find(|(_, all)| of(all)).map(|(region, _)| region);
-        added.or_else(|| self.voters.iter().find(|(_, (_, all))| of(all)).map(|(region, _)| region)).cloned()
+        let announced = self.voters.iter().map(|(region, (_, voters))| (region, voters));
+        let mut regions = self.added.iter().chain(announced);
+        regions.find(|(_, voters)| voters.iter().any(|voter| voter.node == *node)).map(|(region, _)| region.clone())
     }
 
     /// The desired top-level voters: the regions of `present` with their latest voters, with operator requests applied.
     pub fn wanted(&self, present: &Voters) -> BTreeMap<RegionId, BTreeSet<Voter>> {
-        let now = |region: &RegionId, had: &BTreeSet<Voter>| {
-            self.voters.get(region).map_or_else(|| had.clone(), |(_, voters)| voters.clone())
-        };
         let stay = present.regions().iter().filter(|(region, _)| !self.removed.contains(*region));
-        let stay = stay.map(|(region, had)| (region.clone(), now(region, had)));
+        let stay = stay.map(|(region, had)| (region.clone(), self.voters(region).unwrap_or(had).clone()));
         stay.chain(self.added.iter().map(|(region, voters)| (region.clone(), voters.clone()))).collect()
     }
 
@@ -180,20 +176,23 @@ impl Regions {
     pub(crate) fn planned(&self, header: &Header, may_vote: impl Fn(&RegionId) -> bool) -> (Listed, Listed) {
         let mut voting = self.wanted(&header.voters);
         let is_quiet = self.is_quiet(header) && !self.added.keys().any(|region| self.outdated.contains(region));
-        // The top level replaces a region's voters one at a time, which is impossible if none of the old ones is left.
-        // Such a region loses its vote, and is then added again like a new one (H17).
-        let is_replaced = |region: &RegionId, voters: &BTreeSet<Voter>| {
-            header.epochs.contains_key(region)
-                && header.voters.regions().get(region).is_some_and(|at_top| at_top.is_disjoint(voters))
-        };
-        let loses_vote = |region: &RegionId, voters: &mut BTreeSet<Voter>| {
-            is_replaced(region, voters) || (is_quiet && (self.wants_metering(region) || !may_vote(region)))
-        };
-        let mut listed: Listed = voting.extract_if(.., loses_vote).collect();
+
+        let losing_vote = voting.extract_if(.., |region, voters| {
+            // The top level replaces a region's voters one at a time, which is impossible if none of the old ones is
+            // left. Such a region loses its vote, and is then added again like a new one (H17).
+            let is_replaced = header.epochs.contains_key(region)
+                && header.voters.regions().get(region).is_some_and(|at_top| at_top.is_disjoint(voters));
+            let is_excused = is_quiet && (self.wants_metering(region) || !may_vote(region));
+            is_replaced || is_excused
+        });
+        let mut listed: Listed = losing_vote.collect();
+
         for (region, had) in header.metered.iter().filter(|(region, _)| !self.removed.contains(*region)) {
             let voters = self.voters(region).unwrap_or(had);
             listed.insert(region.clone(), voters.clone());
-            if self.metering_wanted.get(region) == Some(&false) && (may_vote(region) || !is_quiet) {
+
+            let is_unmetered = self.metering_wanted.get(region) == Some(&false);
+            if is_unmetered && (may_vote(region) || !is_quiet) {
                 voting.insert(region.clone(), voters.clone());
             } else {
                 voting.remove(region);
@@ -217,14 +216,15 @@ impl Regions {
     pub fn contents(&self, parent: &Document, now: Wall, fresh: Duration) -> BTreeMap<RegionId, RegionCheckpoint> {
         let mut regions = parent.header().regions.clone();
         for (region, known) in &self.checkpoints {
-            let before = regions.get(region).map(|before| before.index);
+            let is_newer = regions.get(region).is_none_or(|before| before.index < known.index);
             let is_fenced = known.index.epoch() < parent.epoch_of(region);
-            if parent.header().has_region(region) && before < Some(known.index) && !is_fenced {
+            if parent.header().has_region(region) && is_newer && !is_fenced {
                 let CheckpointRef { index, hash, taken_at, counts, .. } = known.clone();
                 let referenced = RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None };
                 regions.insert(region.clone(), referenced);
             }
         }
+
         for at in regions.values_mut() {
             let age = now.millis_after(at.taken_at.wall()).max(0) as u64;
             at.stale_ms = (u128::from(age) > fresh.as_millis()).then_some(age);
@@ -235,11 +235,10 @@ impl Regions {
 
 /// Number of nodes and readings in all regions together.
 pub fn total(regions: &BTreeMap<RegionId, RegionCheckpoint>) -> Counts {
-    let add = |sum: Counts, at: &RegionCheckpoint| Counts {
+    regions.values().fold(Counts::default(), |sum, at| Counts {
         nodes: sum.nodes + at.counts.nodes,
         readings: sum.readings + at.counts.readings,
-    };
-    regions.values().fold(Counts::default(), add)
+    })
 }
 
 #[cfg(test)]

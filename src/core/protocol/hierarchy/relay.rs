@@ -46,11 +46,13 @@ impl Relays {
         if waiting.is_empty() {
             return;
         }
+
         while self.in_flight.len() >= IN_FLIGHT_MAX {
             let oldest =
                 self.in_flight.iter().min_by_key(|(_, in_flight)| in_flight.requested_at).map(|(key, _)| key.clone());
             oldest.map(|key| self.in_flight.remove(&key));
         }
+
         let total = waiting.len();
         let due = now + MAJORITY_TIMEOUT;
         self.in_flight
@@ -64,6 +66,7 @@ impl Relays {
         if !in_flight.waiting.remove(by) {
             return;
         }
+
         in_flight.answers.push(message);
         if in_flight.waiting.is_empty() {
             let answers = self.in_flight.remove(&key).map(|in_flight| in_flight.answers).unwrap_or_default();

@@ -17,6 +17,7 @@ use crate::notice::Notice;
 use crate::rng::Rng;
 use crate::system::{CheckpointRef, RegionVoters};
 use crate::time::{Now, Wall};
+use crate::voters::Voters;
 use crate::writes::Writes;
 
 fn voter(region: usize, n: usize) -> Voter {
@@ -269,9 +270,11 @@ fn a_voter_makes_the_whole_of_a_difference_or_asks_for_it_and_accepts_nothing_el
         received.for_each(|r| archive.hear_checkpoint(&checkpoint(r, 10, 2)));
         archive
     };
+
     // The newest one was sent in full, since the receiver may not know it.
     let whole = voter(&[&parent], 1..10).whole(&cx, &propose).expect("it holds the parent and has heard the rest");
     assert_eq!((&*whole.document, whole.difference.len()), (document.bytes(), 0));
+
     let cases = [(voter(&[], 0..10), "no parent"), (voter(&[&parent], 2..10), "a region not heard of")];
     for (mut archive, why) in cases {
         assert_eq!(archive.whole(&cx, &propose), None, "{why}");
@@ -285,6 +288,7 @@ fn a_voter_makes_the_whole_of_a_difference_or_asks_for_it_and_accepts_nothing_el
         assert!(facts.iter().any(asked), "{why}: {facts:?}");
         assert_eq!(archive.take_proposal(propose.hash), None);
     }
+
     let mut lie = propose.clone();
     *lie.difference.last_mut().unwrap() ^= 1;
     assert_eq!(voter(&[&parent], 0..10).whole(&cx, &lie), None, "its hash is not what was promised");
@@ -412,6 +416,7 @@ fn a_voter_speaks_for_itself_and_for_nobody_else() {
             }),
         ]
     };
+
     for (own, forged) in message_from(&me).iter().zip(&message_from(&other)) {
         assert!(own.is_said_by(&me) && !forged.is_said_by(&me), "{}", own.type_name());
     }
@@ -591,6 +596,7 @@ fn relayed_requests_and_return_paths_are_counted() {
     let (me, near, first, second) = (voter(0, 0), voter(0, 1), voter(1, 0), voter(2, 0));
     let (now, accepted) = (leader.now, leader.top.group().hard().accepted);
     assert_eq!(leader.top.under_way(), 0);
+
     for (asker, under_way) in [(&first, 2), (&second, 4)] {
         let candidate = asker.clone();
         let question = ElectionRequest { group: GroupId::Top, term: Term(9), candidate, accepted, pre: true };
@@ -600,6 +606,7 @@ fn relayed_requests_and_return_paths_are_counted() {
         assert!(leader.top.on_relay(now, asker, &relay, &|_| true).is_some());
         assert_eq!(leader.top.under_way(), under_way);
     }
+
     let vote = |by: &Voter| {
         AgreementMessage::ElectionVote(ElectionVote {
             group: GroupId::Top,
@@ -611,8 +618,10 @@ fn relayed_requests_and_return_paths_are_counted() {
             accepted,
         })
     };
+
     leader.top.answer(first.node.clone(), vote(&me).into());
     assert_eq!(leader.top.under_way(), 4, "the other has yet to answer");
+
     let answers = vec![vote(&near).into()];
     let answer = RelayAnswer { asker: first.node, seq: 1, region: region(0), region_term: Term(1), answers };
     assert!(leader.top.on_relay_answer(now, &near, answer).is_empty(), "it is not for us");

@@ -24,6 +24,7 @@ fn voters_come_in_twos_go_when_they_are_lost_and_stay_odd() {
         "abc".chars().filter(named).map(alive).chain(more.iter().cloned()).collect::<Vec<_>>()
     };
     let all = |names: &str| names.chars().map(alive).collect::<Vec<_>>();
+
     let table: &[Case] = &[
         ("abc", with(&[]), "", None, "nobody else is there"),
         ("abc", with(&[alive('d')]), "", None, "four are no better than three"),
@@ -67,6 +68,7 @@ fn voters_come_in_twos_go_when_they_are_lost_and_stay_odd() {
         ("abc", all("abc"), "b", remove('b'), "an operator says so"),
         ("a", all("a"), "a", None, "the last one stays"),
     ];
+
     for (names, members, unwanted, step, why) in table {
         let fixture = Fixture::new('a', names);
         let unwanted = unwanted.chars().map(|name| voter(name).node).collect();
@@ -79,31 +81,38 @@ fn voters_are_counted_as_nodes_come_and_go() {
     let mut fixture = Fixture::new('a', "abc");
     fixture.lead('b');
     let members: Vec<Member> = "abcde".chars().map(alive).collect();
+
     fixture.plan(&members);
     assert!(!fixture.group.is_changing(), "C7: nothing is committed in this term yet");
+
     fixture.accepted_by("b");
     let first = fixture.group.hard().committed;
     fixture.answered_by("bc", first);
     fixture.plan(&members);
     assert!(!fixture.group.is_changing(), "the newcomer has not said what it holds");
+
     fixture.answered_by("d", None);
     fixture.plan(&members);
     assert!(!fixture.group.is_changing(), "and holds nothing");
+
     fixture.answered_by("d", first);
     fixture.plan(&members);
     assert!(fixture.group.is_changing());
+
     fixture.propose();
     assert_eq!(fixture.group.voters(), voters("abcd"), "C7: from when it is accepted");
     fixture.accepted_by("b");
     assert!(!fixture.group.is_settled(), "two of four are no majority");
     fixture.accepted_by("d");
     assert!(fixture.group.is_settled());
+
     let second = fixture.group.hard().committed;
     fixture.answered_by("bcde", second);
     fixture.plan(&members);
     fixture.propose();
     fixture.accepted_by("bc");
     assert_eq!(fixture.group.voters(), voters("abcde"));
+
     let gone: Vec<Member> =
         "abc".chars().map(alive).chain([dead('d', REPLACE_AFTER), dead('e', REPLACE_AFTER), alive('f')]).collect();
     fixture.plan(&gone);
