@@ -68,6 +68,7 @@ impl Node {
         for origin in self.access.take_revoked() {
             self.replication.drop_revoked(cx, self.access.roster(), &origin);
         }
+
         let facts = self.access.take_facts();
         let any = !facts.is_empty();
         for fact in facts {

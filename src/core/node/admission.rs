@@ -11,7 +11,6 @@ use crate::roster::{
 use crate::system::NodeInfo;
 use crate::time::Wall;
 use crate::topology::Topology;
-use crate::view::Liveness;
 
 /// A requested change of the roster that has passed the checks.
 pub(super) struct RosterChange {
@@ -27,22 +26,33 @@ pub(super) fn admit(
     newcomer: &Newcomer,
     own_key: Hash,
 ) -> Result<RosterChange, RefusedCommand> {
-    let is_known = |node: &_| *node == topology.me.node || topology.replication.info_of(node).is_some();
     let roster = topology.access.roster();
     let is_founder = topology.params.initial_voters.values().flatten().min() == Some(&topology.me.node);
     let naming = if is_founder { Naming::Number } else { Naming::Key };
     let newcomer = &Newcomer { region: region_to_bind(roster, newcomer), ..newcomer.clone() };
     let (assignment, mut lines) = roster
-        .admit_naming(newcomer, own_key, &topology.me.node, now, is_known, naming)
+        .admit_naming(newcomer, own_key, &topology.me.node, now, |node| is_known(topology, node), naming)
         .map_err(RefusedCommand::NotAdmitted)?;
-    let has_had_gateways =
-        |site| roster.lines().any(|(_, line)| line.place().is_some_and(|it| it.region.as_ref() == Some(site)));
-    if let Some(site) = assignment.region.as_ref().filter(|it| topology.is_site(it) && !has_had_gateways(*it)) {
+
+    // A new site keeps a copy of its history at the hub.
+    if let Some(site) = &assignment.region
+        && topology.is_site(site)
+        && !has_had_gateways(roster, site)
+    {
         let (id, grant) = roster.setting_note(Setting::CopyAtHub(site), true);
         lines.push((id, Line::new(grant, &topology.me.node, now)));
     }
+
     let welcome = welcome(topology, assignment, lines.clone());
     Ok(RosterChange { lines, reply: Reply::Admitted(Box::new(welcome)) })
+}
+
+fn is_known(topology: Topology<'_>, node: &NodeId) -> bool {
+    *node == topology.me.node || topology.replication.info_of(node).is_some()
+}
+
+fn has_had_gateways(roster: &Roster, site: &RegionId) -> bool {
+    roster.lines().any(|(_, line)| line.place().is_some_and(|assignment| assignment.region.as_ref() == Some(site)))
 }
 
 /// Records a token.
@@ -66,6 +76,7 @@ pub(super) fn grant(
         }
         Grant::Gateway(_) | Grant::Client { .. } | Grant::Newcomers { .. } => None,
     };
+
     if let Some(why) = objection {
         return Err(RefusedCommand::Token(why));
     }
@@ -83,30 +94,17 @@ pub(super) fn close(topology: Topology<'_>, now: Wall, closed: Closed) -> Result
     let roster = topology.access.roster();
     let mut changes = Vec::new();
     if closed.links && !roster.is_closed() {
-        let Some(group) = topology.group() else { return Err(topology.not_joined()) };
-        let voters = group.voters();
-        let unheard = voters.iter().filter(|voter| topology.replication.info_of(&voter.node).is_none());
-        let unheard: Vec<&str> = unheard.map(|voter| voter.node.as_str()).collect();
-        if !unheard.is_empty() {
-            return Err(RefusedCommand::Unheard(unheard.join(", ")));
-        }
-        let is_alive = |node: &NodeId| {
-            *node == topology.me.node || topology.replication.liveness_of(node) == Some(Liveness::Alive)
-        };
-        let keyless =
-            topology.replication.members().filter(|(node, info)| info.key.is_none() && !info.left && is_alive(node));
-        let keyless: Vec<String> = keyless.map(|(node, _)| node.to_string()).collect();
-        if !keyless.is_empty() {
-            return Err(RefusedCommand::NoKey(keyless.join(", ")));
-        }
+        check_keys_are_known(topology)?;
         changes = lines_of_members(topology);
+
         // Remove the members' outdated keys, left over from an earlier time when the cluster was closed.
-        let others = changes.iter().filter_map(|(key, line)| Some((key, line.place()?)));
-        let others = others
+        let outdated = changes.iter().filter_map(|(key, line)| Some((key, line.place()?)));
+        let outdated = outdated
             .flat_map(|(key, assignment)| roster.keys_of(&assignment.node).filter(move |existing| existing != key));
-        let others: Vec<Hash> = others.collect();
-        changes.extend(roster.removing(others, &topology.me.node, now));
+        let outdated: Vec<Hash> = outdated.collect();
+        changes.extend(roster.removing(outdated, &topology.me.node, now));
     }
+
     if closed.api && !closed.links {
         return Err(RefusedCommand::LinksOpen);
     }
@@ -114,16 +112,38 @@ pub(super) fn close(topology: Topology<'_>, now: Wall, closed: Closed) -> Result
     Ok(RosterChange { lines: changes, reply: Reply::Done })
 }
 
+/// Refuses if closing the cluster would lock out a voter or a live gateway, since its key is unknown.
+fn check_keys_are_known(topology: Topology<'_>) -> Result<(), RefusedCommand> {
+    let Some(group) = topology.group() else { return Err(topology.not_joined()) };
+    let voters = group.voters();
+    let unheard = voters.iter().filter(|voter| topology.replication.info_of(&voter.node).is_none());
+    let unheard: Vec<&str> = unheard.map(|voter| voter.node.as_str()).collect();
+    if !unheard.is_empty() {
+        return Err(RefusedCommand::Unheard(unheard.join(", ")));
+    }
+
+    let keyless = topology
+        .replication
+        .members()
+        .filter(|(node, info)| info.key.is_none() && !info.left && topology.is_alive(node));
+    let keyless: Vec<String> = keyless.map(|(node, _)| node.to_string()).collect();
+    if !keyless.is_empty() {
+        return Err(RefusedCommand::NoKey(keyless.join(", ")));
+    }
+    Ok(())
+}
+
 /// Roster lines for known gateways that are not listed yet, with their announced keys. All gateways write the same
 /// lines.
 pub(super) fn lines_of_members(topology: Topology<'_>) -> Vec<Change> {
     let alive = topology.replication.members().filter(|(_, info)| !info.left);
-    let line = |(node, info): (&NodeId, &NodeInfo)| {
-        let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
-        let key = info.key.filter(|key| !topology.access.roster().mentions(key))?;
-        Some((key, Line::new(grant, node, info.start.wall())))
-    };
-    alive.filter_map(line).collect()
+    alive
+        .filter_map(|(node, info)| {
+            let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
+            let key = info.key.filter(|key| !topology.access.roster().mentions(key))?;
+            Some((key, Line::new(grant, node, info.start.wall())))
+        })
+        .collect()
 }
 
 /// The region to which a newcomer's key is bound, unless its token names one. A replacement gateway inherits the region
@@ -144,6 +164,7 @@ fn welcome(topology: Topology<'_>, assignment: Assignment, changes: Vec<Change>)
     roster.merge(changes);
     let newcomer = &assignment.node;
     let is_dialed = |info: &NodeInfo| info.metered.is_none() || Some(&info.region) == assignment.region.as_ref();
+
     // An uplink that ends at an outpost would carry no reports or queries.
     let known = topology
         .replication
@@ -152,6 +173,7 @@ fn welcome(topology: Topology<'_>, assignment: Assignment, changes: Vec<Change>)
     let own = std::iter::once(topology.params.addr.to_string());
     let others = known.map(|(_, info)| info.addr.to_string()).filter(|addr| **addr != *topology.params.addr);
     let peers = own.chain(others).take(WELCOME_PEERS_MAX).collect();
+
     Welcome {
         cluster: topology.params.cluster.clone(),
         peers,

@@ -40,6 +40,7 @@ impl Node {
             let why = format!("{} from {} is not of its group or not its own", message.type_name(), sender.node);
             return cx.notice(Notice::Rejected { link, why });
         }
+
         match message.group() {
             GroupId::Top => self.on_top_message(cx, &sender, message),
             GroupId::Region(_) => {
@@ -55,7 +56,9 @@ impl Node {
         match fact {
             consensus::Fact::Send { to, message } => self.send_or_dial(cx, &to, message),
             consensus::Fact::Ask { to, message } => {
-                to.iter().for_each(|to| self.send_or_dial(cx, to, message.clone()));
+                for node in &to {
+                    self.send_or_dial(cx, node, message.clone());
+                }
             }
             consensus::Fact::Fetch { content, hash, from } => {
                 let from = self.topology().linked_or_any_peer(cx, from);
@@ -99,23 +102,28 @@ impl Node {
                 }
             }
             archive::Fact::Send { to, message } => self.send_content(cx, &to, message),
-            archive::Fact::Arrived { content, hash, from } => {
-                if content == Content::Document {
-                    self.joining.on_maybe_genesis(cx, topology!(self), &mut self.archive, hash);
-                    self.resume_proposal(cx, hash);
-                }
-                if let Some(group) = self.region.group_mut() {
-                    group.on_content(cx, &mut self.archive, &from);
-                }
-                if let Some(hierarchy) = &mut self.hierarchy {
-                    hierarchy.group_mut(cx, self.region.lead()).on_content(cx, &mut self.archive, &from);
-                }
-                self.joining.resume_group_joins(cx, topology!(self), &mut self.archive, &from);
-                let records = self.archive.fill_gaps(cx, &from);
-                if !records.is_empty() {
-                    cx.write(records);
-                }
-            }
+            archive::Fact::Arrived { content, hash, from } => self.on_content_arrived(cx, content, hash, &from),
+        }
+    }
+
+    /// A document or body has been fetched. Continues everything that may have waited for it.
+    fn on_content_arrived(&mut self, cx: &mut Cx<'_>, content: Content, hash: Hash, from: &NodeId) {
+        if content == Content::Document {
+            self.joining.on_maybe_genesis(cx, topology!(self), &mut self.archive, hash);
+            self.resume_proposal(cx, hash);
+        }
+
+        if let Some(group) = self.region.group_mut() {
+            group.on_content(cx, &mut self.archive, from);
+        }
+        if let Some(hierarchy) = &mut self.hierarchy {
+            hierarchy.group_mut(cx, self.region.lead()).on_content(cx, &mut self.archive, from);
+        }
+        self.joining.resume_group_joins(cx, topology!(self), &mut self.archive, from);
+
+        let records = self.archive.fill_gaps(cx, from);
+        if !records.is_empty() {
+            cx.write(records);
         }
     }
 
@@ -139,6 +147,7 @@ impl Node {
         let is_genesis =
             matches!(&message, ContentMessage::CheckpointBody(chunk) if Some(chunk.hash) == self.cluster());
         let joining = is_genesis.then(|| self.sessions.known_link_of(to)).flatten();
+
         if let Some(link) = joining.or_else(|| self.topology().any_link_of(to)) {
             cx.send(link, message);
         } else if let Some(hierarchy) = &mut self.hierarchy {
@@ -167,6 +176,7 @@ impl Node {
             Done::Body { hash, body } => {
                 let is_sound = body.is_ok();
                 self.archive.on_body_made(cx, hash, body, &self.sessions.peers());
+
                 // Writes may wait for this body, if it is that of the newest checkpoint.
                 if is_sound && let Some(document) = self.region.committed_with(&self.archive, hash) {
                     self.clients.find_own_writes(cx, &mut self.archive, &self.me.node, &document);
@@ -179,15 +189,15 @@ impl Node {
                 }
             }
             Done::Looked(evaluation) => self.on_evaluated(cx, evaluation),
-            Done::Found { held } => {
-                if let Ok(held) = held {
-                    self.clients.on_checkpointed(cx, held, self.replication.last_stamp());
-                    // Writes that are missing from this checkpoint need another checkpoint.
-                    if self.clients.want_checkpoint() {
-                        self.pace.request_checkpoint(cx, &mut self.region, &mut self.replication);
-                    }
+            Done::Found { held: Ok(held) } => {
+                self.clients.on_checkpointed(cx, held, self.replication.last_stamp());
+
+                // Writes that are missing from this checkpoint need another checkpoint.
+                if self.clients.want_checkpoint() {
+                    self.pace.request_checkpoint(cx, &mut self.region, &mut self.replication);
                 }
             }
+            Done::Found { held: Err(_) } => {}
         }
     }
 
@@ -196,18 +206,22 @@ impl Node {
         self.sessions.on_committed();
         self.replication.flush_own_early(cx);
         self.pin_voters();
+
         self.clients.find_own_writes(cx, &mut self.archive, &self.me.node, document);
         self.answer_voting(cx);
         self.joining.join_top_if_created(cx, topology!(self), &mut self.archive, document);
         self.replication.republish_self(cx, self.region.part());
+
         self.rule_state.use_rules_of(topology!(self), &self.archive, document);
         self.tick_alarms(cx);
+
         if self.is_leader() {
             if let Some(interval) = self.pace.next_interval(self.topology(), self.rule_state.fusion())
                 && let Some(group) = self.region.group_mut()
             {
                 group.checkpoint_within(interval);
             }
+
             let region = self.params.region.clone();
             let header = document.header();
             let taken_at = header.taken_at.time;

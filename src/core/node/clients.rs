@@ -76,6 +76,18 @@ struct Voting {
     after: Index,
 }
 
+impl Voting {
+    /// True if the group's committed document fulfils this request.
+    fn is_committed_in(&self, group: &Group) -> bool {
+        let Some(document) = group.committed() else { return false };
+        if document.index_in(group.id()).is_none_or(|index| index <= self.after) {
+            return false;
+        }
+
+        self.may_vote || document.voters_in(group.id()).is_none_or(|voters| voters.of_node(&self.node).is_none())
+    }
+}
+
 impl Default for Clients {
     fn default() -> Self {
         Self {
@@ -135,6 +147,7 @@ impl Clients {
     pub(crate) fn on_history_durable(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<(), String>) {
         let held = self.history.remove(&request).flatten();
         let Err(why) = outcome else { return held.map_or((), |held| cx.reply(request, held)) };
+
         let before = self.len();
         self.disk.retain(|ack| ack.request != request);
         self.peers.remove(&request);
@@ -204,6 +217,7 @@ impl Clients {
             self.confirm_due = Mono::NEVER;
             return;
         }
+
         self.confirm_due = cx.now.mono + CONFIRM_RETRY;
         for link in sessions.peers().iter().filter_map(|peer| sessions.link_of(peer)) {
             replication.confirm_with(cx, link, &channels);
@@ -224,9 +238,10 @@ impl Clients {
 
     /// A write is durable: answers the requests that waited for it.
     pub(super) fn on_persisted(&mut self, cx: &mut Cx<'_>) {
-        let is_done = |ack: &mut DiskAck| cx.writes.is_durable(ack.write);
-        let done = self.disk.extract_if(.., is_done).collect::<Vec<_>>();
-        done.into_iter().for_each(|ack| self.acknowledge(cx, ack.request, ack.reply));
+        let done: Vec<DiskAck> = self.disk.extract_if(.., |ack| cx.writes.is_durable(ack.write)).collect();
+        for ack in done {
+            self.acknowledge(cx, ack.request, ack.reply);
+        }
     }
 
     /// A neighbour has confirmed that it holds entries of ours.
@@ -244,6 +259,7 @@ impl Clients {
                 done.push(*request);
             }
         }
+
         for request in done {
             if let Some(ack) = self.peers.remove(&request) {
                 self.acknowledge(cx, request, put(&ack.stamps));
@@ -256,64 +272,74 @@ impl Clients {
     pub(crate) fn on_checkpointed(&mut self, cx: &mut Cx<'_>, held: Stamped, last: Hlc) {
         // Entries with later stamps were written while our clock was ahead. They cover nothing that was written since.
         let held: VecMap<Channel, Hlc> = held.into_iter().filter(|(_, stamp)| *stamp <= last).collect();
-        let covered = |stamps: &Stamped| stamps.iter().all(|(c, stamp)| held.get(c).is_some_and(|h| h >= stamp));
-        let done = self.checkpoint.extract_if(.., |(_, stamps)| covered(stamps)).collect::<Vec<_>>();
-        done.into_iter().for_each(|(request, stamps)| self.acknowledge(cx, request, put(&stamps)));
+        let covered = self.checkpoint.extract_if(.., |(_, stamps)| {
+            stamps.iter().all(|(channel, stamp)| held.get(channel).is_some_and(|held| held >= stamp))
+        });
+
+        for (request, stamps) in covered.collect::<Vec<_>>() {
+            self.acknowledge(cx, request, put(&stamps));
+        }
     }
 
     /// Fails the writes whose entries were retracted. These get new, lower stamps, so the old ones will never be
     /// confirmed. The same applies to entries that they had replaced.
     pub(crate) fn on_retracted(&mut self, cx: &mut Cx<'_>, taken: &Retracted) {
         let replaced = taken.channels();
-        let is_beyond =
+        let is_retracted =
             |stamps: &Stamped| stamps.iter().any(|(channel, stamp)| *stamp > taken.bound || replaced.contains(channel));
-        let peers = self.peers.iter().filter(|(_, ack)| is_beyond(&ack.stamps)).map(|(request, _)| *request);
-        let mut over: Vec<RequestId> = peers.collect();
-        self.peers.retain(|_, ack| !is_beyond(&ack.stamps));
-        let checkpoint = self.checkpoint.extract_if(.., |(_, stamps)| is_beyond(stamps));
-        over.extend(checkpoint.map(|(request, _)| request));
-        over.into_iter().for_each(|request| cx.refuse(request, RefusedCommand::ClockSetBack));
+
+        for (request, _) in self.peers.extract_if(.., |_, ack| is_retracted(&ack.stamps)) {
+            cx.refuse(request, RefusedCommand::ClockSetBack);
+        }
+        for (request, _) in self.checkpoint.extract_if(.., |(_, stamps)| is_retracted(stamps)) {
+            cx.refuse(request, RefusedCommand::ClockSetBack);
+        }
     }
 
     /// Answers the requests about the votes of nodes that a committed document fulfils, and refuses the others if another
     /// node leads.
     pub(crate) fn answer_voting(&mut self, cx: &mut Cx<'_>, group: &Group) {
-        let committed = group.committed().and_then(|document| Some((document.index_in(group.id())?, document)));
-        let is_done = |requested: &Voting| {
-            committed.as_ref().is_some_and(|(index, document)| {
-                let votes =
-                    || document.voters_in(group.id()).is_some_and(|voters| voters.of_node(&requested.node).is_some());
-                *index > requested.after && (requested.may_vote || !votes())
-            })
-        };
-        let done = self.voting.extract_if(.., |requested| is_done(requested)).collect::<Vec<_>>();
-        done.into_iter().for_each(|requested| cx.reply(requested.request, Reply::Done));
+        for requested in self.voting.extract_if(.., |requested| requested.is_committed_in(group)) {
+            cx.reply(requested.request, Reply::Done);
+        }
+
         if !group.is_leader() {
-            self.voting.drain(..).for_each(|requested| cx.refuse(requested.request, RefusedCommand::Deposed));
+            for requested in self.voting.drain(..) {
+                cx.refuse(requested.request, RefusedCommand::Deposed);
+            }
         }
     }
 
     /// Called once a top level exists. Answers the requests to create it, and those for region changes that are
     /// committed. Refuses the remaining region requests if this node no longer leads the top.
     pub(crate) fn answer_regions(&mut self, cx: &mut Cx<'_>, top: &Group) {
-        self.growing.drain(..).for_each(|request| cx.reply(request, Reply::Done));
-        let is_done = |region: &RegionId, change| {
-            top.committed().is_some_and(|document| match change {
+        for request in self.growing.drain(..) {
+            cx.reply(request, Reply::Done);
+        }
+
+        if let Some(document) = top.committed() {
+            let done = self.regions.extract_if(.., |(_, region, change)| match *change {
                 RegionChange::Add => document.header().has_region(region),
                 RegionChange::Remove => !document.header().has_region(region),
                 RegionChange::BeginEpoch(epoch) => document.epoch_of(region) >= epoch,
-            })
-        };
-        let done = self.regions.extract_if(.., |(_, region, change)| is_done(region, *change)).collect::<Vec<_>>();
-        done.into_iter().for_each(|(request, ..)| cx.reply(request, Reply::Done));
+            });
+            for (request, ..) in done {
+                cx.reply(request, Reply::Done);
+            }
+        }
+
         if !top.is_leader() {
-            self.regions.drain(..).for_each(|(request, ..)| cx.refuse(request, RefusedCommand::Deposed));
+            for (request, ..) in self.regions.drain(..) {
+                cx.refuse(request, RefusedCommand::Deposed);
+            }
         }
     }
 
     /// Refuses the requests for a top level, since this node no longer leads. They have to go to the next leader.
     pub(crate) fn abort_growing(&mut self, cx: &mut Cx<'_>) {
-        self.growing.drain(..).for_each(|request| cx.refuse(request, RefusedCommand::Deposed));
+        for request in self.growing.drain(..) {
+            cx.refuse(request, RefusedCommand::Deposed);
+        }
     }
 
     /// Refuses all requests that wait for a committed document, since this node has left its cluster.
@@ -321,7 +347,8 @@ impl Clients {
         let checkpoint = self.checkpoint.drain(..).map(|(request, _)| request);
         let voting = self.voting.drain(..).map(|requested| requested.request);
         let regions = self.regions.drain(..).map(|(request, ..)| request);
-        let all = checkpoint.chain(voting).chain(regions).chain(self.growing.drain(..));
-        all.for_each(|request| cx.refuse(request, why.clone()));
+        for request in checkpoint.chain(voting).chain(regions).chain(self.growing.drain(..)) {
+            cx.refuse(request, why.clone());
+        }
     }
 }

@@ -102,11 +102,13 @@ impl Node {
         if let Some(why) = write_refusal(self.topology(), self.history.as_ref(), &readings, ack) {
             return cx.refuse(request, why);
         }
+
         let before = self.history.as_ref().map(History::last).unwrap_or_default();
         self.store_readings(cx, &readings);
         let Some(stamps) = self.replication.put(cx, published(readings), matches!(ack, Ack::Peers(_))) else {
             return cx.refuse(request, RefusedCommand::DiskBehind);
         };
+
         self.await_durable_readings(cx, request, before, ack);
         match ack {
             Ack::Memory | Ack::Peers(0) => cx.reply(request, put(&stamps)),
@@ -149,8 +151,10 @@ impl Node {
         if voting.is_some() && voters.is_some_and(|voters| voters.len() == 1) {
             return cx.refuse(request, RefusedCommand::LastVoter(node));
         }
-        let known = || Some(Voter { node: node.clone(), store: self.replication.info_of(&node)?.store });
-        let Some(voter) = voting.or_else(known) else { return cx.reply(request, Reply::Done) };
+
+        let voter =
+            voting.or_else(|| Some(Voter { node: node.clone(), store: self.replication.info_of(&node)?.store }));
+        let Some(voter) = voter else { return cx.reply(request, Reply::Done) };
         self.region.take_out(voter);
         self.publish_voter_change(cx, request, node, false, after);
     }
@@ -164,6 +168,7 @@ impl Node {
         if self.access.roster().outposts().any(|outpost| *outpost == node) {
             return cx.refuse(request, RefusedCommand::IsOutpost(node));
         }
+
         self.region.allow_voter(node.clone());
         self.publish_voter_change(cx, request, node, true, after);
     }
@@ -208,26 +213,25 @@ impl Node {
         if let Some(why) = region_refusal(self.topology(), &region) {
             return refuse_or_redirect_top(cx, self.topology(), request, why);
         }
-        let mut voters = BTreeSet::new();
-        let mut is_metered = true;
         if let Some(outpost) = self.access.roster().outposts().find(|outpost| nodes.contains(outpost)).cloned() {
             return cx.refuse(request, RefusedCommand::IsOutpost(outpost));
         }
+
+        let mut voters = BTreeSet::new();
+        let mut is_metered = true;
         for node in nodes {
-            let info = self.replication.info_of(node);
-            is_metered &= info.as_ref().is_some_and(|info| info.metered.is_some() && !info.filtered);
-            match info {
-                Some(info) if info.region == region => voters.insert(Voter { node: node.clone(), store: info.store }),
-                _ => {
-                    let why = RefusedCommand::NotOfRegion(node.clone(), region);
-                    return cx.refuse(request, why);
-                }
+            let Some(info) = self.replication.info_of(node).filter(|info| info.region == region) else {
+                return cx.refuse(request, RefusedCommand::NotOfRegion(node.clone(), region));
             };
+            is_metered &= info.metered.is_some() && !info.filtered;
+            voters.insert(Voter { node: node.clone(), store: info.store });
         }
+
         let hierarchy = if voters.is_empty() { None } else { self.hierarchy.as_mut() };
         let Some(hierarchy) = hierarchy else {
             return cx.refuse(request, RefusedCommand::NoVoters(region));
         };
+
         hierarchy.regions_mut().add(region.clone(), voters);
         hierarchy.regions_mut().set_wants_metering(region.clone(), is_metered);
         compat::mark_region_if_outdated(hierarchy, &self.replication, &region, nodes);
@@ -252,6 +256,7 @@ impl Node {
         if let Some(why) = why {
             return refuse_or_redirect_top(cx, self.topology(), request, why);
         }
+
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().remove(region.clone());
         }
@@ -273,6 +278,7 @@ fn write_refusal(
     if history.is_some_and(History::refuses_writes) {
         return Some(RefusedCommand::HistoryBehind);
     }
+
     for (channel, reading) in readings {
         if channel.is_system() {
             return Some(RefusedCommand::SystemChannel(channel.clone()));
@@ -281,11 +287,12 @@ fn write_refusal(
             return Some(RefusedCommand::Reading { channel: channel.clone(), why: error.to_string() });
         }
     }
-    let peer_count = || topology.sessions.peers().len() as u32;
+
     match ack {
         Ack::Checkpoint if topology.group().is_none() => Some(topology.not_joined()),
-        Ack::Peers(wanted) if wanted > peer_count() => {
-            Some(RefusedCommand::TooFewPeers { wanted, there: peer_count() })
+        Ack::Peers(wanted) => {
+            let peers = topology.sessions.peers().len() as u32;
+            (wanted > peers).then_some(RefusedCommand::TooFewPeers { wanted, there: peers })
         }
         _ => None,
     }

@@ -37,10 +37,13 @@ impl Deliveries {
         channel: Channel,
         progress: OutputProgress,
     ) {
-        let beginning = |progress: &OutputProgress| {
-            (progress.since, progress.readings.len(), progress.acknowledges, progress.state == SenderState::Replaced)
-        };
-        let begins = self.published.get(&channel).is_none_or(|known| beginning(known) != beginning(&progress));
+        let begins = self.published.get(&channel).is_none_or(|known| {
+            known.since != progress.since
+                || known.readings.len() != progress.readings.len()
+                || known.acknowledges != progress.acknowledges
+                || (known.state == SenderState::Replaced) != (progress.state == SenderState::Replaced)
+        });
+
         replication.publish(cx, channel.clone(), Value::of(&progress));
         self.published.insert(channel, progress);
         if begins {

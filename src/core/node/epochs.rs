@@ -40,6 +40,7 @@ impl Node {
         {
             return;
         }
+
         let voters: Vec<Voter> = self.group().map(|group| group.voters().iter().cloned().collect()).unwrap_or_default();
         let needs_top = !self.topology().has_majority(&self.params.region, &voters);
         if needs_top != self.replication.needs_top {
@@ -61,6 +62,7 @@ impl Node {
                     voters,
                 });
             }
+
             if *region != self.params.region {
                 continue;
             }
@@ -88,6 +90,7 @@ fn next_epoch(topology: Topology<'_>, cx: &Cx<'_>, region: &RegionId) -> Result<
     if !top.is_leader() {
         return Err(RefusedCommand::NoLeader);
     }
+
     let global = top.accepted();
     let listed = global.header().voters_of(region).ok_or_else(|| RefusedCommand::UnknownRegion(region.clone()))?;
     if let Some(proposed) = global.epoch_document(region)
@@ -95,6 +98,7 @@ fn next_epoch(topology: Topology<'_>, cx: &Cx<'_>, region: &RegionId) -> Result<
     {
         return Ok(proposed);
     }
+
     let voters: Vec<Voter> = hierarchy.regions().voters(region).unwrap_or(listed).iter().cloned().collect();
     if topology.has_majority(region, &voters) && !is_stalled(global, region, cx.now.wall) {
         return Err(RefusedCommand::HasMajority(region.clone()));
@@ -104,6 +108,7 @@ fn next_epoch(topology: Topology<'_>, cx: &Cx<'_>, region: &RegionId) -> Result<
     if !outdated.is_empty() {
         return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
     }
+
     let gateways = topology.replication.members().map(|(node, info)| Voter { node: node.clone(), store: info.store });
     let candidates =
         gateways.filter(|gateway| topology.runs_in(region, gateway) && !topology.is_outpost(&gateway.node));

@@ -32,8 +32,12 @@ impl Node {
         let Some(history) = &mut self.history else { return };
         let valid = readings.iter().filter(|(channel, reading)| !channel.is_system() && reading.check().is_ok());
         if readings.len() < GROUPED_MIN {
-            return valid.for_each(|(channel, reading)| history.take(cx, channel, reading));
+            for (channel, reading) in valid {
+                history.take(cx, channel, reading);
+            }
+            return;
         }
+
         let mut by_channel = Lookup::<&Channel, Vec<&Reading>>::default();
         for (channel, reading) in valid {
             match by_channel.get_mut(&channel) {
@@ -41,6 +45,7 @@ impl Node {
                 None => by_channel.insert(channel, vec![reading]),
             }
         }
+
         for (channel, readings) in by_channel.items() {
             let source = (self.me.node.clone(), (*channel).clone());
             history.take_samples(cx, source, readings.iter().copied().map(Sample::of_writer));
@@ -81,11 +86,13 @@ impl Node {
         if history.refuses_writes() {
             return cx.refuse(request, RefusedCommand::HistoryBehind);
         }
+
         let before = history.last();
         for (channel, samples) in samples {
             history.take_samples(cx, (self.me.node.clone(), channel), samples);
         }
         history.on_corrected(cx, before);
+
         self.await_durable_readings(cx, request, before, Ack::Mirrored);
         self.clients.acknowledge(cx, request, Reply::Done);
         // The new stamp tells all gateways that results derived from the history are outdated.
@@ -129,6 +136,7 @@ impl Node {
                 Fact::Secured { request, outcome } => self.clients.on_history_durable(cx, request, outcome),
             }
         }
+
         if has_grown {
             self.publish_chains(cx);
         }
@@ -185,15 +193,15 @@ pub(super) fn on_message(
 /// Recomputes the assignment of history replicas.
 pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: &mut History, rules: Arc<Rules>) {
     history.follow(rules, &topology.params.region);
+
     let replication = topology.replication;
-    let has_history =
-        |node: &NodeId| replication.replica().get(&Key::new(node.clone(), system::channel(system::HISTORY))).is_some();
     let mut alive = BTreeSet::new();
     let mut steady = BTreeSet::new();
     let mut stores = BTreeSet::new();
     let mut confirming = replication.confirming();
     let voters = topology.region.group().map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect());
     let mut unheard: BTreeSet<NodeId> = voters.unwrap_or_default();
+
     for member in replication.members_of_region(cx.now.mono) {
         unheard.remove(&member.voter.node);
         let is_present = member.alive || member.since < REPLACED_AFTER;
@@ -202,7 +210,9 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
         } else {
             confirming.remove(&member.voter.node);
         }
-        if has_history(&member.voter.node) {
+
+        let history_key = Key::new(member.voter.node.clone(), system::channel(system::HISTORY));
+        if replication.replica().get(&history_key).is_some() {
             if member.alive && replication.liveness_of(&member.voter.node) != Some(Liveness::Dead) {
                 alive.insert(member.voter.node.clone());
             }
@@ -211,6 +221,7 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
             }
         }
     }
+
     let absent = confirming.iter().chain(&unheard).filter(|node| !alive.contains(*node) && **node != topology.me.node);
     let absent = if topology.region.group().is_some() { absent.count() } else { usize::MAX };
     history.expect(confirming, absent);

@@ -68,6 +68,7 @@ impl Joining {
         if is_declined || has_left(topology, cluster) || matches!(self.cluster, Some(JoiningCluster::Writing { .. })) {
             return;
         }
+
         let Some(from) = topology.sessions.name_on(by).cloned() else { return };
         self.cluster = Some(JoiningCluster::Fetching(cluster, standing));
         archive.fetch(cx, Content::Document, cluster, None, from);
@@ -86,6 +87,7 @@ impl Joining {
             return;
         }
         let Some(document) = archive.document(&hash) else { return };
+
         let has_our_name =
             document.header().genesis.as_ref().is_some_and(|genesis| genesis.name == topology.params.cluster);
         if !has_our_name || document.header().index != Index(0) {
@@ -94,6 +96,7 @@ impl Joining {
             cx.notice(Notice::RefusedByPeer { link: LinkId(0), why });
             return;
         }
+
         if let Some(why) = reason_to_decline(topology, &document, standing) {
             self.cluster = None;
             cx.notice(Notice::PeerRefused { link: LinkId(0), why: why.clone() });
@@ -198,12 +201,16 @@ impl Joining {
             if exists || self.group.is_some() {
                 continue;
             }
+
             let Some(hash) = sought else { continue };
             let document = archive.document(&hash);
-            if let Some(rules) = document.as_ref().and_then(Document::rules_body).filter(|it| !archive.has_rules(it)) {
+            if let Some(rules) =
+                document.as_ref().and_then(Document::rules_body).filter(|rules| !archive.has_rules(rules))
+            {
                 archive.fetch_rules(cx, rules, from.clone());
                 continue;
             }
+
             let missing = match &document {
                 None => Some((Content::Document, hash)),
                 Some(document) => {
@@ -227,6 +234,7 @@ impl Joining {
         let accepted = Accepted { ballot: index.epoch_term(), index, hash: position.hash };
         let committed = (index > Index(0)).then_some(position);
         let hard = HardState { term: accepted.ballot, voted_for: None, accepted, committed, fork: None };
+
         let mut records = archive.adopt(&document);
         records.extend(committed.map(|position| Record::Committed(group.clone(), position)));
         records.push(Record::Hard(group.clone(), hard.clone()));
@@ -260,11 +268,13 @@ impl Node {
         if hard.iter().any(|(_, hard)| hard.committed.is_some()) {
             self.sessions.on_committed();
         }
+
         // A node that has moved to another region joins the group there by a global document.
         let own = self.region.id();
         for (group, hard) in hard.into_iter().filter(|(id, _)| *id == own || *id == GroupId::Top) {
             self.start_group(cx, group, hard, documents);
         }
+
         self.joining.join_region(cx, topology!(self), &mut self.archive);
         if let Some(document) = self.region.group().and_then(Group::committed).cloned() {
             self.joining.join_top_if_created(cx, topology!(self), &mut self.archive, &document);
@@ -321,6 +331,7 @@ impl Node {
         if self.joining.cluster.is_some() || !has_group || !groups.all(|group| group.hard().is_unbound()) {
             return;
         }
+
         cx.write(vec![Record::NoCluster]);
         self.region.let_go();
         self.hierarchy = None;
@@ -336,6 +347,7 @@ impl Node {
         let accepted = find(hard.accepted.hash).expect("a store gives back the document it accepted");
         let committed =
             hard.committed.map(|position| find(position.hash).expect("a store returns the document it committed"));
+
         let me = self.me.clone();
         if id == GroupId::Top {
             let region = self.params.region.clone();
@@ -359,12 +371,14 @@ impl Node {
         let Some(JoiningGroup { group, hard, document, .. }) = taken else { return };
         let from = document.header().proposer.clone();
         let committed = hard.committed;
+
         self.start_group(cx, group.clone(), hard, std::slice::from_ref(&document));
         if (group != GroupId::Top || self.follows_top())
             && let Some(position) = committed
         {
             self.ledgers.on_joined(cx, &mut self.archive, group, position, &document);
         }
+
         self.joining.join_region(cx, topology!(self), &mut self.archive);
         self.joining.resume_group_joins(cx, topology!(self), &mut self.archive, &from);
     }
@@ -373,8 +387,9 @@ impl Node {
 /// True if this node has the name of a founder, but the cluster exists already: it was restored, or this node replaces
 /// its only founder and came in by a token.
 fn replaces_founder(topology: Topology<'_>) -> bool {
-    topology.params.initial_voters.values().flatten().count() == 1 && has_used_token(topology)
-        || topology.access.roster().last_restore().is_some()
+    let is_only_founder = topology.params.initial_voters.values().flatten().count() == 1;
+    let is_replacement = is_only_founder && has_used_token(topology);
+    is_replacement || topology.access.roster().last_restore().is_some()
 }
 
 /// True if this node has left the cluster for a restored one. Peers that have not rejoined yet still offer it.
@@ -402,23 +417,27 @@ fn groups_of(topology: Topology<'_>, genesis: &Document) -> Vec<GroupId> {
 /// configured node belongs to the cluster (T7). A node that is not an initial voter, or came in by a token, joins the
 /// cluster of its bootstrap peers.
 fn reason_to_decline(topology: Topology<'_>, genesis: &Document, standing: Standing) -> Option<String> {
-    let names = || topology.params.initial_voters.values().flatten();
+    let founders: Vec<&NodeId> = topology.params.initial_voters.values().flatten().collect();
     let theirs = &genesis.header().voters;
     // After a recovery, the initial voters that come with a token are those of the former cluster.
-    let founds = names().any(|node| *node == topology.params.node) && !has_used_token(topology);
+    let founds = founders.contains(&&topology.params.node) && !has_used_token(topology);
     let is_ours = standing == Standing::Named
         || topology.access.roster().restore_of(genesis.hash()).is_some()
         || (standing == Standing::Addressed && !founds)
-        || names().any(|node| theirs.of_node(node).is_some());
-    let named = |voters: Vec<&NodeId>| voters.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
+        || founders.iter().any(|node| theirs.of_node(node).is_some());
+
     (!is_ours).then(|| {
         format!(
             "another cluster called {:?} was found, which {} began; the first voters in the configuration of {} are \
                  {}: correct `cluster.bootstrap`, or give one of the two clusters another name",
             topology.params.cluster,
-            named(theirs.iter().map(|voter| &voter.node).collect()),
+            list_of(theirs.iter().map(|voter| &voter.node)),
             topology.params.node,
-            named(names().collect())
+            list_of(founders.into_iter())
         )
     })
+}
+
+fn list_of<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> String {
+    nodes.map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }

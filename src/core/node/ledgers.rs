@@ -33,10 +33,12 @@ impl Ledgers {
         for (group, position) in ledger {
             stored.entry(group).or_default().insert(position.index, *position);
         }
-        let top = |(group, stored): (&&GroupId, &BTreeMap<Index, Position>)| {
-            Some(((*group).clone(), *stored.values().next_back()?))
-        };
-        self.highest.extend(stored.iter().filter_map(top));
+        for (group, positions) in &stored {
+            if let Some(newest) = positions.values().next_back() {
+                self.highest.insert((*group).clone(), *newest);
+            }
+        }
+
         if !topology.follows_top()
             && let Some(stored) = stored.get(&GroupId::Top)
         {
@@ -49,15 +51,18 @@ impl Ledgers {
                 None => drop(self.highest.remove(&GroupId::Top)),
             }
         }
+
         let top = if topology.follows_top() { topology.top() } else { None };
         let groups = topology.group().into_iter().chain(top).map(|group| (group.id().clone(), group.voters()));
         for (own, voters) in groups.collect::<Vec<_>>() {
             let mut others = voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != topology.me.node);
             let (Some(peer), Some(stored)) = (others.next(), stored.get(&own)) else { continue };
+
             // Documents missing below this index were pruned.
             let first_retained = pruned.get(&own).copied().map_or(Index(0), Index::next);
             let first_retained =
                 first_retained.max(stored.keys().next_back().map_or(Index(0), |newest| newest.epoch_start()));
+
             let mut below = stored.range(..first_retained).next_back().map(|(_, position)| *position);
             for position in stored.range(first_retained..).map(|(_, position)| *position) {
                 if position.index > first_retained {
@@ -84,12 +89,14 @@ impl Ledgers {
         if *group == GroupId::Top {
             records.extend(archive.on_global(document, &topology.params.region));
         }
+
         let below = self.newest_below(group, position.index);
         let from = topology.linked_or_any_peer(cx, document.header().proposer.clone());
         if *group != GroupId::Top || topology.follows_top() {
             archive.note_gap(cx, group, document, below, &from);
             self.highest.insert(group.clone(), position);
         }
+
         records.extend(archive.fill_gaps(cx, &from));
         if !records.is_empty() {
             cx.write(records);

@@ -163,6 +163,7 @@ impl Node {
         let documents = &recovered.documents;
         let bodies = &recovered.bodies;
         let retained = params.consensus.bodies_kept;
+
         let mut node = Self {
             rng: rng.fork(),
             writes: Writes::default(),
@@ -203,18 +204,25 @@ impl Node {
             me,
             params,
         };
+
         let mut writes = Writes::default();
         let mut fx = Vec::new();
         let mut cx =
             Cx { now: node.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
+
         node.replication.keeps_history = node.history.is_some();
-        recovered.own.iter().for_each(|own| node.alerting.recall(&own.channel, &own.value));
-        let is_rules = |body: &Body| documents.iter().any(|document| document.rules_body() == Some(body.hash()));
-        let readings: Vec<Body> = bodies.iter().filter(|body| !is_rules(body)).cloned().collect();
+        for own in &recovered.own {
+            node.alerting.recall(&own.channel, &own.value);
+        }
+        let readings =
+            bodies.iter().filter(|body| documents.iter().all(|document| document.rules_body() != Some(body.hash())));
+        let readings: Vec<Body> = readings.cloned().collect();
         node.replication.restore(&cx, recovered.own, &readings);
+
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
         }
+
         node.rule_state.recover_rules(topology!(node), &node.archive);
         node.tick_metering(&mut cx);
         node.ledgers.recover(&cx, topology!(node), &mut node.archive, &recovered.ledger, &recovered.thinned);
@@ -228,21 +236,21 @@ impl Node {
         let mut writes = std::mem::take(&mut self.writes);
         let before = fx.len();
         let mut cx = Cx { now: self.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx };
-        let is_long_ago = |time: Mono| time < now.mono && now.mono.since(time) > STALL_MIN;
-        if self.last_event.replace(now.mono).is_some_and(is_long_ago) && is_long_ago(self.deadline()) {
-            self.resumed_at.insert(0, cx.now.wall);
-            self.resumed_at.truncate(STALLS_MAX);
-        }
+
+        self.note_if_stalled(cx.now);
+
         if self.replication.drop_future_entries(&mut cx) {
             self.region.retract_readings();
         }
         self.replication.announce_clock_step(&cx);
+
         self.dispatch(&mut cx, event);
         self.settle(&mut cx);
         if self.deadline() <= now.mono {
             self.on_deadline(&mut cx);
             self.settle(&mut cx);
         }
+
         for effect in &cx.fx[before..] {
             if let Effect::Send { link, message, .. } = effect {
                 self.probes.on_sent(now.mono, *link, message);
@@ -253,8 +261,20 @@ impl Node {
                 self.pace.on_entry_changed(&mut self.region, &self.replication, key);
             }
         }
+
         self.rng = rng;
         self.writes = writes;
+    }
+
+    /// Records that the process has resumed, if both the last event and the deadline are long ago.
+    fn note_if_stalled(&mut self, now: Now) {
+        let is_long_ago = |time: Mono| time < now.mono && now.mono.since(time) > STALL_MIN;
+        let last_event = self.last_event.replace(now.mono);
+
+        if last_event.is_some_and(is_long_ago) && is_long_ago(self.deadline()) {
+            self.resumed_at.insert(0, now.wall);
+            self.resumed_at.truncate(STALLS_MAX);
+        }
     }
 
     fn dispatch(&mut self, cx: &mut Cx<'_>, event: Event) {
@@ -266,7 +286,7 @@ impl Node {
                     self.replication.on_connected(link, addr);
                 }
                 if self.access.on_link_up(link, key) {
-                    self.sessions.restore = self.cluster().and_then(|it| self.access.roster().restore_of(it));
+                    self.sessions.restore = self.cluster().and_then(|cluster| self.access.roster().restore_of(cluster));
                     self.sessions.on_link_up(cx, link, dialed)
                 } else {
                     // Unauthorized peers get no reply.
@@ -378,6 +398,7 @@ impl Node {
         self.replication.persist_watermark(cx);
         self.sessions.on_deadline(cx);
         self.access.on_deadline(cx.now.mono);
+
         if let Some(group) = self.region.group_mut() {
             group.on_deadline(cx);
         }
@@ -387,14 +408,17 @@ impl Node {
         if self.archive.deadline() <= cx.now.mono {
             self.archive.on_deadline(cx, &self.sessions.peers());
         }
+
         self.replication.on_deadline(cx, self.region.part());
         self.replication.supersede_retracted(cx);
         self.replication.drop_orphans(cx, self.access.roster());
         self.clients.retry_confirmation(cx, &self.sessions, &mut self.replication);
         probes::send_due_answers(cx, &self.sessions, &mut self.probes);
+
         if let Some(history) = self.history.as_mut().filter(|history| history.deadline() <= cx.now.mono) {
             history.on_deadline(cx);
         }
+
         let wants_members = self.history.as_ref().is_some_and(|history| history.wants_members(cx.now.mono));
         let is_tick_due = self.region.take_tick(cx.now.mono);
         if (wants_members || is_tick_due)
@@ -405,6 +429,7 @@ impl Node {
         if is_tick_due {
             self.tick(cx);
         }
+
         if self.leave_due <= cx.now.mono {
             self.leave_due = Mono::NEVER;
             cx.fx.push(Effect::Stop { why: StopReason::Left });
@@ -445,6 +470,7 @@ impl Node {
             self.publish_chains(cx);
             self.tick_rules(cx);
         }
+
         self.replication.publish_unstamped(cx);
         self.finish_joining(cx);
         if let Some(group) = self.region.group_mut() {
@@ -453,6 +479,7 @@ impl Node {
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.group_mut(cx, self.region.lead()).on_persisted(cx);
         }
+
         self.finish_group_join(cx);
         self.access.on_persisted(cx);
         self.clients.on_persisted(cx);
@@ -462,6 +489,7 @@ impl Node {
     fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: Message) {
         let is_in_use = self.sessions.on_frame(cx, link);
         let kind = message.type_name();
+
         match message {
             Message::Session(SessionMessage::Hello(hello)) => {
                 if is_in_use {
@@ -531,11 +559,11 @@ impl Node {
 
     /// True if messages on this link are handled, since it is in use. The message also shows that the peer is alive.
     fn accept_message(&mut self, cx: &mut Cx<'_>, link: LinkId, is_in_use: bool, kind: &str) -> bool {
-        let accept_message = greeted_peer(cx, &self.sessions, link, kind).is_some() && is_in_use;
-        if accept_message {
+        let is_accepted = greeted_peer(cx, &self.sessions, link, kind).is_some() && is_in_use;
+        if is_accepted {
             self.replication.on_frame(cx, link);
         }
-        accept_message
+        is_accepted
     }
 
     fn on_leave(&mut self, cx: &mut Cx<'_>) {
@@ -609,8 +637,8 @@ impl Node {
 
     /// Peers whose links are in use, and whose keys are not on the roster: there must be none.
     pub fn uninvited(&self) -> Vec<NodeId> {
-        let is_known = |peer: &NodeId| self.sessions.link_of(peer).is_none_or(|link| self.access.knows(link));
-        self.sessions.peers().into_iter().filter(|peer| !is_known(peer)).collect()
+        let peers = self.sessions.peers().into_iter();
+        peers.filter(|peer| self.sessions.link_of(peer).is_some_and(|link| !self.access.knows(link))).collect()
     }
 
     /// True while it leads its region.

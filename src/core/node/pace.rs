@@ -61,12 +61,14 @@ impl Pace {
     /// An entry has changed. Other regions are to learn soon of gateways that come or go, and if so configured of new readings.
     #[inline]
     pub(super) fn on_entry_changed(&mut self, region: &mut Region, replication: &Replication, key: &Key) {
-        let is_relevant = || {
-            (self.follows_readings && !key.channel.is_system())
-                || key.channel.as_str() == system::NODE
-                || system::is_forget(&key.channel)
-        };
-        if self.awaits_change && is_relevant() && !replication.is_remote(&key.origin) {
+        if !self.awaits_change {
+            return;
+        }
+
+        let is_followed_reading = self.follows_readings && !key.channel.is_system();
+        let is_relevant =
+            is_followed_reading || key.channel.as_str() == system::NODE || system::is_forget(&key.channel);
+        if is_relevant && !replication.is_remote(&key.origin) {
             self.on_region_changed(region);
         }
     }
@@ -88,13 +90,16 @@ impl Pace {
     pub(super) fn next_interval(&self, topology: Topology<'_>, rules: &Rules) -> Option<Duration> {
         let members = topology.replication.local_members().filter(|(_, info)| !info.left);
         let for_members = members.map(|(_, info)| compat::checkpoint_interval(info)).min();
+
         // An older version considers a long-silent region stale.
         let must_report = !self.awaits_change || !(topology.is_quiet() || topology.replication.is_metered());
         let for_top = (topology.hierarchy.is_some() && must_report).then_some(self.interval_min);
+
         // The next summary must have reached the top before a sensor of this one expires there.
         let transit = self.interval_min + if topology.params.uplink.metered { BATCH_INTERVAL } else { Duration::ZERO };
         let lifetime = topology.hierarchy.and(topology.region.summary()).and_then(|summary| lifetime(summary, rules));
         let for_estimates = lifetime.map(|lifetime| lifetime.saturating_sub(transit).max(self.interval_min));
+
         for_members.into_iter().chain(for_top).chain(for_estimates).min()
     }
 }

@@ -44,6 +44,7 @@ pub(super) fn on_message(
         let why = format!("{} is too large, or an outpost sent it in another's name", message.type_name());
         return cx.notice(Notice::Rejected { link, why });
     }
+
     queries.on_used(link, cx.now.mono);
     route(cx, topology, queries, message);
 }
@@ -54,6 +55,7 @@ fn route_query(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, q
     if query.to == me {
         return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::Query(query)) });
     }
+
     let mut onward = query.clone();
     // A link that we have asked to close would drop the query, so it is the last choice.
     let released = topology.replication.gossip().released_peers(cx.now.mono);
@@ -69,6 +71,7 @@ fn route_query(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, q
             onward.route.pop().and_then(|previous| topology.sessions.link_of(&previous))
         }
     };
+
     let onward = QueryMessage::Query(onward);
     let why = match link {
         Some(link) if queries.has_room(link, &onward) => return queries.send(cx, link, onward),
@@ -101,38 +104,44 @@ pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], av
     let site = if topology.replication.is_metered() { Some(&topology.params.region) } else { region };
     let crosses = region != Some(&topology.params.region);
     let uplink = if crosses { site.and_then(|site| topology.replication.gossip().uplink_of(site)) } else { None };
-    let is_open = |peer: &NodeId| {
-        !route.contains(peer)
-            && !avoid.contains(peer)
-            && (peer == to || !topology.is_outpost(peer))
-            && topology.replication.info_of(peer).is_some_and(|info| info.supports(Feature::Queries))
-    };
+
     let is_usable = |link: &LinkId| {
-        topology.sessions.name_on(*link).is_some_and(is_open)
-            && (Some(*link) == uplink || !topology.replication.gossip().is_uplink(*link))
+        let is_wrong_uplink = Some(*link) != uplink && topology.replication.gossip().is_uplink(*link);
+        !is_wrong_uplink
+            && topology.sessions.name_on(*link).is_some_and(|peer| {
+                !route.contains(peer) && !avoid.contains(peer) && takes_queries_for(topology, peer, to)
+            })
     };
     // A gateway's entries arrive from the parent in its push tree, so that link leads to the gateway, even behind NAT.
     let towards = |node: &NodeId| {
-        topology
-            .sessions
-            .link_of(node)
-            .filter(is_usable)
-            .or_else(|| topology.replication.parent_of(node).filter(is_usable))
+        let direct = topology.sessions.link_of(node).filter(is_usable);
+        direct.or_else(|| topology.replication.parent_of(node).filter(is_usable))
     };
+
     let remote_site = if crosses { site } else { None };
-    let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&topology.uplink_end(remote_site?)?));
-    topology.sessions.link_of(to).filter(is_usable).or_else(by_uplink).or_else(|| towards(to)).or_else(|| {
-        let peers = topology.sessions.peers();
-        let is_in_region = |peer: &&NodeId| topology.replication.info_of(peer).map(|info| &info.region) == region;
-        let regions = topology.hierarchy.map(|hierarchy| hierarchy.regions());
-        let their_leader = regions.zip(region).and_then(|(regions, region)| regions.leader(region));
-        // A leader has links to all voters of its region, and the top-level leader to all regions.
-        let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
-            .chain(if crosses { None } else { topology.region.leader() })
-            .chain(peers.iter().filter(is_in_region))
-            .chain(regions.and_then(|regions| regions.top_leader()))
-            .chain(topology.region.leader())
-            .chain(&peers);
-        waypoints.filter(|node| **node != topology.me.node).find_map(towards)
-    })
+    let known_link = (topology.sessions.link_of(to).filter(is_usable))
+        .or_else(|| uplink.filter(is_usable))
+        .or_else(|| towards(&topology.uplink_end(remote_site?)?))
+        .or_else(|| towards(to));
+    if known_link.is_some() {
+        return known_link;
+    }
+
+    // A leader has links to all voters of its region, and the top-level leader to all regions.
+    let peers = topology.sessions.peers();
+    let regions = topology.hierarchy.map(|hierarchy| hierarchy.regions());
+    let their_leader = regions.zip(region).and_then(|(regions, region)| regions.leader(region));
+    let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
+        .chain(if crosses { None } else { topology.region.leader() })
+        .chain(peers.iter().filter(|peer| topology.replication.info_of(peer).map(|info| &info.region) == region))
+        .chain(regions.and_then(|regions| regions.top_leader()))
+        .chain(topology.region.leader())
+        .chain(&peers);
+    waypoints.filter(|node| **node != topology.me.node).find_map(towards)
+}
+
+/// True if `peer` can answer or pass on a query for the gateway `to`. An outpost passes none on.
+fn takes_queries_for(topology: Topology<'_>, peer: &NodeId, to: &NodeId) -> bool {
+    (peer == to || !topology.is_outpost(peer))
+        && topology.replication.info_of(peer).is_some_and(|info| info.supports(Feature::Queries))
 }

@@ -47,11 +47,13 @@ impl Quiet {
             self.claim = None;
             return None;
         }
+
         let members = topology.replication.local_members().map(|(_, info)| info).filter(|info| !info.left);
         let (quiet, metered) = members.fold((true, topology.params.uplink.metered), |(quiet, metered), info| {
             (quiet && info.supports(Feature::Uplinks), metered && info.metered.is_some())
         });
         let claim = LeaderClaim { region: topology.params.region.clone(), term: lead.term, quiet, metered };
+
         if self.claim.as_ref() == Some(&claim) {
             return None;
         }
@@ -86,8 +88,11 @@ impl Quiet {
 
     /// Stores a `@top` entry, unless a known one names a newer checkpoint.
     pub(super) fn on_top_claim(&mut self, claim: &TopClaim) {
-        let index = |claim: &TopClaim| claim.committed.map(|(index, _)| index);
-        if self.top.as_ref().is_none_or(|known| index(known) <= index(claim)) {
+        let Some((known, _)) = self.top.as_ref().and_then(|known| known.committed) else {
+            self.top = Some(claim.clone());
+            return;
+        };
+        if claim.committed.is_some_and(|(index, _)| known <= index) {
             self.top = Some(claim.clone());
         }
     }
@@ -123,6 +128,7 @@ impl Node {
         let own = own_heartbeat_interval(topology);
         let of_leader = self.quiet.leader_heartbeat_interval(topology);
         self.replication.has_many_regions = topology.is_quiet() && topology.has_many_regions();
+
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, self.region.lead());
         top.set_idle_interval(cx.now.mono, own);
@@ -155,9 +161,10 @@ impl Node {
 /// The global checkpoint that `@top` names, unless this node can do without it (H16).
 pub(super) fn checkpoint_to_fetch(topology: Topology<'_>, claim: &TopClaim) -> Option<Position> {
     let (index, hash) = claim.committed?;
-    let current = || topology.top().and_then(Group::committed).map(Outline::layout_of);
-    let is_needed =
-        topology.follows_top() || claim.outline.as_ref().is_none_or(|outline| Some(outline.layout) != current());
+    let is_needed = topology.follows_top()
+        || claim.outline.as_ref().is_none_or(|outline| {
+            Some(outline.layout) != topology.top().and_then(Group::committed).map(Outline::layout_of)
+        });
     is_needed.then_some(Position { index, hash })
 }
 

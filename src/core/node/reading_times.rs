@@ -1,7 +1,6 @@
 //! The times of new readings while this machine's wall clock is not used (T10, T11).
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::cx::Cx;
@@ -25,24 +24,29 @@ impl Node {
         if !is_corrected && self.estimated_times.is_empty() {
             return;
         }
+
         let window = self.params.clock_skew_max / 2;
-        let just_before = |now: Wall| -> RangeInclusive<Wall> { now - window..=now + FAST_MAX };
-        let is_current = |reading: &Reading| just_before(cx.now.wall).contains(&reading.time);
+        let is_near = |time: Wall, now: Wall| (now - window..=now + FAST_MAX).contains(&time);
+
         // Correct only if all readings are this recent: in a recorded series, single readings may fall into the range by
         // chance.
-        let has_wrong_time =
-            |reading: &Reading| just_before(cx.raw_wall).contains(&reading.time) && !is_current(reading);
-        if is_corrected && readings.iter().all(|(_, reading)| has_wrong_time(reading)) {
+        let are_dated_by_wrong_clock = is_corrected
+            && readings
+                .iter()
+                .all(|(_, reading)| is_near(reading.time, cx.raw_wall) && !is_near(reading.time, cx.now.wall));
+        if are_dated_by_wrong_clock {
             let correction = cx.now.wall.millis_after(cx.raw_wall);
             for (_, reading) in &mut *readings {
                 reading.time = Wall::from_millis(reading.time.as_millis().saturating_add_signed(correction));
             }
         }
+
         while self.estimated_times.first().is_some_and(|(time, _)| *time < cx.now.wall - window) {
             self.estimated_times.pop_first();
         }
+
         let is_estimated = is_corrected && self.replication.is_time_estimated();
-        for (channel, reading) in readings.iter_mut().filter(|(_, reading)| is_current(reading)) {
+        for (channel, reading) in readings.iter_mut().filter(|(_, reading)| is_near(reading.time, cx.now.wall)) {
             if is_estimated {
                 add_note(reading);
                 self.estimated_times.insert((reading.time, channel.clone()));

@@ -8,7 +8,7 @@ use crate::cx::Cx;
 use crate::gossip::Gossip;
 use crate::hierarchy::news::{Inbox, Outbox};
 use crate::hierarchy::{Hierarchy, Lead};
-use crate::id::{NodeId, RegionId};
+use crate::id::RegionId;
 use crate::ledger::document::{Document, RegionCheckpoint};
 use crate::message::NewsMessage;
 use crate::message::news::{RegionNews, RegionNewsAck};
@@ -64,9 +64,15 @@ impl RegionReports {
     pub(crate) fn take_due(&mut self, topology: Topology<'_>, now: Mono) -> Option<RegionNews> {
         let is_metered = topology.replication.is_metered();
         let sends = topology.is_leader() && (is_metered || topology.is_quiet());
-        let is_gone =
-            |node: &NodeId| topology.replication.liveness_of(node).is_some_and(|liveness| liveness != Liveness::Alive);
-        let leader = sends.then(|| topology.top_claim()).flatten().filter(|leader| !is_gone(&leader.node))?;
+        if !sends {
+            return None;
+        }
+
+        let leader = topology.top_claim()?;
+        if topology.replication.liveness_of(&leader.node).is_some_and(|liveness| liveness != Liveness::Alive) {
+            return None;
+        }
+
         let delay = if is_metered && topology.params.uplink.metered { BATCH_INTERVAL } else { Duration::ZERO };
         let report = self.outbox.take(now, &topology.me.node, leader, RETRY + 2 * delay)?;
         let next_ms = (topology.params.consensus.checkpoint_interval + delay).as_millis() as u64;
@@ -86,9 +92,11 @@ impl RegionReports {
         if !hierarchy.group().is_leader() || !header.has_region(region) {
             return None;
         }
+
         let is_missed = header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some());
         let is_first = self.inbox.of(region).is_none();
         hierarchy.regions_mut().committed(news.checkpoint.clone());
+
         let top = hierarchy.group_mut(cx, lead);
         if is_first && top.leads_since().is_some_and(|since| cx.now.mono < since + GATHER) {
             top.checkpoint_now(cx);
@@ -150,23 +158,25 @@ impl RegionReports {
         let Some(top) = topology.top().filter(|top| topology.is_quiet() && !top.is_changing_regions()) else {
             return Timing::Now;
         };
+
         let header = top.accepted().header();
         let gathered = top.leads_since().unwrap_or_default() + GATHER;
-        let is_awaited = |region| self.inbox.of(region).is_none() && topology.has_live_leader(region);
-        if now < gathered && header.all_regions().any(|(region, _)| is_awaited(region)) {
+        let mut unreported = header.all_regions().filter(|(region, _)| self.inbox.of(region).is_none());
+        if now < gathered && unreported.any(|(region, _)| topology.has_live_leader(region)) {
             return Timing::By(gathered);
         }
-        let is_unchanged = |(region, current): (&RegionId, &RegionCheckpoint)| {
+
+        let are_regions_unchanged = regions.iter().all(|(region, current)| {
             let changed = self.inbox.of(region).map_or(current.index, |received| received.changed);
             let before = header.regions.get(region);
             before.is_some_and(|before| {
                 changed <= before.index && before.stale_ms.is_some() == current.stale_ms.is_some()
             })
-        };
+        });
         let interval = topology.params.top.checkpoint_interval;
         let is_recent =
             self.proposed.is_some_and(|at| now + interval / 2 < at + interval * topology.params.uplink.idle_factor);
         let has_same_rules = header.rules.as_ref().map_or(0, |set| set.number) == rules;
-        if is_recent && has_same_rules && regions.iter().all(is_unchanged) { Timing::Skip } else { Timing::Now }
+        if is_recent && has_same_rules && are_regions_unchanged { Timing::Skip } else { Timing::Now }
     }
 }

@@ -30,6 +30,7 @@ impl Node {
             self.note_checkpoint(&checkpoint);
             return self.replication.publish_together(cx, [entry].into_iter().chain(summary).collect());
         }
+
         self.replication.publish_scoped(cx, entry.0, entry.1, Scope::Region);
         let header = document.header();
         let substance = (header.body, header.rules.as_ref().map_or(0, |set| set.number), checkpoint.observers);
@@ -76,6 +77,7 @@ impl Node {
             }
             return;
         }
+
         if let Some(link) = queries::next_hop(self.topology(), &news.to, &news.route, &[]) {
             // Until the leader has a summary, its estimates lack the region.
             let is_urgent = news.summary.is_some();
@@ -90,6 +92,7 @@ impl Node {
         let regions = self.reports.regions_after(self.topology(), cx, &parent);
         let rules = self.rule_state.rules_for_document(topology!(self), &self.archive, true);
         let rules_number = rules.set.as_ref().map_or(0, |set| set.number);
+
         match self.reports.timing(self.topology(), cx.now.mono, &regions, rules_number) {
             Timing::Now => {}
             Timing::By(deadline) => {
@@ -100,14 +103,17 @@ impl Node {
             }
             Timing::Skip => return,
         }
+
         let stamp = self.replication.issue(cx);
         let time = self.replication.checkpoint_time(cx, stamp, parent.header().taken_at.time);
         let counts = hierarchy::total(&regions);
         let taken_at = Stamp { time, node: self.me.node.clone() };
+
         let present = parent.header().all_regions().map(|(region, _)| region.clone()).collect();
         let fused = self.replication.fuse_regions(self.summaries(), &present, &regions, &rules.fusion, time.wall());
         let (rules, fused) = rules.into_fields(&mut self.archive, fused);
         let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules };
+
         self.reports.on_proposed(cx.now.mono);
         let Some(hierarchy) = &mut self.hierarchy else { return };
         hierarchy.group_mut(cx, self.region.lead()).propose(cx, &mut self.archive, snapshot);

@@ -74,14 +74,10 @@ impl RuleState {
 
     /// Takes the rules of the documents on disk, at a start.
     pub(crate) fn recover_rules(&mut self, topology: Topology<'_>, archive: &Archive) {
-        let on_disk = |group: &Group| {
-            // The genesis of a recovered cluster has the rules of the old one.
-            group.committed().or(Some(group.accepted()).filter(|first| first.header().genesis.is_some())).cloned()
-        };
-        if let Some(document) = topology.top().and_then(on_disk) {
+        if let Some(document) = topology.top().and_then(document_on_disk) {
             self.note_rules(archive, &document);
         }
-        if let Some(document) = topology.group().and_then(on_disk) {
+        if let Some(document) = topology.group().and_then(document_on_disk) {
             self.use_rules_of(topology, archive, &document);
         }
     }
@@ -152,6 +148,7 @@ impl RuleState {
         is_top: bool,
     ) -> DocumentRules {
         self.follow_members(topology);
+
         let group = if is_top { topology.top() } else { topology.group() };
         let decides = group.map(Group::id) == topology.deciding_group().map(Group::id);
         let accepted = group.map(Group::accepted);
@@ -159,6 +156,7 @@ impl RuleState {
         let known = [pending, Some(self.newest.clone()), accepted.and_then(|document| archive.rules_of(document))];
         // For equal numbers the last set wins, which is the committed one.
         let set = known.into_iter().flatten().max_by_key(|set| set.number).unwrap_or_default();
+
         let accepted = accepted.and_then(|document| document.header().rules.clone());
         let readable = |fusion| compat::in_common_edition(topology.replication, fusion);
         let members = if set.number == self.set.number { self.members.clone() } else { members_for(topology, &set) };
@@ -170,11 +168,13 @@ impl RuleState {
             self.proposed = self.compile(topology, &set, &members);
             self.proposed.as_ref().map(|compiled| compiled.fusion.clone())
         };
+
         // A leader that cannot use the newest set repeats the accepted one.
         let Some(fusion) = fusion else {
             let recorded = if self.set.body.is_some() { Recorded::Nothing } else { Recorded::All };
             return DocumentRules { set: accepted, fusion: readable(self.fusion().clone()), recorded };
         };
+
         let mut rules = DocumentRules { set: None, fusion: readable(fusion), recorded: Recorded::All };
         if set.body.is_some() {
             let local = members.into_iter().filter(|(_, region)| !is_top && *region == topology.params.region);
@@ -228,11 +228,13 @@ impl RuleState {
         if self.pending.is_some() || set.number != accepted.max(self.newest.number) + 1 {
             return Err(RefusedCommand::RulesChanged);
         }
+
         let params = topology.params;
         let outdated = compat::members_without_rules_by_hash(topology.replication);
         if set.body.is_some() && !outdated.is_empty() {
             return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
         }
+
         let compiled = self.try_compile(params, &set, &members_for(topology, &set));
         self.proposed = Some(compiled.map_err(|why| RefusedCommand::Rules(why.to_string()))?);
         self.pending = Some((request, set));
@@ -252,6 +254,7 @@ impl RuleState {
             let is_usable = self.refused.as_ref().is_none_or(|(refused, _)| *refused != number);
             is_usable && group.accepted().header().rules.as_ref().map_or(0, |set| set.number) < number
         };
+
         let wanted = self.pending.as_ref().map_or(self.newest.number, |(_, set)| set.number);
         let of_region = if hierarchy.is_some() { self.newest.number } else { wanted };
         if let Some(group) = region.group_mut().filter(|group| is_behind(group, of_region)) {
@@ -269,6 +272,7 @@ impl RuleState {
         if topology.replication.start().is_none() || topology.replication.is_leaving() {
             return None;
         }
+
         let led = if topology.is_leader() { topology.committed_alarms() } else { None };
         let mut report = RulesReport {
             number: self.set.number,
@@ -279,15 +283,17 @@ impl RuleState {
             ringing: firing_by_rule(alerting.evaluated().or(led)),
             firing: alerting
                 .evaluated()
-                .filter(|it| it.last > 0 && topology.count_regions() > 1)
+                .filter(|alarms| alarms.last > 0 && topology.count_regions() > 1)
                 .map(Alarms::firing_handles),
             incidents: Vec::new(),
             omitted_incidents: 0,
             resumed: led.map(|alarms| alarms.resumed.clone()).unwrap_or_default(),
             degraded: alerting.stops_heartbeat(),
         };
+
         let used = Value::of(&report).as_str().len() + r#","incidents":[],"omitted_incidents":9999"#.len();
         (report.incidents, report.omitted_incidents) = alerting.listed_incidents(VALUE_BYTES_MAX.saturating_sub(used));
+
         let key = Key::new(topology.me.node.clone(), system::channel(rules_report::CHANNEL));
         let scope = scope_of_report(topology.replica(), &key, &report);
         let is_due = match topology.replica().get(&key) {
@@ -353,10 +359,16 @@ impl Node {
 /// to all others. It goes everywhere if it is about alarms, or replaces one that was.
 fn scope_of_report(replica: &Replica, key: &Key, report: &RulesReport) -> Scope {
     let mut elsewhere = replica.shared_entries(key, Share::Global).filter_map(|entry| entry.value.read().ok());
-    if report.is_about_alarms() || elsewhere.any(|it: RulesReport| it.is_about_alarms()) {
+    if report.is_about_alarms() || elsewhere.any(|former: RulesReport| former.is_about_alarms()) {
         return Scope::Global;
     }
     replica.get(&Key::new(key.origin.clone(), system::node_channel())).map_or(Scope::Global, |entry| entry.scope)
+}
+
+/// The document on disk whose rules count: the committed one, or else the genesis. That of a recovered cluster has the
+/// rules of the old one.
+fn document_on_disk(group: &Group) -> Option<Document> {
+    group.committed().or(Some(group.accepted()).filter(|first| first.header().genesis.is_some())).cloned()
 }
 
 /// The rules of a document, if their number is higher than this one.

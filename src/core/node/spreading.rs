@@ -40,6 +40,7 @@ impl Node {
         for message in self.access.answer_early_message(peer.link) {
             cx.send(peer.link, message);
         }
+
         if self.has_hub_time() {
             hub_time::send_if_follower(cx, self.topology(), &peer);
         }
@@ -47,6 +48,7 @@ impl Node {
             history.on_peer_up(&node);
         }
         self.replication.on_peer_up(cx, peer, &self.clients.unconfirmed());
+
         if let Some(group) = self.region.group_mut() {
             group.on_peer_up(&node);
         }
@@ -85,6 +87,7 @@ impl Node {
                 self.pace.on_region_changed(&mut self.region);
             }
         }
+
         let is_about_border = matches!(&fact, liveness::Fact::Changed { node, .. } if self.borders.has_claim_of(node));
         self.replication.on_watched(cx, fact, self.region.part());
         if is_about_border {
@@ -99,9 +102,10 @@ impl Node {
             hierarchy.group_mut(cx, self.region.lead()).on_voter_returned(cx.now.mono, node);
         }
         // Its `@history` may have come first. A region keeps no copies of another one's history.
-        let is_stranger = |history: &&mut History| !history.is_guest(node) && history.host() != Some(node);
         if info.region != self.params.region
-            && let Some(history) = self.history.as_mut().filter(is_stranger)
+            && let Some(history) = &mut self.history
+            && !history.is_guest(node)
+            && history.host() != Some(node)
         {
             history.forget_holder(node);
         }
@@ -112,6 +116,7 @@ impl Node {
         let (spread, watched) = self.replication.take_facts();
         let any = !spread.is_empty() || !watched.is_empty();
         cx.fx.reserve(spread.len());
+
         for fact in spread {
             match fact {
                 gossip::Fact::Accepted { from, key, entry, meaning } => {
@@ -134,7 +139,11 @@ impl Node {
                 }
             }
         }
-        watched.into_iter().for_each(|fact| self.on_watched(cx, fact));
+
+        for fact in watched {
+            self.on_watched(cx, fact);
+        }
+
         if any {
             self.replication.on_settled();
         }
@@ -251,13 +260,16 @@ impl Node {
         if votes {
             pinned.extend(voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node));
         }
+
         let topology = self.topology();
         let relies_on_voters = !votes && voters.iter().any(|voter| topology.runs_in(&self.params.region, voter));
         self.replication.gossip_mut().set_relies_on_voters(relies_on_voters);
+
         let rank = quiet::campaign_rank(self.topology());
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.set_rank(rank);
         }
+
         pinned.extend(quiet::leaders_to_pin(self.topology()).into_iter().filter(|node| *node != self.me.node));
         pinned.extend(self.borders.gateways_to_pin(self.topology()));
         pinned.extend(self.history.iter().flat_map(History::keepers).cloned());

@@ -254,6 +254,7 @@ fn hello_is_always_the_first_message_on_a_link() {
         Some(genesis.hash()),
         "the world founded this very cluster"
     );
+
     let recovered = Recovered {
         cluster: Some(genesis.hash()),
         hard: vec![(GroupId::Region(main.clone()), HardState::new(genesis.hash()))],
@@ -263,6 +264,7 @@ fn hello_is_always_the_first_message_on_a_link() {
     let params = Params { node: name("gw-3"), ..world.nodes["gw-3"].params().clone() };
     let identity = StoreIdentity { id: StoreId(3), fresh: false };
     let mut node = Node::recover(params, identity, recovered, 9, world.now);
+
     let mut fx = Vec::new();
     node.handle(Event::Wake, world.now, &mut fx);
     node.handle(Event::LinkUp { link: LinkId(1), dialed: Some("gw-1".into()), key: None }, world.now, &mut fx);
@@ -282,6 +284,7 @@ fn hello_is_always_the_first_message_on_a_link() {
     };
     let received = Event::Received { link: LinkId(1), message: Box::new(SessionMessage::Hello(hello).into()) };
     node.handle(received, world.now, &mut fx);
+
     let writes: Vec<PersistSeq> = fx
         .iter()
         .filter_map(|effect| if let Effect::Persist { seq, .. } = effect { Some(*seq) } else { None })
@@ -289,6 +292,7 @@ fn hello_is_always_the_first_message_on_a_link() {
     for seq in writes {
         node.handle(Event::Persisted { seq }, world.now, &mut fx);
     }
+
     let sent: Vec<&str> = fx
         .iter()
         .filter_map(|effect| if let Effect::Send { message, .. } = effect { Some(message.type_name()) } else { None })

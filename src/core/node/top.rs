@@ -8,7 +8,7 @@ use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
 use crate::hierarchy;
 use crate::hierarchy::Hierarchy;
-use crate::id::{GroupId, Hash, Index, LinkId, NodeId, RegionId, Voter};
+use crate::id::{GroupId, Hash, Index, LinkId, NodeId, Voter};
 use crate::ledger::document::Document;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, RelayMessage};
@@ -44,9 +44,11 @@ impl Node {
             }
             _ => false,
         };
-        if let (AgreementMessage::CheckpointPropose(propose), true) = (&message, is_of_leader) {
+
+        if is_of_leader && let AgreementMessage::CheckpointPropose(propose) = &message {
             quiet::fetch_proposed(cx, topology!(self), &mut self.archive, sender, propose);
         }
+
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, self.region.lead());
         deliver_to_group(cx, top, &mut self.archive, message);
@@ -62,8 +64,7 @@ impl Node {
         let Some(hierarchy) = &mut self.hierarchy else { return };
         match message {
             RelayMessage::Relay(relay) => {
-                let reaches = |node: &NodeId| self.sessions.link_of(node).is_some();
-                match hierarchy.on_relay(cx.now.mono, &sender, &relay, &reaches) {
+                match hierarchy.on_relay(cx.now.mono, &sender, &relay, &|node| self.sessions.link_of(node).is_some()) {
                     Some(Carried::Agreement(message)) => self.deliver_to_top(cx, &sender.node, *message),
                     Some(Carried::Content(message)) => {
                         self.archive.on_message(cx, &relay.asker, *message, &self.sessions.peers());
@@ -188,8 +189,8 @@ impl Node {
         origin: &NodeId,
         system_value: &SystemValue,
     ) {
-        if let (SystemValue::Top(TopClaim { committed: Some((index, hash)), .. }), None) =
-            (system_value, &self.hierarchy)
+        if self.hierarchy.is_none()
+            && let SystemValue::Top(TopClaim { committed: Some((index, hash)), .. }) = system_value
         {
             // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and
             // older versions do not start on a store that has such a document without its body.
@@ -198,6 +199,7 @@ impl Node {
             }
             return;
         }
+
         let is_quiet = self.topology().is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         match system_value {
@@ -231,16 +233,14 @@ impl Node {
     /// Lets the top's voters follow those of the regions, if this node leads the top (H9).
     pub(super) fn plan_regions(&mut self, cx: &mut Cx<'_>) {
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        let replication = &self.replication;
-        let sessions = &self.sessions;
-        let is_unreachable =
-            |node: &NodeId| replication.liveness_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
-        hierarchy.yield_if_unreachable(cx, is_unreachable);
+        hierarchy.yield_if_unreachable(cx, |node| {
+            self.replication.liveness_of(node) == Some(Liveness::Alive) && self.sessions.link_of(node).is_none()
+        });
+
         if hierarchy.group().is_leader() {
-            let may_vote = |region: &RegionId| {
+            let (voting, metered) = hierarchy.regions().planned(hierarchy.group().newest().header(), |region| {
                 self.access.roster().may_vote(region, self.params.initial_voters.contains_key(region))
-            };
-            let (voting, metered) = hierarchy.regions().planned(hierarchy.group().newest().header(), may_vote);
+            });
             let top = hierarchy.group_mut(cx, self.region.lead());
             top.plan_regions(cx, &voting);
             top.plan_metered(cx, metered);
@@ -258,13 +258,16 @@ impl Node {
             })
             .filter_map(|(key, entry)| Some((key.origin.clone(), system::understand(key.channel, &entry.value).ok()?)))
             .collect();
+
         for (origin, system_value) in announced {
             let from = self.topology().linked_or_any_peer(cx, origin.clone());
             self.on_region_entry(cx, &from, &origin, &system_value);
         }
         self.tick_metering(cx);
         // The top learns of the region's checkpoints from the next one on (H13).
-        self.region.group_mut().into_iter().for_each(|group| group.checkpoint_now(cx));
+        if let Some(group) = self.region.group_mut() {
+            group.checkpoint_now(cx);
+        }
     }
 }
 

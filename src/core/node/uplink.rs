@@ -45,11 +45,13 @@ impl Node {
             let hubs = self.topology().hubs();
             self.replication.gossip_mut().want_uplink(cx, is_wanted, regions, hubs);
         }
+
         if (self.params.uplink.metered || self.params.uplink.filtered)
             && let Some(report) = self.metering.take_due_report(topology!(self), cx.now.mono)
         {
             self.replication.publish(cx, system::channel(system::UPLINK), Value::of(&report));
         }
+
         self.choose_host(cx);
         for node in self.metering.take_suspects(topology!(self), cx.now.mono) {
             self.replication.suspect(cx.now.mono, &node);
@@ -84,30 +86,35 @@ impl Node {
     fn wanted_host(&self) -> Option<NodeId> {
         let topology = self.topology();
         let is_metered = self.params.uplink.metered;
-        if !self.access.roster().has_copy_at_hub(&self.params.region, is_metered)
-            || (self.params.scope == Scope::Region && !is_metered)
-            || !topology.is_alone_in(&self.params.region, &self.me.node)
-        {
+        let wants_copy = self.access.roster().has_copy_at_hub(&self.params.region, is_metered);
+        let stays_in_region = self.params.scope == Scope::Region && !is_metered;
+        if !wants_copy || stays_in_region || !topology.is_alone_in(&self.params.region, &self.me.node) {
             return None;
         }
+
         if is_metered || self.replication.is_metered() {
             return topology.own_uplink().and_then(|link| self.sessions.name_on(link)).cloned();
         }
-        let can_host = |hub: &NodeId| {
+
+        // The present host comes first, so that it stays.
+        let mut candidates = self.history.as_ref()?.host().cloned().into_iter().chain(topology.hubs());
+        candidates.find(|hub| {
             self.sessions.link_of(hub).is_some()
                 && self.replica().system::<Chains>(hub).is_some()
                 && self.replication.info_of(hub).is_some_and(|info| info.supports(Feature::HostsAnySite))
-        };
-        self.history.as_ref()?.host().cloned().into_iter().chain(topology.hubs()).find(can_host)
+        })
     }
 
     /// Counts a frame that is sent on our uplink, and times the probes in it (E2).
     #[inline]
     pub(super) fn on_sent_metered(&mut self, now: Mono, link: LinkId, message: &Message) {
         self.metering.count_frame(topology!(self), now, link, message);
-        if let (Message::Uplink(UplinkMessage::UplinkBatch(batch)), true) = (message, self.replication.is_metered()) {
-            let messages = batch.messages(self.params.frame_bytes_max).unwrap_or_default();
-            messages.iter().for_each(|message| self.probes.on_sent(now, link, message));
+        if let Message::Uplink(UplinkMessage::UplinkBatch(batch)) = message
+            && self.replication.is_metered()
+        {
+            for message in &batch.messages(self.params.frame_bytes_max).unwrap_or_default() {
+                self.probes.on_sent(now, link, message);
+            }
         }
     }
 
@@ -122,10 +129,11 @@ impl Node {
             UplinkMessage::UplinkDigest(UplinkDigest { entries, history }) => {
                 let is_site = self.access.roster().has_copy_at_hub(&self.params.region, false);
                 let is_uplink = self.replication.gossip().is_uplink(link);
-                if let Some(theirs) = entries.filter(|_| is_uplink) {
+                if is_uplink && let Some(theirs) = entries {
                     self.replication.on_uplink_digest(cx, link, theirs);
                 }
-                if let Some(chains) = history.filter(|_| is_uplink || self.access.may_change_roster(link))
+                if let Some(chains) = history
+                    && (is_uplink || self.access.may_change_roster(link))
                     && let Some(peer) = self.topology().sender_on(link)
                     && let Some(history) = &mut self.history
                 {
@@ -140,6 +148,7 @@ impl Node {
             Ok(messages) => messages,
             Err(why) => return cx.notice(Notice::Rejected { link, why }),
         };
+
         for message in messages {
             let Message::Gossip(mut message) = message else {
                 self.on_message(cx, link, message);

@@ -1,6 +1,6 @@
 //! Makes the [`View`] of a node: what it shows of itself and of the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::consensus::Group;
 use crate::hard_state::Position;
@@ -15,6 +15,7 @@ use crate::system::{Feature, NodeInfo};
 use crate::time::Now;
 use crate::topology::Topology;
 use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View};
+use crate::voters::Voters;
 
 impl Node {
     /// A plain copy of what this node knows, as of now.
@@ -130,6 +131,7 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
         uplink: None,
     };
     let Some(hierarchy) = topology.hierarchy else { return vec![own] };
+
     let header = hierarchy.group().newest().header();
     let announced = hierarchy.regions();
     let outline = quiet.newest_outline(topology).map(|(_, outline)| outline);
@@ -138,7 +140,9 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
     if let Some((_, report)) = uplinks.values_mut().find(|(holder, _)| *holder == topology.me.node) {
         *report = metering.own_report(topology, now.mono);
     }
-    let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
+
+    let mut regions = Vec::new();
+    for (region, listed) in header.all_regions() {
         let metered = topology.is_region_metered(region);
         let filtered =
             listed.iter().any(|voter| topology.replication.info_of(&voter.node).is_some_and(|info| info.filtered));
@@ -151,15 +155,18 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
             None => listed.iter().cloned().collect(),
         };
         if *region == own.id {
-            return RegionView { top_voters, metered, filtered, uplink, ..own.clone() };
+            regions.push(RegionView { top_voters, metered, filtered, uplink, ..own.clone() });
+            continue;
         }
+
         let claim = announced.leader(region);
         let referenced = global.and_then(|document| document.header().regions.get(region));
         let last_seen = if outline.is_none() { announced.checkpoint(region) } else { None };
-        let last_seen = last_seen.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers));
-        let known = [referenced.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers)), last_seen];
+        let last_seen = last_seen.map(|at| (at.index, at.hash, at.taken_at, at.counts, at.observers));
+        let known = [referenced.map(|at| (at.index, at.hash, at.taken_at, at.counts, at.observers)), last_seen];
         let newest = known.into_iter().flatten().max_by_key(|(index, ..)| *index);
-        RegionView {
+
+        regions.push(RegionView {
             id: region.clone(),
             label: labels.get(region).cloned(),
             leader: claim.map(|claim| claim.node.clone()).filter(|node| can_lead(topology, node, region, &voters)),
@@ -172,13 +179,16 @@ fn region_views(topology: Topology<'_>, quiet: &Quiet, metering: &Metering, now:
             voters,
             top_voters,
             observers: newest.and_then(|(.., observers)| observers),
-            stale: outline.map_or(referenced.is_none_or(|it| it.stale_ms.is_some()), |it| it.stale.contains(region)),
+            stale: match outline {
+                Some(outline) => outline.stale.contains(region),
+                None => referenced.is_none_or(|at| at.stale_ms.is_some()),
+            },
             metered,
             filtered,
             uplink,
-        }
-    };
-    let mut regions: Vec<RegionView> = header.all_regions().map(view).collect();
+        });
+    }
+
     regions.sort_by(|one, other| one.id.cmp(&other.id));
     regions
 }
@@ -221,23 +231,29 @@ fn group_view(topology: Topology<'_>) -> GroupView {
     }
 }
 
-fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
-    // For other regions: what their leaders have published, or else what the top has committed.
-    let top = topology.top().map(|top| top.newest().header());
-    let own = topology.group().map(Group::voters);
-    let votes = |node: &NodeId, info: &NodeInfo| {
-        let identity = Voter { node: node.clone(), store: info.store };
-        match (&own, topology.hierarchy) {
-            (Some(own), _) if info.region == topology.params.region => own.contains(&identity),
-            // A region that was removed has no voters.
-            (_, Some(_)) if !top.is_some_and(|top| top.has_region(&info.region)) => false,
-            (_, Some(hierarchy)) => match hierarchy.regions().voters(&info.region) {
-                Some(announced) => announced.contains(&identity),
-                None => top.and_then(|top| top.voters_of(&info.region)).is_some_and(|all| all.contains(&identity)),
-            },
-            (own, None) => own.as_ref().is_some_and(|own| own.contains(&identity)),
-        }
+/// True if a member votes in its region. `own` are the voters of our region.
+fn is_voter(topology: Topology<'_>, own: Option<&Voters>, node: &NodeId, info: &NodeInfo) -> bool {
+    let identity = Voter { node: node.clone(), store: info.store };
+    let is_known_here = own.is_some() && info.region == topology.params.region;
+    let hierarchy = match topology.hierarchy {
+        Some(hierarchy) if !is_known_here => hierarchy,
+        _ => return own.is_some_and(|own| own.contains(&identity)),
     };
+
+    // A region that was removed has no voters.
+    let top = hierarchy.group().newest().header();
+    if !top.has_region(&info.region) {
+        return false;
+    }
+
+    // What the region's leader has published, or else what the top has committed.
+    let voters = hierarchy.regions().voters(&info.region).or_else(|| top.voters_of(&info.region));
+    voters.is_some_and(|voters| voters.contains(&identity))
+}
+
+fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
+    let own_voters = topology.group().map(Group::voters);
+
     topology
         .replica()
         .members()
@@ -245,7 +261,7 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
             let own = *node == topology.me.node;
             let state = topology.replication.liveness_of(node).unwrap_or(Liveness::Dead);
             MemberView {
-                voter: votes(node, info),
+                voter: is_voter(topology, own_voters.as_ref(), node, info),
                 queries: info.supports(Feature::Queries),
                 node: node.clone(),
                 store: info.store,

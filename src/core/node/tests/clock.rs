@@ -15,10 +15,12 @@ fn future_entries_are_restamped_and_waiting_writers_are_refused() {
         world.queue.push_back(("gw-1".into(), Event::Asked { request: RequestId(request), command }));
         world.drain();
     };
+
     world.tamper =
         Box::new(|_, _, message| (!matches!(message, Message::Gossip(GossipMessage::Confirm(_)))).then_some(message));
     put(&mut world, 1, "kept", 1.0);
     put(&mut world, 2, "temp", 2.0);
+
     // With two nodes, neither can tell whose clock is wrong: gw-1 stamps by its own clock once its watermark has caught
     // up.
     world.ahead.insert("gw-1".into(), SECONDS(60));
@@ -28,11 +30,13 @@ fn future_entries_are_restamped_and_waiting_writers_are_refused() {
     world.ahead.clear();
     let reset = |w: &World| w.notices.iter().any(|(node, notice)| node == "gw-1" && *notice == Notice::ClockReset);
     world.run_until(SECONDS(5), reset);
+
     assert_eq!(world.reply(RequestId(1)), None, "what stands may be confirmed yet");
     for request in [2, 3] {
         let refusal = Reply::Refused { why: RefusedCommand::ClockSetBack };
         assert_eq!(world.reply(RequestId(request)), Some(&refusal), "write {request}");
     }
+
     world.tamper = Box::new(|_, _, message| Some(message));
     let key = Key::new(name("gw-1"), Channel::new("temp").unwrap());
     let held = |w: &World, node: &str| w.nodes[node].replica().get(&key).and_then(|entry| entry.value.reading()?.value);

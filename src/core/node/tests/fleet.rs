@@ -282,11 +282,13 @@ fn under_any_order_of_restores_and_outages_no_ledger_forks_and_no_removed_key_st
         let mut world = fleet(&[("a", 3), ("b", 1), ("c", 1)]);
         let roster = world.nodes["hub1"].roster().clone();
         let checkpoint = world.nodes["hub1"].group().unwrap().committed().unwrap().clone();
+
         // The removed gateway keeps running, and the backup still has its key.
         world.insist("hub1", &Command::Revoke { about: vec![key_of("c1")] });
         world.pass(SECONDS(5));
         let mut stores = 100..;
         let mut cluster = restore(&mut world, roster.clone(), &checkpoint, stores.next().unwrap());
+
         let mut paused = BTreeMap::new();
         let mut committed = BTreeMap::new();
         for step in 0..60 {
@@ -298,6 +300,7 @@ fn under_any_order_of_restores_and_outages_no_ledger_forks_and_no_removed_key_st
                 _ => resume(&mut world, &mut paused, node),
             }
             world.pass(Duration::from_millis(rng.below(8000) as u64));
+
             for node in world.nodes.values() {
                 for (group, at) in
                     node.group().into_iter().chain(node.top()).filter_map(|it| Some((it, it.hard().committed?)))
@@ -306,11 +309,13 @@ fn under_any_order_of_restores_and_outages_no_ledger_forks_and_no_removed_key_st
                     assert_eq!(first, at.hash, "seed {seed}: {} has forked", group.id());
                 }
             }
+
             let superseded: Vec<String> =
                 world.nodes.iter().filter(|(_, node)| node.is_superseded()).map(|(name, _)| name.clone()).collect();
             assert!(!superseded.contains(&"hub1".to_owned()), "seed {seed}: the latest restore has given way");
             superseded.iter().for_each(|node| follow(&mut world, node, stores.next().unwrap()));
         }
+
         for node in SITES.iter().chain(&["hub1"]).map(|node| &world.nodes[*node]) {
             let found = (node.cluster(), node.roster().gateway(&key_of("c1")).is_some(), node.has_link_to(&name("c1")));
             assert_eq!(found, (Some(cluster), false, false), "seed {seed}: {}", node.params().node);

@@ -109,9 +109,11 @@ fn a_request_crosses_once_for_each_region_and_so_does_its_answer() {
     let (mut world, _) = three_by_three();
     world.run_until_named(&["a", "b", "c"]);
     let top = world.top_leader().unwrap();
+
     world.said.clear();
     let end = world.now.mono + SECONDS(5);
     world.run_until(SECONDS(6), |w| w.now.mono >= end);
+
     let home = world.nodes[&top].params().region.clone();
     let asked = world
         .said
@@ -124,6 +126,7 @@ fn a_request_crosses_once_for_each_region_and_so_does_its_answer() {
     });
     let beats = beats.count() / 2;
     assert!(asked >= 2 * beats && asked <= 2 * (beats + 2), "{asked} frames for {beats} heartbeats");
+
     let answers = world.said.iter().filter_map(|(_, message)| match message {
         Message::Relay(RelayMessage::RelayAnswer(answer))
             if answer.asker.as_str() == top && answer.answers.len() > 1 =>
