@@ -172,6 +172,7 @@ impl Access {
                 hello.addr, assignment.node, hello.node
             ));
         }
+
         let region = assignment.region.as_ref().filter(|region| **region != hello.region)?;
         let Hello { node, region: claimed, .. } = hello;
         Some(format!(
@@ -213,6 +214,7 @@ impl Access {
         let message = if self.is_outpost_on(link) { RosterMessage { lines: Vec::new(), ..message } } else { message };
         let lines = if was_closed { message.lines } else { self.wanted(message.lines) };
         self.take_over(cx, lines, Some(link));
+
         if !was_closed && self.roster.is_closed() {
             self.facts.push(Fact::Closed);
         }
@@ -243,10 +245,10 @@ impl Access {
 
     /// Merges changes, and forwards those that had an effect to the peers.
     pub fn take_over(&mut self, cx: &mut Cx<'_>, changes: Vec<Change>, except: Option<LinkId>) {
-        let news = self.take(cx, changes);
-        if !news.is_empty() {
-            self.write(cx, &news);
-            self.publish(cx, news, except);
+        let merged = self.take(cx, changes);
+        if !merged.is_empty() {
+            self.write(cx, &merged);
+            self.publish(cx, merged, except);
         }
     }
 
@@ -256,8 +258,8 @@ impl Access {
         self.offered.merge(lines);
         let mut after = self.roster.clone();
         after.merge(self.offered.lines().map(|(about, line)| (*about, line.clone())));
-        let is_on_it = self.me.is_some_and(|me| after.gateway(&me).is_some());
-        if after.is_closed() && !is_on_it {
+        let is_listed = self.me.is_some_and(|me| after.gateway(&me).is_some());
+        if after.is_closed() && !is_listed {
             Vec::new()
         } else {
             std::mem::take(&mut self.offered).into_lines().collect()
@@ -283,6 +285,7 @@ impl Access {
         if self.me.is_some_and(|me| self.roster.is_outpost(&me)) {
             return Err(RefusedCommand::OutpostAsked);
         }
+
         let changes = self.take(cx, changes);
         let write = self.write(cx, &changes);
         self.pending.push(PendingChanges { write, changes, request, reply });
@@ -316,20 +319,21 @@ impl Access {
     /// Merges changes, and ends the links of keys that they remove.
     fn take(&mut self, cx: &Cx<'_>, changes: Vec<Change>) -> Vec<Change> {
         let was_closed = self.roster.is_closed();
-        let news = self.roster.merge(changes);
-        if news.iter().any(|(_, line)| matches!(line.grant, Grant::Outpost(_))) {
+        let merged = self.roster.merge(changes);
+        if merged.iter().any(|(_, line)| matches!(line.grant, Grant::Outpost(_))) {
             self.has_outposts = self.roster.outposts().next().is_some();
         }
-        if self.roster.is_closed() {
-            if !was_closed {
-                self.old = self.keys.keys().copied().filter(|link| !self.is_proved(*link)).collect();
-                self.old_due = cx.now.mono + REPLACED_WITHIN;
-            }
-        } else {
+
+        if !self.roster.is_closed() {
             self.old.clear();
-            return news;
+            return merged;
         }
-        for (key, line) in news.iter().filter(|(_, line)| !line.holds()) {
+        if !was_closed {
+            self.old = self.keys.keys().copied().filter(|link| !self.is_proved(*link)).collect();
+            self.old_due = cx.now.mono + REPLACED_WITHIN;
+        }
+
+        for (key, line) in merged.iter().filter(|(_, line)| !line.holds()) {
             let Some(assignment) = line.place() else { continue };
             if self.me.is_some_and(|me| self.roster.is_outpost(&me)) {
                 self.revoked.push(assignment.node.clone());
@@ -337,7 +341,7 @@ impl Access {
             let links = self.keys.iter().filter(|(_, existing)| existing.as_ref() == Some(key)).map(|(link, _)| *link);
             self.facts.extend(links.map(|link| Fact::Removed { link, node: assignment.node.clone() }));
         }
-        news
+        merged
     }
 
     fn write(&self, cx: &mut Cx<'_>, changes: &[Change]) -> PersistSeq {
@@ -360,8 +364,9 @@ impl Access {
         let pending: VecSet<&Hash> = self.pending.iter().flat_map(|u| &u.changes).map(|(about, _)| about).collect();
         let lines = self.roster.lines().filter(|(about, _)| !pending.contains(about));
         let lines = lines.map(|(about, line)| (*about, line.clone())).collect();
-        let message = |lines| AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint: None, lines });
-        chunks(lines).into_iter().map(message).collect()
+        let messages =
+            chunks(lines).into_iter().map(|lines| RosterMessage { hub_time: None, fingerprint: None, lines });
+        messages.map(AccessMessage::Roster).collect()
     }
 }
 

@@ -69,8 +69,9 @@ impl Borders {
         }
 
         let gossip = topology.replication.gossip();
-        let is_steady = |node: &NodeId| gossip.linked_since(node).is_some_and(|up| up + LINK_AGE_MIN <= cx.now.mono);
-        let claim = BorderClaim { term, links: self.remote_gateways(topology).into_iter().filter(is_steady).collect() };
+        let mut links = self.remote_gateways(topology);
+        links.retain(|node| gossip.linked_since(node).is_some_and(|up| up + LINK_AGE_MIN <= cx.now.mono));
+        let claim = BorderClaim { term, links };
 
         let renew_before = cx.now.wall - topology.params.retain * 2 / 5;
         let is_old = topology.replica().get(&key_of(me)).is_some_and(|entry| entry.stamp.wall() < renew_before);

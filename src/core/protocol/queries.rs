@@ -42,9 +42,8 @@ struct Queue {
 impl Queries {
     /// Whether the link's queue can take this message.
     pub(crate) fn has_room(&self, link: LinkId, message: &QueryMessage) -> bool {
-        let fits =
-            |queue: &Queue| queue.waiting.len() < WAITING_MAX && queue.bytes + bytes(message) <= WAITING_BYTES_MAX;
-        self.queues.get(&link).is_none_or(fits)
+        let Some(queue) = self.queues.get(&link) else { return true };
+        queue.waiting.len() < WAITING_MAX && queue.bytes + bytes(message) <= WAITING_BYTES_MAX
     }
 
     /// Sends a message, now or after those that wait.
@@ -108,9 +107,9 @@ fn bytes(message: &QueryMessage) -> usize {
         },
         QueryMessage::QueryAnswer(answer) => match &answer.outcome {
             Outcome::Part(part) => {
-                let header =
-                    |(name, value): &(String, String)| size_of::<(String, String)>() + name.len() + value.len();
-                part.data.len() + part.headers.iter().map(header).sum::<usize>()
+                let headers =
+                    part.headers.iter().map(|(name, value)| size_of::<(String, String)>() + name.len() + value.len());
+                part.data.len() + headers.sum::<usize>()
             }
             Outcome::Failed(why) => why.len(),
         },

@@ -117,13 +117,18 @@ impl RestartLeases {
         let own = lease_of(replication, &self.me);
         let valid = self.timeouts(EXPIRES_AFTER);
         self.requests.retain(|(_, at)| now < *at + valid);
+
         let given = region.leader().and_then(|leader| lease_of(replication, leader).given);
         if given.is_some() && given != self.last_grant {
-            self.waiting.iter_mut().for_each(|(_, since)| *since = now);
+            for (_, since) in &mut self.waiting {
+                *since = now;
+            }
             self.last_grant.clone_from(&given);
         }
-        let late = self.waiting.extract_if(.., |(_, since)| now >= *since + REQUEST_TIMEOUT).collect::<Vec<_>>();
-        late.into_iter().for_each(|(request, _)| cx.refuse(request, RefusedCommand::NoTurn));
+        for (request, _) in self.waiting.extract_if(.., |(_, since)| now >= *since + REQUEST_TIMEOUT) {
+            cx.refuse(request, RefusedCommand::NoTurn);
+        }
+
         if self.acquired_at.is_some_and(|acquired_at| now < acquired_at + valid) {
             // This gateway has the lease, and is about to shut down.
             return;
@@ -136,16 +141,21 @@ impl RestartLeases {
             }
             return;
         }
-        let is_ours = |(to, number): &(NodeId, u32)| {
-            *to == self.me && self.requests.iter().any(|(requested, _)| requested == number)
-        };
-        if let Some((_, number)) = given.filter(is_ours) {
+
+        if let Some((to, number)) = given
+            && to == self.me
+            && self.requests.iter().any(|(requested, _)| *requested == number)
+        {
             self.requests.clear();
             self.acquired_at = Some(now);
             // A newer request may be in flight, but the granted number is the valid one.
             self.publish(cx, replication, &Turn { asks: Some(number), ..own });
-            return self.waiting.drain(..).for_each(|(request, _)| cx.reply(request, Reply::Done));
+            for (request, _) in self.waiting.drain(..) {
+                cx.reply(request, Reply::Done);
+            }
+            return;
         }
+
         if self.requests.last().is_none_or(|(_, at)| now >= *at + self.timeouts(RENEW_AFTER)) {
             let number = cx.rng.bits() as u32;
             self.requests.push((number, now));
@@ -153,11 +163,13 @@ impl RestartLeases {
         }
     }
 
+    /// As the leader, grants the lease to the next gateway once its last holder is done with it (U1, U2).
     fn grant_next(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         let now = cx.now.mono;
         let members = replication.members_of_region(now);
         let requesters = requesters(replication);
         let Some(voters) = region.group().map(Group::voters) else { return };
+
         let leader =
             self.leader.get_or_insert_with(|| LeaderState { since: now, given: None, missing: BTreeMap::new() });
         let is_alive = |node: &NodeId| members.iter().any(|member| member.alive && member.voter.node == *node);
@@ -165,30 +177,31 @@ impl RestartLeases {
         let offline = voters.iter().map(|voter| &voter.node).chain(&requesters).filter(|node| !is_alive(node));
         let offline = offline.map(|node| (node.clone(), leader.missing.get(node).copied().unwrap_or(now)));
         leader.missing = offline.collect();
-        let since = leader.since;
-        let given = leader.given.clone();
-        let is_awaited = leader.missing.values().any(|since| now < *since + TURN_MAX);
-        let missing = voters.iter().filter(|voter| !is_alive(&voter.node)).count();
-        let own = lease_of(replication, &self.me);
-        if let Some((to, number, at)) = given {
+
+        if let Some((to, number, at)) = leader.given.clone() {
             // The gateway may have renewed its request before it saw the grant. It can still use the grant until the
             // original request number expires.
             let asks = lease_of(replication, &to).asks;
-            let may_take = asks.is_some() && now < at + self.timeouts(EXPIRES_AFTER);
+            let may_take = asks.is_some() && now < at + self.election_timeout * EXPIRES_AFTER;
             // With wrong clocks, the entry of a gateway that is offline may be dropped, or replaced by an older one.
-            if now < at + TURN_MAX && (asks == Some(number) || may_take || !is_alive(&to)) {
+            let is_held = asks == Some(number) || may_take || !is_alive(&to);
+            if is_held && now < at + TURN_MAX {
                 return;
             }
-            self.leader.as_mut().expect("set above").given = None;
         }
+
+        let is_awaited = leader.missing.values().any(|since| now < *since + TURN_MAX);
         let is_alone = members.len() == 1;
-        let may_grant = !is_awaited && (is_alone || now >= since + self.timeouts(FIRST_GRANT_AFTER));
+        let have_earlier_grants_expired = now >= leader.since + self.election_timeout * FIRST_GRANT_AFTER;
+        let may_grant = !is_awaited && (is_alone || have_earlier_grants_expired);
+
         // The remaining voters must form a majority. If they cannot even when all are alive, the order does not matter.
+        let alive = voters.iter().filter(|voter| is_alive(&voter.node)).count();
         let leaves_quorum = |node: &NodeId| {
-            let alive = voters.len() - missing;
             let votes = voters.iter().any(|voter| voter.node == *node);
-            missing == 0 || 2 * (alive - usize::from(votes)) > voters.len()
+            alive == voters.len() || 2 * (alive - usize::from(votes)) > voters.len()
         };
+
         let candidates = members.iter().filter(|member| member.alive).map(|member| &member.voter.node);
         let mut candidates: Vec<(bool, NodeId, u32)> = candidates
             .filter(|node| may_grant && leaves_quorum(node))
@@ -197,9 +210,9 @@ impl RestartLeases {
         // The leader comes last, so that it hands over once.
         candidates.sort();
         let next = candidates.into_iter().next().map(|(_, to, number)| (to, number));
-        if let Some((to, number)) = next.clone() {
-            self.leader.as_mut().expect("set above").given = Some((to, number, now));
-        }
+
+        leader.given = next.clone().map(|(to, number)| (to, number, now));
+        let own = lease_of(replication, &self.me);
         if own.given != next {
             self.publish(cx, replication, &Turn { given: next, ..own });
         }

@@ -104,6 +104,7 @@ impl OverloadDetector {
     fn measure(&mut self, now: Mono, tree: SharedTreeState<'_>) -> u64 {
         let rate = self.entries.measure(now, tree.entries);
         let copies = self.copies.measure(now, tree.copies);
+
         let by = self.behind.0;
         let since = std::mem::replace(&mut self.behind.1, now);
         let seconds = now.since(since).min(INTERVAL).as_secs_f64();
@@ -127,19 +128,22 @@ impl OverloadDetector {
     fn is_needed(&mut self, now: Mono, rate: u64) -> bool {
         let is_behind = !self.behind.0.is_zero();
         let is_trial = now < self.trial_until;
-        let is_short = is_behind && (is_trial || self.lateness >= LATENESS_MAX);
-        if self.hold.is_none() && is_short && RATES.contains(&rate) {
+        let is_overloaded = is_behind && (is_trial || self.lateness >= LATENESS_MAX);
+        if self.hold.is_none() && is_overloaded && RATES.contains(&rate) {
             self.begin(now, rate, is_trial);
         }
+
         let Some(hold) = &mut self.hold else { return false };
         if is_behind {
             hold.behind_at = now;
             hold.is_long |= hold.begun + SEVERE <= now;
         }
+
         // A node that is behind gets fewer entries than are written.
         if rate <= *RATES.end() && (is_behind || rate >= hold.rate_min) {
             hold.loaded_at = now;
         }
+
         if hold.loaded_at + QUIET <= now {
             self.hold = None;
         } else if hold.behind_at + if hold.is_long { LONG_HOLD } else { SHORT_HOLD } <= now {
@@ -188,12 +192,14 @@ impl SharedTree {
         if tree.root == Some(&self.me) {
             return self.decide(cx, replication);
         }
+
         let is_alive = |node: &NodeId| is_local_and_alive(replication, node);
         let voters = region.group().filter(|group| group.is_voter()).map(Group::voters);
         let first = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node).find(|node| is_alive(node));
         // With the root at the border, a reading waits for one batch in each region, and not for two.
         let is_next = border.or(first) == Some(&self.me);
         let takes_over = is_next && !tree.root.is_some_and(is_alive) && can_share_a_tree(replication, MEMBERS_MIN);
+
         let is_used = tree.is_used;
         self.overload.measure(now, tree);
         self.overload.hold = None;
@@ -210,13 +216,14 @@ impl SharedTree {
         let is_root = tree.root == Some(&self.me);
         let is_used = tree.is_used;
         let passed = tree.foreign;
-        let is_alive = |root: &NodeId| is_local_and_alive(replication, root);
         let shares = replication.has_many_regions
             && self.scope == Scope::Region
             && !replication.is_signing()
-            && tree.root.is_some_and(is_alive);
+            && tree.root.is_some_and(|root| is_local_and_alive(replication, root));
         let voters = if shares { region.group().map(Group::voters) } else { None };
-        replication.share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());
+        replication
+            .share_foreign(voters.iter().flat_map(|voters| voters.iter()).map(|voter| voter.node.clone()).collect());
+
         let (passed_before, due) = self.overload.refreshed;
         if is_root && !is_used && passed != passed_before && due <= now {
             self.overload.refreshed = (passed, now + REFRESH);
@@ -233,6 +240,7 @@ impl SharedTree {
             // The tree was already in use before this node restarted or became the root.
             self.overload.begin(now, rate, true);
         }
+
         let is_needed = self.overload.is_needed(now, rate);
         if is_needed && now < self.overload.due {
             return;
@@ -241,6 +249,7 @@ impl SharedTree {
             // Slightly less than an interval, so that the next call, about one interval later, finds it due.
             self.overload.due = now + INTERVAL * 3 / 4;
         }
+
         // A root that has started again does not know all members at first.
         let is_used = is_needed && can_share_a_tree(replication, if tree.is_used { 0 } else { MEMBERS_MIN });
         if is_used || tree.is_used {

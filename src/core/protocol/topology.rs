@@ -108,8 +108,11 @@ impl<'a> Topology<'a> {
 
     /// True if this node fetches every global document. Otherwise the top-level leader serves that ledger (H16).
     pub(crate) fn follows_top(&self) -> bool {
-        let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
-        !self.replication.is_metered() && (!self.has_many_regions() || votes() || !self.is_quiet())
+        if self.replication.is_metered() {
+            return false;
+        }
+
+        !self.has_many_regions() || self.group().into_iter().chain(self.top()).any(Group::is_voter) || !self.is_quiet()
     }
 
     /// The top-level leader, and its term.
@@ -119,8 +122,8 @@ impl<'a> Topology<'a> {
         let claimed = hierarchy.regions().top_claim();
         let followed = top.leader().map(|leader| Claim { term: top.hard().term, node: leader.clone() });
         // A gateway that has lost its vote gets no heartbeats from later leaders.
-        let claimed =
-            claimed.filter(|claim| !top.is_voter() && followed.as_ref().is_none_or(|it| it.term < claim.term));
+        let claimed = claimed
+            .filter(|claim| !top.is_voter() && followed.as_ref().is_none_or(|followed| followed.term < claim.term));
         claimed.cloned().or(followed)
     }
 
@@ -158,6 +161,11 @@ impl<'a> Topology<'a> {
 
     pub(crate) fn is_running(&self, node: &NodeId) -> bool {
         matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect))
+    }
+
+    /// True for this node, and for one known to be alive. A suspect does not count.
+    pub(crate) fn is_alive(&self, node: &NodeId) -> bool {
+        *node == self.me.node || self.replication.liveness_of(node) == Some(Liveness::Alive)
     }
 
     pub(crate) fn is_down(&self, node: &NodeId) -> bool {
@@ -223,14 +231,15 @@ impl<'a> Topology<'a> {
         let Some(hierarchy) = self.hierarchy else { return Vec::new() };
         let regions = self.preferred_regions();
         let listed = hierarchy.group().voters();
-        let voters = |region| hierarchy.regions().voters(region).or_else(|| listed.regions().get(region));
-        regions.iter().filter_map(voters).flatten().map(|voter| voter.node.clone()).collect()
+        let voters = regions
+            .iter()
+            .filter_map(|region| hierarchy.regions().voters(region).or_else(|| listed.regions().get(region)));
+        voters.flatten().map(|voter| voter.node.clone()).collect()
     }
 
     /// The hub that a live gateway has a link to, by its report.
     pub(crate) fn reported_hub(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
-        let is_alive = *node == self.me.node || self.replication.liveness_of(node) == Some(Liveness::Alive);
-        if !is_alive {
+        if !self.is_alive(node) {
             return None;
         }
         let report = entry.value.read::<UplinkReport>().ok()?;
@@ -239,20 +248,19 @@ impl<'a> Topology<'a> {
 
     /// For each metered region that has an uplink now, the gateway at its end and what that reports.
     pub(crate) fn uplinks(&self) -> BTreeMap<RegionId, (NodeId, UplinkReport)> {
-        let is_alive = |(hub, start): (NodeId, _)| {
-            let lives = hub == self.me.node || self.replication.liveness_of(&hub) == Some(Liveness::Alive);
-            self.replication.is_metered()
-                || (lives && self.replication.info_of(&hub).is_some_and(|info| info.start == start))
-        };
-        let uplink = |(node, entry): (&NodeId, &Entry)| {
+        let uplinks = self.replica().of_channel(system::UPLINK).filter_map(|(node, entry)| {
             let report = entry.value.read().ok()?;
-            if !self.reported_hub(node, entry).is_some_and(is_alive) {
+            let (hub, start) = self.reported_hub(node, entry)?;
+            let is_same_run = self.replication.info_of(&hub).is_some_and(|info| info.start == start);
+            let is_hub_up = self.is_alive(&hub) && is_same_run;
+            if !is_hub_up && !self.replication.is_metered() {
                 return None;
             }
+
             let region = self.replication.info_of(node)?.region.clone();
             Some((region, (node.clone(), report)))
-        };
-        self.replica().of_channel(system::UPLINK).filter_map(uplink).collect()
+        });
+        uplinks.collect()
     }
 
     /// True if a region has no vote at the top, and its gateways say that they are metered.
@@ -262,6 +270,7 @@ impl<'a> Topology<'a> {
         if hierarchy.regions().wants_metering(region) {
             return true;
         }
+
         let infos = voters.iter().filter_map(|voter| self.replication.info_of(&voter.node));
         let reported = infos.map(|info| info.metered.is_some()).max();
         // Their entries expire when they are silent for long.
@@ -291,18 +300,19 @@ impl<'a> Topology<'a> {
     /// The region of a gateway, however long it has been silent.
     pub(crate) fn region_of(&self, node: &NodeId) -> Option<RegionId> {
         let roster = self.access.roster();
-        let as_voter = || {
-            let header = self.top().or(self.group())?.newest().header();
-            header
-                .all_regions()
-                .find(|(_, voters)| voters.iter().any(|voter| voter.node == *node))
-                .map(|(region, _)| region.clone())
-        };
         let known = |node| {
             roster.last_region_of(node).cloned().or_else(|| Some(self.replication.info_of(node)?.region.clone()))
         };
+
         // A key without a region belongs to the region of the gateway that admitted it.
-        known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
+        known(node).or_else(|| self.region_of_voter(node)).or_else(|| known(&roster.last_line_of(node)?.by))
+    }
+
+    /// The region that lists a gateway as a voter in the newest document.
+    fn region_of_voter(&self, node: &NodeId) -> Option<RegionId> {
+        let header = self.top().or(self.group())?.newest().header();
+        let (region, _) = header.all_regions().find(|(_, voters)| voters.iter().any(|voter| voter.node == *node))?;
+        Some(region.clone())
     }
 
     /// The region of a gateway that has not run since a restore, and whose readings have come from the backup.

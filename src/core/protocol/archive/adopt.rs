@@ -55,7 +55,9 @@ impl Archive {
     }
 
     fn keep_and_drop(&mut self, stored: HeldBody, gone: Vec<Hash>) -> Vec<Record> {
-        gone.iter().for_each(|hash| self.cache.drop_body(hash));
+        for hash in &gone {
+            self.cache.drop_body(hash);
+        }
         std::iter::once(Record::KeepBody(stored)).chain(gone.into_iter().map(Record::DropBody)).collect()
     }
 }

@@ -49,14 +49,20 @@ impl Differences {
         if let Some(made) = self.made(Content::Document, base.hash(), document.hash()) {
             return made.clone();
         }
+
         let steps = base.header().regions.iter().map(|(region, at)| self.step(document, region, at));
         let steps: Vec<u64> = steps.collect();
+
         let mut difference = Vec::new();
         put_varint(&mut difference, steps.len() as u64);
-        steps.iter().for_each(|step| put_varint(&mut difference, *step));
-        let lookup = |region: &RegionId, _: Index| document.header().regions.get(region).cloned();
-        let expected = expected(base, &steps, lookup).expect("it is made from the document itself");
+        for step in &steps {
+            put_varint(&mut difference, *step);
+        }
+
+        let expected = expected(base, &steps, |region, _| document.header().regions.get(region).cloned());
+        let expected = expected.expect("it is made from the document itself");
         difference.extend(between(&expected, document.bytes().as_bytes()));
+
         self.made.insert(Content::Document, (base.hash(), document.hash(), difference.clone()));
         difference
     }
@@ -110,20 +116,21 @@ fn take_steps(difference: &mut &[u8], regions: usize) -> Result<Vec<u64>, Differ
 }
 
 /// The text that the next document is compared with. Sender and receiver must make the same one. It consists of the
-/// base, the base's hash, and the base's regions, each moved on by its step. `there` gives a region's checkpoint at an
+/// base, the base's hash, and the base's regions, each moved on by its step. `checkpoint_at` gives a region's checkpoint at an
 /// index; the result is `None` if it does not know one that is needed.
 fn expected(
     base: &Document,
     steps: &[u64],
-    there: impl Fn(&RegionId, Index) -> Option<RegionCheckpoint>,
+    checkpoint_at: impl Fn(&RegionId, Index) -> Option<RegionCheckpoint>,
 ) -> Option<Vec<u8>> {
     let mut text = format!("{}{}", base.bytes(), base.hash());
     if steps.iter().any(|step| *step > 0) {
-        let moved = |((region, at), step): ((&RegionId, &RegionCheckpoint), &u64)| match step {
-            0 => Some((region.clone(), at.clone())),
-            step => there(region, Index(at.index.get().checked_add(*step)?)).map(|at| (region.clone(), at)),
-        };
-        let regions = base.header().regions.iter().zip(steps).map(moved).collect::<Option<BTreeMap<_, _>>>()?;
+        let mut regions = BTreeMap::new();
+        for ((region, at), step) in base.header().regions.iter().zip(steps) {
+            let advanced =
+                if *step == 0 { at.clone() } else { checkpoint_at(region, Index(at.index.get().checked_add(*step)?))? };
+            regions.insert(region, advanced);
+        }
         text.push_str(&serde_json::to_string(&regions).expect("regions are JSON"));
     }
     Some(text.into_bytes())

@@ -130,6 +130,7 @@ impl Archive {
             }
             return;
         }
+
         fetch.timeout = fetch.timeout.map(|timeout| (2 * timeout).min(FETCH_TIMEOUT_MAX));
         fetch.wait_from(cx.now.mono);
         if fetch.fallback.is_some() {
@@ -149,7 +150,7 @@ impl Archive {
     /// Asks another peer where an answer is overdue. `peers` are the nodes that can be reached.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, peers: &[NodeId]) {
         let now = cx.now.mono;
-        let overdue: Vec<_> = self.fetches.iter().filter(|(_, f)| f.due <= now).map(|(key, _)| *key).collect();
+        let overdue: Vec<_> = self.fetches.iter().filter(|(_, fetch)| fetch.due <= now).map(|(key, _)| *key).collect();
         for key in overdue {
             self.try_next_peer(cx, key, peers);
         }
@@ -174,8 +175,11 @@ impl Archive {
         peers: &[NodeId],
     ) {
         let key = (chunk.content, chunk.hash);
-        let is_asked = |fetch: &&mut Fetch| fetch.is_from(from) && fetch.checking.is_none();
-        let Some(fetch) = self.fetches.get_mut(&key).filter(is_asked) else { return };
+        let Some(fetch) = self.fetches.get_mut(&key) else { return };
+        if !fetch.is_from(from) || fetch.checking.is_some() {
+            return;
+        }
+
         if let Some(base) = chunk.base {
             // Accepted only if the difference is against the base that we requested.
             if fetch.base.take_if(|requested| *requested == base).is_some() {
@@ -183,6 +187,7 @@ impl Archive {
             }
             return;
         }
+
         let bound = match chunk.content {
             Content::Document => DOCUMENT_BYTES_MAX,
             Content::Body => BODY_BYTES_MAX,
@@ -195,12 +200,14 @@ impl Archive {
                 return;
             }
         };
+
         fetch.bytes.extend_from_slice(&chunk.data);
         fetch.wait_from(cx.now.mono);
         let length = fetch.bytes.len() as u64;
         if length < total && !chunk.data.is_empty() {
             return self.ask(key);
         }
+
         let bytes = std::mem::take(&mut fetch.bytes);
         match chunk.content {
             _ if length != total => self.on_bad_answer(cx, key, peers),
@@ -231,6 +238,7 @@ impl Archive {
         let key = (Content::Body, hash);
         let is_sound = body.map(|body| self.cache_body(body)).is_ok();
         self.serve_loaded(cx, key);
+
         let Some(fetch) = self.fetches.get_mut(&key) else { return };
         let answer = fetch.checking.take();
         let from = fetch.from.clone();

@@ -40,13 +40,15 @@ impl Archive {
         for gap in self.gaps.extract_if(.., |gap| gap.group == *group && gap.next.index < index.epoch_start()) {
             self.fetches.remove(&(Content::Document, gap.next.hash));
         }
+
         if index == index.epoch_start() {
             return;
         }
         let next = Index(index.get() - 1);
-        if below.map(|at| at.index) >= Some(next) {
+        if below.is_some_and(|at| at.index >= next) {
             return;
         }
+
         let Some(parent) = document.header().parent else { return };
         let next = Position { index: next, hash: parent };
         self.gaps.push(Gap { group: group.clone(), next, floor: below, detour: None });
@@ -72,13 +74,12 @@ impl Archive {
 
     /// Stops filling the gaps of a ledger. If there were any, returns the highest position that is held below all of them.
     pub(crate) fn drop_gaps(&mut self, group: &GroupId) -> Option<Option<Position>> {
-        let of_group = || self.gaps.iter().filter(|gap| gap.group == *group);
-        let floor = of_group().map(|gap| gap.floor).min_by_key(|floor| floor.map(|at| at.index))?;
-        for gap in of_group() {
+        let dropped: Vec<Gap> = self.gaps.extract_if(.., |gap| gap.group == *group).collect();
+        for gap in &dropped {
             self.fetches.remove(&(Content::Document, gap.next.hash));
         }
-        self.gaps.retain(|gap| gap.group != *group);
-        Some(floor)
+
+        dropped.iter().map(|gap| gap.floor).min_by_key(|floor| floor.map(|at| at.index))
     }
 
     fn fetch_next(&mut self, cx: &Cx<'_>, from: &NodeId) {
@@ -98,12 +99,14 @@ impl Archive {
             let parent = below.zip(header.parent).map(|(index, hash)| Position { index, hash });
             let anchor = if header.group == gap.group { header.anchor } else { None };
             let anchor = anchor.map(|Anchor { index, hash, .. }| Position { index, hash });
+
             // Skip documents that we would prune anyway. Peers may have pruned them sooner.
             let age_ms = cx.now.wall.millis_after(header.taken_at.time.wall()).max(0);
             let age = Duration::from_millis(age_ms as u64);
             let shortcut = if age > self.documents_kept { anchor } else { None };
             let next = shortcut.or(parent);
             gap.detour = if age > THINNED_AFTER { anchor } else { None };
+
             records.extend(self.cache.write_document(&gap.next.hash));
             records.push(Record::Committed(gap.group.clone(), gap.next));
             self.continue_at(next);
@@ -119,12 +122,12 @@ impl Archive {
             (Some(next), floor) if floor.is_none_or(|floor| floor.index < next.index) => gap.next = next,
             (next, floor) => {
                 // The gap is closed, unless the stored part below it belongs to a fork.
-                let forks = |ours: &Position| next.is_some_and(|next| next.index == ours.index && next != *ours);
-                self.facts.extend(floor.filter(forks).map(|ours| {
-                    let group = gap.group.clone();
-                    let theirs = gap.next;
-                    Fact::Forked { group, ours, theirs }
-                }));
+                if let Some((next, ours)) = next.zip(floor)
+                    && next.index == ours.index
+                    && next != ours
+                {
+                    self.facts.push(Fact::Forked { group: gap.group.clone(), ours, theirs: gap.next });
+                }
                 self.gaps.pop();
             }
         }

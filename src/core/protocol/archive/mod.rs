@@ -84,13 +84,11 @@ impl Archive {
         bodies: Vec<Body>,
         stored: &[HeldBody],
     ) -> Self {
-        let elsewhere = |document: &&Document| match &document.header().group {
-            GroupId::Region(of) => of != region,
-            GroupId::Top => false,
-        };
+        let of_other_regions =
+            documents.iter().filter(|document| matches!(&document.header().group, GroupId::Region(of) if of != region));
         let mut archive = Self {
             cache: Cache::default(),
-            retention: Retention::recover(bodies_kept, stored, documents.iter().filter(elsewhere)),
+            retention: Retention::recover(bodies_kept, stored, of_other_regions),
             fetches: VecMap::new(),
             waiting: Waiting::default(),
             differences: Differences::default(),
@@ -99,6 +97,7 @@ impl Archive {
             documents_kept: Duration::MAX,
             facts: Vec::new(),
         };
+
         for body in bodies {
             archive.retention.write(body.hash());
             if documents.iter().any(|document| document.rules_body() == Some(body.hash())) {
@@ -111,6 +110,7 @@ impl Archive {
             archive.adopt_rules(&document);
             archive.cache.add_document(document, true);
         }
+
         archive
     }
 

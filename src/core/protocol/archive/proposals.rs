@@ -54,12 +54,14 @@ impl Archive {
         if sent.0 != propose.hash {
             *sent = (propose.hash, VecMap::new());
         }
+
         let again = to.iter().any(|voter| sent.1.contains_key(voter));
         let form = if again { Form::Whole } else { Form::Difference };
         sent.1.extend(to.iter().map(|voter| (voter.clone(), form)));
         if again {
             return propose.clone();
         }
+
         let parent = propose.parent.and_then(|parent| self.cache.document(&parent));
         let (Some(parent), Some(document)) = (parent, self.cache.document(&propose.hash)) else {
             return propose.clone();

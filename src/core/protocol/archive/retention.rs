@@ -53,6 +53,7 @@ impl Rotation {
         while self.newest.len() > newest_retained.max(1) {
             leaving.extend(self.newest.pop_first());
         }
+
         let mut gone = Vec::new();
         for ((taken_at, _), old) in leaving {
             // The first body of an hour is the one kept for that hour.
@@ -129,9 +130,8 @@ impl Retention {
         let global = self.find(&hash).and_then(|stored| stored.global);
         let rules = document.rules_body();
         let stored = HeldBody { index: header.index, taken_at: header.taken_at.time.wall(), hash, global, rules };
-        let over = |hash: &Hash, index: Index| index <= stored.index && Some(*hash) != accepted;
-        let superseded = self.tentative.iter().filter(|(hash, index)| over(hash, **index)).map(|(hash, _)| *hash);
-        let superseded: Vec<Hash> = superseded.collect();
+
+        // The bodies that lose one reason to be kept: replaced rules, superseded proposals, and old checkpoints.
         let number = header.rules.as_ref().map_or(0, |set| set.number);
         let mut gone = Vec::new();
         self.rules.retain(|hash, of| {
@@ -139,16 +139,18 @@ impl Retention {
             gone.extend(is_replaced.then_some(*hash));
             !is_replaced
         });
-        for hash in superseded {
-            self.tentative.remove(&hash);
-            gone.push(hash);
-        }
+        self.tentative.retain(|hash, index| {
+            let is_superseded = *index <= stored.index && Some(*hash) != accepted;
+            gone.extend(is_superseded.then_some(*hash));
+            !is_superseded
+        });
         for old in self.of_region.add((stored.taken_at, stored.index), stored, self.newest_retained) {
             if Some(old.hash) == accepted {
                 self.tentative.insert(old.hash, old.index);
             }
             gone.extend(bodies_of(&old));
         }
+
         let dropped = self.drop_unless_retained(gone);
         debug_assert!(accepted.is_none_or(|body| !dropped.contains(&body)), "the accepted document keeps its body");
         (stored, dropped)
@@ -158,12 +160,13 @@ impl Retention {
     /// checkpoint's body, and the bodies that are not kept any longer; `None` if the body is not on disk.
     pub(super) fn on_referenced(&mut self, global: &Document, referenced: &Document) -> Option<(HeldBody, Vec<Hash>)> {
         let hash = referenced.header().body.filter(|hash| self.is_written(hash))?;
-        let position = |document: &Document| (document.header().taken_at.time.wall(), document.header().index);
-        let at = position(global);
-        let (taken_at, index) = position(referenced);
+        let at = (global.header().taken_at.time.wall(), global.header().index);
+        let taken_at = referenced.header().taken_at.time.wall();
+        let index = referenced.header().index;
         let rules = referenced.rules_body();
         let known = self.find(&hash).copied().unwrap_or(HeldBody { index, taken_at, hash, global: None, rules });
         let stored = HeldBody { global: Some(at), ..known };
+
         let gone = self.of_globals.add(at, stored, self.newest_retained).iter().flat_map(bodies_of).collect();
         Some((stored, self.drop_unless_retained(gone)))
     }

@@ -54,12 +54,14 @@ impl Archive {
         if self.cache.contains(key) {
             return self.serve(cx, key, request);
         }
+
         if self.fetches.get(&key).is_some_and(|under_way| !under_way.is_from(from)) {
             let waiting = self.waiting.fetches.entry(key).or_default();
             if waiting.len() < WAITING_MAX {
                 return waiting.push(request);
             }
         }
+
         let is_gone = fetch.content == Content::Body && !self.retention.is_written(&fetch.hash);
         if is_gone || self.waiting.loads.len() >= LOADS_MAX {
             return self.serve(cx, key, request);

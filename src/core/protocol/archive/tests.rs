@@ -114,6 +114,7 @@ fn a_body_of_many_chunks_arrives() {
     let hash = body.hash();
     assert!(body.packed().len() > 2 * CHUNK_BYTES);
     holds.cache_body(body);
+
     with(|cx| asks.fetch(cx, Content::Body, hash, None, name("b")));
     let mut arrived = Vec::new();
     loop {
@@ -136,6 +137,7 @@ fn a_body_of_many_chunks_arrives() {
             }
         }
     }
+
     assert_eq!(arrived, [Fact::Arrived { content: Content::Body, hash, from: name("b") }]);
     assert!(asks.holds_body(&hash));
 }

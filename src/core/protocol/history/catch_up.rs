@@ -18,11 +18,13 @@ const INTERVAL: Duration = Duration::from_secs(2);
 impl History {
     /// True if we are a replica of this gateway, and it has died a short time ago.
     fn replicates_dead(&self, node: &NodeId) -> bool {
-        !self.ring.has(node) && self.steady.has(node) && self.steady.keepers_of(node).any(|it| *it == self.me.node)
+        !self.ring.has(node)
+            && self.steady.has(node)
+            && self.steady.keepers_of(node).any(|keeper| *keeper == self.me.node)
     }
 
     fn newest_stored(&self, chain: &Voter) -> TailPosition {
-        let covered = self.heads.get(chain).map(|head| head.covers).unwrap_or_default();
+        let covered = self.covered_by_blocks(chain);
         self.pieces_after(chain, covered).last().map_or(covered, |segment| segment.place)
     }
 

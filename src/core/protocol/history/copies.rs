@@ -48,7 +48,7 @@ pub(super) struct Copy {
 impl Copy {
     pub(super) fn recovered(segments: Vec<Arc<Segment>>) -> Self {
         let mut copy = Self { is_recovered: true, ..Self::default() };
-        segments.into_iter().for_each(|segment| copy.insert(segment));
+        copy.extend(segments);
         copy.unwritten.clear();
         copy
     }
@@ -84,11 +84,14 @@ impl Copy {
         (self.covered.life == position.life && position <= self.covered) || self.pieces.contains_key(&position)
     }
 
-    fn insert(&mut self, segment: Arc<Segment>) {
-        if !self.has(segment.place) && self.bytes + segment.samples.len() <= COPY_BYTES_MAX {
-            self.bytes += segment.samples.len();
-            self.unwritten.insert(segment.place);
-            self.pieces.insert(segment.place, segment);
+    /// Stores the segments that are new, as far as there is room.
+    fn extend(&mut self, segments: Vec<Arc<Segment>>) {
+        for segment in segments {
+            if !self.has(segment.place) && self.bytes + segment.samples.len() <= COPY_BYTES_MAX {
+                self.bytes += segment.samples.len();
+                self.unwritten.insert(segment.place);
+                self.pieces.insert(segment.place, segment);
+            }
         }
     }
 
@@ -97,6 +100,7 @@ impl Copy {
         if before.life < incarnation && before > self.covered && !self.pieces.contains_key(&before) {
             return Some(self.covered);
         }
+
         let known = [self.covered, self.contiguous].into_iter().filter(|position| position.life == incarnation);
         self.contiguous = known.max().unwrap_or(TailPosition { life: incarnation, number: 0 });
         for (position, _) in
@@ -118,18 +122,20 @@ impl Copy {
             return Vec::new();
         }
         self.settled = incarnation;
+
         // The first segment of each incarnation references the last one recovered from the previous incarnation.
-        let previous = |end: &TailPosition| {
+        let ends = std::iter::successors(Some(remembered), |end| {
             let first = self.pieces.get(&TailPosition { life: end.life, number: 1 })?;
             first.previous().filter(|previous| previous.life < end.life)
-        };
-        let ends: Vec<TailPosition> = std::iter::successors(Some(remembered), previous).collect();
-        let is_remembered =
-            |position: TailPosition| ends.iter().any(|end| end.life == position.life && position <= *end);
+        });
+        let ends: Vec<TailPosition> = ends.collect();
+
         // A damaged disk may lose segments that an earlier start had recovered.
         let first = settled.min(remembered.life);
         let earlier = self.pieces().filter(|segment| (first..incarnation).contains(&segment.place.life));
-        earlier.filter(|segment| !is_remembered(segment.place)).cloned().collect()
+        let lost =
+            earlier.filter(|segment| !ends.iter().any(|end| end.life == segment.place.life && segment.place <= *end));
+        lost.cloned().collect()
     }
 }
 
@@ -142,39 +148,43 @@ impl History {
     /// The segments after this one of a chain's tail.
     pub fn pieces_after(&self, chain: &Voter, after: TailPosition) -> Vec<Arc<Segment>> {
         let copy = self.copies.get(chain).into_iter().flat_map(Copy::pieces);
-        let own = self.tail.iter().filter(|_| *chain == self.me);
+        let own = (*chain == self.me).then_some(&self.tail).into_iter().flatten();
         own.chain(copy).filter(|segment| segment.place > after).cloned().collect()
     }
 
     /// All unsealed data, by chain. The newest own samples are a segment that is numbered 0.
     #[doc(hidden)]
     pub fn tails(&self) -> Vec<HistoryReturn> {
-        let tail = |chain: &Voter| {
-            let mut segments = self.pieces_after(chain, TailPosition::default());
-            segments
-                .extend(self.returns.pieces().filter(|(of, _)| *of == chain).map(|(_, segment)| Arc::clone(segment)));
-            segments.sort_by_key(|segment| segment.place);
-            segments.dedup_by_key(|segment| segment.place);
-            if *chain == self.me && !self.fresh.is_empty() {
-                let position = TailPosition { life: self.last.life.next(), number: 0 };
-                segments.push(Arc::new(Segment { place: position, samples: series::pack(&self.fresh) }));
-            }
-            HistoryReturn { chain: chain.clone(), pieces: segments }
-        };
         let mut chains = self.held();
         chains.extend(self.returns.pieces().map(|(chain, _)| chain));
-        chains.into_iter().map(tail).filter(|tail| !tail.pieces.is_empty()).collect()
+        chains.into_iter().map(|chain| self.tail_of(chain)).filter(|tail| !tail.pieces.is_empty()).collect()
+    }
+
+    fn tail_of(&self, chain: &Voter) -> HistoryReturn {
+        let mut segments = self.pieces_after(chain, TailPosition::default());
+        segments.extend(self.returns.pieces().filter(|(of, _)| *of == chain).map(|(_, segment)| Arc::clone(segment)));
+        segments.sort_by_key(|segment| segment.place);
+        segments.dedup_by_key(|segment| segment.place);
+
+        if *chain == self.me && !self.fresh.is_empty() {
+            let position = TailPosition { life: self.last.life.next(), number: 0 };
+            segments.push(Arc::new(Segment { place: position, samples: series::pack(&self.fresh) }));
+        }
+        HistoryReturn { chain: chain.clone(), pieces: segments }
     }
 
     /// The contiguous segments of a chain's tail after `after`.
     pub(crate) fn pieces_following(&self, chain: &Voter, mut after: TailPosition) -> Vec<Arc<Segment>> {
         let mut segments = self.pieces_after(chain, after);
         let Some(copy) = self.copies.get(chain) else { return segments };
-        let follows = |segment: &&Arc<Segment>| {
+        let contiguous = segments.iter().take_while(|segment| {
             let begins_incarnation = segment.place.number == 1 && copy.is_whole;
-            std::mem::replace(&mut after, segment.place).next() == segment.place || begins_incarnation
-        };
-        segments.truncate(segments.iter().take_while(follows).count());
+            let is_next = after.next() == segment.place;
+            after = segment.place;
+            is_next || begins_incarnation
+        });
+
+        segments.truncate(contiguous.count());
         segments
     }
 
@@ -200,15 +210,18 @@ impl History {
         let Some(last) = pieces.last().map(|segment| segment.place) else {
             return;
         };
-        let covered = self.heads.get(&chain).map(|head| head.covers).unwrap_or_default();
+
+        let covered = self.covered_by_blocks(&chain);
         if self.copies.get(&chain).is_some_and(|copy| copy.is_recovered) {
             self.on_covered(cx, &chain, covered);
         }
+
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
         let forgotten = copy.forgotten(last.life, before);
         let mut positions: Vec<TailPosition> = pieces.iter().map(|segment| segment.place).collect();
-        pieces.into_iter().for_each(|segment| copy.insert(segment));
+        copy.extend(pieces);
         positions.retain(|position| copy.has(*position));
+
         let gap = copy.gap(last.life, before);
         copy.is_whole = gap.is_none();
         copy.is_recovered = false;
@@ -219,6 +232,7 @@ impl History {
         } else {
             self.synced.remove(from);
         }
+
         if copy.ask_due <= cx.now.mono
             && let Some(after) = gap
         {
@@ -226,6 +240,7 @@ impl History {
             let fetch = HistoryFetch { chain: chain.clone(), part: Part::After(after) };
             self.facts.push(Fact::Send { to: from.clone(), message: HistoryMessage::HistoryFetch(fetch) });
         }
+
         if !copy.unwritten.is_empty() {
             self.schedule_store(cx);
         }
@@ -233,6 +248,7 @@ impl History {
             self.advance_watermark(cx, &chain, last, is_last);
         }
         self.returns.add(cx.now.mono, &chain, &forgotten);
+
         if positions.is_empty() {
             return;
         }
@@ -247,10 +263,10 @@ impl History {
 
     /// Adds segments that have not come from their own gateway, so nothing tells whether others are missing.
     pub(super) fn extend_copy(&mut self, chain: &Voter, segments: Vec<Arc<Segment>>) {
-        let covered = self.heads.get(chain).map(|head| head.covers).unwrap_or_default();
+        let covered = self.covered_by_blocks(chain);
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
         copy.is_whole &= segments.iter().all(|segment| segment.place.life == copy.contiguous.life);
-        segments.into_iter().for_each(|segment| copy.insert(segment));
+        copy.extend(segments);
     }
 
     /// Blocks of another gateway's chain cover its tail up to this segment.
@@ -258,7 +274,8 @@ impl History {
         let Some(copy) = self.copies.get_mut(chain) else { return };
         let (positions, doubtful) = copy.drop_covered(covers);
         let unwritten = doubtful.iter().filter(|segment| copy.unwritten.remove(&segment.place)).cloned().collect();
-        if covers > self.heads.get(chain).map(|head| head.covers).unwrap_or_default() {
+
+        if covers > self.covered_by_blocks(chain) {
             self.forget_watermark(cx.now.mono, &chain.node);
         }
         self.store_returning(cx, chain, unwritten);
@@ -302,7 +319,8 @@ impl History {
                 copy.ask_due = now + self.params.keep_interval;
                 ask(Part::after_restart(*last));
             }
-            if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|it| *it > copy.compared) {
+            if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|number| *number > copy.compared)
+            {
                 copy.compared = number;
                 ask(Part::header(number));
             }
@@ -313,12 +331,15 @@ impl History {
     /// after a start it is not yet known which are gone.
     pub(super) fn review_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
         let is_young = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
-        // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
-        let is_present = |node: &NodeId| self.steady.has(node) || self.is_guest(node);
-        let is_sure = |chain: &Voter, copy: &Copy| !copy.is_recovered || !is_young || is_present(&chain.node);
-        let lost = self.copies.iter().filter(|(chain, copy)| self.has_begun && is_lost(chain) && is_sure(chain, copy));
+        let lost = self.copies.iter().filter(|(chain, copy)| {
+            // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
+            let is_present = self.steady.has(&chain.node) || self.is_guest(&chain.node);
+            let is_sure = !copy.is_recovered || !is_young || is_present;
+            self.has_begun && is_lost(chain) && is_sure
+        });
+
         for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {
-            self.on_covered(cx, &chain, self.heads.get(&chain).map(|head| head.covers).unwrap_or_default());
+            self.on_covered(cx, &chain, self.covered_by_blocks(&chain));
             let Some(mut copy) = self.copies.remove(&chain) else { continue };
             self.store_returning(cx, &chain, copy.take_unwritten());
             self.on_copy_adopted(cx.now.mono, &chain);

@@ -146,7 +146,12 @@ impl History {
     /// Gateways have died or come back. No answer of a dead one is waited for.
     pub(super) fn on_holders_changed(&mut self) {
         self.fetching.postponed.clear();
-        if self.fetching.in_flight.as_ref().is_some_and(|it| !it.is_whole && !self.is_reachable(&it.from)) {
+        if self
+            .fetching
+            .in_flight
+            .as_ref()
+            .is_some_and(|in_flight| !in_flight.is_whole && !self.is_reachable(&in_flight.from))
+        {
             self.fetching.in_flight = None;
         }
     }
@@ -186,6 +191,7 @@ impl History {
         if self.fetching.in_flight.is_some() {
             return;
         }
+
         self.fetching.due = Mono::NEVER;
         let chains = self.fetching.holders.keys().filter(|chain| self.replicates_chain(chain));
         let missing = chains.map(|chain| (chain, self.number_of(chain) + 1));
@@ -202,7 +208,7 @@ impl History {
         // A metered link is the last choice.
         let near: Vec<NodeId> = holders.iter().filter(|holder| !self.is_guest(holder)).cloned().collect();
         let Some(from) = cx.rng.pick(if near.is_empty() { &holders } else { &near }).cloned() else { return };
-        let (thinned, is_pruned) = before.map(|it| (it.thinned, it.is_pruned)).unwrap_or_default();
+        let (thinned, is_pruned) = before.map(|before| (before.thinned, before.is_pruned)).unwrap_or_default();
         self.fetching.in_flight =
             Some(InFlight { chain, number, from, thinned, is_pruned, payload: Vec::new(), is_whole: false });
         self.ask_chunk(cx);
@@ -222,6 +228,7 @@ impl History {
             let block = if chunk.chain.node == *from { chunk.block } else { None };
             return block.map_or((), |block| self.on_covered(cx, &chunk.chain, block.covers));
         }
+
         let Some(mut in_flight) = self.fetching.in_flight.take_if(|in_flight| {
             in_flight.from == *from
                 && !in_flight.is_whole
@@ -230,40 +237,26 @@ impl History {
         }) else {
             return;
         };
+
         let chain = in_flight.chain.clone();
         let number = in_flight.number;
         let damaged = self.fetching.damaged.get(&(chain.clone(), number)).copied();
         let parent = self.heads.get(&chain).map_or(Header::no_parent(), |head| head.id);
-        let is_sought = |block: &Block| match damaged {
+        let block = chunk.block.filter(|block| match damaged {
             Some(id) => block.header.id() == id,
             None => follows(block, &chain, number, parent),
-        };
-        let Some(block) = chunk.block.filter(|block| is_sought(block)) else {
+        });
+        let Some(block) = block else {
             // It holds no such block, or another chain of the same name.
-            if let Some(holders) = self.fetching.holders.get_mut(&chain) {
-                holders.remove(from);
-            }
-            return self.fetch_next(cx);
+            return self.skip_holder(cx, &chain, from);
         };
+
         if chunk.thinned {
             in_flight.thinned.insert(from.clone());
             in_flight.is_pruned |= !chunk.damaged;
-            let others =
-                self.fetching.with(&chain, number).into_iter().filter(|node| !in_flight.thinned.contains(node));
-            let (alive, dead): (Vec<_>, Vec<_>) = others.partition(|node| self.is_reachable(node));
-            if !alive.is_empty() {
-                return self.ask_for(cx, chain, number, alive, Some(in_flight));
-            }
-            // Later blocks do not depend on a repair, so the repair can wait indefinitely. A block that is damaged on all
-            // its holders stays damaged, so that answers name it.
-            let is_lost = damaged.is_some() && !in_flight.is_pruned;
-            if is_lost || dead.iter().any(|node| damaged.is_some() || self.steady.has(node)) {
-                self.fetching.postponed.insert((chain, number));
-                return self.fetch_next(cx);
-            }
-            // Nobody has the payload any more.
-            return self.on_block_complete(cx, in_flight, *block);
+            return self.on_payload_missing(cx, in_flight, *block);
         }
+
         in_flight.payload.extend_from_slice(&chunk.data);
         let length = in_flight.payload.len() as u64;
         if length < block.header.len && !chunk.data.is_empty() {
@@ -271,13 +264,43 @@ impl History {
             return self.ask_chunk(cx);
         }
         if !block.header.holds(&in_flight.payload) {
-            if let Some(holders) = self.fetching.holders.get_mut(&chain) {
-                holders.remove(from);
-            }
-            return self.fetch_next(cx);
+            return self.skip_holder(cx, &chain, from);
         }
+
         let payload = Some(std::mem::take(&mut in_flight.payload));
         self.on_block_complete(cx, in_flight, Block { payload, ..*block });
+    }
+
+    /// A holder has sent a wrong block: continues with the other holders of the chain.
+    fn skip_holder(&mut self, cx: &mut Cx<'_>, chain: &Voter, holder: &NodeId) {
+        if let Some(holders) = self.fetching.holders.get_mut(chain) {
+            holders.remove(holder);
+        }
+        self.fetch_next(cx);
+    }
+
+    /// A holder has only the header of a block. Asks another one, waits for one, or stores the block without its payload.
+    fn on_payload_missing(&mut self, cx: &mut Cx<'_>, in_flight: InFlight, block: Block) {
+        let chain = in_flight.chain.clone();
+        let number = in_flight.number;
+        let others = self.fetching.with(&chain, number).into_iter().filter(|node| !in_flight.thinned.contains(node));
+        let (alive, dead): (Vec<_>, Vec<_>) = others.partition(|node| self.is_reachable(node));
+        if !alive.is_empty() {
+            return self.ask_for(cx, chain, number, alive, Some(in_flight));
+        }
+
+        // Later blocks do not depend on a repair, so the repair can wait indefinitely. A block that is damaged on all
+        // its holders stays damaged, so that answers name it.
+        let is_repair = self.fetching.is_damaged(&chain, number);
+        let is_lost = is_repair && !in_flight.is_pruned;
+        let awaits_holder = dead.iter().any(|node| is_repair || self.steady.has(node));
+        if is_lost || awaits_holder {
+            self.fetching.postponed.insert((chain, number));
+            return self.fetch_next(cx);
+        }
+
+        // Nobody has the payload any more.
+        self.on_block_complete(cx, in_flight, block);
     }
 
     fn on_block_complete(&mut self, cx: &mut Cx<'_>, in_flight: InFlight, block: Block) {

@@ -174,15 +174,21 @@ impl History {
         tail.retain(|segment| segment.place > covered);
         let last = tail.back().map_or(covered, |segment| segment.place);
         let gap = missing_segments(covered, &tail).next();
-        let before = tail.iter().map(|it| it.place).rfind(|it| gap.is_none_or(|gap| *it < gap)).unwrap_or(covered);
+        let before = tail
+            .iter()
+            .map(|segment| segment.place)
+            .rfind(|place| gap.is_none_or(|gap| *place < gap))
+            .unwrap_or(covered);
         let bytes = tail.iter().map(|segment| segment.samples.len()).sum();
         let tail_samples = tail.iter().map(|segment| series::count(&segment.samples)).sum();
+
         let mut inventory = found.inventory;
         inventory.insert_up_to((me.store, covered));
         let mut copies = VecMap::new();
         for (chain, segments) in found.copies.into_iter().filter(|(chain, _)| chain != me) {
             copies.insert(chain, Copy::recovered(segments));
         }
+
         let mut history = Self {
             me: me.clone(),
             params,
@@ -230,6 +236,7 @@ impl History {
             trouble: None,
             facts: Vec::new(),
         };
+
         history.recover_watermarks(found.watermarks, gap.is_none());
         history
     }
@@ -268,6 +275,7 @@ impl History {
         self.fresh_len += stored.len() - before;
         self.fresh_text_bytes +=
             stored[before..].iter().filter_map(|sample| sample.note.as_deref()).map(str::len).sum::<usize>();
+
         self.segment_due = self.segment_due.min(cx.now.mono + SEGMENT_INTERVAL);
         let may_grow = self.fresh_len
             < (self.fresh.len() * CHANNEL_SAMPLES_MIN).min(SEGMENT_SAMPLES_MAX * SEGMENT_GROWTH_MAX)
@@ -325,13 +333,16 @@ impl History {
         if !self.has_begun {
             return false;
         }
+
         let fresh = std::mem::take(&mut self.fresh);
         self.fresh_len = 0;
         self.fresh_text_bytes = 0;
         // A tail that is sealed has no segment that could carry the news of a stop.
-        if fresh.is_empty() && self.last.number > 0 && !(self.is_leaving && self.tail.is_empty()) {
+        let must_announce_stop = self.is_leaving && self.tail.is_empty();
+        if fresh.is_empty() && self.last.number > 0 && !must_announce_stop {
             return false;
         }
+
         let position = self.last.next();
         let samples = series::pack(&fresh);
         if position.number == 1 {
@@ -349,10 +360,12 @@ impl History {
         self.tail_samples += series::count(&segment.samples);
         self.tail.push_back(Arc::new(segment));
         self.notify_host();
+
         self.resend_due = cx.now.mono + RESEND_AFTER;
         // The first is written immediately, so that no later incarnation reuses its position.
         let keep_after = if self.last.number == 1 { Duration::ZERO } else { self.params.keep_interval };
         self.storing.due = self.storing.due.min(cx.now.mono + keep_after);
+
         if self.seal_due == Mono::NEVER {
             self.seal_due = cx.now.mono + until_next_hour(cx.now.wall) + cx.rng.between(Duration::ZERO, SEAL_SPREAD);
         }
@@ -406,6 +419,11 @@ impl History {
         self.heads.get(chain).map_or(0, |head| head.number)
     }
 
+    /// The last segment that the durable blocks of a chain cover.
+    fn covered_by_blocks(&self, chain: &Voter) -> TailPosition {
+        self.heads.get(chain).map(|head| head.covers).unwrap_or_default()
+    }
+
     /// What has happened since the last call.
     pub fn take_facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
@@ -413,13 +431,13 @@ impl History {
 
     /// The locally stored chains, for publication.
     pub fn chains(&self) -> Chains {
-        let chain = |(chain, head): (&Voter, &Head)| Chain {
+        let chains = self.heads.iter().map(|(chain, head)| Chain {
             node: chain.node.clone(),
             store: chain.store,
             number: head.number,
             id: head.id,
-        };
-        Chains { chains: self.heads.iter().map(chain).collect() }
+        });
+        Chains { chains: chains.collect() }
     }
 
     /// Everything that is in no block yet: segments of all tails, and the newest samples of our own.
@@ -440,13 +458,15 @@ impl History {
         if *node == self.me.node || self.is_guest(node) {
             return true;
         }
-        let rank = |holder: &NodeId| self.steady.successors(node).take(COPIES + 1).position(|it| it == holder);
+
+        let rank = |holder: &NodeId| self.steady.successors(node).take(COPIES + 1).position(|next| next == holder);
         match rank(&self.me.node) {
             // The third successor stands in for a gateway that is gone, unless another gateway, such as the host of a
             // site, has the whole chain.
             Some(COPIES) => {
                 let complete = self.fetching.with(chain, self.fetching.newest_of(chain).unwrap_or(0));
-                !self.steady.has(node) && !complete.iter().any(|it| self.steady.has(it) && rank(it).is_none())
+                !self.steady.has(node)
+                    && !complete.iter().any(|holder| self.steady.has(holder) && rank(holder).is_none())
             }
             rank => rank.is_some(),
         }
@@ -510,10 +530,14 @@ impl History {
             self.steady = steady;
             self.on_holders_changed();
         }
+
         // A new replica gets the whole tail.
         let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
-        new.iter().for_each(|keeper| self.on_tail_request(keeper, TailPosition::default()));
+        for keeper in &new {
+            self.on_tail_request(keeper, TailPosition::default());
+        }
         self.remind_replicas(cx, !new.is_empty());
+
         self.guests.retain(|_, until| cx.now.mono < *until);
         let guests: VecSet<Voter> = self.guests.keys().cloned().collect();
         self.review_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
@@ -525,10 +549,15 @@ impl History {
     /// True if everything that `node` has measured is held here. A gateway that has just become its replica, or is one
     /// no more, has a part of it.
     pub fn holds(&self, node: &NodeId) -> bool {
+        if *node == self.me.node {
+            return true;
+        }
+
         let mut stored = self.heads.keys().chain(self.copies.keys());
-        let has_part = stored.any(|chain| chain.node == *node) && self.keepers_of(node).any(|it| *it == self.me.node);
-        let is_whole = || self.fetching.chains_of(node).all(|(chain, newest)| self.has(chain, newest));
-        *node == self.me.node || has_part && is_whole() && self.has_whole_copies(node)
+        stored.any(|chain| chain.node == *node)
+            && self.keepers_of(node).any(|keeper| *keeper == self.me.node)
+            && self.fetching.chains_of(node).all(|(chain, newest)| self.has(chain, newest))
+            && self.has_whole_copies(node)
     }
 
     /// For other gateways, the time until which their tails are known to be complete here.

@@ -73,16 +73,21 @@ impl History {
             self.adopt_overdue(cx);
         }
         self.returns.due = if self.returns.chains.is_empty() { Mono::NEVER } else { cx.now.mono + RESEND_INTERVAL };
-        let can_take =
-            |node: &NodeId| *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
-        for (chain, pending) in self.returns.chains.iter().filter(|(chain, _)| can_take(&chain.node)) {
+
+        for (chain, pending) in &self.returns.chains {
+            let node = &chain.node;
+            let can_take = *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
+            if !can_take {
+                continue;
+            }
+
             let mut bytes = 0;
-            let fits = |segment: &&Arc<Segment>| {
-                let before = bytes;
+            let fitting = pending.pieces.values().take_while(|segment| {
+                let fits = bytes < MESSAGE_BYTES;
                 bytes += segment.samples.len();
-                before < MESSAGE_BYTES
-            };
-            let segments = pending.pieces.values().take_while(fits).cloned().collect();
+                fits
+            });
+            let segments = fitting.cloned().collect();
             let message = HistoryMessage::HistoryReturn(HistoryReturn { chain: chain.clone(), pieces: segments });
             self.facts.push(Fact::Send { to: chain.node.clone(), message });
         }
@@ -114,6 +119,7 @@ impl History {
     ) {
         self.cut(cx);
         let before = self.last;
+
         let mut unsealed: BTreeSet<_> = self.tail.iter().map(|segment| segment.id(self.me.store)).collect();
         let mut taken = Vec::new();
         for segment in segments {
@@ -123,6 +129,7 @@ impl History {
                 taken.push(segment);
             }
         }
+
         // What is adopted from another gateway yields to that gateway's own chain anyway.
         if chain.node == self.me.node
             && let Some(newest) = taken.iter().map(|segment| segment.id(chain.store).1).max()
@@ -132,6 +139,7 @@ impl History {
             }
             self.cut_unsent(cx);
         }
+
         for keeper in self.keepers().chain(sender).cloned().collect::<BTreeSet<_>>() {
             self.on_tail_request(&keeper, before);
         }
@@ -149,8 +157,10 @@ impl History {
                 end = samples.iter().map(|sample| sample.time + Duration::from_millis(1)).fold(end, Wall::max);
             },
         );
-        let is_sealed = |segment: &&Arc<Segment>| self.tail.front().is_none_or(|first| segment.place < first.place);
-        let segments = self.returns.corrections.iter().filter(is_sealed).chain(&self.tail);
+
+        let corrections = self.returns.corrections.iter();
+        let sealed = corrections.filter(|segment| self.tail.front().is_none_or(|first| segment.place < first.place));
+        let segments = sealed.chain(&self.tail);
         let segments = segments.filter(|segment| segment.id(self.me.store).1 > newest);
         let mut later = Series::new();
         each_samples(
@@ -161,14 +171,16 @@ impl History {
                 later.entry(source).or_default().extend(samples);
             },
         );
-        later.values_mut().for_each(|samples| samples.sort_by_key(|sample| sample.time));
+        for samples in later.values_mut() {
+            samples.sort_by_key(|sample| sample.time);
+        }
 
         let mut replacements = Series::new();
         let has_later = |node: &NodeId, channel: &Channel| later.contains_key(&(node.clone(), channel.clone()));
         each_samples(taken.iter().copied(), has_later, end, |source, samples| {
             let later = &later[&source];
             for sample in samples {
-                let last = later[..later.partition_point(|it| it.time <= sample.time)].last();
+                let last = later[..later.partition_point(|other| other.time <= sample.time)].last();
                 if let Some(last) = last.filter(|last| last.time == sample.time && **last != sample) {
                     replacements.entry(source.clone()).or_default().push(last.clone());
                 }
@@ -204,7 +216,9 @@ impl History {
     pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
         let Some(Pending { pieces, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
         let before = pieces.len();
-        confirm.places.iter().for_each(|position| drop(pieces.remove(position)));
+        for position in &confirm.places {
+            pieces.remove(position);
+        }
         if pieces.len() < before {
             self.returns.chains.retain(|_, pending| !pending.pieces.is_empty());
             self.return_segments(cx);

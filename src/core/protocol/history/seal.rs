@@ -45,8 +45,10 @@ impl History {
             self.is_seal_waiting |= self.is_rollup_running;
             return;
         }
+
         self.seal_due = Mono::NEVER;
         self.is_seal_waiting = false;
+
         let mut segments = Vec::new();
         let mut samples = 0;
         let mut bytes = 0;
@@ -59,8 +61,12 @@ impl History {
             bytes += segment.samples.len();
             segments.push(Arc::clone(segment));
         }
-        let identities = || segments.iter().map(|segment| segment.id(self.me.store)).collect::<BTreeSet<_>>();
-        debug_assert_eq!(identities().len(), segments.len(), "a chain takes each segment once");
+        debug_assert_eq!(
+            segments.iter().map(|segment| segment.id(self.me.store)).collect::<BTreeSet<_>>().len(),
+            segments.len(),
+            "a chain takes each segment once"
+        );
+
         if let Some(last) = segments.last() {
             self.sealing = Some(last.place);
             let work = match self.retention.clone() {
@@ -117,13 +123,13 @@ impl History {
 
     /// Adds the tail up to `up_to` to the inventory. Returns the inventory unless the chain's new head implies it.
     fn record_sealed(&mut self, up_to: TailPosition) -> Option<Inventory> {
-        let mut has_news = false;
+        let mut exceeds_head = false;
         for segment in self.tail.iter().take_while(|segment| segment.place <= up_to) {
             self.inventory.insert((self.me.store, segment.place));
             self.inventory.insert(segment.id(self.me.store));
-            has_news |= segment.place.number == 1 || segment.is_copy();
+            exceeds_head |= segment.place.number == 1 || segment.is_copy();
         }
-        has_news.then(|| self.inventory.clone())
+        exceeds_head.then(|| self.inventory.clone())
     }
 
     /// The blocks with these payloads that follow the head of a chain.
@@ -166,8 +172,7 @@ impl History {
     pub fn on_summed_up(&mut self, cx: &mut Cx<'_>, sums: Option<Sealed>) {
         match sums {
             Some(sums) => {
-                let covers = self.heads.get(&self.me).map(|head| head.covers).unwrap_or_default();
-                self.append(cx, vec![sums], covers);
+                self.append(cx, vec![sums], self.covered_by_blocks(&self.me));
             }
             None => {
                 self.is_rollup_running = false;

@@ -59,10 +59,13 @@ impl History {
         let mut items = self.unwritten_tail(cx);
         self.storing.due = Mono::NEVER;
         items.extend(self.unwritten_copies());
+
         let durable = self.storing.durable;
-        let returns = &self.returns;
-        let is_free = |release: &mut Release| release.after <= durable && !returns.has(&release.chain);
-        for Release { chain, mut places, .. } in self.storing.releases.extract_if(.., is_free) {
+        let releasable = self
+            .storing
+            .releases
+            .extract_if(.., |release| release.after <= durable && !self.returns.has(&release.chain));
+        for Release { chain, mut places, .. } in releasable {
             // Keep segments that their gateway has sent again in the meantime.
             places.retain(|position| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*position)));
             items.push(Keep::Release { chain, places });
@@ -70,6 +73,7 @@ impl History {
         if !self.storing.releases.is_empty() {
             self.schedule_store(cx);
         }
+
         items.extend(self.due_watermarks(cx.now.mono));
         if !items.is_empty() {
             self.write(cx, items, None);
@@ -158,9 +162,11 @@ impl History {
         if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {
             self.facts.push(Fact::Secured { request, outcome: outcome.clone() });
         }
+
         if let Err(why) = outcome {
             return self.on_failed(cx, block, why);
         }
+
         while let Some(write) = self.storing.in_flight.pop_front_if(|write| write.seq <= seq) {
             debug_assert!(write.tail <= self.storing.requested, "a write from before a failure does not count");
             self.storing.durable = self.storing.durable.max(write.tail);
@@ -168,6 +174,7 @@ impl History {
                 self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) });
             }
         }
+
         self.trouble = None;
         if let Some(block) = block {
             self.on_block_stored(cx, &block);
@@ -178,11 +185,15 @@ impl History {
     fn on_failed(&mut self, cx: &Cx<'_>, block: Option<Arc<Block>>, why: String) {
         self.refuse_writers(&why);
         self.trouble = Some(why);
+
         self.storing.in_flight.clear();
         self.storing.requested = self.storing.durable;
         self.storing.due = self.storing.due.min(cx.now.mono + self.params.try_again);
-        self.copies.iter_mut().for_each(|(_, copy)| copy.mark_unwritten());
+        for copy in self.copies.values_mut() {
+            copy.mark_unwritten();
+        }
         self.schedule_watermarks(self.storing.due);
+
         if let Some(block) = block {
             self.pending_blocks.retain(|_, other| other.chain() != block.chain());
             if block.chain() == self.me {
@@ -201,6 +212,7 @@ impl History {
             // A damaged block has been repaired.
             return self.fetch_next(cx);
         }
+
         self.heads.insert(chain.clone(), head);
         if chain == self.me {
             self.storing.durable = self.storing.durable.max(head.covers);

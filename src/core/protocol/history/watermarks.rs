@@ -24,16 +24,16 @@ impl History {
 
     /// Takes those of the stored watermarks whose copies are intact. Adopted copies are in the own tail.
     pub(super) fn recover_watermarks(&mut self, mut stored: Watermarks, is_tail_intact: bool) {
-        stored.retain(|node, it| {
-            if it.is_adopted {
+        stored.retain(|node, watermark| {
+            if watermark.is_adopted {
                 return is_tail_intact;
             }
-            let chain = Voter { node: node.clone(), store: it.store };
-            let covered = self.heads.get(&chain).map(|head| head.covers).unwrap_or_default();
+            let chain = Voter { node: node.clone(), store: watermark.store };
+            let covered = self.covered_by_blocks(&chain);
             let mut segments = self.pieces_after(&chain, covered);
-            segments.retain(|segment| segment.place <= it.position);
+            segments.retain(|segment| segment.place <= watermark.position);
             let last = segments.last().map_or(covered, |segment| segment.place);
-            last >= it.position && missing_segments(covered, &segments).next().is_none()
+            last >= watermark.position && missing_segments(covered, &segments).next().is_none()
         });
         self.watermarks = stored;
     }
@@ -41,27 +41,29 @@ impl History {
     /// A gateway has sent its tail up to `position`, and nothing of it is missing here. `is_last` if it is stopping.
     pub(super) fn advance_watermark(&mut self, cx: &Cx<'_>, chain: &Voter, position: TailPosition, is_last: bool) {
         let before = self.watermarks.get(&chain.node).copied();
-        // A request for a confirmation repeats segments, also the last one.
-        let is_further = |it: StoredWatermark| {
-            it.position > position || it.position == position && it.watermark.stopped_start.is_some()
-        };
-        if before.is_some_and(|it| it.store == chain.store && is_further(it)) {
-            return;
+        if let Some(known) = before.filter(|known| known.store == chain.store) {
+            // A request for a confirmation repeats segments, also the last one.
+            let repeats_stop = known.position == position && known.watermark.stopped_start.is_some();
+            if known.position > position || repeats_stop {
+                return;
+            }
         }
+
         let stopped_start = is_last.then(|| position.life.wall());
         let watermark = Watermark { time: cx.now.wall, stopped_start };
         let stored = StoredWatermark { watermark, store: chain.store, position, is_adopted: false };
         self.watermarks.insert(chain.node.clone(), stored);
+
         // Without a first watermark on disk, a power cut would leave all of that gateway's past in doubt.
-        let has_changed = before.is_none_or(|it| it.watermark.stopped_start != stopped_start);
+        let has_changed = before.is_none_or(|known| known.watermark.stopped_start != stopped_start);
         self.schedule_watermarks(cx.now.mono + if has_changed { Duration::ZERO } else { WRITE_INTERVAL });
     }
 
     /// Ends the clean stop of each gateway that is known to have started again. `start_of` gives its latest start.
     pub(crate) fn on_starts(&mut self, now: Mono, start_of: impl Fn(&NodeId) -> Option<Hlc>) {
         for (node, stored) in &mut self.watermarks {
-            let is_over = |stopped: &mut _| start_of(node).is_some_and(|start| start.wall() > *stopped);
-            if stored.watermark.stopped_start.take_if(is_over).is_some() {
+            let stopped_start = &mut stored.watermark.stopped_start;
+            if stopped_start.take_if(|stopped| start_of(node).is_some_and(|start| start.wall() > *stopped)).is_some() {
                 self.watermarks_due = now;
             }
         }
@@ -69,7 +71,7 @@ impl History {
 
     /// The copy of this chain leaves the file of copies, and its readings stay in a chain that is stored here.
     pub(super) fn on_copy_adopted(&mut self, now: Mono, chain: &Voter) {
-        if let Some(stored) = self.watermarks.get_mut(&chain.node).filter(|it| it.store == chain.store) {
+        if let Some(stored) = self.watermarks.get_mut(&chain.node).filter(|stored| stored.store == chain.store) {
             stored.is_adopted = true;
             self.schedule_watermarks(now);
         }

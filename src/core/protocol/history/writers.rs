@@ -62,7 +62,7 @@ impl Writer {
         if self.pieces.is_empty() {
             COPIES
         } else {
-            self.confirmed.keys().filter(|it| self.is_confirmed_by(it)).count()
+            self.confirmed.keys().filter(|keeper| self.is_confirmed_by(keeper)).count()
         }
     }
 }
@@ -88,12 +88,14 @@ impl History {
             // The replicas get the segment with the request to confirm it.
             self.cut_unsent(cx);
         }
+
         let first = self.tail.partition_point(|segment| segment.place <= after);
-        let segments = self.tail.range(first..).filter(|_| safety.copies > 0).cloned().collect();
+        let segments = if safety.copies > 0 { self.tail.range(first..).cloned().collect() } else { Vec::new() };
         let began = cx.now.mono;
         let confirmed = BTreeMap::new();
         let writer = Writer { safety, pieces: segments, last: self.last, confirmed, began, ask_due: began };
         self.writers.waiting.insert(request, writer);
+
         self.request_confirmations(cx, request);
         self.answer_writers(cx);
     }
@@ -105,6 +107,7 @@ impl History {
             let outcome = Err("too few of the gateways that keep copies have confirmed it".to_owned());
             self.facts.push(Fact::Secured { request, outcome });
         }
+
         let due = self.writers.waiting.iter().filter(|(_, writer)| new || writer.ask_due <= now);
         for request in due.map(|(request, _)| *request).collect::<Vec<_>>() {
             self.request_confirmations(cx, request);
@@ -149,18 +152,20 @@ impl History {
         if self.writers.waiting.is_empty() {
             return;
         }
+
         let possible = self.copies_possible();
         let durable = self.storing.durable;
         let mut wanted = TailPosition::default();
-        let is_safe = |_: &RequestId, writer: &mut Writer| {
+        let safe = self.writers.waiting.extract_if(.., |_, writer| {
+            // With too few replicas, the own disk must have the write.
             writer.safety.own_disk |= writer.copies().max(possible) < writer.safety.copies;
             if writer.safety.own_disk && writer.last > durable {
                 wanted = wanted.max(writer.last);
                 return false;
             }
             writer.copies() >= writer.safety.copies.min(possible)
-        };
-        for (request, writer) in self.writers.waiting.extract_if(.., is_safe) {
+        });
+        for (request, writer) in safe {
             let has_copies = !writer.safety.own_disk && writer.copies() >= writer.safety.copies;
             debug_assert!(
                 has_copies || writer.last <= durable,
@@ -168,6 +173,7 @@ impl History {
             );
             self.facts.push(Fact::Secured { request, outcome: Ok(()) });
         }
+
         if self.writers.waiting.is_empty() {
             self.writers.due = Mono::NEVER;
         }

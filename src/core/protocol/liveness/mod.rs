@@ -83,6 +83,12 @@ struct MemberState {
     evidence: Option<Box<FailureEvidence>>,
 }
 
+impl MemberState {
+    fn has_suspicions(&self) -> bool {
+        self.evidence.as_ref().is_some_and(|evidence| !evidence.suspicions.is_empty())
+    }
+}
+
 /// Signs that a member may be dead.
 #[derive(Debug)]
 struct FailureEvidence {
@@ -145,6 +151,11 @@ impl Watched {
         let is_hurried = self.sent < self.fast_keepalives_until;
         self.sent + if is_hurried { params.liveness.keepalive_interval } else { self.timers.keepalive }
     }
+
+    /// When a keepalive is due, or the link has been silent for too long.
+    fn deadline(&self, params: &Params) -> Mono {
+        self.keepalive_due(params).min(self.last_seen + self.timers.silence)
+    }
 }
 
 impl Liveness {
@@ -162,10 +173,8 @@ impl Liveness {
 
     /// Counts members and suspects.
     pub fn count(&self, footprint: &mut Footprint) {
-        let suspected =
-            |member: &&MemberState| member.evidence.as_ref().is_some_and(|evidence| !evidence.suspicions.is_empty());
         footprint.members = footprint.members.max(self.members.count());
-        footprint.doubted = self.members.items().iter().map(|(_, member)| member).filter(suspected).count();
+        footprint.doubted = self.members.items().iter().filter(|(_, member)| member.has_suspicions()).count();
     }
 
     /// Takes what happened since the last call, in order.
@@ -232,11 +241,13 @@ impl Liveness {
         let Some(member) = self.members.get_mut(node) else { return };
         let Some(evidence) = &mut member.evidence else { return };
         let old = std::mem::replace(&mut evidence.due, due);
-        let over =
+
+        let is_settled =
             due == Mono::NEVER && evidence.suspicions.is_empty() && evidence.broken.is_none() && evidence.refuted == 0;
-        if over {
+        if is_settled {
             member.evidence = None;
         }
+
         if old != due {
             self.due.remove(&(old, node.clone()));
             if due != Mono::NEVER {
@@ -268,6 +279,7 @@ impl Liveness {
         };
         self.links.insert(peer.link, watched);
         self.first.take();
+
         if let Some(evidence) = &mut self.member(now, &peer.node).evidence {
             evidence.broken = None;
             // A restarted peer's `@node` clears suspicions of its previous incarnation, so they need not be withdrawn.
@@ -340,6 +352,7 @@ impl Liveness {
         if self.is_linked(&watched.node) {
             return;
         }
+
         let now = cx.now.mono;
         if !parted {
             let stood = now.since(watched.up);
@@ -349,9 +362,9 @@ impl Liveness {
                 evidence.refuted = 0;
             }
         }
+
         let member = self.member(now, &watched.node);
-        let suspected = member.evidence.as_ref().is_some_and(|evidence| !evidence.suspicions.is_empty());
-        if suspected && member.state == Life::Alive {
+        if member.has_suspicions() && member.state == Life::Alive {
             self.set(now, &watched.node, Life::Suspect, SuspicionCause::Broken)
         } else {
             self.schedule(&watched.node)
@@ -390,16 +403,21 @@ impl Liveness {
         if member.known == Hlc::ZERO || matches!(member.state, Life::Dead | Life::Left) {
             return;
         }
+
         let known = member.known;
         let refused = why == SuspicionCause::Refused;
         let evidence = self.evidence(now, node);
         // The machine of a live process does not refuse connections, so there is no need to wait.
         let wait = if refused || evidence.refuted == 0 { Duration::ZERO } else { suspicion_delay(evidence.refuted) };
         let waited = evidence.broken.is_none_or(|at| at + wait <= now);
-        let news = evidence.suspicions.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
-        if !waited || !news {
+        let is_new = evidence
+            .suspicions
+            .get(own)
+            .is_none_or(|suspicion| suspicion.of < known || (refused && !suspicion.refused));
+        if !waited || !is_new {
             return self.schedule(node);
         }
+
         let suspicion = Suspicion { of: known, refused };
         self.facts.push(Fact::Publish { channel: system::suspect_channel(node), value: Value::of(&suspicion) });
         self.record_suspicion(now, own, node, suspicion, (why, true));
@@ -417,7 +435,7 @@ impl Liveness {
     ) {
         let evidence = self.evidence(now, node);
         evidence.suspicions.insert(accuser.clone(), suspicion);
-        let agreed = evidence.suspicions.len() > 1 && evidence.suspicions.values().any(|doubt| doubt.refused);
+        let agreed = evidence.suspicions.len() > 1 && evidence.suspicions.values().any(|suspicion| suspicion.refused);
         if self.state_of(node) == Some(Life::Alive) {
             self.set(now, node, Life::Suspect, why);
         }
@@ -447,10 +465,12 @@ impl Liveness {
         if suspicion.of == Hlc::ZERO {
             return self.on_withdrawn(cx.now.mono, accuser, node);
         }
+
         let member = self.member(cx.now.mono, node);
         if suspicion.of < member.known || matches!(member.state, Life::Dead | Life::Left) {
             return;
         }
+
         if self.is_linked(node) {
             // Our link still works, but it may just be the last of the member's links to break. So the suspicion is
             // kept (L5).
@@ -494,7 +514,7 @@ impl Liveness {
         let now = cx.now.mono;
         let is_foreign = info.region != self.params.region;
         let member = self.member(now, node);
-        let newborn = info.start > member.known;
+        let has_restarted = info.start > member.known;
         if stamp > member.known {
             member.known = stamp;
             member.announced_at = now;
@@ -503,8 +523,9 @@ impl Liveness {
         member.is_foreign = is_foreign;
         member.is_metered = info.metered.is_some();
         member.tolerated_silence_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
+
         if let Some(evidence) = &mut member.evidence {
-            if newborn {
+            if has_restarted {
                 // It was dead and has restarted, so the suspicion was correct (L8).
                 evidence.refuted = 0;
             } else if evidence.suspicions.get(own).is_some_and(|suspicion| suspicion.of < known) {
@@ -514,14 +535,18 @@ impl Liveness {
             evidence.broken = None;
             evidence.suspicions.retain(|_, suspicion| suspicion.of >= known);
         }
-        let suspected = member.evidence.as_ref().is_some_and(|evidence| !evidence.suspicions.is_empty());
+        let suspected = member.has_suspicions();
+
         if is_foreign {
             let timers = self.timers(LinkKind::Cross, node);
-            for watched in self.links.values_mut().filter(|it| it.kind == LinkKind::Cross && it.node == *node) {
+            for watched in
+                self.links.values_mut().filter(|watched| watched.kind == LinkKind::Cross && watched.node == *node)
+            {
                 watched.timers = timers;
                 self.first.take();
             }
         }
+
         if info.left {
             self.set(now, node, Life::Left, SuspicionCause::Broken);
         } else if !suspected {
@@ -575,9 +600,11 @@ impl Liveness {
 
     /// The next liveness deadline.
     pub fn deadline(&self) -> Mono {
-        let idle = |w: &Watched| w.keepalive_due(&self.params).min(w.last_seen + w.timers.silence);
-        let first = || self.links.iter().map(|(link, watched)| (idle(watched), *link)).min();
-        self.first.set(self.first.get().or_else(first));
+        if self.first.get().is_none() {
+            let deadlines = self.links.iter().map(|(link, watched)| (watched.deadline(&self.params), *link));
+            self.first.set(deadlines.min());
+        }
+
         let links = self.first.get().map_or(Mono::NEVER, |(due, _)| due);
         links.min(self.due.first().map_or(Mono::NEVER, |(due, _)| *due))
     }
@@ -633,6 +660,7 @@ impl Liveness {
                 silent.push((*link, watched.node.clone()));
             }
         }
+
         for (link, node) in silent {
             // The link may be half open, or the process stalled. Closing it makes the overlay redial.
             cx.fx.push(Effect::Hangup { link });

@@ -42,16 +42,22 @@ pub(crate) struct Metering {
 impl Metering {
     /// Whether our region has a single uplink now, as a metered or a filtered one (M1, M8).
     pub(crate) fn is_metered(&self, topology: Topology<'_>) -> bool {
-        let region = &topology.params.region;
-        let top = topology.top();
+        if !topology.params.uplink.metered && !may_filter(topology) {
+            return false;
+        }
+
         // Until the loss of its vote is committed, the top may need the region.
-        let header = top.map(|top| top.committed().unwrap_or(top.accepted()).header());
-        let is_new = || match header {
+        let region = &topology.params.region;
+        let header = topology.top().map(|top| top.committed().unwrap_or(top.accepted()).header());
+        if header.is_some_and(|header| header.metered.contains_key(region)) {
+            return true;
+        }
+
+        let is_new = match header {
             Some(header) => !header.has_region(region) && topology.is_quiet(),
             None => topology.group().is_none() && !topology.params.initial_voters.contains_key(region),
         };
-        let is_listed = header.is_some_and(|header| header.metered.contains_key(region));
-        (topology.params.uplink.metered || may_filter(topology)) && (is_listed || (!self.is_hub_outdated && is_new()))
+        is_new && !self.is_hub_outdated
     }
 
     pub(crate) fn on_hub_outdated(&mut self) {
@@ -110,6 +116,7 @@ impl Metering {
             .cloned()
             .collect();
         let uplinks = if sites.is_empty() { BTreeMap::new() } else { topology.uplinks() };
+
         let vacant = &mut self.vacant;
         vacant.retain(|site, _| sites.contains(site) && !uplinks.contains_key(site));
         let mut overdue = Vec::new();
@@ -120,6 +127,7 @@ impl Metering {
                 overdue.push(site);
             }
         }
+
         if overdue.is_empty() {
             return Vec::new();
         }
@@ -142,11 +150,13 @@ impl Metering {
 /// as agreeing: otherwise each start would fetch all readings of the fleet.
 fn may_filter(topology: Topology<'_>) -> bool {
     let replication = topology.replication;
-    let serves = |hub: &NodeId| replication.info_of(hub).is_none_or(|info| info.supports(Feature::FilteredUplinks));
     let region = &topology.params.region;
     // A region that is about to get a vote must be reachable before the top can commit that.
     topology.params.uplink.filtered
         && !topology.access.roster().may_vote(region, topology.params.initial_voters.contains_key(region))
         && replication.local_members().all(|(node, info)| info.filtered || info.left || *node == topology.me.node)
-        && topology.hubs().iter().all(serves)
+        && topology
+            .hubs()
+            .iter()
+            .all(|hub| replication.info_of(hub).is_none_or(|info| info.supports(Feature::FilteredUplinks)))
 }

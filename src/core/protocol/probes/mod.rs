@@ -169,10 +169,12 @@ impl Probes {
         let ProbeAnswer { origin, stamp, by_repair, held_us, mut arrivals } = answer;
         let Some(seen) = self.seen.get_mut(&(origin, stamp)) else { return };
         let Some(hop) = seen.hops.get_mut(&(link, by_repair)) else { return };
+
         let now = cx.now.mono;
         let round_trip_us = *hop.round_trip_us.get_or_insert(micros(hop.sent, now).saturating_sub(held_us));
         let waited_us = micros(seen.received_at, hop.sent);
         let one_way_us = round_trip_us.div_ceil(2);
+
         arrivals.truncate(ARRIVALS_PER_PROBE - seen.taken);
         seen.taken += arrivals.len();
         for arrival in &mut arrivals {
@@ -184,6 +186,7 @@ impl Probes {
             arrival.error_us = arrival.error_us.saturating_add(one_way_us);
             arrival.repaired |= by_repair;
         }
+
         if seen.parent.is_none() {
             return self.requests.on_arrivals(cx, stamp, seen.received_at, arrivals);
         }
@@ -204,6 +207,7 @@ impl Probes {
         if now < self.due {
             return answers;
         }
+
         self.requests.expire(cx);
         self.seen.retain(|(origin, stamp), seen| {
             if seen.send_due <= now
@@ -212,21 +216,17 @@ impl Probes {
                 let by_repair = seen.by_repair;
                 let held_us = micros(seen.received_at, now);
                 for part in std::mem::take(&mut seen.unsent).chunks(ARRIVALS_PER_MESSAGE) {
+                    let arrivals = part.to_vec();
                     answers.push((
                         link,
-                        ProbeAnswer {
-                            origin: origin.clone(),
-                            stamp: *stamp,
-                            by_repair,
-                            held_us,
-                            arrivals: part.to_vec(),
-                        },
+                        ProbeAnswer { origin: origin.clone(), stamp: *stamp, by_repair, held_us, arrivals },
                     ));
                 }
                 seen.send_due = Mono::NEVER;
             }
             now < seen.until
         });
+
         self.due = self.seen.values().map(ProbeState::due).min().unwrap_or(Mono::NEVER);
         answers
     }

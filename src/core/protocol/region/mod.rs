@@ -178,12 +178,15 @@ impl Region {
 
     /// The nodes that could vote in the region, and those that must not.
     fn candidates(&self, replication: &Replication, now: Mono) -> (Vec<Member>, BTreeSet<NodeId>) {
-        // A voter that has moved to another region no longer votes here.
         let mut unwanted: BTreeSet<NodeId> = self.removed(replication).into_iter().map(|voter| voter.node).collect();
-        let has_moved =
-            |node: &NodeId| replication.info_of(node).is_some_and(|it| it.region != self.params.region && !it.left);
-        let voters = self.group.as_ref().map(Group::voters);
-        unwanted.extend(voters.iter().flat_map(Voters::iter).map(|voter| voter.node.clone()).filter(has_moved));
+
+        // A voter that has moved to another region no longer votes here.
+        for voter in self.group.as_ref().map(Group::voters).iter().flat_map(Voters::iter) {
+            if replication.info_of(&voter.node).is_some_and(|info| info.region != self.params.region && !info.left) {
+                unwanted.insert(voter.node.clone());
+            }
+        }
+
         unwanted.extend(self.non_voters.iter().cloned());
         (replication.members_of_region(now), unwanted)
     }
@@ -240,9 +243,8 @@ impl Region {
     /// Number of live nodes of the region that do not vote.
     pub(crate) fn observers_alive(&self, replication: &Replication, now: Mono) -> u64 {
         let voters = self.group.as_ref().map(|group| group.voters());
-        let votes = |member: &Member| voters.as_ref().is_some_and(|voters| voters.contains(&member.voter));
-        let members = replication.members_of_region(now);
-        members.iter().filter(|member| member.alive && !votes(member)).count() as u64
+        let alive = replication.members_of_region(now).into_iter().filter(|member| member.alive);
+        alive.filter(|member| voters.as_ref().is_none_or(|voters| !voters.contains(&member.voter))).count() as u64
     }
 
     /// Starts to make a checkpoint from the readings in the replica, unless one is being made. With a top level,
@@ -257,14 +259,15 @@ impl Region {
         if self.pending_checkpoint != PendingCheckpoint::Nothing {
             return;
         }
+
         let stamp = replication.issue(cx);
         let Some(group) = &self.group else { return };
         let parent = group.accepted().hash();
         let before = group.accepted().header().taken_at.time;
         let taken_at = replication.checkpoint_time(cx, stamp, before);
-        let is_left_out = |origin: &NodeId| top == TopLevel::Present && replication.is_remote(origin);
-        let stored =
-            replication.replica().iter().filter(|(key, _)| !key.channel.is_system() && !is_left_out(key.origin));
+
+        let stored = replication.replica().iter().filter(|(key, _)| !key.channel.is_system());
+        let stored = stored.filter(|(key, _)| top != TopLevel::Present || !replication.is_remote(key.origin));
         let readings = Readings {
             parent,
             index: group.next_index(),
@@ -274,6 +277,7 @@ impl Region {
             rules: self.params.estimates.then(|| (*rules.fusion).clone()),
             summarized: replication.has_other_regions(),
         };
+
         self.pending_checkpoint = PendingCheckpoint::Readings;
         self.rules = Some(rules);
         cx.fx.push(Effect::Compute { work: Work::Checkpoint(Box::new(readings)) });
@@ -299,16 +303,19 @@ impl Region {
     ) -> bool {
         let rules = self.rules.take();
         let removed = self.removed(replication);
-        let is_true = std::mem::take(&mut self.pending_checkpoint) == PendingCheckpoint::Readings;
+        let is_usable = std::mem::take(&mut self.pending_checkpoint) == PendingCheckpoint::Readings;
         let (members, unwanted) = self.candidates(replication, cx.now.mono);
+
         let Some(group) = self.group.as_mut().filter(|group| group.is_settled()) else { return false };
-        if group.accepted().hash() != made.parent || !is_true {
+        if group.accepted().hash() != made.parent || !is_usable {
             return true;
         }
+
         group.reconsider(cx.now.mono, &members, &unwanted);
         let hash = made.body.hash();
         archive.cache_body(made.body);
         self.summary = made.summary;
+
         let taken_at = Stamp { time: made.taken_at, node: self.me.node.clone() };
         let founds_top = top == TopLevel::Wanted;
         let anchor = group.accepted().next_anchor(group.id(), group.hard().accepted.index);
@@ -325,10 +332,14 @@ impl Region {
         let Some(document) = self.group().and_then(Group::committed) else { return };
         let region = self.params.region.clone();
         let header = document.header();
-        let known = replication.replica().system_values::<CheckpointRef>();
-        if known.filter_map(|(_, it)| (it.region == region).then_some(it.index)).max() >= Some(header.index) {
+        let is_announced = replication
+            .replica()
+            .system_values::<CheckpointRef>()
+            .any(|(_, known)| known.region == region && known.index >= header.index);
+        if is_announced {
             return;
         }
+
         let index = header.index;
         let taken_at = header.taken_at.time;
         let counts = header.counts;

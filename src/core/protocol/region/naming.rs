@@ -31,12 +31,13 @@ impl ReferencedChains {
                 first = (taken_at.as_millis() / DAY_MS) as usize * CHAINS_MAX % stored.len();
             }
         }
+
         let (before, after): (Vec<_>, Vec<_>) = stored.into_iter().enumerate().partition(|(index, _)| *index < first);
         let in_turn = after.into_iter().chain(before).map(|(_, chain)| chain);
-        let news = in_turn.filter(|(chain, head)| self.0.get(chain).is_none_or(|number| *number < head.number));
-        let news: Vec<(Voter, Chain)> = news.take(CHAINS_MAX).collect();
-        self.0.extend(news.iter().map(|(chain, head)| (chain.clone(), head.number)));
-        news.into_iter().map(|(_, head)| head).collect()
+        let grown = in_turn.filter(|(chain, head)| self.0.get(chain).is_none_or(|number| *number < head.number));
+        let grown: Vec<(Voter, Chain)> = grown.take(CHAINS_MAX).collect();
+        self.0.extend(grown.iter().map(|(chain, head)| (chain.clone(), head.number)));
+        grown.into_iter().map(|(_, head)| head).collect()
     }
 }
 

@@ -33,10 +33,13 @@ impl DocumentRules {
         archive: &mut Archive,
         fused: Option<Box<Fused>>,
     ) -> (Option<Arc<RuleSet>>, Option<Box<Fused>>) {
-        self.set.iter().for_each(|set| archive.cache_rules(set));
+        if let Some(set) = &self.set {
+            archive.cache_rules(set);
+        }
+
         let fused = match self.recorded {
             Recorded::All => fused,
-            Recorded::File(members) => fused.map(|it| Box::new(Fused { members: Some(members), ..*it })),
+            Recorded::File(members) => fused.map(|fused| Box::new(Fused { members: Some(members), ..*fused })),
             Recorded::Nothing => None,
         };
         (self.set.map(|set| set.in_document()), fused)

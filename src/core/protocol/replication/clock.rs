@@ -12,6 +12,7 @@ use crate::notice::Notice;
 use crate::params::Params;
 use crate::replication::boot_clock::{BootClock, is_unset};
 use crate::replication::hub_clock::HubClock;
+use crate::replication::wall_offset::wall_offset;
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 
@@ -170,15 +171,21 @@ impl Timekeeper {
         let Some(boot) = self.boot_clock(own).copied() else { return };
         let skew_ms = self.skew_max.as_millis() as u64;
         let agrees = |offset: i64| !is_unset(own) && offset.abs_diff(own) <= skew_ms;
+
         let of_hub = self.hub.offset(own).map(|offset| offset.saturating_add(own));
         let median = self.neighbours_median(boot.estimate).map(|offset| offset.saturating_add(boot.estimate));
-        let is_plausible = |offset: &i64| {
-            offset.saturating_add_unsigned(skew_ms) >= boot.estimate
-                || (!at_site && (self.neighbours.len() >= 2 || agrees(*offset)))
-        };
-        if let Some(given) = of_hub.or(median.filter(is_plausible)) {
+        let plausible_median = median.filter(|offset| {
+            let reaches_estimate = offset.saturating_add_unsigned(skew_ms) >= boot.estimate;
+            let is_confirmed = self.neighbours.len() >= 2 || agrees(*offset);
+            reaches_estimate || (!at_site && is_confirmed)
+        });
+
+        if let Some(given) = of_hub.or(plausible_median) {
             self.boot = (given.abs_diff(own) > skew_ms).then_some(BootClock { given: Some(given), ..boot });
-        } else if !at_site && boot.given.is_none() && self.behind.values().filter(|it| agrees(**it)).count() >= 2 {
+        } else if !at_site
+            && boot.given.is_none()
+            && self.behind.values().filter(|offset| agrees(**offset)).count() >= 2
+        {
             // All clocks were ahead before. At a site it is likelier that all have lost power, and the hub will tell.
             self.boot = None;
         }
@@ -232,14 +239,7 @@ impl Timekeeper {
     pub(super) fn last(&self) -> Hlc {
         self.clock.last()
     }
-}
 
-/// Milliseconds by which our wall clock is ahead of our monotonic one. That changes only when the wall clock is set.
-pub(super) fn wall_offset(now: Now) -> i64 {
-    now.wall.as_millis() as i64 - (now.mono.as_micros() / 1000) as i64
-}
-
-impl Timekeeper {
     /// `now` with the wall clock for stamps.
     pub(super) fn believed(&self, now: Now) -> Now {
         Now { wall: self.trusted(now), ..now }
@@ -316,6 +316,7 @@ impl Timekeeper {
             self.behind.remove(&node);
             self.set_offset(cx.raw_now(), node, report.offset_ms);
         }
+
         self.review_boot_clock(cx.raw_now(), report.at_site);
         self.update_trusted_time(cx);
         self.evaluate(cx);
@@ -357,6 +358,7 @@ impl Timekeeper {
         let before = std::mem::replace(&mut self.wall_offset, wall_offset(cx.raw_now()));
         self.was_set |= before.abs_diff(self.wall_offset) > self.skew_max.as_millis() as u64;
         self.boot = self.boot_clock(self.wall_offset).copied();
+
         let off = self.is_skewed(cx.raw_now());
         match (std::mem::replace(&mut self.unused, off), off) {
             (false, true) => cx.notice(Notice::ClockOff { offset_ms: self.median(cx.raw_now()).unwrap_or(0) }),

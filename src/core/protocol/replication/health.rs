@@ -21,7 +21,7 @@ impl Replica {
     pub(crate) fn health_of(&self, node: &NodeId) -> Health {
         let start = self.member(node).map(|info| info.start);
         let entry = self.get(&Key::new(node.clone(), system::channel(system::HEALTH)));
-        let current = entry.filter(|entry| Some(entry.stamp) >= start);
+        let current = entry.filter(|entry| start.is_none_or(|start| entry.stamp >= start));
         current.and_then(|entry| entry.value.read().ok()).unwrap_or_default()
     }
 }
@@ -29,8 +29,8 @@ impl Replica {
 impl Replication {
     /// Publishes this node's problems, if they have changed.
     pub(crate) fn publish_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>, mut keys: Vec<u32>) {
-        let short = |reason: String| reason.chars().take(REASON_LENGTH_MAX).collect();
-        let reasons: Vec<String> = reasons.into_iter().take(REASONS_MAX).map(short).collect();
+        let reasons = reasons.iter().take(REASONS_MAX).map(|reason| reason.chars().take(REASON_LENGTH_MAX).collect());
+        let reasons: Vec<String> = reasons.collect();
         keys.truncate(REASONS_MAX);
 
         // Peers may have sent back the entry of an earlier incarnation.

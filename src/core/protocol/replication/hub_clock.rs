@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::replication::clock::wall_offset;
+use crate::replication::wall_offset::{STEP_MS, wall_offset};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 
 /// The time is sent again this often, since clocks drift.
 const SEND_INTERVAL: Duration = Duration::from_secs(600);
-/// A wall clock was set if it has moved this much against the monotonic one.
-pub(super) const STEP_MS: u64 = 1000;
 
 /// The hub's clock as this node knows it. All numbers are milliseconds by which a wall clock is ahead of our monotonic
 /// clock.

@@ -15,6 +15,7 @@ mod shared_tree;
 mod signing;
 mod unwritten;
 mod verifying;
+mod wall_offset;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +37,7 @@ use crate::replication::orphans::Orphans;
 use crate::replication::signing::Signing;
 use crate::replication::verifying::Unverified;
 use crate::session::Peer;
-use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
+use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
 use crate::system::{Addr, NodeInfo, SenderState, Suspicion, SystemValue};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
@@ -138,10 +139,12 @@ impl Replication {
             let (key, entry) = keyed.into_parts();
             self.replica.insert_own(key, entry);
         }
+
         // Entries of forgotten nodes must not come back, since the forget will not be announced again.
         for (node, up_to) in self.own_forgets() {
             self.replica.forget(&node, up_to);
         }
+
         for keyed in bodies.iter().filter_map(|body| body.entries().ok()).flatten() {
             if keyed.origin == self.me.node {
                 self.restore_agreed(cx, keyed);
@@ -155,11 +158,12 @@ impl Replication {
 
     /// The nodes that we have forgotten, and up to which stamp.
     fn own_forgets(&self) -> Vec<(NodeId, Hlc)> {
-        let forgets = |(key, entry): (KeyRef<'_>, &Entry)| match system::understand(key.channel, &entry.value) {
+        let own = self.replica.of_origin(&self.me.node);
+        own.filter_map(|(key, entry)| match system::understand(key.channel, &entry.value) {
             Ok(SystemValue::Forget(node, forget)) => Some((node, forget.up_to)),
             _ => None,
-        };
-        self.replica.of_origin(&self.me.node).filter_map(forgets).collect()
+        })
+        .collect()
     }
 
     /// The replica.
@@ -355,6 +359,7 @@ impl Replication {
         }
         self.gossip.on_deadline(cx, &self.replica);
         self.liveness.on_deadline(cx, &self.me.node);
+
         // After a sleep, entries published before the clock watermark is on disk would expire immediately.
         if self.age_due <= cx.now.mono && self.clock.is_current(cx) {
             self.age_due = cx.now.mono + (self.params.retain / 64).min(AGE_INTERVAL_MAX);
@@ -384,8 +389,10 @@ impl Replication {
             self.awake_since = cx.now.wall;
         }
         self.aged = cx.now.wall;
+
         // Renew first, since all our own entries may have expired by then.
         self.renew(cx, part);
+
         let expiring = self.replica.expiring(cx.now.wall).into_iter();
         self.expired.extend(expiring.filter(|(key, _)| !self.gossip.is_foreign(&key.origin)));
         for key in self.replica.expire(cx.now.wall) {
@@ -402,6 +409,7 @@ impl Replication {
                 self.note_own_dropped(cx, key.channel);
             }
         }
+
         // After a long downtime, an output may not have started yet. Without its position it would skip its backlog.
         if self.awake_since + self.params.retain <= cx.now.wall {
             for channel in std::mem::take(&mut self.expired_outputs) {
@@ -414,38 +422,35 @@ impl Replication {
     /// taken. That period restarts when the gateway starts or wakes, since nobody could write meanwhile (S8).
     fn renew(&mut self, cx: &mut Cx<'_>, part: Part) {
         // Renew after two fifths of `retain`, before any other node has dropped the entries.
-        let half = cx.now.wall - self.params.retain * 2 / 5;
+        let renew_before = cx.now.wall - self.params.retain * 2 / 5;
         let own = self.replica.of_origin(&self.me.node);
-        let old = own.filter(|(_, entry)| entry.stamp.wall() < half);
+        let old = own.filter(|(_, entry)| entry.stamp.wall() < renew_before);
         let old: Vec<(Channel, Entry)> = old.map(|(key, entry)| (key.channel.clone(), entry.clone())).collect();
+
         for (channel, entry) in old {
-            match system::understand(&channel, &entry.value) {
-                Ok(SystemValue::Node(_)) => self.publish_self(cx, part, self.is_leaving()),
-                Ok(SystemValue::Reading(time)) if time.max(self.awake_since) + self.params.retain > cx.now.wall => {
-                    self.publish_scoped(cx, channel, entry.value, entry.scope);
+            let is_valid = match system::understand(&channel, &entry.value) {
+                Ok(SystemValue::Node(_)) => {
+                    self.publish_self(cx, part, self.is_leaving());
+                    continue;
                 }
-                Ok(SystemValue::Leader(_) | SystemValue::Voters(_)) if part.leads => {
-                    self.publish_scoped(cx, channel, entry.value, entry.scope)
-                }
+                Ok(SystemValue::Reading(time)) => time.max(self.awake_since) + self.params.retain > cx.now.wall,
+                Ok(SystemValue::Leader(_) | SystemValue::Voters(_)) => part.leads,
                 // Renewed for gateways that have been offline the whole time.
-                Ok(SystemValue::Alarms(_) | SystemValue::Upgrade(_)) => {
-                    self.publish_scoped(cx, channel, entry.value, entry.scope)
-                }
+                Ok(SystemValue::Alarms(_) | SystemValue::Upgrade(_)) => true,
                 // Without this entry a gateway is not chosen as a history replica, so renew it even if nothing was
                 // sealed.
-                Ok(SystemValue::History(_)) => self.publish_scoped(cx, channel, entry.value, entry.scope),
+                Ok(SystemValue::History(_)) => true,
                 // An output whose target is down has no progress to publish.
-                Ok(SystemValue::Serving(progress))
-                    if progress.start == self.start()
-                        && matches!(progress.state, SenderState::Starting | SenderState::Running) =>
-                {
-                    self.publish_scoped(cx, channel, entry.value, entry.scope);
+                Ok(SystemValue::Serving(progress)) => {
+                    progress.start == self.start()
+                        && matches!(progress.state, SenderState::Starting | SenderState::Running)
                 }
                 // Older versions may republish the hidden entry.
-                Ok(SystemValue::ForgetChannel(forget)) if self.replica.is_hiding(&forget) => {
-                    self.publish_scoped(cx, channel, entry.value, entry.scope);
-                }
-                _ => {}
+                Ok(SystemValue::ForgetChannel(forget)) => self.replica.is_hiding(&forget),
+                _ => false,
+            };
+            if is_valid {
+                self.publish_scoped(cx, channel, entry.value, entry.scope);
             }
         }
     }
@@ -481,9 +486,11 @@ impl Replication {
         let published =
             suspect.as_ref().and_then(|node| self.replica.get(&Key::new(node.clone(), system::node_channel())));
         let is_known_remotely = published.is_some_and(|entry| entry.scope.is_global());
+
         // Other regions assign notifications to it for as long as they take it for alive (W5).
         let config = suspect.as_ref().and_then(|node| self.replica.system::<AlarmConfig>(node));
         let has_receivers = config.is_some_and(|config| !config.sends.is_empty());
+
         let is_needed_remotely = is_known_remotely && (self.is_metered() || part.votes || has_receivers);
         if is_needed_remotely || suspect.is_some_and(|node| self.is_remote(&node)) {
             Scope::Global
@@ -542,8 +549,8 @@ impl Replication {
         let own = self.replica.get(&Key::new(self.me.node.clone(), system::node_channel()));
         let own = (&self.me.node, own.map(|entry| entry.stamp));
         // The suspect may have refuted an old suspicion long ago without our knowing yet (L6).
-        let is_news = self.filled && self.own.began().is_some_and(|began| began <= stamp.wall());
-        self.liveness.on_suspicion(cx, own, by, node, suspicion.clone(), is_news);
+        let is_recent = self.filled && self.own.began().is_some_and(|began| began <= stamp.wall());
+        self.liveness.on_suspicion(cx, own, by, node, suspicion.clone(), is_recent);
     }
 
     /// Drops the entries of a forgotten node. If that is this node, it is alive, and publishes its entries again.
@@ -608,9 +615,9 @@ impl Replication {
 
     /// The time of a checkpoint that is taken at `stamp`, and follows one of `before` (C9).
     pub(crate) fn checkpoint_time(&self, cx: &Cx<'_>, stamp: Option<Hlc>, before: Hlc) -> Hlc {
-        let was_ahead =
-            |stamp: &Hlc| self.clock.is_agreed(cx) && stamp.wall() + self.params.clock_skew_max < before.wall();
-        stamp.filter(|stamp| *stamp > before || was_ahead(stamp)).unwrap_or(before.next())
+        let Some(stamp) = stamp else { return before.next() };
+        let was_ahead = self.clock.is_agreed(cx) && stamp.wall() + self.params.clock_skew_max < before.wall();
+        if stamp > before || was_ahead { stamp } else { before.next() }
     }
 
     /// `now` with the wall clock that this node trusts.
@@ -680,6 +687,7 @@ impl Replication {
         let ahead = self.replica.iter().filter(|(key, entry)| !key.channel.is_system() && entry.stamp.wall() > bound);
         let local = ahead.filter(|(key, _)| *key.origin != self.me.node && !self.gossip.is_foreign(key.origin));
         self.expired.extend(local.map(|(key, entry)| (key.to_key(), entry.clone())));
+
         let dropped = self.replica.drop_future(&self.me.node, bound);
         if dropped > 0 {
             cx.notice(Notice::FutureDropped { entries: dropped });

@@ -13,7 +13,6 @@ use crate::notice::Notice;
 use crate::replication::Replication;
 use crate::roster::Roster;
 use crate::signature::{Digest, SIGNED, digest, is_batch};
-use crate::system::NodeInfo;
 use crate::time::Mono;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,14 +38,16 @@ impl Replication {
         if !roster.outposts().any(|outpost| *outpost == self.me.node) {
             return;
         }
+
         // A metered site gets no batches of other regions (M4).
-        let gets_batches = |info: &NodeInfo| !self.gossip.is_metered() || info.region == self.params.region;
         let starts: Vec<(NodeId, Hlc)> = self
             .replica
             .members()
-            .filter(|(origin, info)| **origin != self.me.node && info.signs && gets_batches(info))
+            .filter(|(origin, info)| **origin != self.me.node && info.signs)
+            .filter(|(_, info)| !self.gossip.is_metered() || info.region == self.params.region)
             .map(|(origin, info)| (origin.clone(), info.start))
             .collect();
+
         let previous = std::mem::take(&mut self.orphans.checks);
         for (origin, start) in starts {
             let mut dropped = BTreeSet::new();
@@ -57,6 +58,7 @@ impl Replication {
                     dropped.insert(stamp);
                 }
             }
+
             if !dropped.is_empty() {
                 self.replica.drop_of(&origin, |entry| dropped.contains(&entry.stamp));
                 cx.notice(Notice::RevokedDropped { origin });
@@ -69,6 +71,7 @@ impl Replication {
         if !self.replica.of_prefix(origin, SIGNED).any(|batch| batch.stamp > start) {
             return BTreeMap::new();
         }
+
         let older = self.replica.stored_of(origin).filter(|(key, entry)| entry.stamp < start && !is_batch(key.channel));
         let mut orphans: BTreeMap<Digest, Hlc> =
             older.map(|(key, entry)| (digest(key, entry.stamp, entry.scope, &entry.value), entry.stamp)).collect();

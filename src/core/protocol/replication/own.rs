@@ -125,9 +125,11 @@ impl Replication {
         if self.own.start.is_some() {
             return None;
         }
+
         let start = self.issue(cx)?;
         self.own.start = Some(start);
         self.own.began = Some(cx.now.wall);
+
         // Entries from disk with later stamps were written while our clock was ahead. They are published again.
         let dropped = self.replica.drop_after(&self.me.node, start);
         self.republish(cx, dropped);
@@ -196,12 +198,11 @@ impl Replication {
 
     /// Publishes several values, which cross each link in one message.
     pub(crate) fn publish_together(&mut self, cx: &mut Cx<'_>, values: Vec<(Channel, Value)>) {
-        let scoped = |(channel, value)| {
+        let scoped = values.into_iter().map(|(channel, value)| {
             let scope = self.scope_of(&channel);
             (channel, value, scope)
-        };
-        let values = values.into_iter().map(scoped).collect();
-        self.stamp_and_put(cx, values);
+        });
+        self.stamp_and_put(cx, scoped.collect());
     }
 
     fn stamp_and_put(&mut self, cx: &mut Cx<'_>, values: Vec<(Channel, Value, Scope)>) {
@@ -281,6 +282,7 @@ impl Replication {
             filtered: self.params.uplink.filtered,
             left,
         };
+
         let channel = system::node_channel();
         let scope = self.scope_of_self(part);
         if scope == Scope::Region && self.is_known_remotely() {
@@ -351,6 +353,7 @@ impl Replication {
             // The old batch may have replaced one that was signed since this start.
             self.sign_all_again();
         }
+
         // Republishing another recovered entry may have replaced this one already.
         let is_current = self.replica.get(&key).is_some_and(|stored| stored.stamp == stamp);
         // A new disk has no clock mark, so the `@node` of the lost one may have the later stamp.
@@ -359,6 +362,7 @@ impl Replication {
         if is_current {
             cx.fx.push(Effect::Changed { key, entry });
         }
+
         if stamp > self.clock.last() {
             self.clock.observe(stamp);
             self.publish_live_again(cx, part);
@@ -448,6 +452,7 @@ impl Replication {
             stamps.push((channel.clone(), stamp));
             batch.add(channel, &reading, stamp, self.params.scope);
         }
+
         self.put_own(cx, batch.entries, confirm);
         if confirm && !late.is_empty() {
             self.gossip.on_local(cx, &self.replica, &late, true);

@@ -22,7 +22,7 @@ impl Replication {
         self.gossip.shared_tree(now)
     }
 
-    /// Sets the region's voters if they put other regions' system entries on the shared tree (P20); otherwise empty.
+    /// Sets the voters that put other regions' system entries on the shared tree. An empty set turns P20 off.
     pub(crate) fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
         self.gossip.share_foreign(voters);
     }

@@ -117,17 +117,54 @@ impl Replication {
     /// Batches for all unsigned entries, if it is time for them or they are wanted `at_once`.
     pub(super) fn sign(&mut self, cx: &mut Cx<'_>, at_once: bool) -> Vec<(Channel, Entry)> {
         let is_due = self.signing.deadline() <= cx.now.mono || (at_once && !self.signing.unsigned.is_empty());
-        let Some(signer) = is_due.then(|| self.signing.signer.clone()).flatten() else { return Vec::new() };
-        self.signing.next = cx.now.mono + INTERVAL;
-        if std::mem::take(&mut self.signing.is_all_unsigned) {
-            self.replica.stored_of(&self.me.node).for_each(|(key, _)| self.signing.note(key.channel));
+        if !is_due {
+            return Vec::new();
         }
+        let Some(signer) = self.signing.signer.clone() else { return Vec::new() };
+        self.signing.next = cx.now.mono + INTERVAL;
+
+        let digests = self.take_unsigned();
+        let mut batches = Vec::new();
+        for (scope, letter) in [(Scope::Global, 'g'), (Scope::Region, 'r')] {
+            for part in digests[scope as usize].chunks(BATCH_MAX) {
+                let Some(stamp) = self.issue(cx) else {
+                    for (channel, _) in part {
+                        self.signing.note(channel);
+                    }
+                    continue;
+                };
+
+                let number = self.signing.slots[scope as usize].take(part.len());
+                for (channel, _) in part {
+                    self.signing.coverage(channel).batches[scope as usize] = Some(number);
+                }
+
+                let key = Key::new(self.me.node.clone(), system::channel(&format!("{SIGNED}{letter}{number}")));
+                let digests: Vec<Digest> = part.iter().map(|(_, digest)| *digest).collect();
+                let value = Value::of(&Batch::sign(&*signer, key.borrowed(), stamp, scope, &digests));
+                batches.push((key.channel, Entry { value, stamp, scope }));
+            }
+        }
+        batches
+    }
+
+    /// Takes the unsigned channels out of their old batches. Returns the digests of their entries, by scope.
+    fn take_unsigned(&mut self) -> [Vec<(Channel, Digest)>; 2] {
+        if std::mem::take(&mut self.signing.is_all_unsigned) {
+            for (key, _) in self.replica.stored_of(&self.me.node) {
+                self.signing.note(key.channel);
+            }
+        }
+
         let mut digests: [Vec<(Channel, Digest)>; 2] = Default::default();
         for channel in std::mem::take(&mut self.signing.unsigned) {
             let batches = std::mem::take(self.signing.coverage(&channel)).batches;
             for (slots, number) in self.signing.slots.iter_mut().zip(batches) {
-                number.into_iter().for_each(|number| slots.release(number));
+                if let Some(number) = number {
+                    slots.release(number);
+                }
             }
+
             let key = Key::new(self.me.node.clone(), channel);
             let mut entries = self.replica.shared_entries(&key, Share::All).peekable();
             if entries.peek().is_none() {
@@ -138,23 +175,6 @@ impl Replication {
                 digests[entry.scope as usize].push((key.channel.clone(), digest));
             }
         }
-        let mut batches = Vec::new();
-        for (scope, letter) in [(Scope::Global, 'g'), (Scope::Region, 'r')] {
-            for part in digests[scope as usize].chunks(BATCH_MAX) {
-                let Some(stamp) = self.issue(cx) else {
-                    part.iter().for_each(|(channel, _)| self.signing.note(channel));
-                    continue;
-                };
-                let number = self.signing.slots[scope as usize].take(part.len());
-                for (channel, _) in part {
-                    self.signing.coverage(channel).batches[scope as usize] = Some(number);
-                }
-                let key = Key::new(self.me.node.clone(), system::channel(&format!("{SIGNED}{letter}{number}")));
-                let digests: Vec<Digest> = part.iter().map(|(_, digest)| *digest).collect();
-                let value = Value::of(&Batch::sign(&*signer, key.borrowed(), stamp, scope, &digests));
-                batches.push((key.channel, Entry { value, stamp, scope }));
-            }
-        }
-        batches
+        digests
     }
 }

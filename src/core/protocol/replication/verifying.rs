@@ -92,6 +92,7 @@ impl Replication {
         if self.signing.signer.is_none() {
             return entries;
         }
+
         let mut verified = Vec::new();
         let mut origins = BTreeMap::<NodeId, OfOrigin>::new();
         for keyed in entries {
@@ -106,16 +107,19 @@ impl Replication {
                 self.refuse_unsigned(cx, link, &keyed);
             }
         }
+
         for (origin, OfOrigin { entries, mut signed }) in origins {
             if !signed.is_empty() {
                 self.unverified.take(&origin, &signed, &mut verified);
             }
+
             // Older versions do not sign, so their entries are accepted as they are. Once a gateway has signed, only a
             // signed `@node` entry can declare that it no longer does.
             if origin != self.me.node && self.info_of(&origin).is_some_and(|info| !info.signs) {
                 verified.extend(entries);
                 continue;
             }
+
             if let Some(oldest) = entries.iter().map(|keyed| keyed.stamp).min() {
                 signed.extend(self.signed_after(&origin, oldest));
             }

@@ -34,8 +34,9 @@ impl Breaks {
 
     /// The peers with flapping links.
     pub(super) fn many(&self, now: Mono) -> Vec<NodeId> {
-        let is_many = |breaks: &VecDeque<Mono>| breaks.len() == FLAPPING_MIN && now.since(breaks[0]) < WINDOW;
-        self.0.iter().filter(|(_, breaks)| is_many(breaks)).map(|(peer, _)| peer.clone()).collect()
+        let flapping =
+            self.0.iter().filter(|(_, breaks)| breaks.len() == FLAPPING_MIN && now.since(breaks[0]) < WINDOW);
+        flapping.map(|(peer, _)| peer.clone()).collect()
     }
 }
 

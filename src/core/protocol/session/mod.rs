@@ -146,6 +146,13 @@ struct Link {
     queued: Mono,
 }
 
+impl Link {
+    /// True if the peer's HELLO has this name.
+    fn leads_to(&self, node: &NodeId) -> bool {
+        self.peer.as_ref().is_some_and(|hello| hello.node == *node)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// No HELLO has come yet.
@@ -227,8 +234,8 @@ impl Sessions {
 
     /// A link to `node` that is not in use yet.
     pub fn known_link_of(&self, node: &NodeId) -> Option<LinkId> {
-        let is = |link: &Link| link.state == State::Known && link.peer.as_ref().is_some_and(|p| p.node == *node);
-        self.links.iter().find(|(_, link)| is(link)).map(|(id, _)| *id)
+        let mut links = self.links.iter();
+        links.find(|(_, link)| link.state == State::Known && link.leads_to(node)).map(|(id, _)| *id)
     }
 
     /// The peer on `link`, if it is in use.
@@ -287,8 +294,8 @@ impl Sessions {
     }
 
     fn known(&self) -> impl Iterator<Item = &Hello> {
-        let usable = |link: &&Link| matches!(link.state, State::Known | State::Ready);
-        self.links.values().filter(usable).filter_map(|link| link.peer.as_ref())
+        let usable = self.links.values().filter(|link| matches!(link.state, State::Known | State::Ready));
+        usable.filter_map(|link| link.peer.as_ref())
     }
 
     /// The node may now issue stamps: sends HELLO on the established links.
@@ -306,32 +313,28 @@ impl Sessions {
     /// A connection is established.
     pub fn on_link_up(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>) {
         let now = cx.now.mono;
-        let state = State::Greeting;
-        let opened = now;
-        let last_seen = now;
-        let greeted = now;
-        let queued = Mono::NEVER;
-        let founding = self.cluster.is_none();
         let current = Link {
             dialed,
-            opened,
-            last_seen,
-            greeted,
-            founding,
+            opened: now,
+            last_seen: now,
+            greeted: now,
+            founding: self.cluster.is_none(),
             peer: None,
             early: None,
-            state,
+            state: State::Greeting,
             contested: None,
-            queued,
+            queued: Mono::NEVER,
         };
+
         self.links.insert(link, current);
         self.set_state(link, State::Greeting);
         self.greet(cx, link);
     }
 
     fn greet_all(&mut self, cx: &mut Cx<'_>) {
-        let links: Vec<LinkId> = self.links.keys().copied().collect();
-        links.into_iter().for_each(|link| self.greet(cx, link));
+        for link in self.links.keys().copied().collect::<Vec<_>>() {
+            self.greet(cx, link);
+        }
     }
 
     fn greet(&mut self, cx: &mut Cx<'_>, link: LinkId) {
@@ -367,10 +370,9 @@ impl Sessions {
                 self.breaks.note(cx.now.mono, &peer.node);
             }
         }
+
         // A link that competed with the closed one replaces it.
-        let won = |l: &Link| matches!(l.state, State::Trial { rival, .. } if rival == link);
-        let winners = self.on_trial(won);
-        for winner in winners {
+        for winner in self.on_trial(|other| matches!(other.state, State::Trial { rival, .. } if rival == link)) {
             self.accept(cx, winner);
         }
     }
@@ -426,6 +428,7 @@ impl Sessions {
                 losers.push(*on_trial);
             }
         }
+
         for loser in losers {
             let newer = self.links.get(&loser).and_then(|link| link.peer.clone());
             let Some(winner) = self.links.get_mut(&older) else { continue };
@@ -435,6 +438,7 @@ impl Sessions {
                 self.close(cx, loser);
                 continue;
             }
+
             cx.notice(Notice::DuplicateNode { node: newer.node.clone(), ours: older.store, theirs: newer.store });
             self.refuse(cx, loser, ErrorCode::Duplicate, duplicate_message(&older, &newer));
         }
@@ -450,10 +454,12 @@ impl Sessions {
             state.early = Some(hello);
             return;
         }
-        let again = state.peer.is_some();
-        if again && state.peer.as_ref().is_some_and(|p| p.node != hello.node || incarnation(p) != incarnation(&hello)) {
+
+        let known = state.peer.as_ref();
+        if known.is_some_and(|known| known.node != hello.node || incarnation(known) != incarnation(&hello)) {
             return self.refuse(cx, link, ErrorCode::Protocol, "a link does not change its owner".to_owned());
         }
+
         let dialed = state.dialed.clone();
         state.founding |= hello.cluster.is_none();
         state.peer = Some(hello.clone());
@@ -461,35 +467,45 @@ impl Sessions {
             return self.on_same_name(cx, link, dialed, &hello);
         }
         if let Some((code, why)) = self.refusal_reason(&hello) {
-            let is_namesake = hello.name == self.params.cluster;
-            if hello.committed
-                && is_namesake
-                && let Some(theirs) = hello.cluster
-                && self.cluster.is_some_and(|ours| ours != theirs)
-                && self.standing(link, &hello) == Standing::Named
-            {
-                self.facts.push(Fact::Outdone { theirs });
-            }
-            if is_namesake || dialed.is_some() {
-                let may_follow = is_namesake && code == ErrorCode::Cluster && hello.restore() != self.restore;
-                // A former hub may have a leader, and would look healthy although it knows of its successor.
-                let is_former_hub =
-                    hello.restore() > self.restore && self.params.initial_voters.contains_key(&self.params.region);
-                let grace = if may_follow && !is_former_hub { FOLLOWS_WITHIN } else { Duration::ZERO };
-                self.refusals.note(cx.now.mono, hello.node.clone(), format!("refuses {}: {why}", hello.addr), grace);
-            }
+            self.note_refusal(cx.now.mono, link, &hello, code, &why);
             return self.refuse(cx, link, code, why);
         }
+
         let offset_ms = hello.wall.millis_after(cx.raw_wall);
         let node = hello.node.clone();
         self.facts.push(match hello.used_time() {
             Some(used) => Fact::ClockBehind { node, offset_ms, used },
             None => Fact::ClockOffset { node, offset_ms },
         });
+
         let state = self.links.get(&link).map(|link| link.state);
         if matches!(state, Some(State::Greeting | State::Known)) {
             self.accept(cx, link);
         }
+    }
+
+    /// Records the refusal of a peer for `status`, and tells the node if a founder has shown another cluster (T8).
+    fn note_refusal(&mut self, now: Mono, link: LinkId, hello: &Hello, code: ErrorCode, why: &str) {
+        let has_same_name = hello.name == self.params.cluster;
+        if hello.committed
+            && has_same_name
+            && let Some(theirs) = hello.cluster
+            && self.cluster.is_some_and(|ours| ours != theirs)
+            && self.standing(link, hello) == Standing::Named
+        {
+            self.facts.push(Fact::Outdone { theirs });
+        }
+        if !has_same_name && !self.is_dialed(link) {
+            return;
+        }
+
+        let may_follow = has_same_name && code == ErrorCode::Cluster && hello.restore() != self.restore;
+        let shows_later_restore =
+            hello.restore().is_some_and(|theirs| self.restore.as_ref().is_none_or(|ours| *ours < theirs));
+        // A former hub may have a leader, and would look healthy although it knows of its successor.
+        let is_former_hub = shows_later_restore && self.params.initial_voters.contains_key(&self.params.region);
+        let grace = if may_follow && !is_former_hub { FOLLOWS_WITHIN } else { Duration::ZERO };
+        self.refusals.note(now, hello.node.clone(), format!("refuses {}: {why}", hello.addr), grace);
     }
 
     /// The reason to refuse this peer, if there is one.
@@ -504,6 +520,7 @@ impl Sessions {
             );
             return Some((ErrorCode::Version, why));
         }
+
         let me = &self.params.node;
         let other = &hello.node;
         match (self.cluster, hello.cluster) {
@@ -559,9 +576,10 @@ impl Sessions {
             }
             return;
         }
-        let other_link = self.in_use.get(&hello.node).copied().filter(|other_link| *other_link != link);
-        if let Some((other_link, older)) =
-            other_link.and_then(|other_link| Some((other_link, self.links.get(&other_link)?.peer.clone()?)))
+
+        if let Some(other_link) = self.link_of(&hello.node)
+            && other_link != link
+            && let Some(older) = self.links.get(&other_link).and_then(|other| other.peer.clone())
         {
             if incarnation(&older) != incarnation(&hello) {
                 if older.region != self.params.region {
@@ -575,23 +593,31 @@ impl Sessions {
             }
             self.dismiss(cx, other_link);
         }
+
         self.set_state(link, State::Ready);
         self.refused = None;
         self.is_denied = false;
         self.refusals.on_accepted(&hello.node);
         self.in_use.insert(hello.node.clone(), link);
-        let is_to_peer =
-            |it: &&Link| it.state == State::Ready && it.peer.as_ref().is_some_and(|it| it.node == hello.node);
-        debug_assert_eq!(self.links.values().filter(is_to_peer).count(), 1, "one link to each peer is in use");
+        debug_assert_eq!(
+            self.links.values().filter(|link| link.state == State::Ready && link.leads_to(&hello.node)).count(),
+            1,
+            "one link to each peer is in use"
+        );
+
         cx.notice(Notice::PeerUp { link, peer: hello.node.clone(), addr: hello.addr.clone() });
         self.facts.extend(self.links.get(&link).and_then(|state| peer(link, state)).map(Fact::Up));
     }
 
+    /// True if we have dialed this link.
+    fn is_dialed(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.dialed.is_some())
+    }
+
     fn standing(&self, link: LinkId, hello: &Hello) -> Standing {
-        let is_dialed = || self.links.get(&link).is_some_and(|link| link.dialed.is_some());
         if self.params.initial_voters.values().flatten().any(|node| *node == hello.node) {
             Standing::Named
-        } else if is_dialed() || self.params.bootstrap.contains(&hello.addr) {
+        } else if self.is_dialed(link) || self.params.bootstrap.contains(&hello.addr) {
             Standing::Addressed
         } else {
             Standing::Stranger
@@ -601,11 +627,8 @@ impl Sessions {
     /// True if the new of two links to the same peer is to be kept. Both ends decide alike: they keep the one that the
     /// node with the smaller name dialed, and the newer one if the same end dialed both.
     fn prefers(&self, new: LinkId, old: LinkId, other: &NodeId) -> bool {
-        let ours = |link: LinkId| self.links.get(&link).is_some_and(|link| link.dialed.is_some());
-        match (ours(new), ours(old)) {
-            (new_is_ours, old_is_ours) if new_is_ours == old_is_ours => true,
-            (new_is_ours, _) => new_is_ours == (self.params.node < *other),
-        }
+        let have_same_dialer = self.is_dialed(new) == self.is_dialed(old);
+        have_same_dialer || self.is_dialed(new) == (self.params.node < *other)
     }
 
     /// Tells the node when all first voters have met, if it is one of them. `met` is the node whose HELLO has just
@@ -618,20 +641,19 @@ impl Sessions {
         if !self.params.initial_voters.values().flatten().any(|node| node == me) {
             return;
         }
+
         self.awaited = self.waiting_for().pop();
         if self.awaited.is_some() {
             return;
         }
+
         let mut stores: BTreeMap<&NodeId, StoreId> = self.known().map(|hello| (&hello.node, hello.store)).collect();
         stores.insert(me, self.store);
-        let voter = |node: &NodeId| Some(Voter { node: node.clone(), store: *stores.get(node)? });
-        let voters = self
-            .params
-            .initial_voters
-            .iter()
-            .map(|(region, nodes)| (region.clone(), nodes.iter().filter_map(voter).collect()))
-            .collect();
-        self.facts.push(Fact::Complete { voters });
+        let voters = self.params.initial_voters.iter().map(|(region, nodes)| {
+            let voters = nodes.iter().filter_map(|node| Some(Voter { node: node.clone(), store: *stores.get(node)? }));
+            (region.clone(), voters.collect())
+        });
+        self.facts.push(Fact::Complete { voters: voters.collect() });
     }
 
     /// This store belongs to a cluster from now on: says so on every link, and takes links to its other nodes into use.

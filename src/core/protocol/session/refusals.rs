@@ -37,9 +37,9 @@ impl Refusals {
 
     /// Records a mutual refusal. If it still happens after the time of `grace`, it lasts until an operator fixes it.
     pub(super) fn note(&mut self, now: Mono, peer: NodeId, why: String, grace: Duration) {
-        self.recent.retain(|_, it| now.since(it.last) < REPORTED_FOR);
+        self.recent.retain(|_, refusal| now.since(refusal.last) < REPORTED_FOR);
         if self.recent.len() < REMEMBERED_MAX || self.recent.contains_key(&peer) {
-            let counts_from = self.recent.get(&peer).map_or(now + grace, |it| it.counts_from);
+            let counts_from = self.recent.get(&peer).map_or(now + grace, |refusal| refusal.counts_from);
             self.recent.insert(peer, Refusal { last: now, counts_from, why });
         }
     }
@@ -51,8 +51,11 @@ impl Refusals {
 
     /// What was refused lately, and why.
     pub(super) fn recent(&self, now: Mono) -> Vec<(&NodeId, &str)> {
-        let fresh = self.recent.iter().filter(|(_, it)| it.counts_from <= it.last && now.since(it.last) < REPORTED_FOR);
-        fresh.map(|(peer, it)| (peer, it.why.as_str())).collect()
+        let fresh = self
+            .recent
+            .iter()
+            .filter(|(_, refusal)| refusal.counts_from <= refusal.last && now.since(refusal.last) < REPORTED_FOR);
+        fresh.map(|(peer, refusal)| (peer, refusal.why.as_str())).collect()
     }
 
     /// This store now belongs to another cluster, so all refusals must be re-evaluated.
