@@ -205,10 +205,10 @@ impl Issued {
             }
             _ => runs.insert(at, (stamp, stamp)),
         }
+
         let gap = |runs: &[(Hlc, Hlc)], left: usize| runs[left + 1].0.wall().millis_after(runs[left].1.wall());
-        let melts = |gap: i64, count: usize| gap <= RUN_GAP.as_millis() as i64 || count > RUNS_MAX;
         while let Some(left) = (0..runs.len().saturating_sub(1)).min_by_key(|left| gap(runs, *left))
-            && melts(gap(runs, left), runs.len())
+            && (gap(runs, left) <= RUN_GAP.as_millis() as i64 || runs.len() > RUNS_MAX)
         {
             let (_, last) = runs.remove(left + 1);
             runs[left].1 = last;

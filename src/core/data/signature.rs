@@ -73,7 +73,9 @@ fn hash(key: KeyRef<'_>, stamp: Hlc, scope: Scope, content: &[u8]) -> [u8; 32] {
     let channel = key.channel.as_str().as_bytes();
     let parts = [origin, &[0], channel, &[0], &stamp.bits().to_be_bytes(), &[u8::from(scope.is_global())], content];
     let mut hasher = Sha256::new();
-    parts.into_iter().for_each(|part| hasher.update(part));
+    for part in parts {
+        hasher.update(part);
+    }
     hasher.finalize().into()
 }
 

@@ -137,13 +137,11 @@ impl Voters {
         }
         let ours = self.regions();
         let theirs = next.regions();
-        let changed_voters = |region: &RegionId| match (ours.get(region), theirs.get(region)) {
-            (Some(a), Some(b)) => a.symmetric_difference(b).count(),
-            _ => 0,
-        };
         let regions: VecSet<_> = ours.keys().chain(theirs.keys()).collect();
-        let moved = regions.iter().filter(|r| ours.contains_key(**r) != theirs.contains_key(**r)).count();
-        moved <= 1 && regions.iter().all(|region| changed_voters(region) <= 1)
+        let moved =
+            regions.iter().filter(|region| ours.contains_key(**region) != theirs.contains_key(**region)).count();
+        let mut in_both = ours.iter().filter_map(|(region, before)| Some((before, theirs.get(region)?)));
+        moved <= 1 && in_both.all(|(before, after)| before.symmetric_difference(after).count() <= 1)
     }
 }
 

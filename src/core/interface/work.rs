@@ -17,6 +17,7 @@ use crate::keeping::Segment;
 use crate::ledger::body::{Body, BodyError, text_len};
 use crate::ledger::difference;
 use crate::ledger::document::Counts;
+use crate::reading::Reading;
 use crate::series;
 use crate::series::Sealed;
 use crate::state::entry::{Entry, Key};
@@ -209,29 +210,32 @@ impl fmt::Debug for Sights {
 
 impl Sights {
     fn evaluate(self) -> Looked {
-        let unless_archive =
-            |entry: &Entry| entry.value.reading().filter(|it| entry.stamp.wall() - ARCHIVE_AGE <= it.time);
-        let read = |entries: &[(Key, Entry)]| -> Vec<_> {
-            entries
-                .iter()
-                .filter_map(|(key, entry)| Some((key.clone(), queued::as_state(unless_archive(entry)?))))
-                .collect()
-        };
-        let readings = read(&self.entries);
-        let before = read(&self.before);
+        let readings = recent_readings(&self.entries);
+        let before = recent_readings(&self.before);
         let Self { at, region, fusion: rules, gateways, regions, .. } = &self;
         let scene = Scene { at: *at, region, rules, readings: &readings, gateways, regions };
+
         let mut rules = self.rules.to_vec();
         let mut found = look_with_units(&mut rules, &scene);
         if !self.expired.is_empty() {
-            let still_read: VecSet<_> = readings.iter().filter_map(|(_, it)| it.device.as_ref()).collect();
-            let mut expired = read(&self.expired);
-            expired.retain(|(_, it)| it.device.as_ref().is_none_or(|device| !still_read.contains(device)));
+            let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
+            let mut expired = recent_readings(&self.expired);
+            expired.retain(|(_, reading)| reading.device.as_ref().is_none_or(|device| !still_read.contains(device)));
             add_expired(&rules, &Scene { readings: &expired, ..scene.clone() }, &mut found);
         }
-        let excursions = excursions(&rules, &Scene { readings: &before, ..scene }, &read(&self.changes));
+
+        let excursions = excursions(&rules, &Scene { readings: &before, ..scene }, &recent_readings(&self.changes));
         Looked { found, excursions, at: *at, rules: rules.into() }
     }
+}
+
+/// The readings of these entries as alarms see them, except those that were already old when they were written.
+fn recent_readings(entries: &[(Key, Entry)]) -> Vec<(Key, Reading)> {
+    let readings = entries.iter().filter_map(|(key, entry)| {
+        let reading = entry.value.reading().filter(|reading| entry.stamp.wall() - ARCHIVE_AGE <= reading.time)?;
+        Some((key.clone(), queued::as_state(reading)))
+    });
+    readings.collect()
 }
 
 impl Readings {

@@ -79,7 +79,7 @@ impl Dated for Sample {
 }
 
 fn to_current(samples: &[Sample]) -> Vec<current::Sample> {
-    let convert = |Sample { time, value, sigma, unit, quality, note }| current::Sample {
+    let converted = samples.iter().cloned().map(|Sample { time, value, sigma, unit, quality, note }| current::Sample {
         time,
         value,
         sigma,
@@ -87,8 +87,8 @@ fn to_current(samples: &[Sample]) -> Vec<current::Sample> {
         quality,
         note,
         declared: Declared::default(),
-    };
-    samples.iter().cloned().map(convert).collect()
+    });
+    converted.collect()
 }
 
 fn from_current(series: current::Series) -> Series {

@@ -136,6 +136,8 @@ impl Chosen {
         let readings = entries.filter(|(key, _)| !key.channel.is_system());
         let readings: Vec<_> = readings.filter_map(|(key, entry)| Some((key, entry.value.reading()?))).collect();
         let edition = rules.params().edition;
+
+        // Count the sensors of each group.
         let mut sensors: BTreeMap<GroupRef<'_>, u32> = BTreeMap::new();
         let mut unitless_with_values = BTreeSet::new();
         for (at, reading) in &readings {
@@ -151,12 +153,16 @@ impl Chosen {
         } else {
             BTreeMap::new()
         };
+
+        // Choose the groups that fit.
         let spanning = sensors.keys().filter(|group_ref| spans_regions(rules, group_ref.rule.as_deref()));
         let listed: Vec<GroupRef<'_>> = spanning.take(ESTIMATES_MAX).cloned().collect();
         let wanted = sensors.iter().filter(|(group_ref, count)| group_ref.rule.is_some() || **count > 1);
         let mut estimated: Vec<GroupRef<'_>> = wanted.map(|(group_ref, _)| group_ref.clone()).collect();
         let omitted = estimated.len().saturating_sub(ESTIMATES_MAX) as u64;
         estimated.truncate(ESTIMATES_MAX);
+
+        // Collect the members of only those.
         let chosen = listed.iter().chain(&estimated);
         let mut groups: BTreeMap<GroupRef<'_>, Vec<MemberWithUnit>> =
             chosen.map(|group_ref| (group_ref.clone(), Vec::new())).collect();
@@ -165,19 +171,20 @@ impl Chosen {
             for (group_ref, rule) in places(rules, region, at.origin, at.channel, reading) {
                 for group_ref in merged.get(&group_ref).map_or(std::slice::from_ref(&group_ref), Vec::as_slice) {
                     let Some(group) = groups.get_mut(group_ref) else { continue };
-                    let sensor = || Sensor { node: at.origin.clone(), channel: at.channel.clone() };
-                    let own = own.get_or_insert_with(|| member(rules, region, sensor(), reading));
+                    let own = own.get_or_insert_with(|| {
+                        member(rules, region, Sensor { node: at.origin.clone(), channel: at.channel.clone() }, reading)
+                    });
                     group.push(held(own, reading.unit.as_deref(), rule, edition));
                 }
             }
         }
-        let keys = |memberships: Vec<GroupRef<'_>>| memberships.iter().map(GroupRef::to_key).collect();
+
         Self {
             region: region.clone(),
             rules: rules.clone(),
-            estimated: keys(estimated),
+            estimated: estimated.iter().map(GroupRef::to_key).collect(),
             omitted,
-            listed: keys(listed),
+            listed: listed.iter().map(GroupRef::to_key).collect(),
             groups: groups.into_iter().map(|(group_ref, members)| (group_ref.to_key(), members)).collect(),
         }
     }
@@ -196,6 +203,7 @@ impl Chosen {
         if units.len() < 2 {
             units.clear();
         }
+
         let members: Vec<Member> = all.iter().map(|current| current.in_unit(unit.as_deref())).collect();
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, unit.as_deref());
         let share = Share::new(members, exact_max, &terms, at);
@@ -213,6 +221,7 @@ fn merge_unitless_failures<'a>(
     for (group, count) in sensors.iter().filter(|(group, _)| !group.has_unit() && !with_values.contains(group)) {
         failed.entry(group.without_unit()).or_default().push((group.clone(), *count));
     }
+
     let mut merged: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (group, count) in sensors.iter_mut().filter(|(group, _)| group.has_unit()) {
         for (unitless, more) in failed.get(&group.without_unit()).into_iter().flatten() {
@@ -240,18 +249,22 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
 pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
     let Chosen { region, listed, .. } = chosen;
     let parts = |exact_max: usize| listed.iter().map(|key| chosen.part(key, exact_max, at).0).collect::<Vec<Part>>();
-    let bytes = |part: &Part| serde_json::to_string(part).expect("a part is JSON").len();
+
     let mut retained = parts(SUMMARY_EXACT_MAX);
-    if retained.iter().map(bytes).sum::<usize>() > SUMMARY_BYTES_MAX {
+    if retained.iter().map(json_len).sum::<usize>() > SUMMARY_BYTES_MAX {
         retained = parts(0);
-        retained.iter_mut().for_each(|part| part.share.forget_names());
+        for part in &mut retained {
+            part.share.forget_names();
+        }
     }
+
     let retained_count = retained.len();
     let mut seen = BTreeSet::new();
     // Edition 1 identifies groups by quantity, unit and rule, and would confuse groups that share all three.
     retained.retain(|part| seen.insert((part.quantity.clone(), part.unit.clone(), part.rule.clone())));
     let mut omitted = (retained_count - retained.len()) as u64;
-    let mut sizes: Vec<usize> = retained.iter().map(bytes).collect();
+
+    let mut sizes: Vec<usize> = retained.iter().map(json_len).collect();
     while sizes.iter().sum::<usize>() > SUMMARY_BYTES_MAX {
         let largest = (0..sizes.len()).max_by_key(|i| sizes[*i]).expect("something is too long");
         retained.remove(largest);
@@ -261,12 +274,16 @@ pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
     Summary { region: region.clone(), index, taken: at, parts: retained, omitted }
 }
 
+fn json_len(part: &Part) -> usize {
+    serde_json::to_string(part).expect("a part is JSON").len()
+}
+
 /// The estimates across regions as of `at`, merged from their summaries, in any order; only each region's newest is
 /// used.
 pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: &Rules, at: Wall) -> Fused {
     let is_first = rules.params().edition == Edition::FIRST;
     let mut groups: BTreeMap<GroupKey, BTreeMap<RegionId, &Part>> = BTreeMap::new();
-    let mut twice = 0;
+    let mut duplicates = 0;
     for summary in summaries {
         for part in summary.parts.iter().filter(|part| spans_regions(rules, part.rule.as_deref())) {
             let key = if is_first { part.first_key() } else { part.key(rules) };
@@ -274,7 +291,7 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
             match regions.get(&summary.region) {
                 Some(current) if current.share.taken == part.share.taken && current.unit != part.unit => {
                     // An edition 1 leader reports °C and C as two groups. The larger one wins.
-                    twice += 1;
+                    duplicates += 1;
                     if current.share.sensors() >= part.share.sensors() {
                         continue;
                     }
@@ -285,6 +302,7 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
             regions.insert(summary.region.clone(), part);
         }
     }
+
     let count = groups.len();
     let estimates = groups.into_iter().take(ESTIMATES_MAX).map(|(key, parts)| {
         let unit = units::common(parts.values().flat_map(|part| part.units()));
@@ -295,19 +313,19 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
         }
         estimate(key.subject(None, unit), &partial, &terms, at).naming(REJECTED_MAX)
     });
+
     let params = rules.recorded();
     let estimates = estimates.collect();
-    let omitted = count.saturating_sub(ESTIMATES_MAX) as u64 + twice;
+    let omitted = count.saturating_sub(ESTIMATES_MAX) as u64 + duplicates;
     Fused { params, members: None, estimates, omitted, of: BTreeMap::new() }
 }
 
 impl Part {
     /// Its group's key.
     fn key(&self, rules: &Rules) -> GroupKey {
-        let ruled = || self.rule.as_deref().and_then(|name| rules.rule_of(name)).and_then(|rule| rule.kind);
         // A leader of edition 1 does not say the kind.
-        let kind =
-            self.kind.or_else(ruled).map(Kind::fused).or_else(|| Kind::told(&self.quantity, self.unit.as_deref()));
+        let declared = self.kind.or_else(|| rules.rule_of(self.rule.as_deref()?)?.kind);
+        let kind = declared.map(Kind::fused).or_else(|| Kind::told(&self.quantity, self.unit.as_deref()));
         let measures = self.unit.as_deref().map(|unit| measures(unit).to_owned());
         GroupKey { quantity: self.quantity.clone(), measures, rule: self.rule.clone(), kind }
     }
@@ -381,6 +399,7 @@ fn check_equal(fused: &Fused, again: &Fused) -> Result<(), String> {
     if text(again) == text(fused) {
         return Ok(());
     }
+
     let pair = again.estimates.iter().zip(&fused.estimates).find(|(ours, theirs)| ours != theirs);
     Err(match pair {
         Some((ours, theirs)) => {
@@ -472,6 +491,7 @@ mod tests {
             let rules = everywhere();
             let mut flat = Groups::new(rules.clone());
             let mut summaries = Vec::new();
+
             for ((i, part), name) in parts.iter().enumerate().zip(&names) {
                 let renamed: Vec<(Key, Entry)> = part
                     .iter()
@@ -487,10 +507,12 @@ mod tests {
                 summaries.push(serde_json::from_str::<Summary>(&serde_json::to_string(&summary).unwrap()).unwrap());
                 assert_eq!(summary.index, Index(7));
             }
+
             let global = fuse_global(&summaries, &rules, NOW).estimates.remove(0);
             summaries.reverse();
             summaries.push(summaries[0].clone());
             assert_eq!(fuse_global(&summaries, &rules, NOW).estimates[0], global, "any order, any repetition");
+
             let key = flat.subjects().into_iter().map(|(key, _)| key).find(|key| key.rule.is_some()).unwrap();
             let mut heap = flat.estimate(&key, Some(&region("one")), NOW);
             heap.subject = global.subject.clone();

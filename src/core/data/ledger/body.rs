@@ -6,8 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::id::Hash;
+use crate::ledger::counts::Counts;
 use crate::ledger::difference::{DifferenceError, apply};
-use crate::ledger::document::Counts;
 use crate::state::entry::{Entry, KeyRef, KeyedEntry};
 
 /// Longest unpacked body, in bytes.

@@ -35,6 +35,7 @@ pub enum DifferenceError {
 pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
     let blocks = Blocks::of(base);
     let mut out = Vec::new();
+
     // The output so far covers the text up to `done`; `step` is the aligned offset in the base.
     let mut done = 0;
     let mut step = 0usize;
@@ -45,6 +46,8 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
             at += 1;
             continue;
         };
+
+        // Widen the match in both directions.
         let mut from = found;
         let mut begin = at;
         while begin > done && from > 0 && base[from - 1] == text[begin - 1] {
@@ -52,6 +55,7 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
             begin -= 1;
         }
         let length = common(&base[from..], &text[begin..]);
+
         put_varint(&mut out, (begin - done) as u64);
         out.extend_from_slice(&text[done..begin]);
         put_varint(&mut out, length as u64);
@@ -60,6 +64,7 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
         step = from + length;
         at = done;
     }
+
     if done < text.len() {
         put_varint(&mut out, (text.len() - done) as u64);
         out.extend_from_slice(&text[done..]);
@@ -74,29 +79,33 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
 pub fn apply(base: &[u8], mut difference: &[u8], max: usize) -> Result<Vec<u8>, DifferenceError> {
     let mut text = Vec::new();
     let mut step = 0i64;
-    let bounded = |have: usize, more: usize| match have.checked_add(more).filter(|length| *length <= max) {
-        Some(_) => Ok(()),
-        None => Err(DifferenceError::TooLong(max)),
-    };
     while !difference.is_empty() {
         let length = take_length(&mut difference)?;
         let inserted = difference.get(..length).ok_or(DifferenceError::Cut)?;
-        bounded(text.len(), length)?;
-        text.extend_from_slice(inserted);
+        append_within(&mut text, inserted, max)?;
         difference = &difference[length..];
         if difference.is_empty() {
             break;
         }
+
         let copied = take_length(&mut difference)?;
         let moved = unzigzag(take_varint(&mut difference)?);
         let from = step.checked_add_unsigned(length as u64).and_then(|step| step.checked_add(moved));
         let from = from.and_then(|from| usize::try_from(from).ok()).ok_or(DifferenceError::Beyond)?;
         let piece = from.checked_add(copied).and_then(|end| base.get(from..end)).ok_or(DifferenceError::Beyond)?;
-        bounded(text.len(), copied)?;
-        text.extend_from_slice(piece);
+        append_within(&mut text, piece, max)?;
         step = (from + copied) as i64;
     }
     Ok(text)
+}
+
+/// Appends `bytes`, unless the text would then have more than `max`.
+fn append_within(text: &mut Vec<u8>, bytes: &[u8], max: usize) -> Result<(), DifferenceError> {
+    if text.len() + bytes.len() > max {
+        return Err(DifferenceError::TooLong(max));
+    }
+    text.extend_from_slice(bytes);
+    Ok(())
 }
 
 /// Hash table of the offsets of the base's blocks; of equal blocks, the first. Offsets are stored plus one, so that

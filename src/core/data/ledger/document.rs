@@ -16,6 +16,8 @@ use crate::shared::Shared;
 use crate::time::Wall;
 use crate::voters::{Voters, VotersError};
 
+pub use crate::ledger::counts::Counts;
+
 /// The only protocol version there is so far; part of the genesis and of HELLO.
 pub const PROTOCOL_VERSION: u32 = 1;
 /// Longest document, in bytes: it must fit a frame.
@@ -130,8 +132,7 @@ pub struct Chain {
 impl Anchor {
     /// True if a document with this anchor and `taken_at` is an anchor itself: the first of its day (UTC).
     pub fn is_followed(&self, taken_at: Wall) -> bool {
-        let day = |wall: Wall| wall.as_millis() / DAY_MS;
-        day(taken_at) != day(self.taken_at)
+        taken_at.as_millis() / DAY_MS != self.taken_at.as_millis() / DAY_MS
     }
 }
 
@@ -166,15 +167,6 @@ pub enum TopOrigin {
     Here,
     /// The document with this hash is index 0 of the top.
     At(Hash),
-}
-
-/// Number of nodes and readings in a document.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts {
-    /// Nodes with at least one reading.
-    pub nodes: u64,
-    /// Readings in the snapshot body.
-    pub readings: u64,
 }
 
 /// The identity of a cluster, inside its first document.

@@ -3,6 +3,7 @@
 //! This module only defines the formats. `consensus` decides what is appended.
 
 pub mod body;
+mod counts;
 pub mod difference;
 pub mod document;
 pub(crate) mod epoch;

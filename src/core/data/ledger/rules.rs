@@ -159,10 +159,12 @@ impl RuleSet {
         let before = (tables != self.tables).then(|| pieces(&self.tables, &tables));
         let mut history = self.history.clone();
         history.push(Change { number, at, by, what, before });
+
         let bytes = |history: &[Change]| serde_json::to_string(history).map_or(0, |text| text.len());
         while history.len() > CHANGES_MAX || (history.len() > 1 && bytes(&history) > HISTORY_BYTES_MAX) {
             history.remove(0);
         }
+
         let silences = self.silences.iter().filter(|silence| at < silence.until).cloned().collect();
         Self { number, tables, silences, history, body: None }
     }
@@ -185,8 +187,8 @@ impl RuleSet {
 
     /// Whether it has a table of this kind and name.
     pub fn has(&self, kind: &str, name: &str, region: &RegionId) -> bool {
-        let counts = |table: &Table| kind == GROUP || table.applies_in(region);
-        self.tables.iter().any(|table| table.kind == kind && table.name() == name && counts(table))
+        let mut named = self.tables.iter().filter(|table| table.kind == kind && table.name() == name);
+        named.any(|table| kind == GROUP || table.applies_in(region))
     }
 
     /// All tables but the alarms.
@@ -211,7 +213,11 @@ impl RuleSet {
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Arc<[Checked]>, RuleSetError> {
         let mut alarms = Vec::new();
-        for table in self.tables.iter().filter(|it| it.kind == ALARM && it.applies_in(region) && is_wanted(it.name())) {
+        for table in self
+            .tables
+            .iter()
+            .filter(|table| table.kind == ALARM && table.applies_in(region) && is_wanted(table.name()))
+        {
             if let Ok(mut rule) = table.read::<Rule>()?.check() {
                 rule.is_regional = !table.regions.is_empty();
                 alarms.push(rule);
@@ -257,6 +263,7 @@ impl RuleSet {
                 other => return Err(RuleSetError::UnknownKind(other.to_owned())),
             }
         }
+
         let mut params = local.params().clone();
         params.groups.retain(|own| groups.iter().all(|agreed| agreed.name != own.name));
         params.sensors.retain(|own| sensors.iter().all(|agreed| agreed.sensors != own.sensors));
@@ -273,9 +280,10 @@ fn narrow_group(rule: &mut GroupRule, regions: &BTreeSet<RegionId>, members: &[(
         return;
     }
     let globs: Vec<_> = rule.nodes.iter().filter_map(|text| glob::Pattern::new(text).ok()).collect();
-    let is_named =
-        |node: &NodeId| globs.is_empty() || globs.iter().any(|glob| glob.matches_with(node.as_str(), OPTIONS));
-    let matching = members.iter().filter(|(node, region)| regions.contains(region) && is_named(node));
+    let matching = members.iter().filter(|(node, region)| {
+        regions.contains(region)
+            && (globs.is_empty() || globs.iter().any(|glob| glob.matches_with(node.as_str(), OPTIONS)))
+    });
     rule.nodes = matching.map(|(node, _)| node.to_string()).collect();
     if rule.nodes.is_empty() {
         rule.nodes.push(NO_GATEWAY.to_owned());

@@ -73,19 +73,19 @@ impl RuleSet {
         let Some(body) = &self.body else { return self.clone() };
         let keys = Map::from_iter([(KEY.to_owned(), body.hash().to_string().into())]);
         let table = Table { kind: KIND.to_owned(), regions: Default::default(), keys, saved: None };
-        let summary = |Change { number, at, by, what, .. }: &Change| Change {
+        let history = self.history.iter().map(|Change { number, at, by, what, .. }| Change {
             number: *number,
             at: *at,
             by: by.clone(),
             what: what.clone(),
             before: None,
-        };
-        let history = self.history.iter().map(summary).collect();
+        });
+
         Arc::new(Self {
             number: self.number,
             tables: vec![table],
             silences: self.silences.clone(),
-            history,
+            history: history.collect(),
             body: None,
         })
     }
@@ -102,9 +102,13 @@ impl RuleSet {
         if let Some(known) = SETS.find(id) {
             return Some(known);
         }
+
         let mut contents: Contents<Vec<Table>, Vec<Piece>> = serde_json::from_slice(&body.text().ok()?).ok()?;
         let mut set = Self { tables: contents.tables, body: Some(body.clone()), ..self.clone() };
-        set.history.iter_mut().for_each(|change| change.before = contents.before.remove(&change.number));
+        for change in &mut set.history {
+            change.before = contents.before.remove(&change.number);
+        }
+
         let set = Arc::new(set);
         SETS.offer(id, &set);
         Some(set)
@@ -160,6 +164,7 @@ impl Document {
         let Some(mut fused) = self.header().fused.as_deref().cloned() else { return Ok(None) };
         let Some(members) = fused.members.take() else { return Ok(Some(fused)) };
         let set = set.ok_or(RuleSetError::Missing)?;
+
         let region = match &self.header().group {
             GroupId::Region(region) => Some(region),
             GroupId::Top => None,
@@ -170,6 +175,7 @@ impl Document {
                 && pattern.matches_region(region.as_str())
                 && pattern.only_node().is_none_or(&has_readings)
         };
+
         let tables = set.tables.iter().filter(|table| table.kind != SENSOR || may_match(table)).cloned().collect();
         let members: Vec<_> = members.into_iter().filter_map(|node| Some((node, region?.clone()))).collect();
         let local = Rules::new(fused.params)?;

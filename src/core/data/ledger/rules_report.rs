@@ -114,11 +114,13 @@ pub fn digests(fusion: &Rules, alarms: &[Rule], agreed: &RuleSet, region: &Regio
     let derived = params.derived.iter().map(|rule| (DERIVED, &rule.name, digest(rule)));
     let all = alarms.iter().map(|rule| (ALARM, &rule.name, digest(rule))).chain(groups).chain(derived).chain(sensors);
     let mut counting = all.filter(|(kind, name, _)| !agreed.has(kind, name, region));
-    let short =
-        |name: &str| name.char_indices().take_while(|(at, _)| *at < NAME_BYTES_MAX).map(|(_, c)| c).collect::<String>();
-    let listed =
-        counting.by_ref().take(LISTED_MAX).map(|(kind, name, digest)| (format!("{kind} {}", short(name)), digest));
+
+    let listed = counting.by_ref().take(LISTED_MAX).map(|(kind, name, digest)| {
+        let short_name = &name[..name.ceil_char_boundary(NAME_BYTES_MAX)];
+        (format!("{kind} {short_name}"), digest)
+    });
     let mut digests: BTreeMap<String, String> = listed.collect();
+
     let others: Vec<_> = counting.collect();
     let settings = FusionParams { groups: Vec::new(), sensors: Vec::new(), derived: Vec::new(), ..params.clone() };
     if settings != FusionParams::default() || !others.is_empty() {

@@ -85,14 +85,15 @@ struct Hidden {
 
 impl Hidden {
     fn covers(&self, entry: &Entry, retain: Duration) -> bool {
+        if entry.stamp <= self.up_to {
+            return true;
+        }
+
         // Released versions republish a reading after two fifths of `retain`. If the same reading is repeated sooner,
         // it was written deliberately.
-        let is_repeated = || {
-            entry.stamp.wall() >= self.up_to.wall() + retain / 3
-                && self.time.is_some()
-                && entry.value.reading().map(|reading| reading.time) == self.time
-        };
-        entry.stamp <= self.up_to || is_repeated()
+        entry.stamp.wall() >= self.up_to.wall() + retain / 3
+            && self.time.is_some()
+            && entry.value.reading().map(|reading| reading.time) == self.time
     }
 }
 
@@ -292,7 +293,10 @@ impl Replica {
     /// more on each insert than it saves in the rare repairs.
     pub fn with_fingerprints(&self, share: Share, wanted: &[u64]) -> Vec<(KeyRef<'_>, &Entry)> {
         let mut likely = [false; 256];
-        wanted.iter().for_each(|print| likely[usize::from(*print as u8)] = true);
+        for print in wanted {
+            likely[usize::from(*print as u8)] = true;
+        }
+
         let mut found = Vec::new();
         let bits: Vec<u64> = wanted.iter().copied().map(bits_of).collect();
         self.fingerprints_on(share, |origin_entries| bits.len() > FILTERED_FOR_MAX || origin_entries.may_hold(&bits))
@@ -356,14 +360,15 @@ impl Replica {
         if self.forgotten.get(&key.origin).is_some_and(|up_to| entry.stamp <= *up_to) {
             return Outcome::Refused { key, why: EntryRefusal::Forgotten };
         }
+
         let mut slot = Err((0, 0));
         if let Some((origin, origin_entries)) = self.by_origin.get_key_value(&key.origin) {
             key.origin = origin.clone();
             slot = origin_entries.find(&key.channel);
             if let Some(stored) = slot.ok().map(|slot| origin_entries.at(slot)) {
                 if !entry.supersedes(&stored.entry) {
-                    let below = stored.entry.scope == Scope::Region && entry.scope == Scope::Global;
-                    if below && system::understand(&key.channel, &entry.value).is_ok() {
+                    let is_shadowed = stored.entry.scope == Scope::Region && entry.scope == Scope::Global;
+                    if is_shadowed && system::understand(&key.channel, &entry.value).is_ok() {
                         key.channel = stored.channel.clone();
                         self.put_last_global(key, entry);
                     }
@@ -372,6 +377,7 @@ impl Replica {
                 key.channel = stored.channel.clone();
             }
         }
+
         match system::understand(&key.channel, &entry.value) {
             Ok(system_value) => {
                 self.put(key.clone(), entry.clone(), slot);
@@ -462,6 +468,7 @@ impl Replica {
         if origin_entries.is_empty() {
             self.by_origin.remove(origin);
         }
+
         self.len -= items.len();
         for item in &items {
             self.sketch(item.entry.scope).remove(item.fingerprint);
@@ -517,36 +524,40 @@ impl Replica {
         {
             self.hide(*forget, entry.stamp.wall());
         }
+
         let scope = entry.scope;
         let fingerprint = fingerprint(&key.origin, &key.channel, &entry);
-        let full = key.clone();
+        let full_key = key.clone();
         let item = Item { channel: key.channel, entry, fingerprint };
         let origin_entries = match self.by_origin.get_mut(&key.origin) {
             Some(origin_entries) => origin_entries,
             None => self.by_origin.add(&key.origin),
         };
+
         match origin_entries.put(slot, item) {
             // Other regions still hold the old entry, so it stays as the last global one.
             Some(old) if (old.entry.scope, scope) == (Scope::Global, Scope::Region) => {
-                self.last_global.insert(full, (old.fingerprint, old.entry));
+                self.last_global.insert(full_key, (old.fingerprint, old.entry));
             }
             Some(old) => {
                 self.sketch(old.entry.scope).remove(old.fingerprint);
                 if scope == Scope::Global
-                    && let Some((below, _)) = self.last_global.remove(&full)
+                    && let Some((below, _)) = self.last_global.remove(&full_key)
                 {
                     self.global.remove(below);
                 }
             }
             None => {
                 self.len += 1;
-                if full.channel.is_system() {
-                    let count = self.system_counts.get(&full.channel).map_or(1, |count| count + 1);
-                    self.system_counts.insert(full.channel, count);
+                if full_key.channel.is_system() {
+                    let count = self.system_counts.get(&full_key.channel).map_or(1, |count| count + 1);
+                    self.system_counts.insert(full_key.channel, count);
                 }
             }
         }
-        if self.sketch(scope).is_empty() || (self.symbols < self.symbols_max && self.len * 2 > self.symbols) {
+
+        let has_outgrown_sketches = self.symbols < self.symbols_max && self.len * 2 > self.symbols;
+        if self.sketch(scope).is_empty() || has_outgrown_sketches {
             return self.grow_sketches(scope);
         }
         self.sketch(scope).insert(fingerprint);
@@ -563,9 +574,9 @@ impl Replica {
                 let mut sketch = Sketch::default();
                 let items = self.by_origin.unsorted().iter().flat_map(|(_, origin_entries)| origin_entries.iter());
                 let items = items.filter(|item| item.entry.scope == grown);
-                let below =
-                    self.last_global.values().filter(|_| grown == Scope::Global).map(|(fingerprint, _)| *fingerprint);
-                sketch.grow(self.symbols, items.map(|item| item.fingerprint).chain(below));
+                let shadowed = (grown == Scope::Global).then(|| self.last_global.values()).into_iter().flatten();
+                let shadowed = shadowed.map(|(fingerprint, _)| *fingerprint);
+                sketch.grow(self.symbols, items.map(|item| item.fingerprint).chain(shadowed));
                 *self.sketch(grown) = sketch;
             }
         }

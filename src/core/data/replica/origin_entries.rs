@@ -69,11 +69,11 @@ impl OriginEntries {
 
     /// What the origin has published about itself.
     pub(super) fn info(&self) -> Option<&NodeInfo> {
-        let decode = || {
+        let info = self.info.get_or_init(|| {
             let value = &self.get(&system::node_channel())?.entry.value;
             NODE_INFOS.find_or_make(Hash::of(value.as_str().as_bytes()), || value.read().map(Arc::new)).ok()
-        };
-        self.info.get_or_init(decode).as_deref()
+        });
+        info.as_deref()
     }
 
     /// The item at an occupied slot.
@@ -102,6 +102,7 @@ impl OriginEntries {
                 None
             }
         };
+
         self.filter = match &self.rows[..] {
             [items] if items.len() <= FILTERED_MAX => {
                 items.iter().fold(0, |filter, item| filter | bits_of(item.fingerprint))
@@ -124,7 +125,9 @@ impl OriginEntries {
         }
         if !taken.is_empty() {
             self.info.take();
-            (0..self.rows.len()).rev().for_each(|row| self.compact_row(row));
+            for row in (0..self.rows.len()).rev() {
+                self.compact_row(row);
+            }
         }
         taken
     }
@@ -149,6 +152,7 @@ impl OriginEntries {
                 return self.slot_at(row, search(items, channel));
             }
         }
+
         let above = self.rows.partition_point(|row| row[0].channel <= *channel);
         // It belongs into the last row that begins at or below it, or else into the first row.
         let row = above.saturating_sub(1);
@@ -174,6 +178,7 @@ impl OriginEntries {
             // Items that come in order fill one row after the other.
             return self.add_row(row + 1, iter::once(item).collect());
         }
+
         let mut upper = items.split_off(ITEMS_MAX / 2);
         items.shrink_to_fit();
         if at < ITEMS_MAX / 2 {
@@ -242,6 +247,7 @@ mod tests {
         #[test]
         fn a_shelf_is_a_sorted_map(steps in prop::collection::vec((0..900u16, 0..8u8), 1..600)) {
             let (mut origin_entries, mut map) = (OriginEntries::default(), BTreeMap::new());
+
             for (i, (channel, what)) in steps.iter().enumerate() {
                 let fresh = item(*channel, i as u64);
                 let key = fresh.channel.clone();
@@ -261,11 +267,13 @@ mod tests {
                     }
                 }
             }
+
             let held: Vec<_> = origin_entries.iter().map(|i| (i.channel.clone(), i.fingerprint)).collect();
             prop_assert_eq!(held, map.iter().map(|(c, f)| (c.clone(), *f)).collect::<Vec<_>>());
             prop_assert!(map.values().all(|fingerprint| origin_entries.may_hold(&[bits_of(*fingerprint)])));
             prop_assert_eq!(origin_entries.len(), map.len());
             prop_assert!(origin_entries.rows.iter().all(|row| !row.is_empty() && row.len() <= ITEMS_MAX));
+
             for (channel, _) in steps.iter().take(20) {
                 let at = item(*channel, 0).channel;
                 prop_assert_eq!(origin_entries.get(&at).map(|i| i.fingerprint), map.get(&at).copied());

@@ -76,8 +76,12 @@ impl Roster {
 
     /// True if the settings give the region a vote at the top. `is_first` if it has founded the cluster.
     pub fn may_vote(&self, region: &RegionId, is_first: bool) -> bool {
-        let by_default = || is_first || self.setting(Setting::SitesVote) != Some(false);
-        !self.is_region_closed(region) && self.setting(Setting::Votes(region)).unwrap_or_else(by_default)
+        if self.is_region_closed(region) {
+            return false;
+        }
+
+        self.setting(Setting::Votes(region))
+            .unwrap_or_else(|| is_first || self.setting(Setting::SitesVote) != Some(false))
     }
 
     /// The gateways of a closed cluster, each with its region if its key is bound to one.
@@ -109,7 +113,7 @@ impl Roster {
 
     /// The line of the latest key of this name, also if that key was removed.
     pub(crate) fn last_line_of(&self, node: &NodeId) -> Option<&Line> {
-        let lines = self.lines.values().filter(|line| line.place().is_some_and(|it| it.node == *node));
+        let lines = self.lines.values().filter(|line| line.place().is_some_and(|assignment| assignment.node == *node));
         lines.max_by_key(|line| (line.holds(), line.at))
     }
 

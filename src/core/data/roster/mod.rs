@@ -312,8 +312,10 @@ impl Roster {
 
     /// Keys of the gateways called `node`.
     pub fn keys_of<'a>(&'a self, node: &'a NodeId) -> impl Iterator<Item = Hash> + 'a {
-        let has = |line: &Line| line.holds() && line.place().is_some_and(|assignment| assignment.node == *node);
-        self.lines.iter().filter(move |(_, line)| has(line)).map(|(key, _)| *key)
+        let valid = self.lines.iter().filter(|(_, line)| line.holds());
+        valid
+            .filter(move |(_, line)| line.place().is_some_and(|assignment| assignment.node == *node))
+            .map(|(key, _)| *key)
     }
 
     /// Names that several gateways share, because they were admitted by gateways that could not reach each other.
@@ -340,7 +342,7 @@ impl Roster {
 
     /// Merges changes, and returns the updated lines.
     pub fn merge(&mut self, changes: impl IntoIterator<Item = Change>) -> Vec<Change> {
-        let mut news: Vec<Change> = Vec::new();
+        let mut updated: Vec<Change> = Vec::new();
         for (about, line) in changes {
             let has_room = self.lines.len() < LINES_MAX;
             match self.lines.get_mut(&about) {
@@ -351,25 +353,26 @@ impl Roster {
                     current.merge(&line);
                     debug_assert!(before.removed.is_none() || current.removed.is_some(), "removals are permanent");
                     if *current != before {
-                        news.push((about, current.clone()));
+                        updated.push((about, current.clone()));
                     }
                 }
                 None if has_room => {
                     self.lines.insert(about, line.clone());
-                    news.push((about, line));
+                    updated.push((about, line));
                 }
                 None => {}
             }
         }
-        if !news.is_empty() {
+
+        if !updated.is_empty() {
             self.fingerprint = OnceLock::new();
         }
-        for (_, line) in &news {
+        for (_, line) in &updated {
             if let Grant::Closed(closed) = line.grant {
                 self.closed = self.closed.take().max(Some((line.at, line.by.clone(), closed)));
             }
         }
-        news
+        updated
     }
 
     /// The changes that remove these lines.
@@ -413,6 +416,7 @@ impl Roster {
         if *issuer != me {
             return Err(NotAdmitted::Unknown);
         }
+
         if let Some(assignment) = self.gateway(&newcomer.key) {
             // The retry consumes this token too, so that nobody else can join with it.
             let has_used = current.used.contains_key(&newcomer.key) || current.used.len() >= *uses as usize;
@@ -421,6 +425,7 @@ impl Roster {
             let changes = if has_used { Vec::new() } else { vec![(newcomer.token, token)] };
             return Ok((assignment.clone(), changes));
         }
+
         if self.lines.contains_key(&newcomer.key) {
             return Err(NotAdmitted::Removed);
         }
@@ -432,6 +437,7 @@ impl Roster {
         if *until < now {
             return Err(NotAdmitted::TooOld { until: *until });
         }
+
         if let (Some(bound), Some(wanted)) = (region, &newcomer.region)
             && bound != wanted
         {
@@ -442,6 +448,7 @@ impl Roster {
         {
             return Err(NotAdmitted::Other(bound.to_string()));
         }
+
         let name = match (node, &newcomer.node) {
             (Some(bound), _) => bound.clone(),
             (None, Some(wanted)) if self.keys_of(wanted).next().is_some() || is_taken(wanted) => {
@@ -453,6 +460,7 @@ impl Roster {
                 Naming::Key => NodeId::new(&format!("gw-{}", newcomer.key.short())).expect("a valid name"),
             },
         };
+
         let mut changes = self.removing(self.keys_of(&name), by, now);
         let mut token = current.clone();
         token.used.insert(newcomer.key, now);

@@ -33,13 +33,14 @@ impl Roster {
     /// The removed gateways whose region is known.
     pub fn removed_gateways(&self, founders: &Founders) -> BTreeMap<NodeId, RemovedGateway> {
         let keys = Keys::new(self, founders);
-        let removed = |(node, lines): (&&NodeId, &Vec<&Line>)| {
+        let removed = keys.by_node.iter().filter_map(|(node, lines)| {
             let last = *lines.last()?;
             let at = last.removed.as_ref()?.0;
-            let is_bound = last.place()?.region.is_some() || founders.values().flatten().any(|it| it == *node);
+            let is_bound =
+                last.place()?.region.is_some() || founders.values().flatten().any(|founder| founder == *node);
             Some(((*node).clone(), RemovedGateway { region: keys.region(last)?.clone(), is_bound, at }))
-        };
-        keys.by_node.iter().filter_map(removed).collect()
+        });
+        removed.collect()
     }
 
     /// The former regions of all gateways that have moved.
@@ -71,8 +72,7 @@ impl Roster {
     /// Whether a region has another gateway than `node`.
     pub fn has_others_in(&self, region: &RegionId, node: &NodeId, founders: &Founders) -> bool {
         let keys = Keys::new(self, founders);
-        let mut others = keys.by_node.iter().filter(|(name, _)| **name != node).flat_map(|(_, lines)| lines);
-        others.any(|line| line.holds() && keys.region(line) == Some(region))
+        keys.of_others(node).any(|line| line.holds() && keys.region(line) == Some(region))
     }
 
     /// When each gateway was last removed or replaced. Its replicas may then have had the only copies of its tail.
@@ -86,22 +86,26 @@ impl Roster {
     /// The periods in which a gateway used disks that were replaced while it was alone in its region.
     pub fn disks_replaced_alone(&self, node: &NodeId, founders: &Founders) -> Vec<Range<Wall>> {
         let keys = Keys::new(self, founders);
-        let others = || keys.by_node.iter().filter(|(name, _)| **name != node).flat_map(|(_, lines)| lines);
-        let was_valid = |line: &Line, at| line.at <= at && line.removed.as_ref().is_none_or(|(end, _)| at < *end);
         let mut disks = former_disks(keys.by_node.get(node).map_or(&[], Vec::as_slice), &self.new_disks_of(node));
-        disks.retain(|(key, used)| !others().any(|it| was_valid(it, used.end) && keys.region(it) == keys.region(key)));
+        disks.retain(|(key, used)| {
+            !keys.of_others(node).any(|other| was_valid_at(other, used.end) && keys.region(other) == keys.region(key))
+        });
         disks.into_iter().map(|(_, used)| used).collect()
     }
+}
+
+fn was_valid_at(key: &Line, at: Wall) -> bool {
+    key.at <= at && key.removed.as_ref().is_none_or(|(end, _)| at < *end)
 }
 
 /// The last key and the period of use of each former disk, given a gateway's keys in order. Keys whose validity
 /// overlaps are those of one disk: `rekey` adds the new key before it removes the old one. At the times `restored`, a
 /// key has moved to a new disk.
 fn former_disks<'a>(keys: &[&'a Line], restored: &[Wall]) -> Vec<(&'a Line, Range<Wall>)> {
-    let overlap = |old: &&Line, new: &&Line| old.removed.as_ref().is_none_or(|(at, _)| new.at < *at);
     let mut disks = Vec::new();
-    for keys in keys.chunk_by(overlap) {
-        let (mut start, last) = (keys[0].at, keys[keys.len() - 1]);
+    for keys in keys.chunk_by(|old, new| old.removed.as_ref().is_none_or(|(at, _)| new.at < *at)) {
+        let mut start = keys[0].at;
+        let last = keys[keys.len() - 1];
         let removed = last.removed.as_ref().map(|(at, _)| *at);
         let moves = restored.iter().copied().filter(|at| keys[0].at < *at && removed.is_none_or(|end| *at < end));
         disks.extend(moves.chain(removed).map(|end| (last, std::mem::replace(&mut start, end)..end)));
@@ -123,8 +127,15 @@ impl<'a> Keys<'a> {
                 by_node.entry(&assignment.node).or_default().push(line);
             }
         }
-        by_node.values_mut().for_each(|lines| lines.sort_by_key(|line| (line.holds(), line.at)));
+        for lines in by_node.values_mut() {
+            lines.sort_by_key(|line| (line.holds(), line.at));
+        }
         Self { by_node, founders }
+    }
+
+    /// The keys of all gateways but `node`.
+    fn of_others(&self, node: &NodeId) -> impl Iterator<Item = &'a Line> {
+        self.by_node.iter().filter(move |(name, _)| **name != node).flat_map(|(_, lines)| lines).copied()
     }
 
     /// A key without a region belongs to the region of the gateway that admitted it.

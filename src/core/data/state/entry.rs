@@ -223,9 +223,7 @@ pub struct Entry {
 impl Entry {
     /// True if `self` replaces `other`: the larger stamp, and of equal stamps the larger value bytes, then scope.
     pub fn supersedes(&self, other: &Self) -> bool {
-        let rank = |e: &Self| (e.stamp, e.scope);
-        self.stamp > other.stamp
-            || (self.stamp == other.stamp && (self.value.as_str(), rank(self)) > (other.value.as_str(), rank(other)))
+        (self.stamp, self.value.as_str(), self.scope) > (other.stamp, other.value.as_str(), other.scope)
     }
 }
 

@@ -55,8 +55,9 @@ impl Filter {
         let mixed = (fingerprint ^ self.salt.wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_mul(0xd6e8_feb8_6659_fd93);
         let first = mixed >> 32;
         let step = (mixed ^ (mixed >> 29)) & 0xffff_ffff | 1;
-        let probe = move |i: u64| ((first.wrapping_add(i * step) & 0xffff_ffff) * bits) >> 32;
-        (0..if bits == 0 { 0 } else { PROBES }).map(move |i| probe(i) as usize)
+
+        let probes = if bits == 0 { 0 } else { PROBES };
+        (0..probes).map(move |i| (((first.wrapping_add(i * step) & 0xffff_ffff) * bits) >> 32) as usize)
     }
 }
 

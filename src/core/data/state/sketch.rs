@@ -140,7 +140,9 @@ impl Sketch {
     /// Number of fingerprints, and their sum modulo 2^64.
     pub fn summary(&self) -> (u64, u64) {
         let Some(mut all) = self.symbols.first().copied() else { return (0, 0) };
-        self.unapplied().for_each(|change| all.add(change.hashed().symbol));
+        for change in self.unapplied() {
+            all.add(change.hashed().symbol);
+        }
         (u64::from(all.count as u32), all.sum)
     }
 
@@ -230,7 +232,9 @@ impl Change {
 /// Symbols of the union of two disjoint sets, from theirs.
 pub fn union(one: Vec<Symbol>, other: &[Symbol]) -> Vec<Symbol> {
     let mut symbols = one;
-    symbols.iter_mut().zip(other).for_each(|(symbol, more)| symbol.add(*more));
+    for (symbol, more) in symbols.iter_mut().zip(other) {
+        symbol.add(*more);
+    }
     symbols
 }
 
@@ -245,6 +249,7 @@ fn apply(symbols: &mut [Symbol], changes: &[Change]) {
         added[at] = hashed.symbol;
         states[at] = hashed.indices.state;
     }
+
     let end = symbols.len().min(SYMBOLS_MAX);
     let mut left = changes.len();
     while left > 0 {
@@ -261,7 +266,9 @@ fn apply(symbols: &mut [Symbol], changes: &[Change]) {
                 indices[at] = indices[left];
             }
         }
-        iter::zip(&mut indices[..left], &drawn).for_each(|(index, drawn)| *index = after(*index, *drawn));
+        for (index, drawn) in iter::zip(&mut indices[..left], &drawn) {
+            *index = after(*index, *drawn);
+        }
     }
 }
 
@@ -280,7 +287,11 @@ pub struct Difference {
 pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
     let mut left: Vec<Symbol> = theirs.to_vec();
     left.truncate(ours.len());
-    left.iter_mut().zip(ours).for_each(|(symbol, own)| symbol.add(own.negated()));
+    for (symbol, own) in left.iter_mut().zip(ours) {
+        symbol.add(own.negated());
+    }
+
+    // A pure symbol gives one fingerprint. Taking that out of its other symbols may make them pure too.
     let mut found = Difference::default();
     let mut pure: Vec<usize> = (0..left.len()).filter(|index| left[*index].pure().is_some()).collect();
     while let Some(index) = pure.pop() {
@@ -296,6 +307,7 @@ pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
             // More fingerprints than these symbols can encode: the symbols are invalid.
             return None;
         }
+
         let Hashed { symbol, indices: places } = Hashed::of(fingerprint);
         let taken = if theirs { symbol.negated() } else { symbol };
         for index in places {
@@ -306,6 +318,7 @@ pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
             }
         }
     }
+
     found.ours.sort_unstable();
     found.theirs.sort_unstable();
     (!left.is_empty() && left.iter().all(|symbol| *symbol == Symbol::default())).then_some(found)
@@ -316,8 +329,7 @@ pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
 /// The difference `d` shows in the variance of the counts, which is `d p (1 - p)` for a symbol with probability `p`.
 /// The result is right to about one part in `sqrt(n / 2)` for `n` counts.
 pub fn distance(ours: &[Symbol], counts: &[i32]) -> u64 {
-    let differ = |(own, theirs): (&Symbol, &i32)| f64::from(theirs.wrapping_sub(own.count));
-    let mut differs = ours.iter().zip(counts).map(differ);
+    let mut differs = ours.iter().zip(counts).map(|(own, theirs)| f64::from(theirs.wrapping_sub(own.count)));
     let Some(all) = differs.next() else { return 0 };
     let mut sum = 0.0;
     let mut n = 0.0;

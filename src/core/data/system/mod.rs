@@ -224,9 +224,9 @@ impl Outline {
     /// The outline of a global document.
     pub fn of(document: &Document) -> Self {
         let header = document.header();
-        let is_stale = |region: &&RegionId| header.regions.get(*region).is_none_or(|at| at.stale_ms.is_some());
-        let stale =
-            header.all_regions().map(|(region, _)| region).filter(is_stale).take(Self::STALE_MAX).cloned().collect();
+        let regions = header.all_regions().map(|(region, _)| region);
+        let stale = regions.filter(|region| header.regions.get(*region).is_none_or(|at| at.stale_ms.is_some()));
+        let stale = stale.take(Self::STALE_MAX).cloned().collect();
         Self { taken_at: header.taken_at.time.wall(), counts: header.counts, layout: Self::layout_of(document), stale }
     }
 
@@ -512,9 +512,11 @@ pub fn understand(channel: &Channel, value: &Value) -> Result<SystemValue, Value
 #[inline(never)]
 fn parse_any(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError> {
     value.check()?;
+
     let malformed = |why: String| ValueError::Malformed { channel: channel.to_string(), why };
     let json = |error: serde_json::Error| malformed(error.to_string());
     let name = |text: &str| NodeId::new(text).map_err(|error| malformed(error.to_string()));
+
     Ok(match channel.as_str() {
         NODE => SystemValue::Node(value.read().map_err(json)?),
         LEADER => SystemValue::Leader(value.read().map_err(json)?),

@@ -172,17 +172,19 @@ impl ChainProgress {
     /// Records that the target has the readings in `times` from position `after` up to `position`. Times whose progress
     /// has not reached `after` keep their position.
     pub(crate) fn advance_from(&mut self, times: Range<Wall>, after: Position, position: Position) {
-        let advanced =
-            |time, own: Position| if times.contains(&time) && own >= after { own.max(position) } else { own };
-        self.update([times.start, times.end].into_iter(), advanced);
+        self.update([times.start, times.end].into_iter(), |time, own| {
+            if times.contains(&time) && own >= after { own.max(position) } else { own }
+        });
     }
 
     fn update(&mut self, boundaries: impl Iterator<Item = Wall>, position: impl Fn(Wall, Position) -> Position) {
         let mut times: BTreeSet<Wall> = boundaries.chain(self.steps.iter().map(|step| step.from)).collect();
         times.insert(Self::ALL_TIMES.start);
         times.remove(&Self::ALL_TIMES.end);
-        let step = |from| ProgressStep { from, position: position(from, self.position_at(from)) };
-        let mut steps: Vec<ProgressStep> = times.into_iter().map(step).collect();
+
+        let steps =
+            times.into_iter().map(|from| ProgressStep { from, position: position(from, self.position_at(from)) });
+        let mut steps: Vec<ProgressStep> = steps.collect();
         steps.dedup_by_key(|step| step.position);
         (self.life, self.piece) = steps.iter().map(|step| step.position).min().expect("there is a step from time 0");
         self.steps = if steps.len() > 1 { steps } else { Vec::new() };

@@ -43,7 +43,9 @@ impl MemoryHistory {
                 Keep::Inventory(inventory) => self.inventory = inventory,
                 Keep::Watermarks(watermarks) => self.watermarks = watermarks,
                 Keep::Release { chain, places } => {
-                    places.into_iter().for_each(|position| drop(self.copies.remove(&(chain.clone(), position))));
+                    for position in places {
+                        self.copies.remove(&(chain.clone(), position));
+                    }
                 }
             }
         }
@@ -53,19 +55,20 @@ impl MemoryHistory {
     pub fn sum_up(&self, me: &Voter, now: Wall) -> Option<Sealed> {
         let own: Vec<&Block> =
             self.blocks.values().filter(|block| block.chain() == *me).map(|block| &**block).collect();
-        let mark = |block: &&Block| {
+        let marks = own.iter().map(|block| {
             let &Header { number, kind, from, to, count, .. } = &block.header;
             Mark { number, kind, from, to, count }
-        };
-        let due = series::due(&own.iter().map(mark).collect::<Vec<_>>(), now)?;
-        let of = |kind: Kind| {
-            let these = own.iter().filter(move |block| block.header.kind == kind);
-            these.filter_map(|block| block.payload.as_deref())
+        });
+        let due = series::due(&marks.collect::<Vec<_>>(), now)?;
+
+        let payloads_of = |kind: Kind| {
+            let blocks = own.iter().filter(move |block| block.header.kind == kind);
+            blocks.filter_map(|block| block.payload.as_deref())
         };
         let mut table = Table::new();
         if due.kind == Kind::Minute {
             let mut samples = Series::new();
-            for payload in of(Kind::Raw) {
+            for payload in payloads_of(Kind::Raw) {
                 append(&mut samples, series::unpack(payload, |_, _| true).unwrap_or_default());
             }
             for (source, mut samples) in samples {
@@ -74,7 +77,7 @@ impl MemoryHistory {
             }
         } else {
             let mut minutes = Table::new();
-            for payload in of(Kind::Minute) {
+            for payload in payloads_of(Kind::Minute) {
                 append(&mut minutes, series::unpack_rows(payload, |_, _| true).unwrap_or_default());
             }
             for (source, mut minutes) in minutes {

@@ -70,13 +70,13 @@ impl UplinkBatch {
         let text = inflate(&self.data, bytes_max)
             .ok_or_else(|| format!("a batch is not deflated, or has more than {bytes_max} bytes"))?;
         let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        let read = |line| match Message::decode(line).map_err(|error| error.to_string())? {
+        let messages = lines.map(|line| match Message::decode(line).map_err(|error| error.to_string())? {
             Message::Uplink(UplinkMessage::UplinkBatch(_)) | Message::Session(_) => {
                 Err("a batch holds no batch, and nothing that opens or closes a link".to_owned())
             }
             message => Ok(message),
-        };
-        lines.map(read).collect()
+        });
+        messages.collect()
     }
 }
 

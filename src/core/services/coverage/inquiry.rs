@@ -76,44 +76,29 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     let Some(history) = node.history() else { return Vec::new() };
     let me = &node.params().node;
     let home = &node.params().region;
-    let is_near = |origin: &NodeId| coverage::is_near(node, origin);
     let announcing: VecSet<NodeId> =
         node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin.clone()).collect();
-    let mut members: BTreeSet<NodeId> = announcing.iter().filter(|it| is_near(it)).cloned().collect();
-    // A voter not seen since this gateway started may have a history.
-    let voters = node
-        .group()
-        .into_iter()
-        .flat_map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect::<Vec<_>>());
-    members.extend(voters.filter(|voter| node.replica().member(voter).is_none()));
-    // The same holds for the other gateways of a closed cluster, whose roster does not expire.
-    let is_flat = node.topology().count_regions() <= 1 && node.params().initial_voters.contains_key(home);
-    let admitted = node.roster().members().into_iter().filter(|(_, region)| region.map_or(is_flat, |it| it == home));
-    members.extend(
-        admitted.map(|(gateway, _)| gateway.clone()).filter(|gateway| node.replica().member(gateway).is_none()),
-    );
-    // After a restart, other regions give back the `@node` of a gateway that is cut off, but not its `@history`.
-    let described = node.replica().members().filter(|(_, info)| info.region == *home && info.confirms && !info.left);
-    members.extend(described.map(|(gateway, _)| gateway.clone()));
-    // Until a gateway has joined, it does not know whether its disk is new or has replaced a lost one.
-    let has_joined = node.group().is_some();
-    if !has_joined {
-        members.extend(node.params().initial_voters.get(home).into_iter().flatten().cloned());
-    }
+    let members = members_with_history(node, &announcing);
+
     let mut stored = BTreeMap::<NodeId, Vec<_>>::new();
     for (holder, chain) in coverage::held(node) {
         stored.entry(chain.node.clone()).or_default().push((holder, chain));
     }
+
     // A released gateway lets its `@history` expire while it seals nothing.
     let known = node.replica().members().map(|(origin, _)| origin);
     let mut origins: BTreeSet<NodeId> = members.iter().chain(known).chain(stored.keys()).cloned().collect();
     let removed = node.roster().removed_names();
     let mut forgotten = removed.clone();
-    forgotten.retain(|it| !origins.contains(*it) && node.region_of(it).is_none_or(|region| region == *home));
+    forgotten
+        .retain(|origin| !origins.contains(*origin) && node.region_of(origin).is_none_or(|region| region == *home));
     origins.extend(forgotten.iter().copied().cloned());
-    let origins: Vec<NodeId> =
-        origins.into_iter().filter(|it| is_near(it) && pattern.matches_node(home.as_str(), it.as_str())).collect();
+    let origins: Vec<NodeId> = origins
+        .into_iter()
+        .filter(|origin| coverage::is_near(node, origin) && pattern.matches_node(home.as_str(), origin.as_str()))
+        .collect();
     let usual_keepers = keepers_among(members.iter().cloned(), &origins);
+
     let mut last_seen = BTreeMap::<&NodeId, Wall>::new();
     let mut last_reading = BTreeMap::<&NodeId, Wall>::new();
     for (key, entry) in node.replica().iter() {
@@ -124,27 +109,34 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
             *time = entry.stamp.wall().max(*time);
         }
     }
+
     let watermarks = history.watermarks();
     let mut disk_losses = node.roster().disk_losses();
     // Other removed gateways count as stopped.
-    disk_losses.retain(|it, _| forgotten.contains(it) || !removed.contains(it));
-    let source = |(origin, default_keepers): (NodeId, Vec<NodeId>)| {
+    disk_losses.retain(|origin, _| forgotten.contains(origin) || !removed.contains(origin));
+
+    let sources = origins.into_iter().zip(usual_keepers).map(|(origin, default_keepers)| {
         let mut keepers: Vec<NodeId> = Vec::new();
         for keeper in history.keepers_of(&origin).cloned().chain(history.holders_of(&origin)) {
             if keeper != *me && keeper != origin && !keepers.contains(&keeper) {
                 keepers.push(keeper);
             }
         }
+
         let liveness = node.liveness_of(&origin);
         let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
         let info = node.replica().member(&origin).cloned();
         let lost_disk = disk_losses.get(&origin).map(|&at| {
-            let seen = |it: &NodeId| last_seen.get(it).copied().max(watermarks.get(it).map(|mark| mark.time));
-            let is_unseen = |it: &&NodeId| seen(it).is_none_or(|seen| seen < at + HANDED_OVER_WITHIN);
-            let is_running = |it: &&NodeId| keepers.contains(it) && node.liveness_of(it) == Some(Liveness::Alive);
-            let unseen = default_keepers.iter().filter(is_unseen).cloned().collect();
-            LostDisk { at, unseen, running: default_keepers.iter().filter(is_running).cloned().collect() }
+            let unseen = default_keepers.iter().filter(|keeper| {
+                let seen = last_seen.get(keeper).copied().max(watermarks.get(*keeper).map(|mark| mark.time));
+                seen.is_none_or(|seen| seen < at + HANDED_OVER_WITHIN)
+            });
+            let running = default_keepers
+                .iter()
+                .filter(|keeper| keepers.contains(keeper) && node.liveness_of(keeper) == Some(Liveness::Alive));
+            LostDisk { at, unseen: unseen.cloned().collect(), running: running.cloned().collect() }
         });
+
         Source {
             keepers,
             last_reading: last_reading.get(&origin).copied(),
@@ -163,14 +155,47 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
             was_cut_off: liveness == Some(Liveness::Dead)
                 && (fell_silent(node, &origin, info.as_ref()) || died_during_stall(node, &origin)),
             info,
-            has_joined,
+            has_joined: node.group().is_some(),
             is_held: history.holds(&origin),
             is_alive: liveness == Some(Liveness::Alive),
             is_kept,
             origin,
         }
-    };
-    origins.into_iter().zip(usual_keepers).map(source).collect()
+    });
+    sources.collect()
+}
+
+/// The gateways of this region that have a history, or may have one. `announcing` are those with a `@history` entry.
+fn members_with_history(node: &Node, announcing: &VecSet<NodeId>) -> BTreeSet<NodeId> {
+    let home = &node.params().region;
+    let mut members: BTreeSet<NodeId> =
+        announcing.iter().filter(|origin| coverage::is_near(node, origin)).cloned().collect();
+
+    // A voter not seen since this gateway started may have a history.
+    if let Some(group) = node.group() {
+        let voters = group.voters();
+        members.extend(
+            voters.iter().map(|voter| voter.node.clone()).filter(|voter| node.replica().member(voter).is_none()),
+        );
+    }
+
+    // The same holds for the other gateways of a closed cluster, whose roster does not expire.
+    let is_flat = node.topology().count_regions() <= 1 && node.params().initial_voters.contains_key(home);
+    for (gateway, region) in node.roster().members() {
+        if region.map_or(is_flat, |region| region == home) && node.replica().member(gateway).is_none() {
+            members.insert(gateway.clone());
+        }
+    }
+
+    // After a restart, other regions give back the `@node` of a gateway that is cut off, but not its `@history`.
+    let described = node.replica().members().filter(|(_, info)| info.region == *home && info.confirms && !info.left);
+    members.extend(described.map(|(gateway, _)| gateway.clone()));
+
+    // Until a gateway has joined, it does not know whether its disk is new or has replaced a lost one.
+    if node.group().is_none() {
+        members.extend(node.params().initial_voters.get(home).into_iter().flatten().cloned());
+    }
+    members
 }
 
 /// Whether a gateway's latest incarnation is suspected, and no suspicion is due to a refused connection.
@@ -178,17 +203,18 @@ fn fell_silent(node: &Node, origin: &NodeId, info: Option<&NodeInfo>) -> bool {
     let Some(info) = info else { return false };
     let channel = system::suspect_channel(origin);
     let all = node.replica().of_channel(channel.as_str()).filter_map(|(_, entry)| entry.value.read().ok());
-    let suspicions: Vec<system::Suspicion> = all.filter(|it: &system::Suspicion| it.of >= info.start).collect();
+    let suspicions: Vec<system::Suspicion> =
+        all.filter(|suspicion: &system::Suspicion| suspicion.of >= info.start).collect();
     !suspicions.is_empty() && suspicions.iter().all(|suspicion| !suspicion.refused)
 }
 
 /// Whether a gateway was suspected just as this one resumed from a stall, in which it could not take copies.
 fn died_during_stall(node: &Node, origin: &NodeId) -> bool {
     const MARGIN: Duration = Duration::from_secs(10);
-    let is_near_resume = |time: Wall| node.resumed_at.iter().any(|at| (*at - MARGIN..*at + MARGIN).contains(&time));
     let channel = system::suspect_channel(origin);
     let mut suspicions = node.replica().of_channel(channel.as_str());
-    suspicions.any(|(_, entry)| is_near_resume(entry.stamp.wall()))
+    suspicions
+        .any(|(_, entry)| node.resumed_at.iter().any(|at| (*at - MARGIN..*at + MARGIN).contains(&entry.stamp.wall())))
 }
 
 /// Whether the answers have all readings of a gateway.
@@ -231,6 +257,7 @@ impl<'a> Inquiry<'a> {
         if origin != me && (source.is_alive || !source.is_held) {
             unasked.push_front(origin);
         }
+
         let answered = Answered::from_iter(is_usable.then(|| (me.clone(), source.synced)));
         let mut inquiry = Self {
             source,
@@ -244,10 +271,12 @@ impl<'a> Inquiry<'a> {
             watermark: if is_usable { source.watermark } else { None },
             handed_over: BTreeSet::new(),
         };
+
         // A new disk gets the blocks before the tail.
         let is_current = source.is_alive && source.is_linked && source.synced.is_some_and(|at| !source.is_stale(at));
         let has_copy = is_usable && source.is_held && is_current && !inquiry.lacks_lost_tail();
-        inquiry.is_local = has_copy || source.is_forgotten && inquiry.lost_disk().is_none();
+        let is_unrecoverable = source.is_forgotten && inquiry.lost_disk().is_none();
+        inquiry.is_local = has_copy || is_unrecoverable;
         inquiry
     }
 
@@ -273,7 +302,7 @@ impl<'a> Inquiry<'a> {
             return false;
         }
         let mut others = self.answered.clone();
-        others.retain(|it, _| !self.deleting.contains(it));
+        others.retain(|gateway, _| !self.deleting.contains(gateway));
         others.is_empty() || !self.source.holders.has_blocks(&others, None)
     }
 
@@ -299,8 +328,11 @@ impl<'a> Inquiry<'a> {
         // Two replicas get the last segment at slightly different times.
         self.watermark = all.max_by_key(|mark| (self.is_final(mark), mark.time));
         let Some(disk) = &self.source.lost_disk else { return };
-        let has_run = |it: &&NodeId| watermarks.get(*it).is_some_and(|mark| mark.time >= disk.at + HANDED_OVER_WITHIN);
-        self.handed_over.extend(disk.unseen.iter().filter(has_run).cloned());
+        for keeper in &disk.unseen {
+            if watermarks.get(keeper).is_some_and(|mark| mark.time >= disk.at + HANDED_OVER_WITHIN) {
+                self.handed_over.insert(keeper.clone());
+            }
+        }
     }
 
     /// Whether a copy ends with the source's last segment before a clean stop, and no later start is known.
@@ -329,10 +361,12 @@ impl<'a> Inquiry<'a> {
         if self.is_local {
             return Coverage::Complete;
         }
+
         let fresh = answered
             .iter()
-            .map(|(it, synced)| (it.clone(), synced.filter(|at| *at >= times.end || !source.is_stale(*at))));
+            .map(|(gateway, synced)| (gateway.clone(), synced.filter(|at| *at >= times.end || !source.is_stale(*at))));
         let has_copied_tail = source.holders.has_tail(&fresh.collect());
+
         if source.is_forgotten {
             let is_complete = has_copied_tail || !self.lacks_lost_tail();
             return if is_complete { Coverage::Complete } else { Coverage::MissingSince(times.start) };
@@ -341,6 +375,7 @@ impl<'a> Inquiry<'a> {
         if self.lacks_lost_tail() {
             return Coverage::MissingSince(times.start);
         }
+
         if answered.contains_key(&source.origin) {
             let is_covered = self.has_blocks(answered) && (source.has_joined || has_copied_tail);
             let is_complete = is_covered || self.until() <= times.start;
@@ -349,11 +384,13 @@ impl<'a> Inquiry<'a> {
         if answered.is_empty() || !self.has_blocks(answered) || !(self.has_tail || has_copied_tail) {
             return Coverage::MissingSince(times.start);
         }
+
         let synced = answered.values().flatten().max().copied();
         // Replicas that have all started since the source last ran may have been down while it took readings.
         if (source.is_known_indirectly || source.last_reading.is_some()) && synced.is_none() && !self.has_tail {
             return Coverage::MissingSince(times.start);
         }
+
         let since = synced.or(source.last_seen).unwrap_or_default();
         if self.has_tail || source.has_stopped {
             return Coverage::Complete;
@@ -366,7 +403,8 @@ impl<'a> Inquiry<'a> {
     pub fn is_copy_superseded(&self) -> bool {
         let Source { origin, holders, is_kept, .. } = self.source;
         let has_all = self.running().is_some() && self.has_blocks(&Answered::from([(origin.clone(), None)]));
-        origin != self.me && (has_all && !is_kept || !holders.is_corrected_at(self.me))
+        let is_dispensable = has_all && !is_kept;
+        origin != self.me && (is_dispensable || !holders.is_corrected_at(self.me))
     }
 
     /// The `@node` information of the source gateway, once that gateway has answered.
@@ -388,8 +426,8 @@ impl<'a> Inquiry<'a> {
     /// Whether a replica that may have the only copy of a lost disk's tail has not answered.
     fn lacks_lost_tail(&self) -> bool {
         let Some(disk) = self.lost_disk() else { return false };
-        let unseen = disk.unseen.iter().filter(|it| !self.handed_over.contains(*it));
-        unseen.chain(&disk.running).any(|it| !self.answered.contains_key(it))
+        let unseen = disk.unseen.iter().filter(|keeper| !self.handed_over.contains(*keeper));
+        unseen.chain(&disk.running).any(|keeper| !self.answered.contains_key(keeper))
     }
 
     fn has_blocks(&self, answered: &Answered) -> bool {

@@ -40,16 +40,16 @@ impl Holders {
 
     /// True if the responders have all blocks, ignoring the chain `except`.
     pub fn has_blocks(&self, answered: &Answered, except: Option<StoreId>) -> bool {
-        self.chains
-            .iter()
-            .all(|(store, holders)| Some(*store) == except || holders.iter().any(|it| answered.contains_key(it)))
+        self.chains.iter().all(|(store, holders)| {
+            Some(*store) == except || holders.iter().any(|holder| answered.contains_key(holder))
+        })
     }
 
     /// True if the responders have all of the tail that its gateway has sent. A replica that has restarted since may
     /// lack a part.
     pub(crate) fn has_tail(&self, answered: &Answered) -> bool {
-        let answers = || self.keepers.iter().map(|keeper| answered.get(keeper));
-        answers().all(|answer| answer.is_some()) || answers().flatten().any(Option::is_some)
+        self.keepers.iter().all(|keeper| answered.contains_key(keeper))
+            || self.keepers.iter().any(|keeper| answered.get(keeper).is_some_and(Option::is_some))
     }
 
     /// False if this gateway lacks corrections, and would show readings that are struck out.

@@ -47,6 +47,7 @@ impl Batch {
     ) -> Self {
         let covers = examined.max(task.progress.lowest_within(&selection.times));
         let mut batch = Self { times: selection.times.clone(), covers, ..Self::default() };
+
         for seal in pending.seals.iter().filter(|seal| seal.covers > covers) {
             let Some(of_seal) = Self::of_seal(task, seal, store, selection) else { return batch };
             batch = of_seal;
@@ -57,6 +58,7 @@ impl Batch {
         if pending.is_blocked {
             return batch;
         }
+
         let mut count = 0;
         let sealed = batch.covers;
         for segment in task.pieces.iter().filter(|segment| position(segment.place) > sealed) {
@@ -91,6 +93,7 @@ impl Batch {
                 break;
             }
             read_until = read_until.max(times.end);
+
             let is_missing = |sample: &Sample| task.progress.position_at(sample.time) < seal.covers;
             let selection = Selection { times, sensors: selection.sensors };
             let mut readings = Series::new();
@@ -99,6 +102,7 @@ impl Batch {
                 Err(Unavailable::Repairing) => return None,
                 Ok(_) | Err(Unavailable::Gone) => batch.lost += block.count,
             }
+
             let sent = sent_as_segments(task, seal, &selection);
             for (source, mut samples) in readings {
                 samples.retain(|sample| !contains(sent.get(&source), sample));
@@ -122,6 +126,7 @@ pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl 
     if sent.is_empty() {
         return;
     }
+
     let mut times: Vec<(Wall, bool)> = Vec::new();
     for block in &seal.blocks {
         let Ok(payload) = store.payload(&task.progress.chain(), block.number) else { return };
@@ -131,6 +136,7 @@ pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl 
             times.extend(samples.iter().map(|sample| (sample.time, contains(sent, sample))));
         }
     }
+
     // A time with a missing reading sorts first, and so counts as missing.
     times.sort_unstable();
     times.dedup_by_key(|(time, _)| *time);
@@ -150,17 +156,22 @@ fn sent_as_segments(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) ->
         let place = position(segment.place);
         let is_copy = segment.is_copy() && place <= seal.covers;
         if place > seal.after && (is_copy || progress.has_position_in(place..seal.covers)) {
-            let is_sent = |it: &Sample| progress.position_at(it.time) >= place || task.has_original(segment, it.time);
+            let is_sent =
+                |sample: &Sample| progress.position_at(sample.time) >= place || task.has_original(segment, sample.time);
             // The readings of a segment that cannot be decoded are sent again.
             let _ = decode(&segment.samples, selection, is_sent, &mut sent);
         }
     }
-    sent.values_mut().for_each(series::arrange);
+    for samples in sent.values_mut() {
+        series::arrange(samples);
+    }
     sent
 }
 
 fn contains(samples: Option<&Vec<Sample>>, sample: &Sample) -> bool {
-    samples.is_some_and(|all| all.binary_search_by_key(&sample.time, |it| it.time).is_ok_and(|at| all[at] == *sample))
+    samples.is_some_and(|all| {
+        all.binary_search_by_key(&sample.time, |other| other.time).is_ok_and(|at| all[at] == *sample)
+    })
 }
 
 /// Appends the selected readings of a payload that pass `keep`, and returns their number.

@@ -65,12 +65,15 @@ impl PendingBlocks {
         let chain = task.progress.chain();
         self.seals.retain(|seal| seal.last_block > task.progress.block);
         self.is_blocked = false;
+
         let known = self.seals.len();
         let last_block = self.seals.back().map_or(task.progress.block, |seal| seal.last_block);
         if last_block >= task.head {
             return 0;
         }
-        let mut after = position(store.header(&chain, last_block).map_or(TailPosition::default(), |it| it.covers));
+
+        let mut after =
+            position(store.header(&chain, last_block).map_or(TailPosition::default(), |block| block.covers));
         let mut blocks = Vec::new();
         for number in last_block + 1..=task.head {
             let Block { header, covers, .. } = match store.header(&chain, number) {
@@ -81,6 +84,7 @@ impl PendingBlocks {
                     break;
                 }
             };
+
             if header.kind == Kind::Raw {
                 let end = Wall::from_millis(header.to.as_millis().saturating_add(1));
                 blocks.push(BlockInfo { number, times: header.from..end, count: header.count });

@@ -13,7 +13,6 @@ use crate::id::{NodeId, Voter};
 use crate::keeping::{Segment, TailPosition};
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::state::entry::KeyRef;
 use crate::system::{ChainProgress, SenderState};
 use crate::time::{Mono, Wall};
 use crate::vec_map::VecSet;
@@ -119,6 +118,7 @@ impl Chains {
         let me = &node.params().node;
         let stored = history.held();
         self.states.retain(|chain, _| stored.contains(chain));
+
         let mut tasks = Vec::new();
         for chain in stored {
             let owner = &chain.node;
@@ -136,7 +136,8 @@ impl Chains {
                 history.is_host_of(owner) || sites::stands_in(history, table, me, owner, state.claimed.is_some())
             } else {
                 let mut candidates = [owner].into_iter().chain(history.keepers_of(owner));
-                let is_first = owner == me || candidates.find(|it| table.reaching.contains(*it)) == Some(me);
+                let is_first =
+                    owner == me || candidates.find(|candidate| table.reaching.contains(*candidate)) == Some(me);
                 is_first && !is_reserved
             };
             state.claimed = (reaches && is_ours).then(|| state.claimed.unwrap_or(now));
@@ -172,8 +173,10 @@ impl ChainState {
         if sealed > 0 {
             self.seals.push((position(covers), self.unsealed.drain(..sealed).collect()));
         }
+
         let last = self.unsealed.last().map_or(covers, |segment| segment.place);
         self.unsealed.extend(history.pieces_after(&chain, last));
+
         let recent = self.seals.iter().rev().take(RECENT_SEALS).map(|(end, _)| *end).min().unwrap_or_default();
         self.seals.retain(|(end, segments)| {
             let is_recent_and_unsent = *end >= recent && (progress.life, progress.piece) < *end;
@@ -204,13 +207,13 @@ fn begin(history: &History, table: &Table, chain: &Voter) -> ChainProgress {
 pub fn unsent(node: &Node, table: &Table, wanted: &Pattern) -> Vec<NodeId> {
     let Some(history) = node.history() else { return Vec::new() };
     let region = node.params().region.as_str();
-    let is_wanted = |key: &KeyRef<'_>| {
-        !key.channel.is_system() && wanted.matches(region, key.origin.as_str(), &key.channel.written())
-    };
-    let origins: VecSet<&NodeId> =
-        node.replica().iter().filter(|(key, _)| is_wanted(key)).map(|(key, _)| key.origin).collect();
-    let is_sent =
-        |of: &&NodeId| [*of].into_iter().chain(history.keepers_of(of)).any(|node| table.entries.contains_key(node));
-    let members = history.members().filter(|member| origins.contains(member));
-    members.filter(|member| !is_sent(member)).cloned().collect()
+    let readings = node.replica().iter().map(|(key, _)| key).filter(|key| !key.channel.is_system());
+    let matching = readings.filter(|key| wanted.matches(region, key.origin.as_str(), &key.channel.written()));
+    let origins: VecSet<&NodeId> = matching.map(|key| key.origin).collect();
+
+    let unsent = history.members().filter(|member| origins.contains(member)).filter(|member| {
+        let mut senders = [*member].into_iter().chain(history.keepers_of(member));
+        !senders.any(|sender| table.entries.contains_key(sender))
+    });
+    unsent.cloned().collect()
 }

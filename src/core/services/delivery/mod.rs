@@ -102,15 +102,17 @@ impl Delivery {
     /// Continues from the position that an output of the same name had at another address, if there is one. `configured` are
     /// the channels of all outputs of this gateway.
     pub fn follow_name(&mut self, node: &Node, configured: &BTreeSet<Channel>) {
-        let has_own_position =
-            |stored: &OutputProgress| matches!(stored.state, SenderState::Running | SenderState::Stopped);
-        if node.serving(&self.channel).is_some_and(has_own_position) {
+        let own_state = node.serving(&self.channel).map(|stored| stored.state);
+        if matches!(own_state, Some(SenderState::Running | SenderState::Stopped)) {
             return;
         }
+
         let is_same_output = |stored: &OutputProgress| match &stored.settings {
             Some(settings) => settings.name == self.settings.name,
             // An entry without a name is unambiguous if there was only one output before, and there is only one now.
-            None => configured.len() == 1 && node.deliveries().filter(|(_, it)| it.settings.is_none()).count() == 1,
+            None => {
+                configured.len() == 1 && node.deliveries().filter(|(_, other)| other.settings.is_none()).count() == 1
+            }
         };
         let mut unused = node.deliveries().filter(|(channel, _)| !configured.contains(*channel));
         let found = unused.find(|(_, stored)| stored.state != SenderState::Replaced && is_same_output(stored));
@@ -125,6 +127,7 @@ impl Delivery {
         {
             self.state = SenderState::Running;
         }
+
         let me = &node.params().node;
         let reaches = self.state == SenderState::Running && now.mono >= self.down_until;
         let is_chosen = reaches && table.sender.as_ref() == Some(me);
@@ -132,14 +135,18 @@ impl Delivery {
         let is_contested = table.other_senders(me).any(|other| other.claims_estimates);
         let delay = if is_contested { CLAIM_TIMEOUT } else { HANDOVER_DELAY };
         let sends_estimates = self.estimates_claimed.is_some_and(|since| now.mono.since(since) >= delay);
+
         let mut chains = Vec::new();
         if !self.settings.sensors.is_empty() {
             chains = self.chains.tasks(node, &table, reaches, now.mono);
             // The progress of other senders is stored too: this gateway may start without them.
             let held = node.history().into_iter().flat_map(|history| history.held());
             let known = held.filter_map(|chain| table.readings.get(chain));
-            known.chain(chains.iter().map(|task| &task.progress)).for_each(|progress| self.on_progress(progress));
+            for progress in known.chain(chains.iter().map(|task| &task.progress)) {
+                self.on_progress(progress);
+            }
         }
+
         let mut publish = Vec::from_iter(self.entry_if_due(node, &table, reaches, now.mono));
         if self.state == SenderState::Running
             && let Some(channel) = self.predecessor.take()
@@ -147,6 +154,7 @@ impl Delivery {
         {
             publish.push((channel, OutputProgress { reaches: false, state: SenderState::Replaced, ..stored.clone() }));
         }
+
         let estimates_after = if sends_estimates { table.position() } else { None };
         Plan { publish, estimates_after, chains, table }
     }
@@ -158,15 +166,19 @@ impl Delivery {
         if self.published.as_ref().is_some_and(|(published, _)| published.reaches) {
             table.include_self(node, start);
         }
+
         if let Some(stored) = node.serving(&self.channel) {
             table.add(stored, node.cluster());
             if self.published.is_none() {
-                stored.readings.iter().for_each(|progress| self.on_progress(progress));
+                for progress in &stored.readings {
+                    self.on_progress(progress);
+                }
             }
         }
         if let Some(channel) = &self.predecessor {
             table.inherit(node, channel);
         }
+
         table.join(self.progress.values());
         table.taken = table.taken.max(self.taken);
         table.acknowledges |= self.acknowledges;
@@ -199,13 +211,13 @@ impl Delivery {
             start: node.start(),
             last_skip: self.last_skip(node).map(Box::new),
         };
-        if !self
-            .published
-            .as_ref()
-            .is_none_or(|(published, at)| table::is_due(published, &output_progress, now.since(*at)))
-        {
+
+        let published = self.published.as_ref();
+        let is_due = published.is_none_or(|(published, at)| table::is_due(published, &output_progress, now.since(*at)));
+        if !is_due {
             return None;
         }
+
         self.published = Some((output_progress.clone(), now));
         Some((self.channel.clone(), output_progress))
     }

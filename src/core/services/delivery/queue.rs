@@ -78,6 +78,7 @@ impl<T: Dated> ChainQueue<T> {
         for seal in self.pending.seals.range(self.pending.seals.len() - new..) {
             record_sent_spans(task, seal, store, selection);
         }
+
         if self.split.is_none() && self.waiting(Lane::Live).is_empty() {
             let batch = Batch::next(task, &self.pending, store, selection, Position::default());
             self.has_backlog = !batch.is_last || batch.readings.values().map(Vec::len).sum::<usize>() > request_size;
@@ -92,6 +93,7 @@ impl<T: Dated> ChainQueue<T> {
                 self.live_examined = Position::default();
             }
         }
+
         if let Some(split) = self.split {
             if self.waiting(Lane::Live).is_empty() && split < selection.times.end {
                 let live = Selection { times: split..selection.times.end, sensors: selection.sensors };
@@ -102,6 +104,7 @@ impl<T: Dated> ChainQueue<T> {
                     self.load(Lane::Live, batch, &mut task.progress, &convert);
                 }
             }
+
             if self.waiting(Lane::Backlog).is_empty() {
                 let backlog = Selection { times: selection.times.start..split, sensors: selection.sensors };
                 let batch = Batch::next(task, &self.pending, store, &backlog, Position::default());
@@ -111,14 +114,18 @@ impl<T: Dated> ChainQueue<T> {
                 self.load(Lane::Backlog, batch, &mut task.progress, &convert);
             }
         }
+
         self.pending.pass_covered(&mut task.progress);
     }
 
     fn load(&mut self, lane: Lane, mut batch: Batch, progress: &mut ChainProgress, convert: impl Fn(Series) -> Vec<T>) {
-        batch.readings.values_mut().for_each(series::arrange);
+        for samples in batch.readings.values_mut() {
+            series::arrange(samples);
+        }
         let mut items = convert(batch.readings);
         items.sort_by_key(Dated::time);
         self.lost += batch.lost;
+
         if items.is_empty() {
             progress.advance(batch.times, batch.covers);
         } else {

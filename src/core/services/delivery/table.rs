@@ -51,8 +51,17 @@ pub fn channel(region: &RegionId, target: &str) -> Channel {
 
 /// Whether `current` is to be published, if the last entry has this age.
 pub(super) fn is_due(published: &OutputProgress, current: &OutputProgress, age: Duration) -> bool {
-    let urgent =
-        |it: &OutputProgress| (it.reaches, it.since, it.acknowledges, it.cluster, it.state, it.claims_estimates);
+    let urgent = |progress: &OutputProgress| {
+        (
+            progress.reaches,
+            progress.since,
+            progress.acknowledges,
+            progress.cluster,
+            progress.state,
+            progress.claims_estimates,
+        )
+    };
+
     let mut chains = published.readings.iter().zip(&current.readings);
     let has_sent_readings = chains.any(|(before, now)| before != now && current.claims.contains(&now.node));
     urgent(published) != urgent(current)
@@ -145,24 +154,27 @@ impl Table {
                 table.entries.insert(origin.clone(), output_progress);
             }
         }
+
         // Each target has its own order, so that they are spread over the gateways.
         let is_stuck = table.is_stuck();
-        let rank = |origin: &&NodeId| {
+        let sender = table.reaching.iter().min_by_key(|origin| {
             (!is_stuck && table.lacks_next(origin), Hash::of(KeyRef { origin, channel }.to_string().as_bytes()))
-        };
-        table.sender = table.reaching.iter().min_by_key(rank).cloned();
+        });
+        table.sender = sender.cloned();
         table
     }
 
     /// Whether no gateway would take over from a sender that cannot compute all values of the next checkpoint.
     pub fn is_stuck(&self) -> bool {
         // A gateway that publishes no settings does not know this kind of handover.
-        let is_unaware = |node| self.entries.get(node).is_none_or(|entry| entry.settings.is_none());
-        self.reaching.iter().any(is_unaware) || self.reaching.iter().all(|node| self.lacks_next(node))
+        let has_unaware =
+            self.reaching.iter().any(|node| self.entries.get(node).is_none_or(|entry| entry.settings.is_none()));
+        has_unaware || self.reaching.iter().all(|node| self.lacks_next(node))
     }
 
     fn lacks_next(&self, node: &NodeId) -> bool {
-        self.entries.get(node).and_then(|entry| entry.lacks_after).is_some_and(|after| Some(after) >= self.position())
+        let lacks_after = self.entries.get(node).and_then(|entry| entry.lacks_after);
+        lacks_after.is_some_and(|after| self.position().is_none_or(|position| after >= position))
     }
 
     /// Adds the progress of one gateway.
