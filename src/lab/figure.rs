@@ -156,7 +156,7 @@ pub(crate) fn check<T>(thresholds: &[Threshold], figures: &[Figure<T>]) -> Resul
     let names: Vec<&str> = figures.iter().map(|figure| figure.name).collect();
     let Some(unknown) = thresholds.iter().find(|threshold| !names.contains(&threshold.metric())) else { return Ok(()) };
     let why = format!("--threshold {unknown}: there is no figure {:?}", unknown.metric);
-    Err(CliError::usage(why).hint(format!("there are {}", names.join(", "))))
+    Err(CliError::usage(why).hint(format!("the figures are: {}", names.join(", "))))
 }
 
 /// A result to which thresholds apply.

@@ -31,7 +31,7 @@ pub enum Verb {
     Bench(bench::BenchArgs),
     /// Measure latency under load through the API of a running cluster
     Load(Box<load::LoadArgs>),
-    /// Run the same gateways under virtual time and faults, from a seed
+    /// Simulate gateways deterministically, in virtual time and with faults
     Sim(sim::SimArgs),
     /// Inject faults into a local cluster and check what clients saw
     Chaos(chaos::ChaosArgs),

@@ -25,7 +25,7 @@ use sensorctl_runtime::clock::machine_micros;
 #[derive(Args)]
 #[command(
     after_help = "Three nodes hold the entries, each in its own process. A fourth joins with an empty store while the \
-    three go on pushing; then one of the three is stopped as by SIGSTOP for a while, and another is written to meanwhile."
+    three keep pushing updates. Then one of the three is paused with SIGSTOP while another takes writes."
 )]
 pub(super) struct CatchupArgs {
     /// Number of entries that the gateways hold
@@ -174,7 +174,7 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
             Line::Newcomers(report) if report.newcomers.iter().all(|newcomer| newcomer.members_first) => {
                 "knew all members before the first reading".to_owned()
             }
-            Line::Newcomers(_) => "readings came before members".to_owned(),
+            Line::Newcomers(_) => "received readings before it knew all members".to_owned(),
             Line::Paused(_, paused) => format!(
                 "{} updates meanwhile at {:.0}/s; {} changes after it resumed",
                 paused.written, paused.rate, paused.changes

@@ -24,12 +24,9 @@ use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
-#[command(
-    after_help = "Each node is a process. One after another dies, at random, and comes back when all others have \
-    declared it dead. Thresholds: p50, p99 and max of all others' times, and last_p50, last_p99, last_max of the last of \
-    them, \
-    applied to every row; with the prefix killed_ or stopped_, only to rows of that kind."
-)]
+#[command(after_help = "Each node is a process. One random node at a time dies, and comes back once all others have \
+    declared it dead. Thresholds: p50, p99 and max over all surviving nodes; last_p50, last_p99 and last_max for the \
+    last node to notice. They apply to every row, or with the prefix killed_ or stopped_ only to rows of that kind.")]
 pub(super) struct DeathArgs {
     /// Number of gateways; several values, separated by commas, are measured one after another
     #[arg(long, default_value = "3,10,30", value_name = "N,...")]
@@ -40,7 +37,7 @@ pub(super) struct DeathArgs {
     /// Number of deaths of each kind
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     deaths: u32,
-    /// Seed from which the victims and the times are drawn
+    /// Random seed for the victims and the timing
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Exit with code 5 unless this holds, for example 'killed_p99<2s'; can be repeated
@@ -101,8 +98,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// Maximum random delay from a healthy cluster to the kill, so that deaths fall anywhere between two keepalives.
 const QUIET_MS: usize = 1000;
 
-const NOTE: &str = "from the signal until the other nodes declare it dead: each of them, and the last;\n\
-    gone is when the system had cleaned up a killed process and closed its port";
+const NOTE: &str = "time from the signal until the other nodes declare it dead, for each node and for the last;\n\
+    GONE is when the system had cleaned up a killed process and closed its port";
 
 const COLUMNS: &[Column<Deaths>] = &[
     number("nodes", |deaths| deaths.nodes.to_string()),
@@ -207,7 +204,7 @@ impl Cluster {
             if tokio::time::Instant::now() > deadline {
                 let count = reports.len();
                 let victim = name(victim);
-                let why = format!("{count} of {others} nodes reported within a minute that {victim} is {state}");
+                let why = format!("only {count} of {others} nodes reported within a minute that {victim} is {state}");
                 return Err(CliError::unreachable(why));
             }
 

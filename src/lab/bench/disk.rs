@@ -19,12 +19,12 @@ use sensorctl_cli::print::output::{Column, number};
 
 #[derive(Args)]
 #[command(
-    after_help = "Gateways with simulated sensors run with the defaults, and one of them has its data in DIR. The figure is what \
-    the device of DIR gets, with the file system's journal and the writes of other programs: use a device that is otherwise idle. \
-    Threshold: mb_a_day."
+    after_help = "Gateways with simulated sensors run with the defaults, and one of them has its data in DIR. The \
+    result counts all writes to DIR's block device, including the file system's journal and other programs, so use an \
+    otherwise idle device. Threshold: mb_a_day."
 )]
 pub(super) struct DiskArgs {
-    /// Number of gateways of each region; all but the first keep their data in /dev/shm
+    /// Number of gateways per region; all but the first keep their data in /dev/shm
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=5))]
     nodes: u32,
     /// Number of regions
@@ -33,13 +33,13 @@ pub(super) struct DiskArgs {
     /// Seconds between two readings of a sensor
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=3600))]
     interval: u32,
-    /// Number of sensors of each gateway
+    /// Number of sensors per gateway
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     sensors: u32,
-    /// For how long its writes are counted, in minutes
+    /// How long to count writes, in minutes
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1440))]
     minutes: u32,
-    /// Where its data directory is made: a folder on a disk, since writes to memory are not counted
+    /// Where to create the measured gateway's data directory; must be on a disk, since writes to memory are not counted
     #[arg(long, default_value = ".", value_name = "DIR")]
     dir: PathBuf,
     /// Exit with code 5 unless this holds, for example 'mb_a_day<50'; can be repeated
@@ -116,11 +116,11 @@ async fn measure(args: &DiskArgs) -> Result<Writes, CliError> {
     drop(gateways);
 
     if at_device.is_some() && process_bytes == 0 {
-        return Err(CliError::failed("the gateway has written nothing, so the device counted only other programs")
+        return Err(CliError::failed("the gateway wrote nothing, so the device counted only other programs")
             .hint("check that it was not suspended, and measure for several minutes"));
     }
     if at_device.is_none() {
-        output::print_note("the folder has no block device of its own, so the figure lacks what the file system adds");
+        output::print_note("the folder has no block device of its own, so the figure excludes file system overhead");
     }
 
     let bytes = at_device.unwrap_or(process_bytes);
@@ -205,7 +205,7 @@ impl Gateway {
 
     fn check_running(&mut self) -> Result<(), CliError> {
         match self.process.try_wait()? {
-            Some(status) => Err(CliError::failed(format!("a gateway has ended during the measurement: {status}"))),
+            Some(status) => Err(CliError::failed(format!("a gateway exited during the measurement: {status}"))),
             None => Ok(()),
         }
     }

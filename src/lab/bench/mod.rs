@@ -42,14 +42,13 @@ enum Benchmark {
     Disk(disk::DiskArgs),
     /// Time from proposal to commit of a global checkpoint, split into its stages
     Checkpoint(checkpoint::CheckpointArgs),
-    /// How exact fused values are while some sensors are wrong, and which faults are found
+    /// Accuracy of fused values while some sensors are faulty, and which faults are detected
     Fusion(fusion::FusionArgs),
-    /// Messages and bytes with which two gateways repair the keys in which they differ
+    /// Messages and bytes that two gateways need to reconcile their differing keys
     Reconcile(reconcile::ReconcileArgs),
-    /// Time until a new gateway, or one that was stopped for a while, holds what the others hold
+    /// Time until a new gateway, or one that was stopped for a while, has caught up with the others
     Catchup(catchup::CatchupArgs),
-    /// Updates per second that one gateway accepts and all gateways receive, and the delay of a key that changes all
-    /// the time
+    /// Updates per second that one gateway accepts and all gateways receive, and the latency of a hot key
     Throughput(throughput::ThroughputArgs),
     /// Worker process of a benchmark, which reads its commands from stdin
     #[command(hide = true)]

@@ -37,7 +37,7 @@ pub(super) struct ReconcileArgs {
     /// Number of keys for which one gateway holds an older value; several values are measured one after another
     #[arg(long, value_delimiter = ',', default_value = "0,10,100,1000,10000")]
     differ: Vec<u32>,
-    /// Gateway that begins the exchange: the one with the older values, as after a restart, or the one with the newer
+    /// Gateway that starts the exchange: the one with the older values, as after a restart, or the one with the newer
     /// values
     #[arg(long, value_enum, default_value_t = Opener::Older)]
     opener: Opener,

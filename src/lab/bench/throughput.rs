@@ -20,10 +20,10 @@ use sensorctl_core::vec_map::VecMap;
 
 #[derive(Args)]
 #[command(
-    after_help = "A flood writes every key once, so that nothing coalesces, and ends when the last node holds the last of \
-    them. The hot key is written one update at a time for a while; what counts is the time from the last write until all \
-    nodes hold its value. All nodes share this machine's processors with the writer: results are more \
-    meaningful with more processors."
+    after_help = "A flood writes every key once, so that nothing coalesces, and ends when all nodes hold all keys. \
+    The hot key is written one update at a time for a while; the result is the time from the last write until all \
+    nodes hold its value. All nodes share this machine's processors with the writer, so results are more meaningful \
+    with more processors."
 )]
 pub(super) struct ThroughputArgs {
     /// Number of gateways, each in its own process
@@ -32,7 +32,7 @@ pub(super) struct ThroughputArgs {
     /// Number of keys that are written in one flood
     #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=2_000_000))]
     keys: u64,
-    /// Number of readings handed over at the same time
+    /// Number of readings per batch
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     batch: u64,
     /// Size of a written value in bytes, 0 to 250; 0 is a reading without a note
@@ -41,7 +41,7 @@ pub(super) struct ThroughputArgs {
     /// How long a single key is written as fast as possible, in ms; 0 skips this part
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(0..=60_000))]
     hot_ms: u64,
-    /// How often each part is repeated; the figures are medians
+    /// Number of repetitions of each part; the figures are medians
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     repetitions: u32,
     /// Whether the gateways keep a history of all readings, as real ones do

@@ -30,7 +30,7 @@ pub(super) struct WorldArgs {
     /// Real processes (tcp), or the same gateways simulated in virtual time (sim)
     #[arg(long, value_enum, default_value = "tcp")]
     pub transport: Transport,
-    /// With sim: mean latency between gateways of a region, in ms; each link draws 0.5 to 1.5 times this
+    /// With sim: mean latency between gateways of a region, in ms; each link gets 0.5 to 1.5 times this
     #[arg(long, default_value_t = 1.0, value_name = "MS")]
     pub link_ms: f64,
     /// With sim: mean latency between regions, in ms; several values are measured one after another
@@ -133,7 +133,7 @@ impl Cluster {
         }
 
         cluster
-            .until("not every group has committed something", |agreement, _| {
+            .until("not every group committed a checkpoint", |agreement, _| {
                 groups.iter().all(|group| agreement.index(group) > 0).then_some(())
             })
             .await?;

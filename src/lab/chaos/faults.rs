@@ -23,15 +23,15 @@ use sensorctl_runtime::storage::disk_bytes;
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Fault {
-    /// Kill a gateway (kill -9), and start it some time later
+    /// Kill a gateway (kill -9), and restart it after a while
     Kill,
     /// Kill all gateways at once, and start them again
     Storm,
-    /// Stop a process (SIGSTOP), and resume it some time later (SIGCONT)
+    /// Stop a process (SIGSTOP), and resume it after a while (SIGCONT)
     Pause,
     /// Restart a gateway gracefully
     Restart,
-    /// Kill a gateway, and run it for a while with a clock that is wrong by two seconds to an hour
+    /// Kill a gateway, and run it for a while with its clock off by two seconds to an hour
     Clock,
     /// Fill the disk of a gateway, if the disk is a small file system of its own
     Disk,
@@ -43,7 +43,7 @@ pub(super) enum Fault {
     StopAll,
     /// Take the database of --database down until the next such fault
     Outage,
-    /// Kill a gateway, delete all its data, and start it again; once in a run, and only if it is named
+    /// Kill a gateway, delete all its data, and start it again; at most once per run, and only on request
     Wipe,
 }
 
@@ -243,7 +243,7 @@ impl Injector {
         if process::ended(victims, END_TIMEOUT).await {
             Ok(())
         } else {
-            Err(CliError::failed("a killed process does not end"))
+            Err(CliError::failed("a killed process did not exit"))
         }
     }
 

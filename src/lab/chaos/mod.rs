@@ -34,27 +34,26 @@ use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
 pub struct ChaosArgs {
-    /// Name of the local cluster [default: the current one, unless `init` or `join` has made it]
+    /// Name of the local cluster [default: the current one, unless it was created by `init` or `join`]
     #[arg(long)]
     name: Option<String>,
-    /// How long faults are caused, for instance 90s or 30m
+    /// How long to inject faults, for example 90s or 30m
     #[arg(long, default_value = "60s", value_parser = crate::duration())]
     duration: Duration,
-    /// Kinds of faults [default: all that this machine can cause, except wipe]
+    /// Kinds of faults [default: all that this machine supports, except wipe]
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
     /// Number of clients that read the latest checkpoint
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=64))]
     readers: u16,
-    /// Seed from which faults and their victims are drawn. Two runs still differ, since the timing of real processes
-    /// does
+    /// Random seed for the faults and their victims. Runs still differ, since the timing of real processes varies
     #[arg(long)]
     seed: Option<u64>,
     /// Write everything that the clients saw to this file [default: chaos-SEED.jsonl, only if a check fails]
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Act as the database at this address, and check that it gets every acknowledged reading. The cluster needs an output
-    /// of kind influx that leads there, with sensors = "**"
+    /// Act as the database at this address, and check that it gets every acknowledged reading. The cluster needs an
+    /// output of kind influx that points to it, with sensors = "**"
     #[arg(long, value_name = "HOST:PORT")]
     database: Option<String>,
     /// Check the history in this file again, without touching a cluster
@@ -98,7 +97,7 @@ pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
     let cluster = cx.cluster_to_disturb(args.name.as_deref())?;
     if cluster.in_process {
         return Err(CliError::usage(
-            "all gateways of this cluster run in one process, so no single one can be stopped",
+            "all gateways of this cluster run in one process, so they cannot be stopped individually",
         ));
     }
 
@@ -111,7 +110,7 @@ pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
 async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosReport, History), CliError> {
     let client = cluster.client(&cluster.nodes);
     if process::running(cluster).len() < cluster.nodes.len() {
-        return Err(CliError::failed(format!("not all gateways of cluster {} run", cluster.name))
+        return Err(CliError::failed(format!("not all gateways of cluster {} are running", cluster.name))
             .hint(format!("`sensorctl cluster start --detach --name {}` starts them", cluster.name)));
     }
     let database = match &args.database {
@@ -171,7 +170,7 @@ fn choose(args: &ChaosArgs, injector: &Injector) -> Result<(Vec<Fault>, BTreeMap
     }
     if faults.is_empty() {
         let why: Vec<String> = skipped.iter().map(|(fault, why)| format!("{fault}: {why}")).collect();
-        Err(CliError::failed(format!("none of these faults can be caused here: {}", why.join("; "))))
+        Err(CliError::failed(format!("none of these faults can be injected here: {}", why.join("; "))))
     } else {
         Ok((faults, skipped))
     }
@@ -350,7 +349,7 @@ impl Bar {
     fn print_note(&self, what: &str, recorder: &Recorder) {
         let (answered, open) = recorder.counts();
         self.bar.set_position((machine_micros() - self.begun_us) / 1000);
-        self.bar.set_message(format!("{what} | {answered} operations answered, {open} not"));
+        self.bar.set_message(format!("{what} | {answered} operations answered, {open} unanswered"));
     }
 
     fn done(&self) {

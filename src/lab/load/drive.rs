@@ -262,7 +262,7 @@ impl Watcher {
         let mut conn = Conn::new(addr.to_owned(), login);
         let opened = conn.events(&format!("/v1/watch?pattern={CHANNELS}/**")).await;
         let mut events = opened
-            .map_err(|problem| CliError::unreachable(format!("{addr} cannot be watched: {}", problem.as_str())))?;
+            .map_err(|problem| CliError::unreachable(format!("cannot watch {addr}: {} error", problem.as_str())))?;
 
         let seen = Arc::new(Mutex::new(WatchedSoFar::default()));
         let task = task::spawn({

@@ -45,18 +45,19 @@ use stats::{Convergence, Latency};
 
 #[derive(Args)]
 #[command(
-    after_help = "Each operation is due at a fixed time, whether or not earlier ones were answered. The corrected latency counts \
-    from that time, the uncorrected one from when the operation was really sent. If they differ, the uncorrected one \
-    is too low. Ctrl-C prints what was measured so far. The readings go to channels below sensorctl-load/. Like real \
-    ones, they pass through gossip, fault detection and the history: they cost processor time, traffic, and disk space \
-    until the history deletes them, and can push old readings out of a full history. They reach no estimate, alarm, \
-    output or query of the history. Their latest values are removed when the run ends, which needs the role admin."
+    after_help = "Each operation is due at a fixed time, whether or not earlier ones were answered. Corrected latency \
+    is measured from that time, uncorrected latency from when the operation was actually sent. If they differ, the \
+    uncorrected one is too low. Ctrl-C prints what was measured so far. The readings go to channels below \
+    sensorctl-load/. Like real ones, they pass through gossip, fault detection and the history: they cost processor \
+    time, traffic, and disk space until the history deletes them, and can push old readings out of a full history. \
+    They reach no estimate, alarm, output or query of the history. Their latest values are removed when the run ends, \
+    which needs the role admin."
 )]
 pub struct LoadArgs {
     /// Readings per second; a get, watch or read counts as one reading
     #[arg(long, default_value_t = 100.0)]
     rate: f64,
-    /// Readings per second that rise from one rate to another, instead of --rate
+    /// Ramp the rate linearly from FROM to TO readings per second, instead of --rate
     #[arg(long, value_name = "FROM..TO", conflicts_with = "rate")]
     ramp: Option<Ramp>,
     /// How long to send; with --find-max, the length of each step
@@ -71,10 +72,10 @@ pub struct LoadArgs {
     /// Number of readings in one request
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     batch: u64,
-    /// Kinds of operations with their shares: put, get, watch, read (linearizable)
+    /// Operation mix, with the weight of each kind: put, get, watch, read (linearizable)
     #[arg(long, default_value = "put", value_name = "KIND=SHARE,...")]
     mix: Mix,
-    /// How safe a reading must be before it is acknowledged: memory, disk, mirrored, peers=K or checkpoint
+    /// Durability required before a reading is acknowledged: memory, disk, mirrored, peers=K or checkpoint
     #[arg(long, default_value = "memory")]
     ack: String,
     /// Names of the gateways to send to [default: all that are alive]
@@ -93,13 +94,13 @@ pub struct LoadArgs {
     /// Write the channels sensorctl-load/0, sensorctl-load/1, …, which fault detection leaves out by default
     #[arg(long)]
     no_diagnosis: bool,
-    /// Seed from which gateways and kinds of operations are drawn
+    /// Random seed for the choice of gateways and operations
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// End with exit code 5 if a figure is beyond this limit, for example 'p99<20ms'; can be repeated
+    /// Exit with code 5 unless this holds, for example 'p99<20ms'; can be repeated
     #[arg(long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
-    /// Search for the highest rate at which a figure keeps to this limit, without errors or late requests
+    /// Search for the highest rate at which a figure stays within this limit, without errors or late requests
     #[arg(long, value_name = "FIGURE<VALUE", conflicts_with = "ramp")]
     find_max: Option<Threshold>,
     /// Also write the histograms to this file, as an HdrHistogram log
@@ -283,7 +284,7 @@ async fn remove_channels(cx: &Context, args: &LoadArgs) -> Result<(), CliError> 
     for pattern in patterns {
         if let Err(error) = forget_matching(&client, &pattern).await {
             output::print_note(&format!(
-                "channels are left: {}; `sensorctl forget '{pattern}'` removes them",
+                "could not remove the test channels: {}; `sensorctl forget '{pattern}'` removes them",
                 error.message
             ));
         }
@@ -364,9 +365,7 @@ fn target_addrs(names: &[String], apis: &VecMap<&str, &str>) -> Result<Vec<Strin
     for name in names {
         let Some(api) = apis.get(name.as_str()) else {
             let known = apis.keys().copied().collect::<Vec<_>>().join(", ");
-            let why = format!(
-                "--targets {name}: no gateway with this name is alive with an API that can be reached from here"
-            );
+            let why = format!("--targets {name}: no gateway with this name is alive and reachable from here");
             return Err(CliError::usage(why).hint(format!("the gateways are {known}")));
         };
         targets.push((*api).to_owned());
@@ -376,7 +375,7 @@ fn target_addrs(names: &[String], apis: &VecMap<&str, &str>) -> Result<Vec<Strin
         targets = apis.values().map(|api| (*api).to_owned()).collect();
     }
     if targets.is_empty() {
-        return Err(CliError::unreachable("no gateway is alive with an API that can be reached from here"));
+        return Err(CliError::unreachable("no gateway is alive and reachable from here"));
     }
     Ok(targets)
 }
@@ -505,7 +504,7 @@ fn check_thresholds(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
     // A follower that redirects a linearizable read works as it should.
     let failed = report.failed() - report.errors.get("redirect").copied().unwrap_or(0);
     let failures = (failed > 0 && !judges_errors)
-        .then(|| format!("{failed} requests failed; allow some with --threshold 'errors<0.01'"));
+        .then(|| format!("{} failed; allow some with --threshold 'errors<0.01'", counted(failed, "request")));
 
     let mut missed = Vec::new();
     for threshold in &args.threshold {
@@ -519,10 +518,7 @@ fn check_thresholds(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
     verdict(&missed)?;
 
     if !report.unwatched.is_empty() {
-        eprintln!(
-            "not watched, since they are offline or their API cannot be reached from here: {}",
-            report.unwatched.join(", ")
-        );
+        eprintln!("not watched (offline, or API unreachable from here): {}", report.unwatched.join(", "));
     }
     match report.max_rate {
         Some(None) => verdict(&["no rate holds".to_owned()]),
@@ -549,19 +545,20 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
     );
 
     if let Some(why) = report.invalid_reason() {
-        eprintln!("{why}. The figures are those of a lower rate");
+        eprintln!("{why}. The figures reflect a lower rate");
     }
     if let Some(Convergence { unseen, watched, gaps, .. }) = report.convergence
         && (unseen > 0 || gaps > 0)
     {
         eprintln!(
-            "{unseen} acknowledged readings did not reach all {watched} gateways in time; {gaps} changes were too fast to be observed"
+            "{unseen} acknowledged readings did not reach all {watched} gateways in time; \
+             the watchers lagged and missed {gaps} changes"
         );
     }
 
     match report.max_rate {
         Some(Some(rate)) => {
-            eprintln!("the highest rate that holds is {rate:.0}/s, found in {} steps", report.steps.len())
+            eprintln!("the highest sustainable rate is {rate:.0}/s, found in {} steps", report.steps.len())
         }
         Some(None) => eprintln!("no rate holds"),
         None => {}

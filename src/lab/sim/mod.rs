@@ -33,22 +33,22 @@ pub struct SimArgs {
 
 #[derive(Subcommand)]
 enum SimCommand {
-    /// Run one seed of a scenario twice, and check that both runs are equal
+    /// Run one seed of a scenario twice, and check that both runs are identical
     Run(RunArgs),
     /// Run many seeds of one or more scenarios
     Sweep(sweep::SweepArgs),
     /// Try every order of events in a small group of voters: messages, crashes, elections, commits
     Model(model::ModelArgs),
-    /// List the scenarios that come with the program
+    /// List the built-in scenarios
     List,
 }
 
 #[derive(Args)]
 struct RunArgs {
-    /// A scenario that comes with the program, or a file
+    /// A built-in scenario, or a file
     #[arg(default_value = "mixed", add = ArgValueCandidates::new(candidates))]
     scenario: String,
-    /// Seed from which the whole run is drawn
+    /// Random seed that determines the whole run
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Print every event on stderr
@@ -188,11 +188,11 @@ impl Spreading {
         let parts = [
             self.copies.map(|copies| format!("{copies:.3} copies of an update per gateway")),
             self.learning_copies.map(|copies| format!("{copies:.2} of an origin's first updates")),
-            (self.late > 0).then(|| format!("{} entries came late", self.late)),
-            self.bytes_per_s.map(|bytes| format!("{bytes:.0} bytes per gateway and second")),
+            (self.late > 0).then(|| format!("{} entries arrived late", self.late)),
+            self.bytes_per_s.map(|bytes| format!("{bytes:.0} bytes/s per gateway")),
             self.observer_bytes_per_s.map(|bytes| format!("{bytes:.0} per observer")),
             self.uplink_mb_per_day.map(|mb| format!("{mb:.1} MB a day on the median uplink")),
-            self.top_bytes_per_s.map(|bytes| format!("{bytes:.0} bytes of the top's leader per region and second")),
+            self.top_bytes_per_s.map(|bytes| format!("{bytes:.0} bytes/s per region at the top-level leader")),
             times_text(self.near_p50_ms, self.near_p99_ms, 1)
                 .map(|times| format!("update in its region after {times}")),
             times_text(self.far_p50_ms, self.far_p99_ms, 1).map(|times| format!("in other regions after {times}")),
@@ -365,14 +365,14 @@ impl SweepReport {
             eprintln!("{} of the commits are global checkpoints", self.global_commits);
         }
         if let Some(memory) = self.memory_max_mib {
-            eprintln!("memory: {memory} MiB at most");
+            eprintln!("peak memory: {memory} MiB");
         }
         if let Some(spread) = &self.spread {
             eprintln!("{}", spread.line());
         }
 
         for broken in &self.violations {
-            eprintln!("\nseed {} breaks {}: {}\n  {}", broken.seed, broken.oracle, broken.detail, broken.replay);
+            eprintln!("\nseed {} violates {}: {}\n  {}", broken.seed, broken.oracle, broken.detail, broken.replay);
         }
         Ok(())
     }

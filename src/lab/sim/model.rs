@@ -13,7 +13,7 @@ use sensorctl_sim::model::{Bounds, walk};
 
 #[derive(Args)]
 pub(super) struct ModelArgs {
-    /// Number of regions; with one, their voters are one group, with several they are the top
+    /// Number of regions; with one, check the group of its voters; with several, check the top-level group
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=3))]
     regions: u64,
     /// Number of voters in each region
@@ -37,10 +37,10 @@ pub(super) struct ModelArgs {
     /// Maximum voters removed on one path
     #[arg(long, default_value_t = 0)]
     removals: u8,
-    /// With several regions: how often a region may get another leader on one path
+    /// With several regions: maximum changes of a region's leader on one path
     #[arg(long, default_value_t = 0)]
     region_leaders: u8,
-    /// With one region: the top may give it a new voter under a new epoch
+    /// With one region: let the top-level group give it a new voter in a new epoch
     #[arg(long)]
     recovery: bool,
     /// Maximum steps on one path

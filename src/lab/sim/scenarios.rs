@@ -72,7 +72,7 @@ pub(super) fn find(name: &str) -> Result<Scenario, CliError> {
     let path = Path::new(name);
     if !path.exists() {
         let known: Vec<&str> = names().collect();
-        return Err(CliError::usage(format!("there is no scenario and no file {name:?}"))
+        return Err(CliError::usage(format!("there is no scenario or file {name:?}"))
             .hint(format!("the scenarios are: {}", known.join(", "))));
     }
 

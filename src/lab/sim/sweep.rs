@@ -22,16 +22,16 @@ use sensorctl_sim::trace::Trace;
 
 #[derive(Args)]
 pub(super) struct SweepArgs {
-    /// Scenarios that come with the program, or files [default: all that have at most 12 gateways]
+    /// Built-in scenarios, or files [default: all that have at most 12 gateways]
     #[arg(add = ArgValueCandidates::new(super::candidates))]
     scenarios: Vec<String>,
-    /// Seeds to run of each scenario; the last one is not included
+    /// Range of seeds to run for each scenario; the end is exclusive
     #[arg(long, default_value = "1..101", value_parser = parse_seeds)]
     seeds: Range<u64>,
-    /// Number of runs at the same time [default: one for each core]
+    /// Number of parallel runs [default: one per core]
     #[arg(long)]
     jobs: Option<usize>,
-    /// Start no more seeds after this many violations
+    /// Stop starting new seeds after this many violations
     #[arg(long, default_value_t = 10)]
     give_up_after: usize,
 }

@@ -22,8 +22,9 @@ use stages::{Observed, Stages, watch};
 
 #[derive(Args)]
 #[command(after_help = "A global checkpoint should cost one round trip between regions and one within a region with \
-    its write. The stages are those of the answers that completed the quorum; where the leader's own region or disk was \
-    last, only the whole time counts. Thresholds: total_p50, total_p99, across_p50, in_region_p50, write_p50 and their p99.")]
+    its write. The stages are those of the answers that completed the quorum; if the leader's own region or disk was \
+    last, only the total is recorded. Thresholds: total_p50, total_p99, across_p50, in_region_p50, write_p50 and their \
+    p99.")]
 pub(super) struct CheckpointArgs {
     /// Number of global checkpoints to measure
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -36,7 +37,7 @@ pub(super) struct CheckpointArgs {
     regions: u32,
     #[command(flatten)]
     world: WorldArgs,
-    /// Seed from which everything is drawn in virtual time
+    /// Random seed for the simulation
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Exit with code 5 unless this holds, for example 'total_p99<50ms'; can be repeated

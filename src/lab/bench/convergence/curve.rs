@@ -125,7 +125,7 @@ pub(super) fn chart(curves: &[Curve<'_>], width: usize) -> Option<String> {
         let _ = write!(legend, "\n{SHARED} several points");
     }
     if curves.len() > MARKS.len() {
-        let _ = write!(legend, "\nThese are {} of {} curves; --report draws all.", MARKS.len(), curves.len());
+        let _ = write!(legend, "\nShowing {} of {} curves; --report draws all.", MARKS.len(), curves.len());
     }
     let legend = wrap_lines(&legend, width).join("\n");
 

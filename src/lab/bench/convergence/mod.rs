@@ -68,29 +68,29 @@ const OF_STARTED_CLUSTERS: [&str; 19] = [
 
 #[derive(Args)]
 #[command(
-    after_help = "Comma-separated lists of values are swept in every combination. Latency counts from when a write \
-    was due, not from when it was sent; a run that cannot keep its schedule lowers its rate, and says so. What is \
-    measured and what is not: src/docs/developers/measuring.md."
+    after_help = "Comma-separated lists of values are swept in every combination. Latency is measured from when a \
+    write was due, not from when it was sent. A run that cannot keep its schedule lowers its rate, and says so. \
+    Method and limits: src/docs/developers/measuring.md."
 )]
 pub(super) struct ConvergenceArgs {
-    /// Measure the running cluster instead of starting one. The gateway that is asked writes probes; in a closed cluster
-    /// that needs the role admin
+    /// Measure the running cluster instead of starting one. The queried gateway writes probes, which needs the
+    /// role admin in a closed cluster
     #[arg(long, conflicts_with_all = OF_STARTED_CLUSTERS)]
     live: bool,
     /// With --live: how long a probe waits for answers, up to 3m. Gateways that take longer are named, with exit code 4
     #[arg(long, default_value = "5s", value_parser = seconds, requires = "live", value_name = "TIME")]
     timeout: f64,
-    /// Draw flat against regions on the same simulated places, for up to 100 gateways; `--nodes 100,1000` goes further.
-    /// Each repetition draws a new cluster
+    /// Compare a flat cluster with regions on the same simulated network, for up to 100 gateways; `--nodes 100,1000`
+    /// goes further. Each repetition generates a new cluster
     #[arg(long, conflicts_with_all = ["regions", "transport"])]
     compare: bool,
     /// Like --compare, and then split each cluster for this long, write on both sides, heal it, and measure the time and
-    /// bytes until all gateways are equal
+    /// bytes until all gateways have converged
     #[arg(long, value_name = "TIME", value_parser = seconds, num_args = 0..=1, default_missing_value = "30s")]
     #[arg(conflicts_with_all = ["regions", "transport"])]
     partition: Option<f64>,
     /// Let all gateways of a simulation join and write. Otherwise, above 100 gateways, they know each other from the
-    /// start and up to 50 of them write, which is several times quicker
+    /// start and up to 50 of them write, which is several times faster
     #[arg(long)]
     full: bool,
     /// Measure each number of gateways flat and in regions; without --nodes from 3 to 1,000 gateways
@@ -107,8 +107,8 @@ pub(super) struct ConvergenceArgs {
     /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
     #[arg(long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]
     processes: Option<usize>,
-    /// Whether gateways that each have a process keep a history of all readings, as real ones do. Those that share a
-    /// process keep none
+    /// Whether gateways in their own process keep a history of all readings, as real ones do. Gateways that share a
+    /// process never do
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, value_name = "BOOL")]
     history: bool,
     /// Close the cluster once all gateways have joined, so that links use mutual TLS
@@ -126,17 +126,17 @@ pub(super) struct ConvergenceArgs {
     /// Size of a written value in bytes, 0 to 250; 0 is a reading without a note. The model ignores it
     #[arg(long, default_value = "0", value_name = "BYTES,...")]
     payload: List<usize>,
-    /// In virtual time: share of messages that are lost and sent again by TCP
+    /// In virtual time: fraction of messages that are lost and retransmitted by TCP
     #[arg(long, default_value = "0", value_name = "SHARE,...")]
     loss: List<f64>,
-    /// In virtual time: mean latency between gateways of one place, in ms; each link draws 0.5 to 1.5 times this
+    /// In virtual time: mean latency between gateways of one place, in ms; each link gets 0.5 to 1.5 times this
     #[arg(long, default_value_t = LINK_MS, value_name = "MS")]
     link_ms: f64,
-    /// In virtual time: mean latency between two places, in ms; each pair draws 0.75 to 1.25 times this. Each region is at
+    /// In virtual time: mean latency between two places, in ms; each pair gets 0.75 to 1.25 times this. Each region is at
     /// one place, and with --sweep the flat cluster is spread over the same places
     #[arg(long, default_value_t = FAR_MS, value_name = "MS")]
     far_ms: f64,
-    /// In virtual time: a message takes longer than the least latency of its link by up to this share
+    /// In virtual time: maximum extra delay of a message, as a fraction of its link's base latency
     #[arg(long, default_value_t = JITTER, value_name = "SHARE")]
     jitter: f64,
     /// Number of writes in each repetition. With --live the default is 100
@@ -148,7 +148,7 @@ pub(super) struct ConvergenceArgs {
     #[arg(default_value_if("sweep", "true", "3"), default_value_if("compare", "true", "1"))]
     #[arg(default_value_if("partition", IsPresent, "1"))]
     repetitions: u64,
-    /// Seed from which the gateway of each write is drawn, and in virtual time the cluster
+    /// Random seed for the gateway of each write and, in virtual time, for the cluster
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Do not measure plain TCP for comparison
@@ -248,7 +248,7 @@ fn partition(args: &ConvergenceArgs) -> Result<Option<Duration>, CliError> {
         return Err(CliError::usage("--partition is not between 100ms and 1h"));
     }
     if args.nodes.0.contains(&1) {
-        return Err(CliError::usage("one gateway cannot be split").hint("with --partition, take --nodes 2 or more"));
+        return Err(CliError::usage("one gateway cannot be split").hint("with --partition, use --nodes 2 or more"));
     }
 
     Ok(Some(Duration::from_secs_f64(seconds)))

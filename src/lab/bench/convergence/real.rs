@@ -49,7 +49,7 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
         closed: options.closed,
         ..PoolPlan::processes(setting.nodes)
     };
-    let hint = "raise it with `ulimit -Hn` as an administrator, or take --transport memory";
+    let hint = "raise it with `ulimit -Hn` as an administrator, or use --transport memory";
     open_files::allow(files(&setting, options)).map_err(|error| error.hint(hint))?;
 
     let starting = Phases { setting, options }.begin_waiting(progress, "starting");

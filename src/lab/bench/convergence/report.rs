@@ -12,9 +12,9 @@ use crate::bench::svg::{Axis, Line, percent, trim, us};
 use sensorctl_cli::print::output::text;
 use sensorctl_core::vec_map::VecSet;
 
-const METHOD: &str = "Writes were due at fixed times whether or not earlier ones had arrived, and every time counts \
+const METHOD: &str = "Writes were due at fixed times whether or not earlier ones had arrived, and latency is measured \
     from when the write was due: a stall is charged to all writes that it delayed. An update counts as held by a node \
-    once the node holds it or a newer one of the same writer. All clocks are one: the machine's monotonic clock. A run \
+    once the node holds it or a newer one of the same writer. All times use the machine's monotonic clock. A run \
     that began more than 1% of its writes late was repeated at a lower rate. The ratio is “accepted p50”, which counts \
     from when the first node held an update, divided by “plain TCP”.";
 
@@ -57,7 +57,7 @@ pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
 
 fn setting_text(run: &Run) -> String {
     match run.lowered_rate {
-        Some(_) => format!("{} ({}/s could not be kept)", run.as_run(), run.setting.rate),
+        Some(_) => format!("{} ({}/s could not be sustained)", run.as_run(), run.setting.rate),
         None => run.setting.to_string(),
     }
 }
@@ -190,7 +190,7 @@ fn slowest_regions(live: &Live) -> Chart {
         .map(|(name, times)| (name, vec![times.p50_us as f64, (times.p99_us - times.p50_us) as f64]))
         .collect();
 
-    let note = format!("Median, and p99 above it, of the {REGION_BARS_MAX} slowest regions at most.");
+    let note = format!("Median and p99 of the slowest regions (up to {REGION_BARS_MAX}).");
     Chart::new("Time to all nodes of a region", svg::bars("time", us, &["p50", "from p50 to p99"], &bars), &note)
 }
 

@@ -417,7 +417,8 @@ impl Run {
 
         let writes = self.writes * self.repetitions as u64;
         let why = format!(
-            "did not keep its schedule at any rate: {} of {writes} writes began late; take fewer gateways or a quieter machine",
+            "did not keep its schedule at any rate: {} of {writes} writes began late; \
+             use fewer gateways or a less busy machine",
             self.missed_sends
         );
         (!self.kept_schedule && self.lowered_rate.is_none()).then_some(why)

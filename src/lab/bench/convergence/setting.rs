@@ -20,7 +20,7 @@ pub(super) enum Transport {
     Memory,
     /// The same gateways, simulated in virtual time
     Sim,
-    /// Only a model of how updates spread, for more gateways than fit into memory
+    /// Only a model of how updates spread, for more gateways than fit in memory
     Model,
     /// The links of a running cluster
     #[value(skip)]

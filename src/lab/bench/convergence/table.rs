@@ -153,7 +153,7 @@ pub(super) fn read_baseline(path: &Path) -> Result<Report, CliError> {
     let name = path.display().to_string();
     let text = std::fs::read_to_string(path).map_err(|error| CliError::because(name.clone(), &error))?;
     serde_json::from_str(&text).map_err(|error| {
-        CliError::because(name, &error).hint("a baseline is what `sensorctl bench convergence -o json` printed")
+        CliError::because(name, &error).hint("a baseline is the output of `sensorctl bench convergence -o json`")
     })
 }
 
@@ -212,31 +212,31 @@ fn column_notes(report: &Report) -> Vec<String> {
         let has_accepted = report.runs.iter().any(|run| !run.setting.transport.is_virtual());
         notes.push(format!(
             "Medians of {} repetitions of {} writes, from when each write was due.{} COPIES is the number of messages \
-             that brought it to each other gateway.",
+             per write that each other gateway received.",
             run.repetitions,
             run.writes,
-            if has_accepted { " ACCEPTED counts from when the first gateway held it." } else { "" }
+            if has_accepted { " ACCEPTED is measured from when the first gateway held the write." } else { "" }
         ));
     }
 
     if report.runs.iter().any(|run| matches!(run.overlays, Some(2..))) {
-        notes.push("Each repetition drew a new cluster. RANGE is from the fastest to the slowest, in ms.".into());
+        notes.push("Each repetition generated a new cluster. RANGE is from the fastest to the slowest, in ms.".into());
     }
     if report.runs.iter().any(|run| run.healing.is_some()) {
         notes.push(
-            "Every other place was cut off while each writer wrote once. EQUAL AFTER and the bytes count from the \
-             healing until all gateways held the same entries."
+            "The places were split into two groups while each writer wrote once. EQUAL AFTER and the bytes are \
+             measured from the end of the partition until all gateways held the same entries."
                 .into(),
         );
     }
 
     if report.runs.iter().any(|run| run.raw_tcp.is_some()) {
-        notes.push("RATIO is ACCEPTED P50 divided by PLAIN TCP, the median from a send to as many receivers.".into());
+        notes.push("RATIO is ACCEPTED P50 divided by PLAIN TCP, the median time to send to as many receivers.".into());
     }
     if let Some(run) = report.runs.iter().find(|run| run.between_places.is_some()) {
         notes.push(format!(
-            "Each region is at one place{}; places are about {} ms apart. DIRECT is the p99 of the delay to the farthest \
-             place, which nothing can beat. FAR BYTES went between places for each write.",
+            "Each region is at one place{}; places are about {} ms apart. DIRECT is the p99 of the network delay to \
+             the farthest place, a lower bound. FAR BYTES is the traffic between places per write.",
             if report.sweep { ", and the flat cluster is spread over the same places" } else { "" },
             run.setting.far_ms
         ));
@@ -285,7 +285,7 @@ fn differences(report: &Report, setting: &Setting) -> String {
     let transport = setting.transport.as_str();
     let factor = crowd_factor(setting.nodes);
     match setting.transport {
-        Transport::Model => "model: push alone, a model and no measurement".to_owned(),
+        Transport::Model => "model: push only; computed, not measured".to_owned(),
         Transport::Sim => format!(
             "sim: default timers, links of about {} ms within a place; no processor time, TLS or history",
             setting.link_ms

@@ -74,7 +74,7 @@ async fn failover(cluster: &mut Cluster, victim: Victim, turn: u32) -> Result<Fa
     if let Some(pool) = cluster.pool() {
         pool.restart(&dead).await?;
         cluster
-            .until("a group that lost its leader has not committed again", |agreement, _| {
+            .until("a group that lost its leader did not commit again", |agreement, _| {
                 orphaned.iter().all(|(group, index)| agreement.index(group) > *index).then_some(())
             })
             .await?;

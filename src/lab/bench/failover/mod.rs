@@ -23,10 +23,10 @@ use trial::{Failover, Victim};
 
 #[derive(Args)]
 #[command(
-    after_help = "With regions, what is killed is in turn the leader of one region, the top-level leader alone, and \
-    the whole region that leads the top. With --transport sim each kill is in a cluster of its own, under virtual time \
-    and over simulated links; --far-ms takes a comma-separated list. Thresholds: p50, p99, max and elected_p50, \
-    elected_p99, elected_max, of everything measured."
+    after_help = "With several regions, it kills in turn the leader of one region, the top-level leader alone, and \
+    the whole region of the top-level leader. With --transport sim each kill uses a new cluster, in virtual time and \
+    over simulated links; --far-ms takes a comma-separated list. Thresholds: p50, p99, max, elected_p50, elected_p99 \
+    and elected_max; they apply to every row."
 )]
 pub(super) struct FailoverArgs {
     /// Number of victims of each kind
@@ -43,7 +43,7 @@ pub(super) struct FailoverArgs {
     victim: Vec<Victim>,
     #[command(flatten)]
     world: WorldArgs,
-    /// Seed from which times and victims are drawn, and in virtual time everything else
+    /// Random seed for the timing and the victims and, in virtual time, for the whole run
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Also write an HTML page with charts
@@ -178,7 +178,7 @@ fn victims(args: &FailoverArgs) -> Result<Vec<Victim>, CliError> {
         ([], 2) => Ok(vec![Victim::Leader, Victim::TopLeader]),
         ([], _) => Ok(all.to_vec()),
         (some, regions) if regions < 3 && some.contains(&Victim::Region) => {
-            Err(CliError::usage("a region can be lost only where two others remain: pass --regions 3"))
+            Err(CliError::usage("a region can be killed only if two others remain: pass --regions 3"))
         }
         (some, 1) if some.contains(&Victim::TopLeader) => {
             Err(CliError::usage("there is a top-level leader only with several regions: pass --regions"))

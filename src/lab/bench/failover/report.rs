@@ -9,8 +9,8 @@ use crate::stats::PercentilesMs;
 use sensorctl_cli::print::output::text;
 
 const METHOD: &str = "From the kill until a new leader is elected, and until it reports that a checkpoint newer than \
-    all before the kill is committed. Under virtual time every failover is in a cluster of its own, and processors \
-    take no time.";
+    all before the kill is committed. In virtual time each failover uses a new cluster, and processing takes no \
+    time.";
 
 pub(super) fn page(report: &Report) -> String {
     let mut page = Page::new("failover", "How long until another leader has committed");
@@ -41,7 +41,7 @@ fn distribution(figures: &[Failovers]) -> Chart {
 
     let x = Axis::linear(svg::xs(&lines), "time to the next commit", us);
     let svg = svg::lines(&x, &Axis::fixed(0.0, 1.0, "share of failovers", percent), &lines);
-    Chart::new(figures[0].setting(), svg, "Share of the failovers that were over within a time.")
+    Chart::new(figures[0].setting(), svg, "Share of the failovers that completed within a given time.")
 }
 
 fn by_distance(report: &Report) -> Chart {

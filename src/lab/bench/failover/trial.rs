@@ -10,11 +10,11 @@ use crate::bench::pool::mark::{Agreement, GroupState, Mark, TOP};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Victim {
-    /// The leader of a region; if there are several regions, one that does not lead the top
+    /// The leader of a region; with several regions, one that is not the top-level leader
     Leader,
-    /// The leader of the top
+    /// The top-level leader
     TopLeader,
-    /// All gateways of the region whose leader leads the top
+    /// All gateways in the region of the top-level leader
     Region,
 }
 

@@ -54,7 +54,7 @@ pub(super) struct FusionArgs {
     /// Number of neighbours that are fused
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(4..=40))]
     neighbours: u32,
-    /// Use only one of this many windows of the recording
+    /// Use only every n-th window of the recording
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     every: u32,
     /// Number of simulated sensors
@@ -63,7 +63,7 @@ pub(super) struct FusionArgs {
     /// Number of simulated windows for each number of faulty sensors
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     windows: u32,
-    /// Seed from which everything random is drawn
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Also write curves and tables to this HTML file

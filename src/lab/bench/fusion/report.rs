@@ -27,7 +27,7 @@ pub(super) fn page(report: &Report) -> String {
         report.sensors, report.windows, report.seed, report.tolerates
     ));
 
-    page.heading("Made-up sensors");
+    page.heading("Simulated sensors");
     section(&mut page, &report.synthetic, report.tolerates);
 
     if let Some(recorded) = &report.recorded {

@@ -49,7 +49,7 @@ impl Plan {
         }
 
         if probes > OPEN_MAX && rate * timeout_s > OPEN_MAX as f64 {
-            let why = format!("more than {OPEN_MAX} probes could wait at a time");
+            let why = format!("more than {OPEN_MAX} probes could be in flight at once");
             return Err(CliError::usage(why).hint("lower --rate, --timeout or --writes"));
         }
         Ok(Self { probes, rate, timeout: Duration::from_secs_f64(timeout_s) })
@@ -63,7 +63,7 @@ impl Plan {
 pub(super) async fn measure(driver: &Driver<'_>, plan: Plan) -> Result<(Run, bool), CliError> {
     let (client, _) = driver.cx.client()?.pinned().await?;
     let targets = client.get_if_known(&endpoints::PROBE_TARGETS, ANSWER_TIMEOUT).await?.ok_or_else(|| {
-        CliError::failed("the gateway that was asked runs a version without probes")
+        CliError::failed("the queried gateway runs a version without probes")
             .hint("upgrade it, or ask another one with --node")
     })?;
     let online = targets.gateways.iter().filter(|target| target.state == TargetState::Online);
@@ -111,7 +111,7 @@ mod tests {
         assert!(
             why(100, &[10.0], f64::NAN).contains("--timeout NaN") && why(100, &[1.0, 2.0], 5.0).contains("one --rate")
         );
-        assert!(why(1000, &[10.0], 90.0).contains("could wait at a time"));
+        assert!(why(1000, &[10.0], 90.0).contains("could be in flight at once"));
         assert!(Plan::new(100, &[10.0], 90.0).is_ok());
     }
 }

@@ -37,13 +37,13 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
 
     if !live.metered.is_empty() {
         notes.push(format!(
-            "Metered regions get no readings of others, and were left out: {}. To measure the latency from one, run this there \
-             with --timeout 60s.",
+            "Metered regions receive no readings from other regions and were left out: {}. To measure the latency from \
+             one, run this command there with --timeout 60s.",
             live.metered.join(", ")
         ));
     }
     if live.regional {
-        notes.push(format!("Readings of {} stay in its region, so only that was measured.", live.writer));
+        notes.push(format!("Readings of {} stay in its region, so only that region was measured.", live.writer));
     }
 
     if let Some(link) = &live.slowest_link {
@@ -57,7 +57,7 @@ pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
     if !live.repaired.is_empty() {
         let names =
             live.repaired.iter().map(|gateway| format!("{} ({} of {})", gateway.node, gateway.probes, run.writes));
-        notes.push(format!("Got probes only by repair: {}.", listed(names)));
+        notes.push(format!("Received probes only through repair: {}.", listed(names)));
     }
     notes
 }
@@ -84,7 +84,7 @@ pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
         lines.push(format!("{why}: {}", listed(names)));
     }
 
-    lines.extend(live.silent_regions.iter().map(|why| format!("not all gateways are known of region {why}")));
+    lines.extend(live.silent_regions.iter().map(|why| format!("cannot list all gateways of region {why}")));
     lines
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
 
     let has = |state| live.missing.iter().any(|gateway| gateway.state == state);
     let hint = if has(TargetState::OlderVersion) {
-        "upgrade them: older versions also pass on no answers of the gateways behind them"
+        "upgrade them: older versions also do not forward answers from the gateways behind them"
     } else if has(TargetState::Online) {
         "a longer --timeout waits for slow links; an answer is also lost if a link on its way back breaks"
     } else {
@@ -110,7 +110,7 @@ pub(crate) fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
 
 fn listed(names: impl ExactSizeIterator<Item = String>) -> String {
     let more = names.len().saturating_sub(NAMES_MAX);
-    let rest = (more > 0).then(|| format!("and {more} more, which -o json names"));
+    let rest = (more > 0).then(|| format!("and {more} more (see -o json)"));
     names.take(NAMES_MAX).chain(rest).collect::<Vec<_>>().join(", ")
 }
 
