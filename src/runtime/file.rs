@@ -38,15 +38,14 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 pub fn replace_with(path: &Path, bytes: &[u8], options: &Options<'_>) -> io::Result<()> {
     let temporary = options.temporary.map_or_else(|| temporary_path(path), Path::to_owned);
     // A file left by a crash may have another owner or other permissions.
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    if_exists(fs::remove_file(&temporary))?;
+
     if let Err(error) = write_new(&temporary, bytes, options).and_then(|()| fs::rename(&temporary, path)) {
         // On a full disk, a partial file would occupy the remaining space.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
+
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if options.sync { sync_dir(dir) } else { Ok(()) }
 }
@@ -60,6 +59,11 @@ pub fn sync_dir(dir: &Path) -> io::Result<()> {
         Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => Ok(()),
         done => done,
     }
+}
+
+/// Takes a missing file for success.
+pub(crate) fn if_exists(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
 fn write_new(path: &Path, bytes: &[u8], options: &Options<'_>) -> io::Result<()> {
@@ -93,9 +97,13 @@ pub fn create_private_dir(dir: &Path) -> io::Result<()> {
 
 /// True if every user of the machine can read this file, or the files in this directory.
 pub fn is_public(path: &Path) -> bool {
-    let allows = |path: &Path, bits: u32| fs::metadata(path).is_ok_and(|found| found.permissions().mode() & bits != 0);
     let Ok(path) = path.canonicalize() else { return false };
-    allows(&path, if path.is_dir() { 0o001 } else { 0o004 }) && path.ancestors().skip(1).all(|dir| allows(dir, 0o001))
+    let needed = if path.is_dir() { 0o001 } else { 0o004 };
+    has_permission(&path, needed) && path.ancestors().skip(1).all(|dir| has_permission(dir, 0o001))
+}
+
+fn has_permission(path: &Path, bits: u32) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.permissions().mode() & bits != 0)
 }
 
 #[cfg(test)]

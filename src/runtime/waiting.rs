@@ -75,10 +75,13 @@ impl<F: Future> Future for PollOnWake<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
-        let sleeps = |flag: &Arc<Flag>| !flag.is_woken.load(Ordering::SeqCst) && flag.task.will_wake(cx.waker());
-        if self.flag.as_ref().is_some_and(sleeps) {
+        if let Some(flag) = &self.flag
+            && !flag.is_woken.load(Ordering::SeqCst)
+            && flag.task.will_wake(cx.waker())
+        {
             return Poll::Pending;
         }
+
         let flag = Arc::new(Flag { is_woken: AtomicBool::new(false), task: cx.waker().clone() });
         self.flag = Some(flag.clone());
         self.future.as_mut().poll(&mut Context::from_waker(&flag.into()))

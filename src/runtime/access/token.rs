@@ -101,8 +101,7 @@ impl<'de> Deserialize<'de> for Secret {
 impl Token {
     /// A new token issued by the gateway with this key. It includes the first three addresses.
     pub fn new(kind: Kind, key: &Hash, addrs: impl IntoIterator<Item = Addr>) -> Self {
-        let short = |addr: &Addr| addr.len() <= usize::from(u8::MAX);
-        let addrs = addrs.into_iter().filter(short).take(ADDRS_MAX).collect();
+        let addrs = addrs.into_iter().filter(|addr| addr.len() <= usize::from(u8::MAX)).take(ADDRS_MAX).collect();
         Self {
             kind,
             uplink: UplinkKind::Unmetered,
@@ -156,12 +155,16 @@ impl fmt::Display for Token {
             Kind::Gateway => 1,
             Kind::Client => 2,
         };
+
         let mut bytes = vec![kind];
         bytes.extend(self.secret.0);
         bytes.extend(self.key);
         bytes.push(self.addrs.len() as u8);
-        self.addrs.iter().for_each(|addr| write_addr(addr, &mut bytes));
+        for addr in &self.addrs {
+            write_addr(addr, &mut bytes);
+        }
         bytes.extend(check(&bytes));
+
         write!(f, "{PREFIX}{}", letters(&bytes))
     }
 }
@@ -172,8 +175,12 @@ impl FromStr for Token {
     fn from_str(text: &str) -> Result<Self, TokenError> {
         // A terminal that wraps lines may insert line breaks into the copied text.
         let text: String = text.split_whitespace().collect();
-        let begins = text.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX));
-        let letters = if begins { &text[PREFIX.len()..] } else { return Err(TokenError::Other) };
+        let has_prefix = text.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX));
+        if !has_prefix {
+            return Err(TokenError::Other);
+        }
+
+        let letters = &text[PREFIX.len()..];
         let bytes = BASE32_NOPAD_NOCASE.decode(letters.as_bytes()).map_err(|_| TokenError::Incomplete)?;
         let (payload, found) = bytes.split_last_chunk::<CHECK_BYTES>().ok_or(TokenError::Incomplete)?;
         if check(payload) != *found {

@@ -49,12 +49,12 @@ impl History {
     /// The blocks found damaged since the last call, so that they can be fetched from other gateways.
     pub fn take_damaged(&self) -> Vec<(Voter, u64, Hash)> {
         let mut index = self.index();
-        let new = index.damage.values_mut().filter(|damage| !damage.is_reported);
-        let report = |damage: &mut Damage| {
+        let mut unreported = Vec::new();
+        for damage in index.damage.values_mut().filter(|damage| !damage.is_reported) {
             damage.is_reported = true;
-            (damage.chain.clone(), damage.number, damage.id)
-        };
-        new.map(report).collect()
+            unreported.push((damage.chain.clone(), damage.number, damage.id));
+        }
+        unreported
     }
 
     /// Reads and verifies the block that follows `after`, or the first block. Returns its key and its payload size in

@@ -53,7 +53,8 @@ impl History {
 /// The deleted samples without a stored rollup that were retained, or are newer than all deleted hour rollups.
 fn find_unsummarized(index: &Index) -> Vec<Entry> {
     let hours_end = index.deleted(Kind::Hour).map(|entry| entry.to).max();
-    let expected = index.deleted(Kind::Raw).filter(|it| it.is_retained || hours_end.is_none_or(|end| it.to > end));
+    let expected =
+        index.deleted(Kind::Raw).filter(|entry| entry.is_retained || hours_end.is_none_or(|end| entry.to > end));
     expected.filter(|entry| !index.has_rollups(entry, |rollup| rollup.payload.is_some())).copied().collect()
 }
 

@@ -80,6 +80,8 @@ impl History {
     pub(super) fn find_gaps(&self, dir: &Path, heads: &[(&Voter, &Head)], tail: &[Arc<Segment>]) {
         let me = &self.0.me;
         let now = Clock::default().now();
+
+        // Losses that earlier starts have found.
         let recorded = match fs::read(dir.join(GAPS)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Some(Gaps::default()),
             json => json.ok().and_then(|json| serde_json::from_slice(&json).ok()),
@@ -87,6 +89,8 @@ impl History {
         let mut gaps = recorded.clone().unwrap_or(Gaps { is_unknown: true, until: now.wall, ..Gaps::default() });
         self.remove_repaired(&mut gaps, tail);
         let known = gaps.clone();
+
+        // Blocks lost from the end of the own chain.
         let former: Option<(Voter, Head)> =
             fs::read(dir.join(HEAD)).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let head = heads.iter().find(|(chain, _)| *chain == me).map(|(_, head)| **head);
@@ -97,10 +101,13 @@ impl History {
         {
             gaps.heads.push(former.clone());
         }
+
+        // Segments lost from the tail.
         let all_heads = heads.iter().map(|(_, head)| *head).chain(gaps.heads.iter().map(|(_, head)| head));
         let covered = all_heads.map(|head| head.covers).max().unwrap_or_default();
         gaps.segments.extend(missing_segments(covered, tail).take(SEGMENTS_MAX));
         self.remove_repaired(&mut gaps, tail);
+
         if gaps != known {
             gaps.until = gaps.until.max(now.wall);
         }
@@ -111,6 +118,7 @@ impl History {
                 "the disk has lost readings of this gateway; they are fetched again if another gateway has a copy"
             );
         }
+
         let has_changed = recorded.as_ref() != Some(&gaps);
         let tracker = GapTracker { dir: dir.to_owned(), gaps: Arc::new(gaps), head: number, opened: now.mono };
         let mut stored = if has_changed { tracker.store_gaps() } else { Ok(()) };
@@ -125,11 +133,13 @@ impl History {
     pub(super) fn update_gaps(&self, blocks: &[&Block], segments: &[Arc<Segment>]) {
         let Some(mut tracker) = self.gap_tracker() else { return };
         let me = &self.0.me;
+
         let mut stored = Ok(());
         if let Some(block) = blocks.iter().rfind(|block| block.header.number > tracker.head && block.chain() == *me) {
             tracker.head = block.header.number;
             stored = tracker.store_head(me, Some(block.head()));
         }
+
         let mut gaps = Gaps::clone(&tracker.gaps);
         self.remove_repaired(&mut gaps, segments);
         if gaps != *tracker.gaps {
@@ -140,7 +150,7 @@ impl History {
     }
 
     fn remove_repaired(&self, gaps: &mut Gaps, segments: &[Arc<Segment>]) {
-        gaps.heads.retain(|(chain, head)| self.index().get(chain, head.number).is_none_or(|it| it.id != head.id));
+        gaps.heads.retain(|(chain, head)| self.index().get(chain, head.number).is_none_or(|entry| entry.id != head.id));
         for segment in segments {
             gaps.segments.remove(&segment.id(self.0.me.store).1);
         }
@@ -159,8 +169,5 @@ impl History {
 }
 
 fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
+    file::if_exists(fs::remove_file(path))
 }

@@ -42,6 +42,11 @@ impl Entry {
         self.kind == kind && self.payload.is_none()
     }
 
+    /// The number of the file that has its payload.
+    pub(super) fn file(&self) -> Option<u32> {
+        self.payload.map(|(file, _)| file)
+    }
+
     fn mark(&self) -> Mark {
         Mark { number: self.key.1, kind: self.kind, from: self.from, to: self.to, count: self.count }
     }
@@ -135,52 +140,73 @@ impl Index {
 
     /// Adds a block. Its payload counts only if the payload file exists.
     pub(super) fn insert(&mut self, line: &Line, extent: Extent) {
-        let header = &line.block.header;
         let mut entry = Entry::new(line, extent);
-        entry.payload = entry.payload.filter(|(number, extent)| {
-            let segment = self.segments.get_mut(number);
-            segment.filter(|segment| extent.at + u64::from(extent.length) <= segment.bytes).is_some_and(|segment| {
-                segment.to = segment.to.max(entry.to);
-                segment.class = Some(match (line.is_guest, line.is_retained) {
-                    (true, _) => Class::Guest,
-                    (false, true) => Class::Retained,
-                    (false, false) => Class::Of(entry.kind),
-                });
-                true
-            })
-        });
-        self.guest_headers += if line.is_guest { u64::from(extent.length) } else { 0 };
-        let is_match = |chain: &Voter| (&chain.node, chain.store) == (&header.node, header.store);
-        let chain = self.chains.iter().position(is_match).unwrap_or_else(|| {
-            self.chains.push(Voter { node: header.node.clone(), store: header.store });
-            self.chains.len() - 1
-        });
-        entry.key.0 = chain as u32;
-        self.incarnations.resize(self.chains.len(), Hlc::default());
-        self.incarnations[chain] = self.incarnations[chain].max(line.block.covers.life);
+        if !self.register_payload(&entry) {
+            entry.payload = None;
+        }
+        if line.is_guest {
+            self.guest_headers += u64::from(extent.length);
+        }
+        entry.key.0 = self.register_chain(&line.block.header, line.block.covers.life);
+
         self.damage.remove(&entry.key);
         if let Some(old) = self.blocks.insert(entry.key, entry) {
             for blocks in &mut self.by_time {
                 blocks.remove(&(old.from, old.key));
             }
         }
+
         let length = entry.to.as_millis().saturating_sub(entry.from.as_millis());
         let class = usize::from(length > DAY_MS);
         self.by_time[class].insert((entry.from, entry.key));
         self.longest[class] = self.longest[class].max(length);
+
         if entry.kind != Kind::Raw && entry.payload.is_none() {
             self.hide_repeats(class, &entry);
         }
         self.unsummarized = None;
     }
 
+    /// Notes a block's time and class in its payload file. Returns false if no file contains the whole payload.
+    fn register_payload(&mut self, entry: &Entry) -> bool {
+        let Some((file, extent)) = entry.payload else { return false };
+        let Some(segment) = self.segments.get_mut(&file) else { return false };
+        if extent.at + u64::from(extent.length) > segment.bytes {
+            return false;
+        }
+
+        segment.to = segment.to.max(entry.to);
+        segment.class = Some(match (entry.is_guest, entry.is_retained) {
+            (true, _) => Class::Guest,
+            (false, true) => Class::Retained,
+            (false, false) => Class::Of(entry.kind),
+        });
+        true
+    }
+
+    /// Notes the chain of a block and its latest incarnation. Returns the chain's number.
+    fn register_chain(&mut self, header: &Header, incarnation: Hlc) -> u32 {
+        let known = self.chains.iter().position(|chain| chain.node == header.node && chain.store == header.store);
+        let chain = known.unwrap_or_else(|| {
+            self.chains.push(Voter { node: header.node.clone(), store: header.store });
+            self.chains.len() - 1
+        });
+
+        self.incarnations.resize(self.chains.len(), Hlc::default());
+        self.incarnations[chain] = self.incarnations[chain].max(incarnation);
+        chain as u32
+    }
+
     /// Leaves earlier deleted rollups of the same time out of all searches by time: the newest one says all that they
     /// do. A full history of version 0.1.1 made thousands of them.
     fn hide_repeats(&mut self, length: usize, newest: &Entry) {
         let earlier = (newest.from, (newest.key.0, 0))..(newest.from, newest.key);
-        let is_repeat =
-            |it: &Entry| it.is_gone(newest.kind) && it.to == newest.to && it.is_current <= newest.is_current;
-        self.by_time[length].extract_if(earlier, |(_, key)| is_repeat(&self.blocks[key])).for_each(drop);
+        let repeats = self.by_time[length].extract_if(earlier, |(_, key)| {
+            let entry = &self.blocks[key];
+            entry.is_gone(newest.kind) && entry.to == newest.to && entry.is_current <= newest.is_current
+        });
+        // The iterator removes only what it yields.
+        repeats.for_each(drop);
     }
 
     /// Notes the block before this one as damaged if its header is missing.
@@ -193,15 +219,19 @@ impl Index {
         let key = (next.key.0, header.number - 1);
         if !self.blocks.contains_key(&key) {
             let before = self.blocks.range((key.0, 0)..key).next_back().map(|(_, entry)| entry);
-            let time = before.map_or((Wall::default(), next.to), |it| (it.from.min(next.from), it.to.max(next.to)));
+            let time = before
+                .map_or((Wall::default(), next.to), |before| (before.from.min(next.from), before.to.max(next.to)));
             self.damage.entry(key).or_insert_with(|| Damage::new(chain, key.1, header.parent, time));
         }
     }
 
     /// The blocks whose predecessor is missing.
     pub(crate) fn after_holes(&self) -> Vec<Entry> {
-        let lacks = |(chain, number): &(u32, u64)| *number > 1 && !self.blocks.contains_key(&(*chain, number - 1));
-        self.blocks.values().filter(|entry| lacks(&entry.key)).copied().collect()
+        let after_holes = self.blocks.values().filter(|entry| {
+            let (chain, number) = entry.key;
+            number > 1 && !self.blocks.contains_key(&(chain, number - 1))
+        });
+        after_holes.copied().collect()
     }
 
     /// The block that follows `key`, or the first block if `key` is `None`.
@@ -222,16 +252,21 @@ impl Index {
     /// The blocks of a chain that determine which rollups are due. A rollup counts as done even after it is deleted.
     /// Damaged minute rollups, and those in an outdated format, are recomputed while their samples are stored.
     pub(crate) fn current_marks(&self, owner: &Voter) -> Vec<Mark> {
-        let lacks_samples =
-            |rows: &Entry| self.overlapping(rows.from, rows.to, Some(owner)).any(|(_, it)| it.is_gone(Kind::Raw));
-        let counts = |entry: &Entry| match entry.kind {
+        let counting = self.blocks_of(owner).filter(|entry| match entry.kind {
             Kind::Raw => entry.payload.is_some(),
-            Kind::Minute => entry.is_current && !self.damage.contains_key(&entry.key) || lacks_samples(entry),
+            Kind::Minute => {
+                let is_usable = entry.is_current && !self.damage.contains_key(&entry.key);
+                is_usable
+                    || self.overlapping(entry.from, entry.to, Some(owner)).any(|(_, other)| other.is_gone(Kind::Raw))
+            }
             Kind::Hour => true,
-        };
-        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
-        let counting = all.filter(|(_, entry)| counts(entry));
-        counting.map(|(_, entry)| entry.mark()).collect()
+        });
+        counting.map(|entry| entry.mark()).collect()
+    }
+
+    /// All blocks of a chain, unordered.
+    fn blocks_of(&self, chain: &Voter) -> impl Iterator<Item = Entry> {
+        self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(chain)).map(|(_, entry)| entry)
     }
 
     /// The other chains in a gateway's name: those of its former stores, and corrections that others have made.
@@ -241,13 +276,19 @@ impl Index {
 
     /// The first rollup that a gateway's blocks in this file lack, even if its day or month is not over.
     pub(super) fn missing_rollup(&self, owner: &Voter, file: u32) -> Option<Due> {
-        let is_made = |due: &Due| {
-            let covers = |it: &Entry| it.from <= due.from && due.to.as_millis() - 1 <= it.to.as_millis();
-            self.overlapping(due.from, due.to, Some(owner)).any(|(_, it)| it.kind == due.kind && covers(&it))
-        };
-        let of_former = |chain: &Voter| self.missing_rollups(chain, file).into_iter().find(|due| !is_made(due));
-        let own = self.missing_rollups(owner, file).first().copied();
-        own.or_else(|| self.former_chains(owner).iter().find_map(of_former))
+        if let Some(own) = self.missing_rollups(owner, file).first() {
+            return Some(*own);
+        }
+
+        let former = self.former_chains(owner);
+        former.iter().flat_map(|chain| self.missing_rollups(chain, file)).find(|due| !self.has_rollup(owner, due))
+    }
+
+    /// True if one block of this chain covers the whole of a due rollup.
+    fn has_rollup(&self, chain: &Voter, due: &Due) -> bool {
+        self.overlapping(due.from, due.to, Some(chain)).any(|(_, entry)| {
+            entry.kind == due.kind && entry.from <= due.from && due.to.as_millis() - 1 <= entry.to.as_millis()
+        })
     }
 
     /// The rollups that a chain lacks for its blocks in this file.
@@ -257,35 +298,33 @@ impl Index {
             Some(Class::Of(Kind::Minute)) => (Kind::Minute, Kind::Hour),
             Some(Class::Of(Kind::Hour) | Class::Guest) | None => return Vec::new(),
         };
-        let end = Wall::from_millis(u64::MAX);
-        let due = |in_file: &dyn Fn(u32) -> bool| {
-            let is_input = |it: &Entry| it.kind == kind && it.payload.is_some_and(|(file, _)| in_file(file));
-            let all = self.overlapping(Wall::default(), end, Some(chain)).map(|(_, entry)| entry);
-            let marks: Vec<_> = all.filter(|it| it.kind == rollup || is_input(it)).map(|it| it.mark()).collect();
-            series::all_due(&marks, end).into_iter().filter(|due| due.kind == rollup)
+        let due_in = |is_selected: &dyn Fn(u32) -> bool| {
+            let relevant = self.blocks_of(chain).filter(|entry| {
+                let is_input = entry.kind == kind && entry.file().is_some_and(is_selected);
+                is_input || entry.kind == rollup
+            });
+            let marks: Vec<_> = relevant.map(|entry| entry.mark()).collect();
+            series::all_due(&marks, Wall::from_millis(u64::MAX)).into_iter().filter(|due| due.kind == rollup)
         };
-        let needed: Vec<Due> = due(&|it| it == file).collect();
+
+        let needed: Vec<Due> = due_in(&|number| number == file).collect();
         if needed.is_empty() {
             return needed;
         }
+
         // The blocks of all files determine how much fits into one rollup.
-        due(&|_| true).filter(|due| needed.iter().any(|it| it.from < due.to && due.from < it.to)).collect()
+        due_in(&|_| true).filter(|due| needed.iter().any(|part| part.from < due.to && due.from < part.to)).collect()
     }
 
     /// True if rollups that `counts` accepts cover all the samples of a block. They follow it in its chain, or are in
     /// the chain of a later store of its gateway.
     pub(super) fn has_rollups(&self, samples: &Entry, counts: impl Fn(&Entry) -> bool) -> bool {
-        let follows = |it: &Entry| {
-            if it.key.0 == samples.key.0 {
-                return it.key > samples.key;
-            }
-            self.node_of(it.key.0) == self.node_of(samples.key.0)
-                && self.incarnation_of(it) > self.incarnation_of(samples)
-        };
         let end = Wall::from_millis(samples.to.as_millis().saturating_add(1));
         let all = self.overlapping(samples.from, end, None).map(|(_, entry)| entry);
-        let mut rollups: Vec<Entry> = all.filter(|it| it.kind != Kind::Raw && follows(it) && counts(it)).collect();
+        let mut rollups: Vec<Entry> =
+            all.filter(|entry| entry.kind != Kind::Raw && self.follows(entry, samples) && counts(entry)).collect();
         rollups.sort_unstable_by_key(|rollup| rollup.from);
+
         let mut next = samples.from;
         for rollup in rollups {
             if rollup.from <= next {
@@ -295,10 +334,19 @@ impl Index {
         next >= end
     }
 
+    /// True if `later` comes after `earlier` in one chain, or is in the chain of a later store of the same gateway.
+    fn follows(&self, later: &Entry, earlier: &Entry) -> bool {
+        if later.key.0 == earlier.key.0 {
+            return later.key > earlier.key;
+        }
+        self.node_of(later.key.0) == self.node_of(earlier.key.0)
+            && self.incarnation_of(later) > self.incarnation_of(earlier)
+    }
+
     /// True if the stored payloads that follow a block in its chain take at most these bytes.
     pub(super) fn is_among_last(&self, entry: &Entry, bytes_max: u64) -> bool {
         let later = self.blocks.range((entry.key.0, entry.key.1 + 1)..(entry.key.0 + 1, 0));
-        let mut lengths = later.filter_map(|(_, it)| it.payload).map(|(_, extent)| u64::from(extent.length));
+        let mut lengths = later.filter_map(|(_, block)| block.payload).map(|(_, extent)| u64::from(extent.length));
         lengths.try_fold(bytes_max, u64::checked_sub).is_some()
     }
 
@@ -319,21 +367,24 @@ impl Index {
 
     /// For each former store of a gateway, the time of its last sample in a block.
     pub(super) fn ends_of_former_stores(&self, owner: &Voter) -> Vec<Wall> {
-        let end = |chain: &Voter| {
-            let blocks = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(chain));
-            blocks.filter(|(_, entry)| entry.kind == Kind::Raw).map(|(_, entry)| entry.to).max()
-        };
-        self.former_chains(owner).iter().filter_map(end).collect()
+        let former = self.former_chains(owner);
+        let samples = former.iter().map(|chain| self.blocks_of(chain).filter(|entry| entry.kind == Kind::Raw));
+        samples.filter_map(|blocks| blocks.map(|entry| entry.to).max()).collect()
     }
 
     /// True if an earlier block of the same chain has samples of this block's time in another file that may be deleted.
     /// This block may correct those.
     pub(super) fn may_correct_stored(&self, samples: &Entry) -> bool {
-        let file = |entry: &Entry| entry.payload.map(|(file, _)| file);
-        let is_plain = |file: u32| self.segments.get(&file).is_some_and(|it| it.class == Some(Class::Of(Kind::Raw)));
         let chain = &self.chains[samples.key.0 as usize];
         let mut same_time = self.overlapping(samples.from, samples.to + Duration::from_millis(1), Some(chain));
-        same_time.any(|(key, it)| key < samples.key && file(&it) != file(samples) && file(&it).is_some_and(is_plain))
+        same_time.any(|(key, other)| {
+            key < samples.key && other.file() != samples.file() && self.is_in_class(&other, Class::Of(Kind::Raw))
+        })
+    }
+
+    /// True if the block's payload is in a file of this class.
+    fn is_in_class(&self, entry: &Entry, class: Class) -> bool {
+        entry.file().and_then(|file| self.segments.get(&file)).is_some_and(|segment| segment.class == Some(class))
     }
 
     /// The earliest block of a kind within this time whose payload is gone.
@@ -363,14 +414,17 @@ impl Index {
     /// Marks a block that could not be read at this entry. Returns false if it is already marked or the entry is
     /// outdated.
     pub(crate) fn mark_damaged(&mut self, read: &Entry) -> bool {
-        let is_current = |existing: &&mut Entry| {
-            existing.line == read.line && (read.payload.is_none() || existing.payload.is_some())
-        };
-        let Some(entry) = self.blocks.get_mut(&read.key).filter(is_current) else { return false };
+        let Some(entry) = self.blocks.get_mut(&read.key) else { return false };
+        let has_lost_payload = read.payload.is_some() && entry.payload.is_none();
+        if entry.line != read.line || has_lost_payload {
+            return false;
+        }
+
         entry.payload = None;
         if self.damage.contains_key(&entry.key) {
             return false;
         }
+
         let damage =
             Damage::new(self.chains[entry.key.0 as usize].clone(), entry.key.1, entry.id, (entry.from, entry.to));
         self.damage.insert(entry.key, damage);
@@ -412,17 +466,15 @@ impl Index {
 
     /// The blocks with samples in `from..to`, ordered by number.
     pub(super) fn between(&self, from: Wall, to: Wall, owner: Option<&Voter>) -> Vec<Entry> {
-        let raw = |entry: &Entry| entry.kind == Kind::Raw && entry.payload.is_some();
-        let mut found: Vec<_> = self.overlapping(from, to, owner).filter(|(_, entry)| raw(entry)).collect();
+        let all = self.overlapping(from, to, owner);
+        let mut found: Vec<_> = all.filter(|(_, entry)| entry.kind == Kind::Raw && entry.payload.is_some()).collect();
         found.sort_by_key(|((chain, number), _)| (*number, *chain));
         found.into_iter().map(|(_, entry)| entry).collect()
     }
 
     /// The blocks of a chain whose payloads are stored.
     pub(super) fn marks(&self, owner: &Voter) -> Vec<Mark> {
-        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
-        let existing = all.filter(|(_, entry)| entry.payload.is_some());
-        existing.map(|(_, entry)| entry.mark()).collect()
+        self.blocks_of(owner).filter(|entry| entry.payload.is_some()).map(|entry| entry.mark()).collect()
     }
 
     /// The end of a prefix of `from..to` that holds about `samples_max` samples. The prefix ends at a block's start, so
@@ -445,6 +497,7 @@ impl Index {
         let deleted = self.deleted(kind);
         let after =
             deleted.map(|entry| Wall::from_millis(entry.to.as_millis().saturating_add(1))).max().unwrap_or_default();
+
         let existing =
             self.blocks.values().filter(|entry| entry.kind == kind && entry.payload.is_some() && !entry.is_guest);
         let later = existing.clone().filter(|entry| entry.to >= after).map(|entry| entry.from.max(after)).min();
@@ -489,9 +542,12 @@ impl Index {
     pub(crate) fn most_expendable(&self, size_max: u64) -> Option<u32> {
         let bytes = |kind| self.of_class(Class::Of(kind)).map(|(_, segment)| segment.bytes).sum::<u64>();
         let mut kinds = SHARES.map(|(kind, share)| (bytes(kind) as f64 / share, kind)).to_vec();
-        if bytes(Kind::Hour) as f64 <= size_max as f64 * HOUR_SHARE && !self.closed_files(Class::Retained).is_empty() {
+
+        let are_hours_within_share = bytes(Kind::Hour) as f64 <= size_max as f64 * HOUR_SHARE;
+        if are_hours_within_share && !self.closed_files(Class::Retained).is_empty() {
             kinds.retain(|(_, kind)| *kind != Kind::Hour);
         }
+
         kinds.sort_by(|a, b| b.0.total_cmp(&a.0));
         kinds.iter().find_map(|(_, kind)| self.closed_files(Class::Of(*kind)).first().copied())
     }
@@ -500,7 +556,7 @@ impl Index {
     pub(crate) fn raw_by_file(&self) -> BTreeMap<u32, Vec<Entry>> {
         let mut files = BTreeMap::<_, Vec<_>>::new();
         for entry in self.blocks.values().filter(|entry| entry.kind == Kind::Raw) {
-            if let Some((file, _)) = entry.payload {
+            if let Some(file) = entry.file() {
                 files.entry(file).or_default().push(*entry);
             }
         }
@@ -509,8 +565,7 @@ impl Index {
 
     /// The blocks in the files for retained samples.
     pub(super) fn retained(&self) -> impl Iterator<Item = &Entry> {
-        let is_retained = |file| self.segments.get(&file).is_some_and(|it| it.class == Some(Class::Retained));
-        self.blocks.values().filter(move |entry| entry.payload.is_some_and(|(file, _)| is_retained(file)))
+        self.blocks.values().filter(|entry| self.is_in_class(entry, Class::Retained))
     }
 
     /// Forgets the payloads of a file.

@@ -62,12 +62,12 @@ impl History {
         chains: impl IntoIterator<Item = &'a Voter>,
         tail: Option<TailPosition>,
     ) -> Option<Wall> {
-        let first_covered = |chain: &Voter| {
+        let own = chains.into_iter().filter(|chain| chain.node == self.0.me.node);
+        let starts = own.filter_map(|chain| {
             let covered = (1..).map_while(|number| self.covers(chain, number));
             covered.map(|(_, covers)| covers.life.wall()).find(|start| *start > Wall::default())
-        };
-        let own = chains.into_iter().filter(|chain| chain.node == self.0.me.node);
-        own.filter_map(first_covered).chain(tail.map(|first| first.life.wall())).min()
+        });
+        starts.chain(tail.map(|first| first.life.wall())).min()
     }
 }
 

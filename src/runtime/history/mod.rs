@@ -49,7 +49,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 use crate::clock::Clock;
 use crate::live_rules::LiveRules;
 use crate::storage::disk_bytes;
-use sensorctl_core::id::{RegionId, Voter};
+use sensorctl_core::id::{Channel, NodeId, RegionId, Voter};
 use sensorctl_core::keeping::{Block, Keep};
 use sensorctl_core::series::{Due, Kind};
 use sensorctl_core::time::Wall;
@@ -60,7 +60,6 @@ use folder::Folder;
 #[doc(hidden)]
 pub use index::HEADERS_DIVISOR;
 use index::Index;
-pub use read::SeriesFilter;
 #[doc(hidden)]
 pub use simulated::SimulatedFolder;
 pub use sums::SummaryQuery;
@@ -72,6 +71,9 @@ pub use unsealed::Unsealed;
 pub const SIZE_MAX: u64 = 1 << 30;
 const INVENTORY: &str = "inventory";
 const WATERMARKS: &str = "watermarks";
+
+/// Selects the requested series.
+pub type SeriesFilter<'a> = &'a dyn Fn(&NodeId, &Channel) -> bool;
 
 /// A gateway's history. Cheap to clone; all clones are the same.
 ///
@@ -129,9 +131,6 @@ impl History {
     }
 
     fn persist(&self, tails: &mut Tails, items: &[Keep]) -> io::Result<()> {
-        let mut own = Vec::new();
-        let mut copies = Vec::new();
-        let mut has_released = false;
         let blocks = items.iter().filter_map(|item| if let Keep::Block(block) = item { Some(&**block) } else { None });
         let blocks: Vec<&Block> = blocks.collect();
         self.write_blocks(&blocks)?;
@@ -141,6 +140,10 @@ impl History {
         {
             tracing::warn!(err = %error, "the history cannot move retained readings to make room");
         }
+
+        let mut own = Vec::new();
+        let mut copies = Vec::new();
+        let mut has_released = false;
         let mut covered = None;
         let mut watermarks = None;
         for item in items {
@@ -152,27 +155,34 @@ impl History {
                         own.retain(|((), segment)| segment.place > block.covers);
                     }
                 }
-                Keep::Copy { chain, pieces } => copies.extend(pieces.iter().map(|it| (chain.clone(), Arc::clone(it)))),
+                Keep::Copy { chain, pieces } => {
+                    copies.extend(pieces.iter().map(|segment| (chain.clone(), Arc::clone(segment))))
+                }
                 Keep::Inventory(inventory) => {
                     // The blocks are durable, and must not be sealed again. An outdated inventory costs only duplicates.
                     let _ = self.0.folder.replace(INVENTORY, &serde_json::to_vec(inventory)?, None);
                 }
                 Keep::Watermarks(newest) => watermarks = Some(newest),
                 Keep::Release { chain, places } => {
-                    places.iter().for_each(|position| has_released |= tails.copies.remove(chain, *position));
+                    for position in places {
+                        has_released |= tails.copies.remove(chain, *position);
+                    }
                 }
             }
         }
+
         // The node already has the segments in memory, and an in-memory history does not outlive it.
         if self.is_in_memory() {
             return Ok(());
         }
+
         let segments: Vec<_> = own.iter().map(|((), segment)| Arc::clone(segment)).collect();
         if !own.is_empty() {
             let bytes = tails.own.write(&self.0.folder, own)?;
             self.index().written.add(bytes as u64);
         }
         self.update_gaps(&blocks, &segments);
+
         if !copies.is_empty() || has_released {
             let bytes = tails.copies.write(&self.0.folder, copies)?;
             self.index().written.add(bytes as u64);

@@ -30,6 +30,7 @@ impl History {
             let size_max = size_max.min(MEMORY_BYTES_MAX);
             return Self::new(me, folder, size_max, Contents::default());
         };
+
         let dir = data_dir.join(FOLDER);
         let folder = Folder::Disk { dir: dir.clone(), depth };
         let contents = Contents::read(&folder, size_max).unwrap_or_else(|error| {
@@ -41,6 +42,7 @@ impl History {
             }
             Contents::default()
         });
+
         let (history, found) = Self::new(me, folder, size_max, contents);
         let own: Vec<_> = found.heads.iter().filter(|(chain, _)| chain.node == me.node).collect();
         history.find_gaps(data_dir, &own, &found.tail);
@@ -56,7 +58,10 @@ impl History {
     pub(super) fn new(me: &Voter, folder: Folder, size_max: u64, contents: Contents) -> (Self, RecoveredHistory) {
         let Contents { index, newest, mut tails } = contents;
         // The store may be new, while the tail belongs to the previous store.
-        newest.values().filter(|block| block.header.node == me.node).for_each(|block| tails.own.cover(block.covers));
+        for block in newest.values().filter(|block| block.header.node == me.node) {
+            tails.own.cover(block.covers);
+        }
+
         let heads = newest.into_iter().map(|(chain, block)| (chain, block.head())).collect();
         let tail = tails.own.pieces().map(|((), segment)| Arc::clone(segment)).collect();
         let inventory = folder.read(INVENTORY).ok().and_then(|json| serde_json::from_slice(&json).ok());
@@ -71,6 +76,7 @@ impl History {
         for (chain, segment) in tails.copies.pieces() {
             found.copies.entry(chain.clone()).or_default().push(Arc::clone(segment));
         }
+
         let after_holes = index.after_holes();
         let index = Mutex::new(index);
         let tails = Mutex::new(tails);
@@ -85,6 +91,7 @@ impl History {
             profiles: RwLock::default(),
             guests: OnceLock::new(),
         }));
+
         for block in after_holes.into_iter().filter_map(|entry| history.load(entry)) {
             history.index().find_hole_before(&block.header);
         }
@@ -109,6 +116,7 @@ impl Contents {
                 contents.index.set_segment(number, bytes, None);
             }
         }
+
         let file = match folder.read(headers::FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             file => file?,
@@ -125,6 +133,7 @@ impl Contents {
                 newest.insert(chain, line.block);
             }
         });
+
         if state.valid_bytes < file.len() as u64 {
             let aside = (state.damaged > 0).then(|| free_name(|name| folder.read_at(name, 0, 0).is_err()));
             folder.replace(headers::FILE, &headers::valid_lines(&file), aside.as_deref())?;
@@ -132,6 +141,7 @@ impl Contents {
                 warn!(file = aside, blocks = state.damaged, "the history has lost blocks; the damaged file is kept");
             }
         }
+
         contents.index.headers = state.valid_bytes;
         contents.index.retained_deleted_at = deleted::retained_deleted_at(folder);
         contents.tails = Tails { own: Tail::open(folder), copies: Tail::open(folder) };
@@ -145,7 +155,7 @@ impl Contents {
         let thinned = damage::thinned(folder).unwrap_or_else(|| {
             // A released version wrote this history, and deletes files only when the history is full.
             let bytes = index.bytes() + missing.iter().map(|(_, (_, extent))| u64::from(extent.length)).sum::<u64>();
-            let gone = missing.iter().map(|(_, (segment, _))| *segment).filter(|it| !index.has_segment(*it));
+            let gone = missing.iter().map(|(_, (segment, _))| *segment).filter(|segment| !index.has_segment(*segment));
             let gone: BTreeSet<u32> = if bytes > size_max { gone.collect() } else { BTreeSet::new() };
             if !gone.is_empty() {
                 // If this fails, the next start reaches the same result.
@@ -153,6 +163,7 @@ impl Contents {
             }
             gone
         });
+
         let lost = missing.iter().filter(|(_, (segment, _))| !thinned.contains(segment));
         let blocks = lost.filter(|(entry, _)| index.mark_damaged(entry)).count();
         if blocks > 0 {

@@ -4,16 +4,17 @@ use sensorctl_core::series::{Detail, Row, Tally};
 
 /// Whether stored rows have the same samples as computed ones. Means are ignored, since they depend on the rules.
 pub(super) fn have_same_samples(stored: &[Row], computed: &[Row]) -> bool {
-    let values = |row: &Row| row.values.as_ref().map(|it| (it.count, it.min, it.max, it.last));
-    let is_equal = |(stored, computed): (&Row, &Row)| {
-        // Rows of released versions exclude samples by other criteria, so only their totals can be compared.
-        let is_released = stored.detail.is_none_or(|detail| detail.tally.is_none());
-        (stored.from, stored.samples()) == (computed.from, computed.samples())
-            && (is_released || values(stored) == values(computed))
-    };
     // Released versions store no row for a minute whose samples are all struck out.
     let [stored, computed] = [stored, computed].map(|rows| rows.iter().filter(|row| row.samples() > 0));
-    stored.clone().count() == computed.clone().count() && stored.zip(computed).all(is_equal)
+    stored.clone().count() == computed.clone().count() && stored.zip(computed).all(|(a, b)| rows_match(a, b))
+}
+
+fn rows_match(stored: &Row, computed: &Row) -> bool {
+    let values = |row: &Row| row.values.as_ref().map(|values| (values.count, values.min, values.max, values.last));
+    // Rows of released versions exclude samples by other criteria, so only their totals can be compared.
+    let is_released = stored.detail.is_none_or(|detail| detail.tally.is_none());
+    let have_same_total = stored.from == computed.from && stored.samples() == computed.samples();
+    have_same_total && (is_released || values(stored) == values(computed))
 }
 
 /// The stored and the late rows, in order of time. Samples within the time of a stored row are taken for copies, as
@@ -21,16 +22,17 @@ pub(super) fn have_same_samples(stored: &[Row], computed: &[Row]) -> bool {
 pub(super) fn without_repeats(mut rows: Vec<Row>, late: Vec<Row>) -> Vec<Row> {
     let mut added = Vec::new();
     for row in late {
-        let overlaps = |stored: &Row| {
+        let overlapping = rows.iter_mut().find(|stored| {
             let details = stored.detail.zip(row.detail);
             stored.from == row.from && details.is_none_or(|(a, b)| a.first_ms <= b.last_ms && b.first_ms <= a.last_ms)
-        };
-        match rows.iter_mut().find(|stored| overlaps(stored)) {
+        });
+        match overlapping {
             Some(stored) if stored.samples() < row.samples() => *stored = row,
             Some(_) => {}
             None => added.push(row),
         }
     }
+
     rows.append(&mut added);
     rows.sort_by_key(|row| row.from);
     rows
@@ -39,17 +41,22 @@ pub(super) fn without_repeats(mut rows: Vec<Row>, late: Vec<Row>) -> Vec<Row> {
 /// Adds rows from the chains of other gateways. Those lack later corrections, so the row of the gateway that measured
 /// counts unless it has seen fewer samples.
 pub(super) fn add_adopted(rows: &mut Vec<Row>, adopted: Vec<Row>) {
-    let seen = |row: &Row| row.samples().saturating_add(row.detail.and_then(|it| it.tally).map_or(0, |it| it.struck));
     let mut added = Vec::new();
     for row in adopted {
         match rows.binary_search_by_key(&row.from, |row| row.from) {
-            Ok(at) if seen(&rows[at]) < seen(&row) => rows[at] = row,
+            Ok(at) if samples_seen(&rows[at]) < samples_seen(&row) => rows[at] = row,
             Ok(_) => {}
             Err(_) => added.push(row),
         }
     }
+
     rows.append(&mut added);
     rows.sort_by_key(|row| row.from);
+}
+
+/// A row's samples, including those that were struck out.
+fn samples_seen(row: &Row) -> u64 {
+    row.samples().saturating_add(row.detail.and_then(|detail| detail.tally).map_or(0, |tally| tally.struck))
 }
 
 /// Counts the samples that were struck out since `outdated` was made as excluded. Of two chains' rows the fuller one
@@ -66,6 +73,7 @@ pub(super) fn supersede(rows: &mut Vec<Row>, outdated: &[Row]) {
             }
         }
     }
+
     rows.append(&mut added);
     rows.sort_by_key(|row| row.from);
 }

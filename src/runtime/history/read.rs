@@ -7,16 +7,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::history::headers::{Extent, Line};
 use crate::history::index::Entry;
 use crate::history::unsealed::Unsealed;
-use crate::history::{History, headers, payloads};
+use crate::history::{History, SeriesFilter, headers, payloads};
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, NodeId, Voter};
+use sensorctl_core::id::{NodeId, Voter};
 use sensorctl_core::keeping::{Block, TailPosition};
 use sensorctl_core::series;
 use sensorctl_core::series::{Kind, Sample, Series, Source, Span};
 use sensorctl_core::time::Wall;
-
-/// Selects the requested series.
-pub type SeriesFilter<'a> = &'a dyn Fn(&NodeId, &Channel) -> bool;
 
 /// Maximum samples in a part that spans several blocks.
 const PART_SAMPLES: u64 = 200_000;
@@ -82,7 +79,10 @@ impl EarliestSamples {
             let existing = all.entry(source).or_default();
             if existing.is_empty() { *existing = samples } else { existing.append(&mut samples) }
         }
-        all.values_mut().for_each(series::resolve);
+
+        for samples in all.values_mut() {
+            series::resolve(samples);
+        }
         (all, self.to)
     }
 }
@@ -180,12 +180,14 @@ impl History {
         count: usize,
     ) -> (Series, Wall) {
         let mut found = EarliestSamples { parts: Vec::new(), len: 0, count, to, latest: from };
+
         blocks.sort_by_key(|entry| entry.from);
         for entry in blocks {
             found.end_if_enough_before(entry.from);
             if entry.from >= found.to {
                 break;
             }
+
             // The block may have just been deleted.
             let Some(Block { header, payload: Some(payload), .. }) = self.load(entry) else { continue };
             let position = Place::Block(self.index().incarnation_of(&entry), header.number);
@@ -195,6 +197,7 @@ impl History {
                 warn!(chain = %header.node, block = header.number, err = %error, "a block of the history cannot be read");
             }
         }
+
         for part in 0..unsealed.len() {
             let within = (from, found.to);
             unsealed
@@ -213,25 +216,34 @@ impl History {
             }
             read => Some(read.ok()),
         };
+
         let line = read(headers::FILE, entry.line)?;
         let Some(mut block) = line.and_then(|line| Line::read(&line)).map(|line| line.block) else {
             self.on_damaged(&entry, headers::FILE);
             return None;
         };
+
         if let Some((segment, extent)) = entry.payload {
-            block.payload = read(&payloads(segment), extent)?.filter(|payload| {
-                let sum = xxh3_64(payload);
-                let is_sound = entry.sum.map_or_else(|| block.header.holds(payload), |right| right == sum);
-                if is_sound && entry.sum.is_none() {
-                    self.index().set_sum(&block.chain(), block.header.number, sum);
-                }
-                is_sound
-            });
+            block.payload = read(&payloads(segment), extent)?.filter(|payload| self.verify(&entry, &block, payload));
             if block.payload.is_none() {
                 self.on_damaged(&entry, &payloads(segment));
             }
         }
         Some(block)
+    }
+
+    /// True if the payload is the block's. The first check is by hash, and later ones by the cached checksum.
+    fn verify(&self, entry: &Entry, block: &Block, payload: &[u8]) -> bool {
+        let sum = xxh3_64(payload);
+        if let Some(expected) = entry.sum {
+            return expected == sum;
+        }
+
+        let is_valid = block.header.holds(payload);
+        if is_valid {
+            self.index().set_sum(&block.chain(), block.header.number, sum);
+        }
+        is_valid
     }
 
     fn on_damaged(&self, entry: &Entry, file: &str) {

@@ -39,9 +39,11 @@ impl History {
     /// Postpones the deletion of a file if a rollup needs its blocks. Returns true if so.
     fn postpone(&self, file: u32, is_rollup_running: bool) -> bool {
         let mut index = self.index();
-        if !index.awaits_rollups || !is_rollup_running && index.missing_rollup(&self.0.me, file).is_none() {
+        let must_wait = index.awaits_rollups && (is_rollup_running || index.missing_rollup(&self.0.me, file).is_some());
+        if !must_wait {
             return false;
         }
+
         if index.bytes_within(self.0.size_max) > self.0.size_max.saturating_add(EXCESS_BYTES_MAX) {
             warn!(file = payloads(file), "the history is far over its limit: deleted readings may lack summaries");
             return false;
@@ -55,11 +57,13 @@ impl History {
         // A rollup holds this lock while it reads blocks, which must not vanish meanwhile.
         let rollups = self.0.due.try_lock();
         self.index().postponed_file = None;
+
         while self.index().bytes_within(self.0.size_max) > self.0.size_max {
             let Some(file) = self.next_to_delete()? else { break };
             if self.postpone(file, rollups.is_err()) {
                 break;
             }
+
             self.note_deletion(file);
             self.index().remove_file(file);
             info!(file = payloads(file), "the history is full: its oldest readings are deleted");
@@ -83,29 +87,37 @@ impl History {
         if let Some(file) = self.index().closed_files(Class::Guest).first() {
             return Ok(Some(*file));
         }
+
         let expendable = self.index().most_expendable(self.0.size_max);
         let closed = self.index().closed_files(Class::Retained);
         if self.0.profiles.read().expect("the lock is not poisoned").is_none() {
             return Ok(expendable.or(closed.first().copied()));
         }
+
         let files = self.index().raw_by_file();
         let entries = |file: u32| files.get(&file).into_iter().flatten();
-        // Blocks that were restored or fetched lie in the order of their chains, so older ones may be in newer files.
-        let may_correct = |entry: &Entry| self.index().may_correct_stored(entry);
-        let protected =
-            |file| entries(file).rev().filter(|it| self.awaits_owner(it) || may_correct(it) || self.has_retained(it));
+        let protected = |file| entries(file).rev().filter(|entry| self.is_protected(entry));
         let newest = |file| entries(file).map(|entry| entry.to).max();
+
         // Once its retention expires, a retained file is deleted in order with the other samples.
         let oldest = self.index().closed_files(Class::Of(Kind::Raw)).first().copied();
-        let mut older = closed.iter().copied().filter(|file| oldest.is_none_or(|it| newest(*file) <= newest(it)));
+        let mut older =
+            closed.iter().copied().filter(|file| oldest.is_none_or(|oldest| newest(*file) <= newest(oldest)));
         if let Some(expired) = older.find(|file| protected(*file).next().is_none()) {
             return Ok(Some(expired));
         }
+
         if let Some(file) = expendable {
             let blocks: Vec<Block> = protected(file).filter_map(|entry| self.load(*entry)).collect();
             self.write_classified(blocks.iter().map(|block| (Class::Retained, block)).collect())?;
         }
         Ok(expendable.or(closed.first().copied()))
+    }
+
+    /// True if a block of samples must outlast its file.
+    fn is_protected(&self, entry: &Entry) -> bool {
+        // Blocks that were restored or fetched lie in the order of their chains, so older ones may be in newer files.
+        self.awaits_owner(entry) || self.index().may_correct_stored(entry) || self.has_retained(entry)
     }
 
     /// True for the last samples of another gateway, which has made no rollups of them yet. No other gateway can make
@@ -123,8 +135,7 @@ impl History {
 
     /// Records the loss if a file that is about to be deleted has readings that a rule retains.
     fn note_deletion(&self, file: u32) {
-        let is_in_file = |entry: &&Entry| entry.payload.is_some_and(|(number, _)| number == file);
-        let entries: Vec<Entry> = self.index().retained().filter(is_in_file).copied().collect();
+        let entries: Vec<Entry> = self.index().retained().filter(|entry| entry.file() == Some(file)).copied().collect();
         if entries.iter().any(|entry| self.has_retained(entry)) {
             warn!("the history is too small for what the rules keep; raise history.size_max");
             self.record_retained_deleted();
@@ -145,8 +156,8 @@ impl History {
 
     /// True if a rule still retains readings of this block.
     pub(super) fn is_retained(&self, block: &Block) -> bool {
-        let age = || self.now().as_millis().saturating_sub(block.header.to.as_millis());
-        self.keep_ms(block).is_some_and(|keep| age() <= keep)
+        self.keep_ms(block)
+            .is_some_and(|keep| self.now().as_millis().saturating_sub(block.header.to.as_millis()) <= keep)
     }
 
     /// The longest retention of the channels in a block.
@@ -154,6 +165,7 @@ impl History {
         if block.header.kind != Kind::Raw || self.longest_keep_ms().is_none() {
             return None;
         }
+
         let (rules, region) = self.0.profiles.read().expect("the lock is not poisoned").clone()?;
         let rules = rules.get();
         let mut longest = None;
@@ -171,14 +183,16 @@ impl History {
         let bytes = |entry: &Entry| u64::from(entry.line.length + entry.payload.map_or(0, |(_, extent)| extent.length));
         let mut retained: Vec<Entry> = self.index().retained().copied().collect();
         retained.sort_unstable_by_key(|entry| entry.to);
+
         let mut by_period = BTreeMap::<u64, Vec<&Entry>>::new();
         for entry in retained.iter().rev().take(SAMPLED_BLOCKS) {
             if let Some(keep) = self.load(*entry).and_then(|block| self.keep_ms(&block)) {
                 by_period.entry(keep).or_default().push(entry);
             }
         }
+
         let projected = by_period.iter().filter_map(|(keep, entries)| {
-            let length = entries[0].to.millis_after(entries.iter().map(|it| it.from).min()?).unsigned_abs();
+            let length = entries[0].to.millis_after(entries.iter().map(|entry| entry.from).min()?).unsigned_abs();
             let sampled: u64 = entries.iter().copied().map(bytes).sum();
             (length >= SAMPLED_MS_MIN).then(|| sampled as f64 * *keep as f64 / length as f64)
         });

@@ -10,12 +10,13 @@ use sensorctl_core::series::Header;
 impl History {
     /// The headers of a chain with these numbers, in their order. Those that cannot be read are missing.
     pub fn headers(&self, chain: &Voter, numbers: RangeInclusive<u64>) -> Vec<Header> {
-        let header = |number| {
-            let extent = self.index().get(chain, number)?.line;
-            let line = self.0.folder.read_at(headers::FILE, extent.at, extent.length as usize).ok()?;
-            Some(Line::read(&line)?.block.header)
-        };
-        numbers.filter_map(header).collect()
+        numbers.filter_map(|number| self.header(chain, number)).collect()
+    }
+
+    fn header(&self, chain: &Voter, number: u64) -> Option<Header> {
+        let extent = self.index().get(chain, number)?.line;
+        let line = self.0.folder.read_at(headers::FILE, extent.at, extent.length as usize).ok()?;
+        Some(Line::read(&line)?.block.header)
     }
 
     /// A block's payload as stored, without verifying its hash; `None` if it is gone.

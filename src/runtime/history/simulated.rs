@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 
 use crate::history::folder::{Files, Folder};
-use crate::history::headers::Extent;
 use crate::history::open::Contents;
 use crate::history::{History, payloads};
 use sensorctl_core::id::Voter;
@@ -42,7 +41,7 @@ impl History {
     #[doc(hidden)]
     pub fn all_blocks(&self) -> impl Iterator<Item = Block> {
         let first = self.index().next_after(None);
-        let entries = std::iter::successors(first, |it| self.index().next_after(Some(it.key)));
+        let entries = std::iter::successors(first, |entry| self.index().next_after(Some(entry.key)));
         entries.filter_map(|entry| self.load(entry))
     }
 
@@ -50,9 +49,10 @@ impl History {
     #[doc(hidden)]
     pub fn sample_payloads(&self) -> impl Iterator<Item = Vec<u8>> {
         let entries = self.index().raw_by_file().into_values().flatten();
-        let read =
-            |(file, extent): (u32, Extent)| self.0.folder.read_at(&payloads(file), extent.at, extent.length as usize);
-        entries.filter_map(move |entry| read(entry.payload?).ok())
+        entries.filter_map(|entry| {
+            let (file, extent) = entry.payload?;
+            self.0.folder.read_at(&payloads(file), extent.at, extent.length as usize).ok()
+        })
     }
 
     /// The segments that are stored in the own tail, and those in the copies.

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::warn;
 
-use crate::history::History;
 use crate::history::index::{Entry, Index};
 use crate::history::overlap::{add_adopted, have_same_samples, supersede, without_repeats};
-use crate::history::read::SeriesFilter;
 use crate::history::unsealed::Unsealed;
+use crate::history::{History, SeriesFilter};
 use crate::live_rules::LiveRules;
 use sensorctl_core::fusion::kind::Kind as Quantity;
 use sensorctl_core::id::{RegionId, Voter};
@@ -46,12 +45,10 @@ struct Stretch {
 
 impl Stretch {
     fn can_merge_with(&self, next: &Self) -> bool {
-        let lines = |stretch: &Self| stretch.sums.iter().map(|entry| entry.line.at).collect::<Vec<_>>();
-        let is_alone = |stretch: &Self| stretch.is_pruned && !stretch.is_summed_up;
-        (self.is_summed_up, self.is_pruned) == (next.is_summed_up, next.is_pruned)
-            && !is_alone(self)
-            && !is_alone(next)
-            && lines(self) == lines(next)
+        let is_same_kind = (self.is_summed_up, self.is_pruned) == (next.is_summed_up, next.is_pruned);
+        let needs_late_samples = self.is_pruned && !self.is_summed_up;
+        let [lines, next_lines] = [self, next].map(|stretch| stretch.sums.iter().map(|entry| entry.line.at));
+        is_same_kind && !needs_late_samples && lines.eq(next_lines)
     }
 }
 
@@ -66,28 +63,28 @@ impl History {
     #[doc(hidden)]
     pub fn profile(&self, (node, channel): &Source, unit: Option<&str>) -> Profile {
         let profiles = self.0.profiles.read().expect("the lock is not poisoned");
-        let of = |(rules, region): &(LiveRules, RegionId)| {
-            let interval_s = rules.interval_s(node, channel);
-            let rules = rules.get();
-            let kind = rules.kind(region, node, channel, unit);
-            let may_be_switch = match kind {
-                Quantity::State => true,
-                Quantity::Alarm => unit.is_none(),
-                Quantity::Amount => Quantity::told(channel.as_str(), unit).is_none(),
-                Quantity::Direction | Quantity::Counter | Quantity::Sum => false,
-            };
-            let ttl_ms = |interval_s| rules.ttl_of(region, node, channel, interval_s);
-            let follows_interval = ttl_ms(Some(u32::MAX)) != ttl_ms(None);
-            let has_rule = rules.kind_by_rule(region, node, channel).is_some();
-            Profile {
-                ttl_ms: ttl_ms(interval_s),
-                interval_ttl_min_ms: follows_interval.then(|| ttl_ms(None)),
-                kind,
-                kind_origin: if has_rule { series::KindOrigin::Rule } else { series::KindOrigin::Guessed },
-                may_be_switch,
-            }
+        let Some((rules, region)) = &*profiles else { return Profile::default() };
+        let interval_s = rules.interval_s(node, channel);
+        let rules = rules.get();
+
+        let kind = rules.kind(region, node, channel, unit);
+        let may_be_switch = match kind {
+            Quantity::State => true,
+            Quantity::Alarm => unit.is_none(),
+            Quantity::Amount => Quantity::told(channel.as_str(), unit).is_none(),
+            Quantity::Direction | Quantity::Counter | Quantity::Sum => false,
         };
-        profiles.as_ref().map(of).unwrap_or_default()
+
+        let ttl_ms = |interval_s| rules.ttl_of(region, node, channel, interval_s);
+        let follows_interval = ttl_ms(Some(u32::MAX)) != ttl_ms(None);
+        let has_rule = rules.kind_by_rule(region, node, channel).is_some();
+        Profile {
+            ttl_ms: ttl_ms(interval_s),
+            interval_ttl_min_ms: follows_interval.then(|| ttl_ms(None)),
+            kind,
+            kind_origin: if has_rule { series::KindOrigin::Rule } else { series::KindOrigin::Guessed },
+            may_be_switch,
+        }
     }
 
     /// Computes the rollups that are due in this gateway's own chain.
@@ -102,10 +99,12 @@ impl History {
             pending.extend(series::all_due(&marks, now).into_iter().rev());
         }
         let due = pending.pop()?;
+
         let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
         let mut rows = self.rows_of(due, due.kind, Some(me), &all);
         self.include_former_stores(&mut rows, due);
         self.complete_adopted_hours(&mut rows, due);
+
         // Rollups written by a released version cannot be recomputed once their samples are gone.
         for detail in rows.values_mut().flatten().filter_map(|row| row.detail.as_mut()) {
             detail.tally.get_or_insert_default();
@@ -122,9 +121,11 @@ impl History {
         if former.is_empty() {
             return;
         }
+
         let own = SummaryQuery { wanted: &|node, _| *node == me.node, recent: &Series::new() };
         rows.retain(|(node, _), _| *node != me.node);
         rows.extend(self.rows_of(due, due.kind, None, &own));
+
         for chain in &former {
             let mut outdated = self.rows_of(due, due.kind, Some(chain), &own);
             // Its stored rollups may predate its own last corrections.
@@ -152,6 +153,7 @@ impl History {
         if adopted.is_empty() {
             return;
         }
+
         let query = SummaryQuery {
             wanted: &|node, channel| adopted.contains(&(node.clone(), channel.clone())),
             recent: &Series::new(),
@@ -200,6 +202,7 @@ impl History {
             } else {
                 self.of_samples(stretch.time, length, chain, question, &|_| true)
             };
+
             for (source, rows) in rows {
                 append(&mut all, source, rows);
             }
@@ -215,16 +218,19 @@ impl History {
         let sealed = SummaryQuery { wanted: question.wanted, recent: &Series::new() };
         let is_older = |entry: &Entry| !is_newer(entry);
         let older = minutes(&sealed, &is_older);
+
         // Samples for which readable rollups have no row were struck out, by a block that is pruned.
         let struck: Vec<Source> = older.keys().filter(|source| !rows.contains_key(*source)).cloned().collect();
-        let is_readable = |entry: &Entry| self.load(*entry).is_some_and(|block| block.payload.is_some());
-        if !struck.is_empty() && stretch.sums.iter().all(is_readable) {
+        let mut rollups = stretch.sums.iter();
+        if !struck.is_empty() && rollups.all(|entry| self.load(*entry).is_some_and(|block| block.payload.is_some())) {
             rows.extend(struck.into_iter().map(|source| (source, Vec::new())));
         }
+
         rows.retain(|source, stored| {
             let computed = older.get(source).map_or(&[][..], Vec::as_slice);
             !self.is_intact(source, stored, computed, samples_in(computed))
         });
+
         for (source, late) in minutes(question, &is_newer) {
             if let Some(stored) = rows.get_mut(&source) {
                 *stored = self.joined(&source, &without_repeats(std::mem::take(stored), late), Kind::Minute);
@@ -268,6 +274,7 @@ impl History {
         let mut from = time.from;
         let end = time.to;
         let nothing = Unsealed::default();
+
         while from < end {
             let read = |to: Wall, count| {
                 let mut blocks = self.index().between(from, to, chain);
@@ -276,10 +283,13 @@ impl History {
             };
             let (mut samples, mut to) = read(end, PART_SAMPLES);
             // A minute is never cut in two.
-            to = if to < end { Span::Minute.start(to) } else { to };
+            if to < end {
+                to = Span::Minute.start(to);
+            }
             if to <= from {
                 (samples, to) = read(Wall::from_millis(from.as_millis() + 60_000).min(end), usize::MAX);
             }
+
             let part = Due { kind: Kind::Raw, from, to };
             for (source, newer) in recent(question, part) {
                 let all = samples.entry(source).or_default();
@@ -290,12 +300,14 @@ impl History {
                 let rows = self.minutes_of(&source, part.part(&samples));
                 append(&mut minutes, source, rows);
             }
-            let whole = if to < end && length == Kind::Hour { Span::Hour.start(to) } else { to };
+
+            // Hours are made only of minutes whose hour has been read completely.
+            let complete_until = if to < end && length == Kind::Hour { Span::Hour.start(to) } else { to };
             for (source, rows) in &mut minutes {
-                let rest = rows.split_off(rows.partition_point(|row| row.from < whole));
-                let whole = std::mem::replace(rows, rest);
-                if !whole.is_empty() {
-                    append(&mut table, source.clone(), self.lengthened(source, whole, Kind::Minute, length));
+                let rest = rows.split_off(rows.partition_point(|row| row.from < complete_until));
+                let complete = std::mem::replace(rows, rest);
+                if !complete.is_empty() {
+                    append(&mut table, source.clone(), self.lengthened(source, complete, Kind::Minute, length));
                 }
             }
             from = to;
@@ -342,11 +354,8 @@ impl History {
 
     fn joined(&self, source: &Source, rows: &[Row], length: Kind) -> Vec<Row> {
         let unit = rows.iter().rev().find_map(|row| row.values.as_ref()?.unit.as_deref());
-        series::coarser_by(
-            rows,
-            if length == Kind::Hour { Span::Hour } else { Span::Minute },
-            self.profile(source, unit),
-        )
+        let span = if length == Kind::Hour { Span::Hour } else { Span::Minute };
+        series::coarser_by(rows, span, self.profile(source, unit))
     }
 }
 
@@ -374,6 +383,29 @@ struct RollupBlocks {
     is_pruned: bool,
 }
 
+impl RollupBlocks {
+    /// Takes the chain's next block into account. `kind` is that of the wanted rollups.
+    fn add(&mut self, index: &Index, entry: Entry, kind: Kind) {
+        if entry.payload.is_some() {
+            if entry.kind == kind {
+                self.covered.append(&mut self.newer);
+                self.sums = Some(entry);
+            } else if entry.kind < kind {
+                // A rollup block does not cover blocks of finer resolution that were written after it.
+                self.newer.push(entry)
+            }
+        } else if entry.kind == kind {
+            // The earlier rollup is outdated, and may have readings that were struck out since.
+            if index.is_deleted(&entry) && self.sums.take().is_some() {
+                self.newer.append(&mut self.covered);
+            }
+        } else {
+            // Minute rollups are computed from samples, and hour rollups from minute rollups.
+            self.is_pruned |= matches!((entry.kind, kind), (Kind::Raw, Kind::Minute) | (Kind::Minute, Kind::Hour))
+        }
+    }
+}
+
 /// Splits a time range into stretches. Rollups cover an hour or day entirely or not at all.
 fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Vec<Stretch> {
     let length = if time.kind == Kind::Hour { DAY } else { HOUR };
@@ -381,48 +413,35 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
     let last = time.to.as_millis().saturating_sub(1) / length;
     let mut slots: BTreeMap<u64, BTreeMap<u32, RollupBlocks>> =
         (first..=last).map(|slot| (slot, BTreeMap::new())).collect();
+
     let mut blocks: Vec<_> = index.overlapping(time.from, time.to, chain).collect();
     blocks.sort_unstable_by_key(|(key, _)| *key);
     for ((chain, _), entry) in blocks {
         let within = (entry.from.as_millis() / length).max(first)..=(entry.to.as_millis() / length).min(last);
         for slot in within {
-            let known = slots.entry(slot).or_default().entry(chain).or_default();
-            if entry.payload.is_some() {
-                if entry.kind == time.kind {
-                    known.covered.append(&mut known.newer);
-                    known.sums = Some(entry);
-                } else if entry.kind < time.kind {
-                    // A rollup block does not cover blocks of finer resolution that were written after it.
-                    known.newer.push(entry)
-                }
-            } else if entry.kind == time.kind {
-                // The earlier rollup is outdated, and may have readings that were struck out since.
-                if index.is_deleted(&entry) && known.sums.take().is_some() {
-                    known.newer.append(&mut known.covered);
-                }
-            } else {
-                // Minute rollups are computed from samples, and hour rollups from minute rollups.
-                known.is_pruned |=
-                    matches!((entry.kind, time.kind), (Kind::Raw, Kind::Minute) | (Kind::Minute, Kind::Hour))
-            }
+            slots.entry(slot).or_default().entry(chain).or_default().add(index, entry, time.kind);
         }
     }
+
     let mut all: Vec<Stretch> = Vec::new();
     for (slot, known) in slots {
         let from = Wall::from_millis(slot * length).max(time.from);
         let to = Wall::from_millis((slot + 1) * length).min(time.to);
         let time = Due { from, to, ..time };
+
         let mut sums: Vec<Entry> = known.values().filter_map(|known| known.sums).collect();
         // Of equally full rows the last counts, which must be that of a gateway's newest store.
         sums.sort_by_key(|entry| index.incarnation_of(entry));
         let newer: Vec<Entry> = known.values().flat_map(|known| known.newer.iter().copied()).collect();
         let is_pruned = known.values().any(|known| known.is_pruned);
+
         // Two stores of one gateway may each hold part of a channel, or one may hold corrections to the other.
         let is_split = known.keys().map(|chain| index.node_of(*chain)).collect::<VecSet<_>>().len() < known.len();
         let are_exact = !is_split && sums.iter().all(|entry| entry.is_current);
         let is_summed_up = (are_exact || is_pruned)
             && newer.is_empty()
             && question.recent.values().all(|samples| time.part(samples).is_empty());
+
         let next = Stretch { time, sums, newer, is_summed_up, is_pruned };
         match all.last_mut().filter(|last| last.can_merge_with(&next)) {
             Some(last) => last.time.to = to,

@@ -106,6 +106,7 @@ impl<O: Owner> Tail<O> {
         // An unreadable file counts as empty: other gateways have replicas of its data.
         let files = O::FILES.map(|name| folder.read(name).unwrap_or_default());
         tail.lengths = files.each_ref().map(Vec::len);
+
         let mut records = Vec::new();
         for file in &files {
             let mut at = 0;
@@ -116,6 +117,7 @@ impl<O: Owner> Tail<O> {
                 records.extend(found);
             }
         }
+
         tail.round = records.iter().map(|(round, _)| *round).max().unwrap_or(0);
         for (_, packed) in records.into_iter().filter(|(round, _)| O::READS_ALL_ROUNDS || *round == tail.round) {
             tail.pieces.extend(unpack(packed).into_iter().map(|(owner, segment)| ((owner, segment.place), segment)));
@@ -131,7 +133,9 @@ impl<O: Owner> Tail<O> {
     /// Omits a segment from later writes. Returns false if it is not stored.
     pub(super) fn remove(&mut self, owner: &O, position: TailPosition) -> bool {
         let was_held = self.pieces.remove(&(owner.clone(), position)).is_some();
-        self.end = if was_held { None } else { self.end };
+        if was_held {
+            self.end = None;
+        }
         was_held
     }
 
@@ -146,6 +150,7 @@ impl<O: Owner> Tail<O> {
     /// Any I/O error. The segments may be found by the next start, or not.
     pub(super) fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Segment>)>) -> io::Result<usize> {
         self.pieces.extend(new.iter().map(|(owner, segment)| ((owner.clone(), segment.place), Arc::clone(segment))));
+
         let (round, at, packed) = match self.end.filter(|end| !self.is_full(*end)) {
             Some(end) => (self.round, end, pack(new.iter().map(|(owner, segment)| (owner, segment)))),
             None => (self.round + 1, 0, pack(self.pieces())),
@@ -153,11 +158,13 @@ impl<O: Owner> Tail<O> {
         let mut bytes = [&[0; 8][..], &round.to_le_bytes(), &(packed.len() as u32).to_le_bytes(), &packed].concat();
         let sum = xxh3_64(&bytes[8..]);
         bytes[..8].copy_from_slice(&sum.to_le_bytes());
+
         let file = (round % 2) as usize;
         let end = at + bytes.len().next_multiple_of(PAGE_BYTES);
         if end > self.lengths[file] {
             bytes.resize(end.next_multiple_of(GROWTH_BYTES) - at, 0);
         }
+
         if at == 0 && self.lengths[file] > 2 * (FILE_BYTES_MAX + bytes.len()) {
             // A large upload has grown the file, and the size limit does not count it.
             folder.replace(O::FILES[file], &bytes, None)?;
@@ -165,6 +172,7 @@ impl<O: Owner> Tail<O> {
         } else {
             folder.write_at(O::FILES[file], at as u64, &bytes)?;
         }
+
         self.lengths[file] = self.lengths[file].max(at + bytes.len());
         self.round = round;
         self.end = Some(end);
@@ -199,18 +207,21 @@ fn pack<'a, O: Owner + 'a>(segments: impl Iterator<Item = (&'a O, &'a Arc<Segmen
 fn unpack<O: Owner>(packed: &[u8]) -> Vec<(O, Arc<Segment>)> {
     let bytes = lz4_flex::block::decompress_size_prepended(packed).unwrap_or_default();
     let mut rest = &bytes[..];
-    let mut next = || {
-        let (owner, after) = O::take(rest)?;
-        let (incarnation, after) = after.split_first_chunk()?;
-        let (number, after) = after.split_first_chunk()?;
-        let (length, after) = after.split_first_chunk()?;
-        let (samples, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        rest = after;
-        let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
-        let position = TailPosition { life: incarnation, number: u64::from_le_bytes(*number) };
-        Some((owner, Arc::new(Segment { place: position, samples: samples.to_vec() })))
-    };
-    std::iter::from_fn(&mut next).collect()
+    std::iter::from_fn(|| take_segment(&mut rest)).collect()
+}
+
+/// Reads a segment from the start of `rest`, and advances `rest`.
+fn take_segment<O: Owner>(rest: &mut &[u8]) -> Option<(O, Arc<Segment>)> {
+    let (owner, after) = O::take(rest)?;
+    let (incarnation, after) = after.split_first_chunk()?;
+    let (number, after) = after.split_first_chunk()?;
+    let (length, after) = after.split_first_chunk()?;
+    let (samples, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+    *rest = after;
+
+    let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
+    let position = TailPosition { life: incarnation, number: u64::from_le_bytes(*number) };
+    Some((owner, Arc::new(Segment { place: position, samples: samples.to_vec() })))
 }
 
 #[cfg(test)]

@@ -248,6 +248,7 @@ fn rollups_include_late_samples() {
     };
     let now = Wall::from_millis(31 * 24 * HOUR);
     let mut made = Vec::new();
+
     // The third block is late, and has different values for half of its timestamps.
     for (hour_of, value) in [(30, 1.0), (31, 2.0), (30, 5.0), (60, 3.0)] {
         let samples = hour("gw-1", hour_of, 2, |n| value + (n % 2) as f64 / 8.0);
@@ -259,11 +260,13 @@ fn rollups_include_late_samples() {
         }
         assert_eq!(past.sum_up(&own, now), None);
     }
+
     assert_eq!(made, [Kind::Minute, Kind::Hour].repeat(4));
     let none = Series::new();
     let all = history.rows(hours(Kind::Hour, 0, 100), &question(&none));
     let values = all.values().next().unwrap().iter().map(|row| row.values.as_ref().unwrap().min);
     assert_eq!(values.collect::<Vec<_>>(), [5.0, 2.0, 3.0]);
+
     // Unsealed samples are included immediately.
     let fresh = hour("gw-1", 31, 2, |_| 9.0);
     let all = history.rows(hours(Kind::Hour, 31, 32), &question(&fresh));
@@ -278,6 +281,7 @@ fn rollups_outlast_their_samples() {
     let (history, _) = open(&dir, size_max);
     let noise = |hour: u64| move |n: u64| ((n + hour) * 7919 % 1009) as f64 / 8.0;
     let (mut number, days) = (0, 20);
+
     for at in 0..days * 24 {
         number += 1;
         keep_block(&history, &block(&own, number, at, &hour("gw-1", at, 2, noise(at))));
@@ -286,6 +290,7 @@ fn rollups_outlast_their_samples() {
             keep_block(&history, &next(&own, number, sums));
         }
     }
+
     let none = Series::new();
     for history in [history, open(&dir, size_max).0] {
         let Usage { earliest, summed_up, .. } = history.usage();
@@ -295,12 +300,15 @@ fn rollups_outlast_their_samples() {
         let from = summed_up[0].unwrap().as_millis() / HOUR;
         let rows = history.rows(hours(Kind::Minute, from, days * 24), &question(&none));
         assert_eq!(samples_in(&rows), (days * 24 - from) * 720);
+
         // Late readings are added to what is left, unless their times are summarized already.
         let mut late = hour("gw-1", from, 1, |_| 7.0);
         assert_eq!(samples_in(&history.rows(hours(Kind::Hour, from, from + 1), &question(&late))), 720);
         for samples in late.values_mut() {
             samples.retain(|sample| sample.time.as_millis() % 60_000 == 50_000);
-            samples.iter_mut().for_each(|sample| sample.time = Wall::from_millis(sample.time.as_millis() + 5_000));
+            for sample in samples {
+                sample.time = Wall::from_millis(sample.time.as_millis() + 5_000);
+            }
         }
         assert_eq!(samples_in(&history.rows(hours(Kind::Hour, from, from + 1), &question(&late))), 720 + 60);
         let thinned = history.thinned(hours(Kind::Raw, from, first)).into_iter();
@@ -340,6 +348,7 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
         Arc::new(Block { header, covers: Default::default(), payload: Some(payload) })
     };
     let blocks: Vec<_> = (1..=4).map(block).collect();
+
     type Corruption = fn(&mut Vec<u8>);
     let corruptions: [(&str, Corruption, &[u64]); 4] = [
         ("payloads-000001", |bytes| bytes[150] ^= 1, &[2]),
@@ -347,6 +356,7 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
         ("payloads-000001", Vec::clear, &[1, 2, 3, 4]),
         ("headers", |bytes| [30, bytes.len() * 3 / 8].into_iter().for_each(|at| bytes[at] ^= 1), &[2, 1]),
     ];
+
     for (file, corrupt, lost) in corruptions {
         let dir = tempfile::tempdir().unwrap();
         let open = || History::open(Some(dir.path()), &other(), SIZE_MAX, crate::storage::Depth::System).0;
@@ -355,6 +365,7 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
         let mut bytes = std::fs::read(&path).unwrap();
         corrupt(&mut bytes);
         if bytes.is_empty() { std::fs::remove_file(path) } else { std::fs::write(path, bytes) }.unwrap();
+
         let (history, mut repaired) = (open(), Vec::new());
         assert!(std::iter::successors(history.check_next(None), |(key, _)| history.check_next(Some(*key))).count() > 1);
         while let Some(Damage { number, id, .. }) = history.damage().into_iter().next() {
@@ -364,6 +375,7 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
             repaired.push(number);
         }
         assert_eq!(repaired, lost);
+
         let history = open();
         assert!(blocks.iter().all(|block| history.block(&other(), block.header.number).as_ref() == Some(&**block)));
         assert_eq!(history.damage(), []);

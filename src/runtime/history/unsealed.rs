@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::history::read::SeriesFilter;
+use crate::history::SeriesFilter;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::keeping::Segment;
 use sensorctl_core::message::history::HistoryReturn;
@@ -34,9 +34,10 @@ impl Unsealed {
         for HistoryReturn { chain, pieces } in tails {
             for segment in pieces {
                 let samples = picker.unpack(&segment.samples).unwrap_or_default();
-                let times =
-                    || samples.values().flat_map(|all| all.first().into_iter().chain(all.last())).map(|it| it.time);
-                let (Some(from), Some(to)) = (times().min(), times().max()) else { continue };
+                let ends = samples.values().flat_map(|all| all.first().into_iter().chain(all.last()));
+                let times = ends.map(|sample| sample.time);
+                let (Some(from), Some(to)) = (times.clone().min(), times.max()) else { continue };
+
                 count += samples.values().map(Vec::len).sum::<usize>();
                 let unpacked = (count <= UNPACKED_MAX).then(|| samples.into_iter().collect());
                 parts.push(Part { of: chain.node.clone(), from, to, piece: segment, unpacked });
@@ -68,6 +69,7 @@ impl Unsealed {
         if part.from >= to || part.to < from {
             return;
         }
+
         let Some(unpacked) = &part.unpacked else {
             // The segment was already decoded successfully.
             let _ =
@@ -75,11 +77,8 @@ impl Unsealed {
             return;
         };
         for (source, all) in unpacked.iter().filter(|((node, channel), _)| wanted(node, channel)) {
-            take(
-                &part.of,
-                source.clone(),
-                all.iter().filter(|sample| (from..to).contains(&sample.time)).cloned().collect(),
-            );
+            let within = all.iter().filter(|sample| (from..to).contains(&sample.time));
+            take(&part.of, source.clone(), within.cloned().collect());
         }
     }
 }

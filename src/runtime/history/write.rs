@@ -15,16 +15,17 @@ const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 impl History {
     /// Writes each block to a file of its class.
     pub(super) fn write_blocks(&self, blocks: &[&Block]) -> io::Result<()> {
-        let class = |block: &Block| {
-            if self.is_guest(&block.header.node) {
-                Class::Guest
-            } else if self.is_retained(block) {
-                Class::Retained
-            } else {
-                Class::Of(block.header.kind)
-            }
-        };
-        self.write_classified(blocks.iter().map(|block| (class(block), *block)).collect())
+        self.write_classified(blocks.iter().map(|block| (self.class_of(block), *block)).collect())
+    }
+
+    fn class_of(&self, block: &Block) -> Class {
+        if self.is_guest(&block.header.node) {
+            Class::Guest
+        } else if self.is_retained(block) {
+            Class::Retained
+        } else {
+            Class::Of(block.header.kind)
+        }
     }
 
     /// Writes all payloads first, and then all headers at once, so that no header refers to an unwritten payload.
@@ -32,16 +33,19 @@ impl History {
         if blocks.is_empty() {
             return Ok(());
         }
+
         blocks.sort_by_key(|(class, _)| *class == Class::Retained);
         let mut lines = Vec::new();
         while lines.len() < blocks.len() {
             lines.extend(self.write_payloads(&blocks[lines.len()..])?);
         }
+
         lines.sort_by_key(|line| line.block.header.number);
         let texts: Vec<Vec<u8>> = lines.iter().map(Line::write).collect();
         let at = self.index().headers;
         let bytes = texts.concat();
         self.0.folder.write_at(headers::FILE, at, &bytes)?;
+
         let mut index = self.index();
         index.written.add(bytes.len() as u64);
         for (line, text) in lines.iter().zip(texts) {
@@ -58,6 +62,7 @@ impl History {
         let class = blocks[0].0;
         let bytes_max = (self.0.size_max / SEGMENTS).min(SEGMENT_BYTES_MAX);
         let (segment, start) = self.index().room(class, bytes_max);
+
         let mut bytes = Vec::new();
         let mut lines = Vec::new();
         for (_, block) in blocks.iter().take_while(|(of, _)| *of == class) {
@@ -76,6 +81,7 @@ impl History {
                 break;
             }
         }
+
         if lines.iter().any(|line| line.payload.is_some()) {
             self.0.folder.write_at(&payloads(segment), start, &bytes)?;
             let mut index = self.index();

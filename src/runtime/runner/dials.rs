@@ -22,7 +22,10 @@ impl Dials {
             failed.remove(addr);
             return;
         };
-        if failed.get(addr) == Some(&why) || (failed.len() >= KEPT_MAX && !failed.contains_key(addr)) {
+
+        let is_repeated = failed.get(addr) == Some(&why);
+        let has_room = failed.len() < KEPT_MAX || failed.contains_key(addr);
+        if is_repeated || !has_room {
             return;
         }
         info!(%addr, why, "no connection");

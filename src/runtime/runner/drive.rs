@@ -95,6 +95,7 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
             None => tokio::task::yield_now().await,
         }
     };
+
     if let Err(StopError::Storage(error)) = &end {
         // The node must stop (C11). It announces the reason, which needs no disk. Messages that wait for a write are
         // never sent, since no more writes complete.
@@ -137,6 +138,7 @@ impl Driver {
         {
             self.handle(Event::Behind { by });
         }
+
         let mut has_turn = true;
         while self.end.is_none() {
             let deadline = self.node.deadline();
@@ -154,6 +156,7 @@ impl Driver {
                 return Poll::Pending;
             }
         }
+
         self.task = None;
         Poll::Ready(self.end.take())
     }
@@ -169,9 +172,8 @@ impl Driver {
     /// Handles an input, and wakes the node's task if there is work before its timer fires.
     fn take_from_another_task(&mut self, input: Input) {
         self.take(input);
-        if (self.end.is_some() || self.executor.has_more() || self.node.deadline() < self.alarm.at)
-            && let Some(task) = &self.task
-        {
+        let has_work = self.end.is_some() || self.executor.has_more() || self.node.deadline() < self.alarm.at;
+        if has_work && let Some(task) = &self.task {
             task.wake_by_ref();
         }
     }
@@ -204,7 +206,9 @@ impl Driver {
         self.step(event, self.clock.now());
         if self.executor.has_more() {
             let now = self.clock.now();
-            self.executor.take_at_once().into_iter().for_each(|event| self.step(event, now));
+            for event in self.executor.take_at_once() {
+                self.step(event, now);
+            }
         }
     }
 
@@ -212,6 +216,7 @@ impl Driver {
         if self.end.is_some() {
             return;
         }
+
         self.node.handle(event, now, &mut self.fx);
         let used = self.node.believed(now).wall;
         self.correction.set(now, used, self.node.is_time_estimated());
@@ -219,6 +224,7 @@ impl Driver {
             self.rules.1 = self.node.fusion_rules().clone();
             self.rules.0.set(self.rules.1.clone());
         }
+
         if !self.fx.is_empty() {
             self.end = self.executor.perform(&mut self.fx, used).map(|reason| match reason {
                 StopReason::Left => Ok(StopReason::Left),

@@ -49,6 +49,7 @@ impl HistoryWorker {
     ) -> (Self, JoinHandle<()>) {
         let (jobs, mut waiting) = mpsc::unbounded_channel();
         let history_worker = Self { jobs, history: history.clone(), inputs: inputs.clone() };
+
         if let Some(history) = history.clone().filter(|history| !history.is_in_memory()) {
             let inputs = inputs.clone();
             task::spawn(async move {
@@ -58,11 +59,13 @@ impl HistoryWorker {
                 }
             });
         }
+
         let task = async move {
             // A node without a history sends no jobs.
             let Some(history) = history else { return };
             let _storage = storage;
             history.await_rollups();
+
             let mut jobs = Vec::new();
             while waiting.recv_many(&mut jobs, JOBS_MAX).await > 0 {
                 let jobs = std::mem::take(&mut jobs);
@@ -76,12 +79,14 @@ impl HistoryWorker {
                     };
                     events
                 };
+
                 for event in events {
                     // The node may have stopped.
                     let _ = inputs.send(event).await;
                 }
             }
         };
+
         (history_worker, task::spawn(task))
     }
 
@@ -117,9 +122,11 @@ async fn check(history: &History, inputs: &mpsc::Sender<Input>) -> Option<()> {
         if Instant::now() >= due {
             let history = history.clone();
             let checked = task::spawn_blocking(move || history.check_next(after)).await.ok()?;
-            let pause = |(_, bytes)| CHECK_PAUSE + CHECK_PAUSE_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
             after = checked.map(|(key, _)| key);
-            due = Instant::now() + checked.map_or(CHECK_INTERVAL, pause);
+            let pause = checked.map_or(CHECK_INTERVAL, |(_, bytes)| {
+                CHECK_PAUSE + CHECK_PAUSE_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20))
+            });
+            due = Instant::now() + pause;
         }
     }
 }
@@ -142,10 +149,12 @@ fn work(history: &History, jobs: Vec<Job>) -> Vec<Input> {
             Job::Read { chain, number } => requests.push((chain, number)),
         }
     }
+
     let outcome = if all.is_empty() { Ok(()) } else { history.keep(&all) };
     if let Err(why) = &outcome {
         warn!(err = why, "cannot write the history; retrying");
     }
+
     let stored = stored.into_iter().map(|seq| Event::Kept { seq, outcome: outcome.clone() });
     let read = requests.into_iter().map(|(chain, number)| {
         let block = history.block(&chain, number).map(Into::into);
@@ -154,6 +163,7 @@ fn work(history: &History, jobs: Vec<Job>) -> Vec<Input> {
     // This comes first, since the node starts its next seal as soon as a block is stored.
     let needed = (!all.is_empty() && outcome.is_ok() && history.needs_rollup()).then_some(Input::RollupNeeded);
     let read: Vec<Event> = read.collect();
+
     // The node learns of damage before it tells the requester why a payload is missing.
     let events = stored.chain(damaged(history)).chain(read);
     needed.into_iter().chain(events.map(Input::Event)).collect()

@@ -219,6 +219,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let span = info_span!("node", id = %params.node);
     let storage = opened.storage.clone();
     let (history_worker, stored) = HistoryWorker::start(history.clone(), storage.clone(), inputs.clone());
+
     let mut node = Node::recover(params.clone(), opened.identity, opened.recovered, seed, clock.now());
     if node.roster().is_closed() && storage.loss().is_some() {
         node.forbid_founding();
@@ -226,6 +227,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     if let Some(signer) = keyring.as_ref().and_then(|keyring| KeySigner::new(keyring.identity())) {
         node.set_signer(Arc::new(signer));
     }
+
     let shared = Arc::new(Shared {
         inputs,
         driver: OnceLock::new(),
@@ -242,18 +244,21 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         stopped: stopped.clone(),
         span: span.clone(),
     });
+
     let executor =
         Executor::new(shared.clone(), watchers.clone(), storage.clone(), history_worker, params.node.clone(), observer);
     let driver = Driver::new(node, executor, Queues([peers, local]), clock);
     let clock = clock.corrected_by(driver.correction);
     let rules = driver.rules.0.clone();
+
     if let Some(history) = &history {
         history.follow(rules.clone(), params.region.clone());
         if let Some(keyring) = shared.keyring.clone() {
             let region = params.region.clone();
-            history.set_guests(move |node| keyring.roster().last_region_of(node).is_some_and(|it| *it != region));
+            history.set_guests(move |node| keyring.roster().last_region_of(node).is_some_and(|last| *last != region));
         }
     }
+
     let driver = Arc::new(Mutex::new(driver));
     let handle = NodeHandle {
         inputs: local_inputs,
@@ -269,6 +274,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         rules,
         leaving: Arc::default(),
     };
+
     // Dropping these guards closes the peer port and the links, even if the task is aborted.
     let accept = AbortOnDropHandle::new(task::spawn(transport::serve(listener, shared).instrument(span)));
     let stopped = stopped.drop_guard();
@@ -277,6 +283,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         // Flush pending history writes before the process exits.
         let _ = stored.await;
         drop((accept, stopped));
+
         if outcome.is_ok()
             && storage.dir().is_some()
             && let Ok(Err(error)) = task::spawn_blocking(move || storage.seal_journal()).await

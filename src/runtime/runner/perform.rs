@@ -76,6 +76,7 @@ impl Executor {
                 task::spawn(async move { inputs.send(error.into_inner()).await });
             }
         });
+
         Self {
             shared,
             watchers,
@@ -158,6 +159,7 @@ impl Executor {
         // The minimum, since the clock may be set back.
         let started = *self.started.insert(self.started.map_or(wall, |started| started.min(wall)));
         let is_watched = OnceCell::new();
+
         for effect in fx.drain(..) {
             match effect {
                 Effect::Dial { addr } => transport::dial(addr, self.shared.clone()),
@@ -203,6 +205,7 @@ impl Executor {
             }
         }
         self.framed = None;
+
         // Send to peers first: notifying a watcher wakes a task that competes for the CPU.
         if !self.changed.is_empty() {
             self.watchers.publish(&self.changed);
@@ -226,17 +229,20 @@ impl Executor {
     fn send(&mut self, link: LinkId, message: Message, notify: bool) {
         self.notify_observer(Activity::Sent(&message));
         let Some(handle) = self.links.get(&link) else { return };
+
         // The same push often goes to several links in a row. Shared names compare quickly.
-        let again = self.framed.as_ref().is_some_and(
+        let is_framed = self.framed.as_ref().is_some_and(
             |framed| matches!(&message, Message::Gossip(GossipMessage::SensorUpdate(update)) if update == framed),
         );
-        if !again && let Err(bytes) = transport::frame(&message, self.shared.frame_bytes_max, &mut self.frame) {
+        if !is_framed && let Err(bytes) = transport::frame(&message, self.shared.frame_bytes_max, &mut self.frame) {
             self.framed = None;
             return self.refuse_to_send(link, &message, bytes);
         }
+
         if handle.send(&self.frame, notify) {
             self.at_once.push(Event::LinkReady { link });
         }
+
         self.shared.metrics.count_frame("out", message.type_name(), self.frame.len());
         self.shared.metrics.count_repaired("out", &message);
         self.framed = match message {
@@ -259,6 +265,7 @@ impl Executor {
             let done = Box::new(self.shared.common.run(work));
             return self.at_once.push(Event::Computed { done });
         }
+
         let inputs = self.shared.inputs.clone();
         let shared = self.shared.clone();
         task::spawn(async move {

@@ -88,10 +88,12 @@ impl Journal {
         };
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
+
         let mut journal = Self { file, end: 0, round, chain: round, syncs, durable_len: 0 };
         let mut batches: Vec<Vec<u8>> = std::iter::from_fn(|| journal.next_in(&bytes)).collect();
         batches.retain(|batch| *batch != ROUND_START);
         journal.check_rest(&bytes, expected_len.unwrap_or(0) as usize)?;
+
         if syncs {
             journal.preallocate();
         }
@@ -105,22 +107,22 @@ impl Journal {
         if bytes.len() < expected_len.min(self.end + HEAD_BYTES + BATCH_BYTES_MAX) {
             return Err(JournalError::Truncated);
         }
-        let is_length = |length: &usize| (1..=BATCH_BYTES_MAX).contains(length);
+
         if let Some((round, lengths, ..)) = head(bytes) {
             let later = self.round.wrapping_add(round.wrapping_sub(self.round as u32).into());
             if later != self.round && valid_batch(bytes, 0, round, later).is_some() {
                 return Err(JournalError::StoreIsOlder);
             }
-            if expected_len > 0 && !lengths.iter().any(is_length) {
+            if expected_len > 0 && !lengths.into_iter().any(is_batch_length) {
                 return Err(JournalError::Damaged);
             }
         }
+
         // A batch is written only when its predecessor is durable, so its head alone is proof.
         let rest = bytes.get(self.end + HEAD_BYTES..).unwrap_or_default();
         let round = (self.round as u32).to_le_bytes();
-        let mut heads =
-            rest.windows(HEAD_BYTES).filter(|it| it[0] == round[0] && it.starts_with(&round)).filter_map(head);
-        if heads.any(|(_, [length, again], ..)| length == again && is_length(&length)) {
+        let candidates = rest.windows(HEAD_BYTES).filter(|window| window[0] == round[0] && window.starts_with(&round));
+        if candidates.filter_map(head).any(|(_, [length, again], ..)| length == again && is_batch_length(length)) {
             return Err(JournalError::Damaged);
         }
         Ok(())
@@ -191,6 +193,10 @@ impl Journal {
     }
 }
 
+fn is_batch_length(length: usize) -> bool {
+    (1..=BATCH_BYTES_MAX).contains(&length)
+}
+
 /// The round, both lengths, the checksum, and what follows them.
 fn head(bytes: &[u8]) -> Option<(u32, [usize; 2], u64, &[u8])> {
     let (round, bytes) = bytes.split_first_chunk()?;
@@ -204,9 +210,9 @@ fn head(bytes: &[u8]) -> Option<(u32, [usize; 2], u64, &[u8])> {
 /// The batch at this offset and its checksum, if it is intact, of this round, and continues this chain.
 fn valid_batch(bytes: &[u8], at: usize, round: u32, chain: u64) -> Option<(&[u8], u64)> {
     let (found, lengths, sum, rest) = head(bytes.get(at..)?)?;
-    let is_complete = |batch: &&[u8]| !batch.is_empty() && lengths[0] == lengths[1] && found == round;
-    let batch = rest.get(..lengths[0]).filter(is_complete)?;
-    (xxh3_64_with_seed(batch, chain) == sum).then_some((batch, sum))
+    let batch = rest.get(..lengths[0])?;
+    let has_valid_head = !batch.is_empty() && lengths[0] == lengths[1] && found == round;
+    (has_valid_head && xxh3_64_with_seed(batch, chain) == sum).then_some((batch, sum))
 }
 
 #[cfg(test)]

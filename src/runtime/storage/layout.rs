@@ -12,10 +12,10 @@ use redb::ReadableDatabase;
 use serde::de::DeserializeOwned;
 
 use crate::storage::change::{Change, TableId, decode};
+use crate::storage::error::{OpenError, OpenFailure, io_error, open_failure};
 use crate::storage::journal::{Journal, JournalError};
-use crate::storage::open::{Depth, OpenError, OpenFailure, STORE_FILE, io_error, open_failure};
 use crate::storage::tables::{seal, unseal};
-use crate::storage::{Storage, Writing, tables};
+use crate::storage::{Depth, STORE_FILE, Storage, Writing, tables};
 use crate::{entropy, file};
 
 /// File with the store's layout, readable while another process uses the store.
@@ -48,15 +48,17 @@ impl Storage {
         let writing = &mut *self.writing.lock().expect("the lock is not poisoned");
         writing.depth = depth;
         writing.layout = layout;
+
         match self.meta(dir, tables::JOURNAL)? {
             Some(round) => writing.journal = Some(self.replay_journal(dir, round, depth)?),
             // The layout file is written after the commit that begins the journal. So redb has fallen back behind that commit.
-            None if read_layout(dir) > Some(PLAIN) => {
+            None if read_layout(dir).is_some_and(|recorded| recorded > PLAIN) => {
                 return Err(OpenFailure::Corrupt(JournalError::StoreIsOlder.to_string()));
             }
             None if layout <= PLAIN => writing.marks.write_each(),
             None => self.begin_journal(dir, writing).map_err(|error| open_failure(dir, error))?,
         }
+
         write_layout(dir, writing.layout).map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
     }
 
@@ -74,6 +76,7 @@ impl Storage {
             JournalError::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
             damage => OpenFailure::Corrupt(damage.to_string()),
         })?;
+
         let mut changes = Vec::new();
         for batch in &batches {
             changes.extend(decode(batch).ok_or_else(|| OpenFailure::Corrupt("its journal cannot be read".into()))?);
@@ -101,6 +104,7 @@ impl Storage {
         if writing.layout == tables::FORMAT_VERSION {
             return Ok(());
         }
+
         if let Some(journal) = &mut writing.journal {
             self.apply_and_restart(journal, vec![newest_layout()])?;
             writing.layout = tables::FORMAT_VERSION;

@@ -8,11 +8,10 @@ use std::{fs, io};
 use tracing::warn;
 
 use crate::access::seed;
-use crate::file;
-use crate::storage::Storage;
+use crate::file::{self, if_exists};
 use crate::storage::journal::Journal;
 use crate::storage::layout::LAYOUT_FILE;
-use crate::storage::open::{STORE_FILE, if_exists};
+use crate::storage::{STORE_FILE, Storage};
 
 /// Holds the reason, and exists until the gateway has a ledger again.
 const LOSS_FILE: &str = "store-lost";
@@ -40,6 +39,7 @@ impl Storage {
     pub fn update_seed(&self) {
         let Some(dir) = self.dir() else { return };
         let Ok(stored) = self.roster(dir) else { return warn!("cannot read the stored roster") };
+
         let mut roster = seed::read(dir).unwrap_or_default();
         let has_changed = !roster.merge(stored.into_lines()).is_empty();
         if has_changed

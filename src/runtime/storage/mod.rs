@@ -13,6 +13,7 @@ pub mod hash_prefix;
 
 mod change;
 mod compression;
+mod error;
 mod guard;
 mod journal;
 mod layout;
@@ -39,14 +40,17 @@ use journal::Journal;
 use marks::Watermarks;
 use memory::Memory;
 
+pub use error::OpenError;
 pub use guard::abort_on_panic;
-pub use open::{Depth, OpenError, Opened};
+pub use open::Opened;
 pub use read::ReadError;
 #[doc(hidden)]
 pub use recover::Succession;
 pub use recover::{RecoverError, Recovery};
 pub use space::{disk_bytes, free_bytes};
 pub use write::{WriteError, Writer};
+
+const STORE_FILE: &str = "store.redb";
 
 /// A node's store. Cheap to clone; all clones are the same store.
 #[derive(Clone)]
@@ -56,6 +60,16 @@ pub struct Storage {
     /// Holds the directory's lock while any clone lives. `None` in memory.
     lock: Option<Arc<std::fs::File>>,
     dir: Option<PathBuf>,
+}
+
+/// How far a write goes before it counts as durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Depth {
+    /// Synced to disk: survives a power failure.
+    Disk,
+    /// Handed to the operating system: survives a process crash. For hundreds of nodes on one machine, which would
+    /// contend for one disk and lose power together.
+    System,
 }
 
 /// Where a store keeps its records.

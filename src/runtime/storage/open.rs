@@ -7,13 +7,15 @@ use std::sync::{Arc, Mutex};
 
 use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable};
 
+use crate::file::if_exists;
+use crate::storage::error::{OpenError, OpenFailure, io_error, open_failure};
 use crate::storage::guard::guarded;
 use crate::storage::journal::Journal;
 use crate::storage::layout::LAYOUT_FILE;
 use crate::storage::marks::Watermarks;
 use crate::storage::tables::{Corrupt, seal, unseal};
 use crate::storage::unsynced::Unsynced;
-use crate::storage::{Medium, Storage, loss, tables};
+use crate::storage::{Depth, Medium, STORE_FILE, Storage, loss, tables};
 use crate::{entropy, file};
 use sensorctl_core::hard_state::{HardState, HeldBody, Position, Recovered, StoreIdentity};
 use sensorctl_core::id::{ClusterId, GroupId, Hash, Index, NameError, StoreId};
@@ -24,7 +26,6 @@ use sensorctl_core::vec_map::VecSet;
 
 /// Bytes of pages that a store keeps in memory.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
-pub(super) const STORE_FILE: &str = "store.redb";
 const LOCK_FILE: &str = "lock";
 
 /// A store and its recovered state.
@@ -37,45 +38,6 @@ pub struct Opened {
     pub recovered: Recovered,
     /// Where a corrupt store was moved, and what was wrong with it (C11).
     pub set_aside: Option<(PathBuf, String)>,
-}
-
-/// Why a data directory was not opened. Nothing in it was changed.
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    /// Another process is using the directory.
-    #[error("{dir} is in use by another process (stop that node first, or give this one another data_dir)")]
-    InUse { dir: PathBuf },
-    /// An I/O error.
-    #[error("data directory {dir} cannot be used: {hint}")]
-    Io { dir: PathBuf, hint: String, source: io::Error },
-    /// Written by a newer version.
-    #[error("{dir} was written by a newer version (layout {found}; this one knows {known}): upgrade sensorctl")]
-    Newer { dir: PathBuf, found: u32, known: u32 },
-    /// A redb error.
-    #[error("store in {dir} cannot be opened: {why}")]
-    Store { dir: PathBuf, why: String },
-}
-
-/// Why a store cannot be opened as it is.
-pub(super) enum OpenFailure {
-    Corrupt(String),
-    Fatal(OpenError),
-}
-
-/// How far a write goes before it counts as durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Depth {
-    /// Synced to disk: survives a power failure.
-    Disk,
-    /// Handed to the operating system: survives a process crash. For hundreds of nodes on one machine, which would
-    /// contend for one disk and lose power together.
-    System,
-}
-
-impl From<Corrupt> for OpenFailure {
-    fn from(corrupt: Corrupt) -> Self {
-        Self::Corrupt(corrupt.to_string())
-    }
 }
 
 impl Storage {
@@ -94,6 +56,7 @@ impl Storage {
         crate::file::create_private_dir(dir).map_err(|error| io_error(dir, error))?;
         let lock = Arc::new(lock(dir)?);
         let path = dir.join(STORE_FILE);
+
         let attempt = guarded(|| open_store(dir, &path, depth, &lock));
         match attempt.unwrap_or_else(|why| Err(OpenFailure::Corrupt(format!("reading it fails: {why}")))) {
             Ok(opened) => Ok(opened),
@@ -119,51 +82,62 @@ impl Storage {
 
     /// Reads the identity, or writes one into an empty store.
     fn claim(&self, dir: &Path) -> Result<StoreIdentity, OpenFailure> {
-        let found = {
-            let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
-            match read.open_table(tables::META) {
-                Ok(meta) => {
-                    let format = meta.get(tables::FORMAT).map_err(|error| open_failure(dir, error))?;
-                    let format: Option<u32> = format.map(|v| unseal("layout", v.value())).transpose()?;
-                    if let Some(found) = format.filter(|found| *found > tables::FORMAT_VERSION) {
-                        let dir = dir.to_owned();
-                        let known = tables::FORMAT_VERSION;
-                        return Err(OpenFailure::Fatal(OpenError::Newer { dir, found, known }));
-                    }
-                    let id = meta.get(tables::STORE_ID).map_err(|error| open_failure(dir, error))?;
-                    id.map(|v| unseal::<StoreId>("store id", v.value())).transpose()?
-                }
-                Err(redb::TableError::TableDoesNotExist(_)) => None,
-                Err(error) => return Err(open_failure(dir, error)),
-            }
-        };
-        if let Some(id) = found {
+        if let Some(id) = self.stored_identity(dir)? {
             return Ok(StoreIdentity { id, fresh: false });
         }
         if loss::had_store(dir) {
             return Err(OpenFailure::Corrupt("its file is gone or empty".into()));
         }
+
         let id = StoreId(entropy::bits());
-        let write = self.db().begin_write().map_err(|error| open_failure(dir, error))?;
-        {
-            let mut meta = write.open_table(tables::META).map_err(|error| open_failure(dir, error))?;
-            for (name, value) in [(tables::FORMAT, seal(&tables::FORMAT_VERSION)), (tables::STORE_ID, seal(&id))] {
-                meta.insert(name, &value[..]).map_err(|error| open_failure(dir, error))?;
-            }
-            write.open_table(tables::HARD).map_err(|error| open_failure(dir, error))?;
-            write.open_table(tables::DOCUMENTS).map_err(|error| open_failure(dir, error))?;
-            write.open_table(tables::BODIES).map_err(|error| open_failure(dir, error))?;
-            write.open_table(tables::LEDGER).map_err(|error| open_failure(dir, error))?;
-            write.open_table(tables::HELD).map_err(|error| open_failure(dir, error))?;
-            write.open_table(tables::OWN).map_err(|error| open_failure(dir, error))?;
-        }
-        write.commit().map_err(|error| open_failure(dir, error))?;
+        self.create_tables(id).map_err(|error| open_failure(dir, error))?;
         Ok(StoreIdentity { id, fresh: true })
+    }
+
+    /// The id in the store; `None` if the store is empty. Refuses a newer layout.
+    fn stored_identity(&self, dir: &Path) -> Result<Option<StoreId>, OpenFailure> {
+        let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
+        let meta = match read.open_table(tables::META) {
+            Ok(meta) => meta,
+            Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
+            Err(error) => return Err(open_failure(dir, error)),
+        };
+
+        let format = meta.get(tables::FORMAT).map_err(|error| open_failure(dir, error))?;
+        let format: Option<u32> = format.map(|v| unseal("layout", v.value())).transpose()?;
+        if let Some(found) = format.filter(|found| *found > tables::FORMAT_VERSION) {
+            let dir = dir.to_owned();
+            let known = tables::FORMAT_VERSION;
+            return Err(OpenFailure::Fatal(OpenError::Newer { dir, found, known }));
+        }
+
+        let id = meta.get(tables::STORE_ID).map_err(|error| open_failure(dir, error))?;
+        Ok(id.map(|v| unseal("store id", v.value())).transpose()?)
+    }
+
+    /// Writes the layout, the id and the empty tables of a new store, in one commit.
+    fn create_tables(&self, id: StoreId) -> Result<(), redb::Error> {
+        let write = self.db().begin_write()?;
+        {
+            let mut meta = write.open_table(tables::META)?;
+            for (name, value) in [(tables::FORMAT, seal(&tables::FORMAT_VERSION)), (tables::STORE_ID, seal(&id))] {
+                meta.insert(name, &value[..])?;
+            }
+
+            write.open_table(tables::HARD)?;
+            write.open_table(tables::DOCUMENTS)?;
+            write.open_table(tables::BODIES)?;
+            write.open_table(tables::LEDGER)?;
+            write.open_table(tables::HELD)?;
+            write.open_table(tables::OWN)?;
+        }
+        Ok(write.commit()?)
     }
 
     pub(super) fn roster(&self, dir: &Path) -> Result<Roster, OpenFailure> {
         let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
         let meta = read.open_table(tables::META).map_err(|error| open_failure(dir, error))?;
+
         let mut roster = Roster::default();
         for item in meta.range(tables::ROSTER..).map_err(|error| open_failure(dir, error))? {
             let (name, line) = item.map_err(|error| open_failure(dir, error))?;
@@ -220,10 +194,11 @@ impl Storage {
         needed.sort_unstable();
         needed.dedup();
         for hash in needed {
-            let missing =
-                || OpenFailure::Corrupt(format!("document {} referenced by the hard state is missing", hash.short()));
-            let document = self.document(&hash).map_err(|error| OpenFailure::Corrupt(error.to_string()))?;
-            recovered.documents.push(document.ok_or_else(missing)?);
+            let Some(document) = self.document(&hash).map_err(|error| OpenFailure::Corrupt(error.to_string()))? else {
+                let why = format!("document {} referenced by the hard state is missing", hash.short());
+                return Err(OpenFailure::Corrupt(why));
+            };
+            recovered.documents.push(document);
         }
         if recovered.cluster.is_some() && recovered.hard.is_empty() {
             return Err(OpenFailure::Corrupt("the hard state is gone".into()));
@@ -234,16 +209,23 @@ impl Storage {
             let (_, stored) = item.map_err(|error| open_failure(dir, error))?;
             recovered.bodies_held.push(unseal::<HeldBody>("held body", stored.value())?);
         }
+        recovered.bodies = self.recover_bodies(&recovered)?;
+
+        recovered.own = self.own_entries().map_err(|error| open_failure(dir, error))?.into_values().collect();
+        Ok(recovered)
+    }
+
+    /// Reads the bodies that the recovered documents need, and the newest stored one.
+    fn recover_bodies(&self, recovered: &Recovered) -> Result<Vec<Body>, OpenFailure> {
         // The top-level group may reference the document of its founding region, but does not need that document's
         // body.
-        let regions = || recovered.hard.iter().filter(|(group, _)| *group != GroupId::Top);
-        let is_of_region = |hash| {
-            regions().any(|(_, hard)| hard.accepted.hash == hash || hard.committed.is_some_and(|at| at.hash == hash))
-        };
-        let of_regions = recovered.documents.iter().filter(|document| is_of_region(document.hash()));
-        let referenced: Vec<Hash> = of_regions.filter_map(|document| document.header().body).collect();
+        let of_regions = recovered.documents.iter().filter(|document| {
+            let hash = document.hash();
+            let mut regions = recovered.hard.iter().filter(|(group, _)| *group != GroupId::Top);
+            regions.any(|(_, hard)| hard.accepted.hash == hash || hard.committed.is_some_and(|at| at.hash == hash))
+        });
         let mut bodies: Vec<Body> = Vec::new();
-        for hash in referenced {
+        for hash in of_regions.filter_map(|document| document.header().body) {
             // By acknowledging a document, this node promised to store its body (C4). A missing body breaks that
             // promise.
             match self.body(&hash) {
@@ -252,18 +234,17 @@ impl Storage {
                 Err(error) => return Err(OpenFailure::Corrupt(error.to_string())),
             }
         }
+
         // Also load the newest stored body, to restore the entries that this node had received from other nodes.
         let newest = recovered.bodies_held.iter().max_by_key(|stored| stored.taken_at).map(|stored| stored.hash);
         if let Some(hash) = newest.filter(|hash| bodies.iter().all(|body| body.hash() != *hash)) {
             bodies.extend(self.body(&hash).ok().flatten());
         }
+
         // A set that is missing or damaged is fetched again with the next document.
         let rules: VecSet<Hash> = recovered.documents.iter().filter_map(Document::rules_body).collect();
         bodies.extend(rules.iter().filter_map(|hash| self.body(hash).ok().flatten()));
-        recovered.bodies = bodies;
-
-        recovered.own = self.own_entries().map_err(|error| open_failure(dir, error))?.into_values().collect();
-        Ok(recovered)
+        Ok(bodies)
     }
 }
 
@@ -301,21 +282,6 @@ fn open_store(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result
     Ok(Opened { storage, identity, recovered, set_aside: None })
 }
 
-/// Classifies a redb error by whether replacing the store would fix it.
-pub(super) fn open_failure(dir: &Path, error: impl Into<redb::Error>) -> OpenFailure {
-    match error.into() {
-        redb::Error::DatabaseAlreadyOpen => OpenFailure::Fatal(OpenError::InUse { dir: dir.to_owned() }),
-        redb::Error::Io(error) if matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
-            OpenFailure::Corrupt(error.to_string())
-        }
-        redb::Error::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
-        redb::Error::Backend(error) => {
-            OpenFailure::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() })
-        }
-        error => OpenFailure::Corrupt(error.to_string()),
-    }
-}
-
 fn group_id(text: &str) -> Result<GroupId, OpenFailure> {
     text.parse().map_err(|_| OpenFailure::Corrupt(format!("invalid group name {text:?}")))
 }
@@ -335,33 +301,11 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
 pub(super) fn set_aside(dir: &Path, path: &Path, why: &str) -> io::Result<PathBuf> {
     let free = (1..).map(|n| dir.join(format!("{STORE_FILE}.{why}-{n}"))).find(|candidate| !candidate.exists());
     let aside = free.expect("an unused suffix exists");
+
     // Layout 1 has neither of the other two files.
     if_exists(fs::remove_file(dir.join(LAYOUT_FILE)))?;
     fs::rename(path, &aside)?;
     if_exists(fs::rename(Journal::path_of(path), Journal::path_of(&aside)))?;
     file::sync_dir(dir)?;
     Ok(aside)
-}
-
-/// Takes a missing file for success.
-pub(super) fn if_exists(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-}
-
-/// A hint for an I/O error.
-pub(super) fn io_hint(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            "the disk is full; make room and start the node again".to_owned()
-        }
-        io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
-            format!("{error}; make it writable for this user, or choose another data_dir")
-        }
-        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => "the path is a file, not a directory".to_owned(),
-        _ => error.to_string(),
-    }
-}
-
-pub(super) fn io_error(dir: &Path, source: io::Error) -> OpenError {
-    OpenError::Io { dir: dir.to_owned(), hint: io_hint(&source), source }
 }

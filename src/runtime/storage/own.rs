@@ -51,6 +51,7 @@ impl Storage {
         if records.is_empty() {
             return Ok(());
         }
+
         let snapshot_len = self.snapshot_len()?;
         if records.len() < SNAPSHOT_MIN.max(snapshot_len / 4) {
             for record in records {
@@ -63,6 +64,8 @@ impl Storage {
             }
             return Ok(());
         }
+
+        // Many entries: a new snapshot replaces all rows.
         let mut entries = self.own_entries()?;
         for record in records {
             match record {
@@ -71,6 +74,7 @@ impl Storage {
                 _ => None,
             };
         }
+
         let sealed = seal(&entries.values().collect::<Vec<_>>());
         changes.push(Change::clear(TableId::Own));
         changes.push(Change::put(TableId::Own, tables::OWN_SNAPSHOT.as_bytes(), compress(&sealed).into_owned()));

@@ -3,7 +3,7 @@
 use redb::ReadableDatabase;
 
 use crate::storage::compression::decompress;
-use crate::storage::tables::unseal;
+use crate::storage::tables::{Corrupt, unseal};
 use crate::storage::{Storage, tables};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::hard_state::Position;
@@ -24,7 +24,13 @@ pub enum ReadError {
     Corrupt { what: String, why: String },
 }
 
-fn store(error: impl Into<redb::Error>) -> ReadError {
+impl ReadError {
+    pub(super) fn corrupt(Corrupt { what, why }: Corrupt) -> Self {
+        Self::Corrupt { what, why }
+    }
+}
+
+pub(super) fn store(error: impl Into<redb::Error>) -> ReadError {
     ReadError::Store(error.into().to_string())
 }
 
@@ -37,9 +43,11 @@ impl Storage {
         if let Some(memory) = self.memory() {
             return Ok(memory.documents.get(hash).cloned());
         }
+
         let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::DOCUMENTS).map_err(store)?;
         let Some(bytes) = table.get(&hash.as_bytes()[..]).map_err(store)? else { return Ok(None) };
+
         let corrupt = |why: String| ReadError::Corrupt { what: format!("document {}", hash.short()), why };
         let bytes = decompress("document", bytes.value()).map_err(|error| corrupt(error.why))?;
         let text = std::str::from_utf8(&bytes).map_err(|error| corrupt(error.to_string()))?;
@@ -64,9 +72,11 @@ impl Storage {
         if let Some(memory) = self.memory() {
             return Ok(memory.bodies.get(hash).cloned());
         }
+
         let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::BODIES).map_err(store)?;
         let Some(bytes) = table.get(&hash.as_bytes()[..]).map_err(store)? else { return Ok(None) };
+
         let corrupt = |why: String| ReadError::Corrupt { what: format!("body {}", hash.short()), why };
         let bytes = decompress("body", bytes.value()).map_err(|error| corrupt(error.why))?;
         Body::from_packed(&bytes[..], *hash).map(Some).map_err(|error| corrupt(error.to_string()))
@@ -106,6 +116,7 @@ impl Storage {
         if let Some(memory) = self.memory() {
             return Ok(memory.positions(group, from..=to).collect());
         }
+
         let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::LEDGER).map_err(store)?;
         let name = group.to_string();
@@ -113,9 +124,7 @@ impl Storage {
         range
             .map(|item| {
                 let (ledger_key, hash) = item.map_err(store)?;
-                let corrupt =
-                    |error: tables::Corrupt| ReadError::Corrupt { what: error.what.clone(), why: error.why.clone() };
-                let hash = unseal("ledger", hash.value()).map_err(corrupt)?;
+                let hash = unseal("ledger", hash.value()).map_err(ReadError::corrupt)?;
                 Ok(Position { index: Index(ledger_key.value().1), hash })
             })
             .collect()

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::entropy;
+use crate::storage::error::{OpenError, io_error};
 use crate::storage::marks::Watermarks;
-use crate::storage::open::OpenError;
+use crate::storage::read::store;
 use crate::storage::tables::seal;
-use crate::storage::{ReadError, Storage, WriteError, loss, open, tables};
+use crate::storage::{ReadError, STORE_FILE, Storage, WriteError, loss, open, tables};
 use sensorctl_core::hard_state::{HardState, HeldBody, Record};
 use sensorctl_core::id::{ClusterId, GroupId, Index, NodeId, PersistSeq, RegionId, StoreId, Voter};
 use sensorctl_core::ledger::document::Document;
@@ -77,7 +78,7 @@ pub enum RecoverError {
 impl Storage {
     /// Renames the store in `dir`, if there is one, so that the node begins on an empty one.
     pub fn set_aside(dir: &Path) -> io::Result<Option<PathBuf>> {
-        let path = dir.join(open::STORE_FILE);
+        let path = dir.join(STORE_FILE);
         if path.exists() { open::set_aside(dir, &path, "old").map(Some) } else { Ok(None) }
     }
 
@@ -112,6 +113,7 @@ impl Storage {
             None => None,
         };
         let mark = self.clock_mark()?;
+
         let store = StoreId(entropy::bits());
         let voter = Voter { node: recovery.node.clone(), store };
         let voters = BTreeMap::from([(recovery.region.clone(), vec![voter])]);
@@ -126,9 +128,9 @@ impl Storage {
 
         let lock = self.lock.clone();
         drop(self);
-        let path = dir.join(open::STORE_FILE);
-        loss::record(&dir, "a restore was interrupted").map_err(|source| open::io_error(&dir, source))?;
-        let set_aside = open::set_aside(&dir, &path, "old").map_err(|source| open::io_error(&dir, source))?;
+        let path = dir.join(STORE_FILE);
+        loss::record(&dir, "a restore was interrupted").map_err(|source| io_error(&dir, source))?;
+        let set_aside = open::set_aside(&dir, &path, "old").map_err(|source| io_error(&dir, source))?;
         let fresh = open::create(&dir, &path, lock)?;
         fresh.set_identity(store)?;
 
@@ -150,22 +152,21 @@ impl Storage {
             let stored = HeldBody { index: Index(0), taken_at, hash: body.hash(), global: None, rules };
             records.extend([Record::Body(body), Record::KeepBody(stored)]);
         }
+
         fresh.commit(vec![(PersistSeq(1), records)])?;
         fresh.seal_journal()?;
-        fresh.end_loss().map_err(|source| open::io_error(&dir, source))?;
+        fresh.end_loss().map_err(|source| io_error(&dir, source))?;
         Ok(Recovered { cluster, readings, set_aside })
     }
 
     fn clock_mark(&self) -> Result<Option<sensorctl_core::hlc::Hlc>, ReadError> {
         use redb::ReadableDatabase;
-        let store = |error: redb::Error| ReadError::Store(error.to_string());
-        let read = self.db().begin_read().map_err(|error| store(error.into()))?;
-        let meta = read.open_table(tables::META).map_err(|error| store(error.into()))?;
-        let far = meta.get(tables::CLOCK_MARK).map_err(|error| store(error.into()))?;
-        let near = meta.get(tables::CLOCK_NEAR).map_err(|error| store(error.into()))?;
-        let corrupt = |error: tables::Corrupt| ReadError::Corrupt { what: error.what.clone(), why: error.why.clone() };
+        let read = self.db().begin_read().map_err(store)?;
+        let meta = read.open_table(tables::META).map_err(store)?;
+        let far = meta.get(tables::CLOCK_MARK).map_err(store)?;
+        let near = meta.get(tables::CLOCK_NEAR).map_err(store)?;
         Watermarks::recover(far.as_ref().map(|far| far.value()), near.as_ref().map(|near| near.value()))
-            .map_err(corrupt)
+            .map_err(ReadError::corrupt)
     }
 
     fn set_identity(&self, id: StoreId) -> Result<(), WriteError> {

@@ -299,6 +299,7 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
     for newer in ["store.redb.journal", "layout"] {
         std::fs::remove_file(dir.path().join(newer)).unwrap();
     }
+
     let layout = |storage: &Storage| {
         let read = storage.db().begin_read().unwrap();
         let meta = read.open_table(tables::META).unwrap();
@@ -308,6 +309,7 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
         assert_eq!(storage.can_go_back(), found == 1);
         (found, meta.get(tables::CLOCK_NEAR).unwrap().is_some())
     };
+
     for second in 1..4 {
         let again = Storage::open(dir.path()).unwrap();
         assert!(again.set_aside.is_none() && !again.identity.fresh);
@@ -317,6 +319,7 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
         assert_eq!(layout(&again.storage), (1, false));
         assert!(!dir.path().join("store.redb.journal").exists());
     }
+
     let last = Storage::open(dir.path()).unwrap();
     for _ in 0..2 {
         write(&last.storage, vec![Record::UpgradeFinished]);
@@ -327,6 +330,7 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
         write(&last.storage, vec![Record::ClockMark(at(second))]);
     }
     drop(last);
+
     let after = Storage::open(dir.path()).unwrap();
     assert_eq!(layout(&after.storage), (3, true));
     assert!(after.recovered.clock_mark >= at(9));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use redb::{ReadableDatabase, ReadableTable};
 
 use crate::storage::change::{Change, TableId, ledger_key};
-use crate::storage::read::ReadError;
+use crate::storage::read::{ReadError, store};
 use crate::storage::tables::{seal, unseal};
 use crate::storage::{Storage, tables};
 use sensorctl_core::hard_state::{HardState, Position};
@@ -28,12 +28,14 @@ impl Storage {
     pub(super) fn thinning(&self, retention: Duration) -> Result<Vec<Change<'static>>, ReadError> {
         let mut thinned = self.thinned()?;
         let firsts = self.firsts()?;
-        let mut changes = Vec::new();
-        let mut is_new = false;
         let accepted = self.accepted()?;
+        let mut changes = Vec::new();
+        let mut has_advanced = false;
+
         for group in firsts.keys() {
             let Some(newest) = self.newest(group)? else { continue };
             let Some(newest_taken) = self.document(&newest.hash)?.map(|newest| taken_ms(&newest)) else { continue };
+
             let name = group.to_string();
             let from = match thinned.get(&name) {
                 Some(done) => done + 1,
@@ -42,30 +44,34 @@ impl Storage {
             // The ledger of a former epoch no longer grows, and is not pruned.
             let from = from.max(newest.index.epoch_start().get());
             let mut end = (from + SCANNED_MAX).min(newest.index.get());
+
             for Position { index, hash } in self.positions(group, Index(from), Index(end.saturating_sub(1)))? {
-                if let Some(document) = self.document(&hash)? {
-                    // The checkpoint was taken while the clocks were ahead, so its age is unknown.
-                    if taken_ms(&document) > newest_taken {
-                        continue;
-                    }
-                    if taken_ms(&document) + retention.as_millis() as u64 >= newest_taken {
-                        end = index.get();
-                        break;
-                    }
-                    let has_readings = document.header().body.map(|body| self.holds_body(&body)).transpose()?;
-                    let is_first = firsts.values().any(|first| *first == hash);
-                    if !document.is_anchor() && !is_first && !accepted.contains(&hash) && has_readings != Some(true) {
-                        changes.push(Change::remove(TableId::Documents, hash.as_bytes().to_vec()));
-                        changes.push(Change::remove(TableId::Ledger, ledger_key(&name, index.get())));
-                    }
+                let Some(document) = self.document(&hash)? else { continue };
+                // The checkpoint was taken while the clocks were ahead, so its age is unknown.
+                if taken_ms(&document) > newest_taken {
+                    continue;
+                }
+                if taken_ms(&document) + retention.as_millis() as u64 >= newest_taken {
+                    end = index.get();
+                    break;
+                }
+
+                let has_readings = document.header().body.map_or(Ok(false), |body| self.holds_body(&body))?;
+                let is_first = firsts.values().any(|first| *first == hash);
+                let is_needed = document.is_anchor() || is_first || accepted.contains(&hash) || has_readings;
+                if !is_needed {
+                    changes.push(Change::remove(TableId::Documents, hash.as_bytes().to_vec()));
+                    changes.push(Change::remove(TableId::Ledger, ledger_key(&name, index.get())));
                 }
             }
+
             if end > from {
                 thinned.insert(name, end - 1);
-                is_new = true;
+                has_advanced = true;
             }
         }
-        if is_new {
+
+        if has_advanced {
             changes.push(Change::put(TableId::Meta, tables::THINNED.as_bytes(), seal(&thinned)));
         }
         Ok(changes)
@@ -131,10 +137,6 @@ impl Storage {
 
 fn taken_ms(document: &Document) -> u64 {
     document.header().taken_at.time.wall().as_millis()
-}
-
-fn store(error: impl Into<redb::Error>) -> ReadError {
-    ReadError::Store(error.into().to_string())
 }
 
 #[cfg(test)]

@@ -9,9 +9,9 @@ use tracing::warn;
 
 use crate::clock::Clock;
 use crate::storage::change::{Change, TableId, apply, encode};
+use crate::storage::error::io_hint;
 use crate::storage::journal::Journal;
 use crate::storage::layout::COMPRESSED;
-use crate::storage::open::io_hint;
 use crate::storage::tables::seal;
 use crate::storage::{Depth, Storage, Writing, tables};
 use crate::task;
@@ -44,6 +44,7 @@ impl Writer {
             while waiting.recv_many(&mut batch, COMMIT_BATCHES_MAX).await > 0 {
                 let jobs = std::mem::take(&mut batch);
                 let newest = jobs.last().expect("at least one was received").0;
+
                 let begun = Clock::default().now().mono;
                 let written = match storage.dir {
                     // In-memory commits do not block, so they need no other thread.
@@ -56,6 +57,7 @@ impl Writer {
                     }
                 };
                 let took = Clock::default().now().mono.since(begun);
+
                 let failed = written.is_err();
                 done(written.map(|()| (newest, took)));
                 if failed {
@@ -80,11 +82,15 @@ impl Storage {
     /// [`WriteError`] if the write fails. Whether the batches took effect shows at the next start.
     pub fn commit(&self, batches: Vec<(PersistSeq, Vec<Record>)>) -> Result<(), WriteError> {
         if let Some(mut memory) = self.memory() {
-            batches.into_iter().flat_map(|(_, records)| records).for_each(|record| memory.write(record));
+            for record in batches.into_iter().flat_map(|(_, records)| records) {
+                memory.write(record);
+            }
             return Ok(());
         }
         self.persist(&batches).map_err(|error| self.write_error(&error))?;
-        let changes_roster = batches.iter().flat_map(|(_, records)| records).any(|it| matches!(it, Record::Roster(..)));
+
+        let mut records = batches.iter().flat_map(|(_, records)| records);
+        let changes_roster = records.any(|record| matches!(record, Record::Roster(..)));
         // Hundreds of gateways in one process would each rewrite the file for every newcomer.
         if changes_roster && self.writing.lock().expect("the lock is not poisoned").depth == Depth::Disk {
             self.update_seed();
@@ -111,6 +117,7 @@ impl Storage {
         if batches.iter().flat_map(|(_, records)| records).any(|record| *record == Record::UpgradeFinished) {
             self.finish_upgrade(writing)?;
         }
+
         let is_compressed = writing.layout >= COMPRESSED;
         let Writing { journal, marks, documents_kept, .. } = writing;
         let mut own = Vec::new();
@@ -122,13 +129,17 @@ impl Storage {
                 _ => Change::of(record, &mut changes),
             }
         }
+
         if is_compressed {
-            changes.iter_mut().for_each(Change::compress);
+            for change in &mut changes {
+                change.compress();
+            }
             self.change_own(&own, &mut changes)?;
         }
         if changes.is_empty() {
             return Ok(());
         }
+
         marks.piggyback(&mut changes);
         match journal {
             Some(journal) if journal.takes(changes.iter().map(Change::encoded_len).sum()) => {

@@ -17,14 +17,18 @@ type Number = Family<Vec<(&'static str, String)>, Gauge<u64, AtomicU64>>;
 pub fn text(region: &str, alarms: &Alarms, own: &RulesReport) -> String {
     let [counts, ringing, failing, number] = std::array::from_fn(|_| Number::default());
     let region = ("region", region.to_owned());
+
     for (state, name) in [(State::Waiting, "waiting"), (State::Ringing, "ringing")] {
         for severity in [Severity::Info, Severity::Warning, Severity::Critical] {
-            let matching =
-                alarms.alarms.iter().filter(|it| it.state == state && it.severity.unwrap_or_default() == severity);
+            let matching = alarms
+                .alarms
+                .iter()
+                .filter(|alarm| alarm.state == state && alarm.severity.unwrap_or_default() == severity);
             let labels = vec![region.clone(), ("state", name.to_owned()), ("severity", severity.as_str().to_owned())];
             counts.get_or_create(&labels).set(matching.count() as u64);
         }
     }
+
     for alarm in alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing) {
         let labels = vec![
             region.clone(),
@@ -36,15 +40,18 @@ pub fn text(region: &str, alarms: &Alarms, own: &RulesReport) -> String {
         ];
         ringing.get_or_create(&labels).set(1);
     }
+
     for name in own.receivers.failing.keys() {
         failing.get_or_create(&vec![("receiver", name.clone())]).set(1);
     }
     number.get_or_create(&vec![region]).set(own.number);
+
     let mut registry = Registry::with_prefix("sensorctl");
     registry.register("alarms", "Alarms of this gateway's region", counts);
     registry.register("alarm_ringing", "1 for each alarm that fires in this gateway's region", ringing);
     registry.register("receiver_failing", "1 for each receiver that this gateway cannot send alarms to", failing);
     registry.register("rules_number", "Number of the agreed rules that this gateway uses", number);
+
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a string does not fail");
     text.trim_end_matches("# EOF\n").to_owned()

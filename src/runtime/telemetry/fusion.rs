@@ -33,6 +33,7 @@ pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
     let consistent: Family<Labels, Gauge> = Family::default();
     let tolerated: Family<Labels, Gauge> = Family::default();
     let faults: Family<Labels, Gauge> = Family::default();
+
     for estimate in estimates.iter().filter(|estimate| estimate.n + estimate.stale > 1) {
         let subject = &estimate.subject;
         let labels: Labels = vec![
@@ -41,6 +42,7 @@ pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
             ("region", subject.region.as_ref().map(ToString::to_string).unwrap_or_default()),
             ("unit", subject.unit.clone().unwrap_or_default()),
         ];
+
         let numbers = [
             (&value, estimate.value),
             (&sigma, estimate.sigma),
@@ -53,20 +55,25 @@ pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
                 family.get_or_create(&labels).set(number);
             }
         }
+
         // Counters have no estimate, and that is no fault.
         if estimate.kind != Kind::Counter {
             consistent.get_or_create(&labels).set(i64::from(estimate.status == Status::Ok));
         }
         tolerated.get_or_create(&labels).set(estimate.tolerates as i64);
-        let labels_for = |state: &str| [labels.clone(), vec![("state", state.to_owned())]].concat();
-        sensors.get_or_create(&labels_for("used")).set(estimate.used as i64);
-        sensors.get_or_create(&labels_for("rejected")).set((estimate.n - estimate.used) as i64);
-        sensors.get_or_create(&labels_for("stale")).set(estimate.stale as i64);
+
+        let counts = [("used", estimate.used), ("rejected", estimate.n - estimate.used), ("stale", estimate.stale)];
+        for (state, count) in counts {
+            let labels = [labels.clone(), vec![("state", state.to_owned())]].concat();
+            sensors.get_or_create(&labels).set(count as i64);
+        }
     }
+
     for StandingFault { channel, verdict } in active_faults {
         let labels = vec![("channel", channel.to_string()), ("fault", verdict.fault.as_str().to_owned())];
         faults.get_or_create(&labels).set(1);
     }
+
     registry.register("estimate", "Fused value; for states the number that are on, for alarms the highest", value);
     registry.register("estimate_sigma", "Standard uncertainty of the fused value", sigma);
     registry.register(
@@ -80,6 +87,7 @@ pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
     registry.register("estimate_tolerates", "Sensors that may be wrong", tolerated);
     registry.register("estimate_sensors", "Sensors by the state of their readings in fusion", sensors);
     registry.register("sensor_fault", "1 while a local sensor has this fault", faults);
+
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a string does not fail");
     text.trim_end_matches("# EOF\n").to_owned()

@@ -51,18 +51,19 @@ const MODULES: [(&str, &str); 6] = [
 
 /// Rewrites the library paths in a filter, such as `sensorctl::shell`, to the crates that log under those paths.
 fn with_crate_targets(filter: &str) -> String {
-    let rewrite = |directive: &str| {
-        let Some(path) = directive.strip_prefix("sensorctl::") else { return directive.to_owned() };
-        let in_runtime = path.strip_prefix("shell").and_then(|rest| match rest.strip_prefix("::") {
-            Some(rest) => MODULES.iter().find_map(|(own, name)| Some(format!("::{own}{}", rest.strip_prefix(name)?))),
-            None => Some(rest.to_owned()),
-        });
-        match in_runtime {
-            Some(rest) => format!("sensorctl_{path},sensorctl_runtime{rest}"),
-            None => format!("sensorctl_{path}"),
-        }
-    };
-    filter.split(',').map(rewrite).collect::<Vec<_>>().join(",")
+    filter.split(',').map(rewrite_directive).collect::<Vec<_>>().join(",")
+}
+
+fn rewrite_directive(directive: &str) -> String {
+    let Some(path) = directive.strip_prefix("sensorctl::") else { return directive.to_owned() };
+    let in_runtime = path.strip_prefix("shell").and_then(|rest| match rest.strip_prefix("::") {
+        Some(rest) => MODULES.iter().find_map(|(own, name)| Some(format!("::{own}{}", rest.strip_prefix(name)?))),
+        None => Some(rest.to_owned()),
+    });
+    match in_runtime {
+        Some(rest) => format!("sensorctl_{path},sensorctl_runtime{rest}"),
+        None => format!("sensorctl_{path}"),
+    }
 }
 
 /// Where log lines go.

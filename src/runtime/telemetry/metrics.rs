@@ -96,6 +96,7 @@ impl Metrics {
         r.register("http_requests", "Requests served", self.http.clone());
         r.register("told_estimates", "Estimates sent to databases, by outcome", self.sent_estimates.clone());
         r.register("told_readings", "Readings sent to databases, by outcome", self.sent_readings.clone());
+
         let lag = self.lags.histogram.clone();
         let fsync = self.fsync.clone();
         r.register_with_unit(
@@ -105,6 +106,7 @@ impl Metrics {
             lag,
         );
         r.register_with_unit("fsync", "Time to make a batch of writes durable", Unit::Seconds, fsync);
+
         r.register("entries", "Entries held", self.entries.clone());
         r.register("readings", "Readings held", self.readings.clone());
         r.register("members", "Nodes known, by liveness", self.members.clone());
@@ -186,6 +188,7 @@ impl Metrics {
             self.bytes.get_or_create(&labels).inner().fetch_max(bytes, Ordering::Relaxed);
         }
         self.lags.catch_up();
+
         self.entries.set(view.entries as i64);
         self.readings.set(view.readings as i64);
         for state in [Liveness::Alive, Liveness::Suspect, Liveness::Dead, Liveness::Left] {
@@ -197,6 +200,7 @@ impl Metrics {
         let index = view.group.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.position.index.get());
         self.checkpoint_index.set(index as i64);
         self.converged.set(view.converged.unwrap_or(0.0));
+
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("writing to a string does not fail");
         text

@@ -40,8 +40,8 @@ impl Frames {
 
     /// Number of frames so far, and of their bytes.
     pub(super) fn get(&self, direction: &str, kind: &str) -> (u64, u64) {
-        let read = |count: &Count| (count.frames.load(Ordering::Relaxed), count.bytes.load(Ordering::Relaxed));
-        self.count(direction, kind).map_or((0, 0), read)
+        let Some(count) = self.count(direction, kind) else { return (0, 0) };
+        (count.frames.load(Ordering::Relaxed), count.bytes.load(Ordering::Relaxed))
     }
 
     #[inline]

@@ -100,8 +100,8 @@ async fn call<A: DeserializeOwned>(
     request: &Request,
     identity: &Identity,
 ) -> Result<(A, Addr, SocketAddr), JoinError> {
-    let mut silent = Vec::new();
-    let mut other = None;
+    let mut failures = Vec::new();
+    let mut wrong_gateway = None;
     for addr in token.addrs() {
         let call = async {
             let stream = reach::connect(addr).await?;
@@ -111,6 +111,7 @@ async fn call<A: DeserializeOwned>(
                 Box::new(move |key: &_| if expected.is_of(key) { Ok(()) } else { Err(tls::KeyRefusal::Unknown) });
             Ok::<_, io::Error>((tls::call(stream, identity, tls::NEWCOMERS, verifier).await?, local))
         };
+
         match timeout(DIAL_TIMEOUT, call).await {
             Ok(Ok((stream, local))) => {
                 let answer = timeout(ANSWER_TIMEOUT, ask(stream, request)).await;
@@ -118,12 +119,13 @@ async fn call<A: DeserializeOwned>(
                 let answer = answer.map_err(|error| JoinError::Broken(addr.clone(), error.to_string()))?;
                 return Ok((answer, addr.clone(), local));
             }
-            Ok(Err(error)) if tls::why(&error).is_some() => other = other.or(Some(addr.clone())),
-            Ok(Err(error)) => silent.push(format!("{addr}: {error}")),
-            Err(_) => silent.push(format!("{addr}: no answer within {} s", DIAL_TIMEOUT.as_secs())),
+            Ok(Err(error)) if tls::why(&error).is_some() => wrong_gateway = wrong_gateway.or(Some(addr.clone())),
+            Ok(Err(error)) => failures.push(format!("{addr}: {error}")),
+            Err(_) => failures.push(format!("{addr}: no answer within {} s", DIAL_TIMEOUT.as_secs())),
         }
     }
-    Err(other.map_or_else(|| JoinError::Silent(silent.join(", ")), JoinError::Other))
+
+    Err(wrong_gateway.map_or_else(|| JoinError::Silent(failures.join(", ")), JoinError::Other))
 }
 
 async fn ask<A: DeserializeOwned>(stream: impl AsyncRead + AsyncWrite + Unpin, request: &Request) -> io::Result<A> {
@@ -155,6 +157,7 @@ pub(super) async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, reques
         }
     };
     let text = text.expect("answers are JSON");
+
     let exchange = async {
         let mut frames = Framed::new(stream, codec(ANSWER_BYTES_MAX));
         frames.send(text.as_slice()).await?;

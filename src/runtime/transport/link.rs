@@ -140,6 +140,7 @@ where
     let out = Arc::new(Outgoing { waiting, work: Notify::new() });
     let handle = LinkHandle { id, out: out.clone() };
     sink.up(handle.clone(), dialed.clone(), key).await;
+
     let reading = read_frames(read, handle, dialed, sink.clone());
     let mut reader = AbortOnDropHandle::new(task::spawn(reading));
     let ended = tokio::select! {
@@ -152,6 +153,7 @@ where
         }
         () = sink.stopped() => false,
     };
+
     // Close the connection now, even if handles remain.
     out.waiting().direct = None;
     if ended {
@@ -171,6 +173,7 @@ async fn read_frames<S: Sink>(
     let mut bytes_max = HELLO_BYTES_MAX;
     let mut frames = Frames::new(read);
     let mut silence = IdleTimer::new(frame_timeout);
+
     loop {
         silence.begin(frame_timeout);
         let next = tokio::select! {
@@ -180,27 +183,7 @@ async fn read_frames<S: Sink>(
         };
         let bytes = match next {
             Some(Ok(bytes)) => bytes,
-            Some(Err(error)) => {
-                if let Some(why) = tls::why(&error) {
-                    // We learn only now that the peer rejects our key, since our side of the handshake finishes first.
-                    if let Some(addr) = &dialed {
-                        sink.dialed(addr, Err(why.to_owned()));
-                    }
-                    if let Some(code) = tls::refusal(&error) {
-                        let error = ErrorMessage { code, message: why.to_owned() };
-                        sink.event(Event::Received { link, message: Box::new(SessionMessage::Error(error).into()) })
-                            .await;
-                    }
-                } else if error.kind() == io::ErrorKind::InvalidData {
-                    if let Some(addr) = &dialed {
-                        sink.dialed(addr, Err(NO_GATEWAY.to_owned()));
-                    }
-                    sink.reject(link, format!("{error}; the connection is closed"), false);
-                } else if let Some(addr) = &dialed {
-                    sink.dialed(addr, Err(HUNG_UP.to_owned()));
-                }
-                return;
-            }
+            Some(Err(error)) => return report_read_error(&*sink, link, dialed.as_ref(), error).await,
             None => {
                 if let Some(addr) = &dialed {
                     sink.dialed(addr, Err(HUNG_UP.to_owned()));
@@ -208,6 +191,7 @@ async fn read_frames<S: Sink>(
                 return;
             }
         };
+
         let message = match Message::decode(bytes) {
             Ok(message) => message,
             Err(DecodeError::UnknownType(kind)) if frame_timeout == FRAME_TIMEOUT => {
@@ -222,6 +206,7 @@ async fn read_frames<S: Sink>(
             }
             Err(error) => return sink.reject(link, format!("{error}; the connection is closed"), false),
         };
+
         if frame_timeout == HELLO_TIMEOUT {
             if !matches!(message, Message::Session(SessionMessage::Hello(_) | SessionMessage::Error(_))) {
                 let why = format!("first frame is {}, not HELLO; the connection is closed", message.type_name());
@@ -233,8 +218,30 @@ async fn read_frames<S: Sink>(
             frame_timeout = FRAME_TIMEOUT;
             bytes_max = sink.frame_bytes_max();
         }
+
         sink.count_in(message.type_name(), bytes.len());
         sink.event(Event::Received { link, message: Box::new(message) }).await;
+    }
+}
+
+/// Reports why a link cannot be read any more. `dialed` is its address, if the dial has not succeeded yet.
+async fn report_read_error<S: Sink>(sink: &S, link: LinkId, dialed: Option<&Addr>, error: io::Error) {
+    let tls_failure = tls::why(&error);
+    let is_invalid = error.kind() == io::ErrorKind::InvalidData;
+
+    // We learn only now that the peer rejects our key, since our side of the handshake finishes first.
+    if let Some(addr) = dialed {
+        let why = tls_failure.unwrap_or(if is_invalid { NO_GATEWAY } else { HUNG_UP });
+        sink.dialed(addr, Err(why.to_owned()));
+    }
+
+    if let Some(why) = tls_failure {
+        if let Some(code) = tls::refusal(&error) {
+            let error = ErrorMessage { code, message: why.to_owned() };
+            sink.event(Event::Received { link, message: Box::new(SessionMessage::Error(error).into()) }).await;
+        }
+    } else if is_invalid {
+        sink.reject(link, format!("{error}; the connection is closed"), false);
     }
 }
 

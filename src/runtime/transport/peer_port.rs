@@ -128,6 +128,7 @@ impl<S: Sink> PeerPort<S> {
             () = self.sink.stopped() => return,
         };
         drop(slot);
+
         match peer {
             Ok(Ok(Peer::Member(stream))) => {
                 let permit = permit.or_else(|| self.links.clone().try_acquire_owned().ok());
@@ -167,6 +168,7 @@ impl Keys {
         if !speaks_tls(&stream).await? {
             return Err(HandshakeError::NoTls);
         }
+
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let is_newcomer =
             hello.client_hello().alpn().is_some_and(|mut protocols| protocols.any(|one| one == tls::NEWCOMERS));
@@ -182,6 +184,7 @@ impl Keys {
         if !is_newcomer {
             return Ok(Peer::Member(stream));
         }
+
         if self.wrong_tokens.is_too_many(origin, Instant::now()) {
             return Err(HandshakeError::TooManyWrongTokens);
         }

@@ -33,8 +33,7 @@ async fn first_of(addrs: Vec<SocketAddr>) -> io::Result<TcpStream> {
                 Some(Ok(stream)) => return Ok(stream),
                 Some(Err(error)) => {
                     // A refusal from one address says nothing about the other addresses.
-                    let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-                    if failed.as_ref().is_none_or(is_refused) {
+                    if failed.as_ref().is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
                         failed = Some(error);
                     }
                 }
