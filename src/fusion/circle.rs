@@ -12,16 +12,14 @@ pub(super) struct Cut {
 
 impl Cut {
     /// The cut for these angles, `turn` being a full turn.
-    pub(crate) fn of(angles: impl IntoIterator<Item = f64>, turn: f64) -> Self {
-        let mut signed = false;
-        let mut beyond = false;
-        let wrap = |angle: f64| {
-            signed |= angle < 0.0;
-            beyond |= angle > turn / 2.0;
-            wrap(angle, turn)
-        };
-        let mut angles: Vec<f64> = angles.into_iter().map(wrap).collect();
+    pub(crate) fn of(values: impl IntoIterator<Item = f64>, turn: f64) -> Self {
+        let mut angles: Vec<f64> = values.into_iter().collect();
+        let signed = angles.iter().any(|angle| *angle < 0.0) && !angles.iter().any(|angle| *angle > turn / 2.0);
+        for angle in &mut angles {
+            *angle = wrap(*angle, turn);
+        }
         angles.sort_unstable_by(f64::total_cmp);
+
         let mut first = 0.0;
         let mut widest = f64::NEG_INFINITY;
         for (at, angle) in angles.iter().enumerate() {
@@ -31,7 +29,7 @@ impl Cut {
                 widest = angle - before;
             }
         }
-        Self { first, turn, signed: signed && !beyond }
+        Self { first, turn, signed }
     }
 
     /// Maps an angle onto the line, within one turn after the cut.

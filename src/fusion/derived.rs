@@ -102,6 +102,7 @@ impl Derived {
         if let Some(group) = groups.find(|group| all.iter().any(|other| other.name == *group)) {
             return Err(DerivedError::DerivedInput { group: group.to_owned() });
         }
+
         let inputs: Vec<Input> = rule.of.iter().map(|text| Input::parse(text, edition)).collect::<Result<_, _>>()?;
         let first = inputs.iter().find_map(Input::template);
         let names = first.map(|first| Template::of_name(&rule.name, first)).transpose()?;
@@ -110,10 +111,11 @@ impl Derived {
                 return Err(DerivedError::MissingPlaceholder { text: text.clone(), name: name.clone() });
             }
         }
-        let is_pattern = |last: &&str| last.contains(['*', '?', '[']) || (names.is_some() && last.contains('{'));
-        let last = rule.of[0].rsplit([':', '/']).next().filter(|last| !is_pattern(last));
-        let quantity_name = if rule.operation.is_of_moist_air() { None } else { last };
-        let default_name = quantity_name.unwrap_or(rule.operation.as_str());
+
+        let last_part = rule.of[0].rsplit([':', '/']).next().unwrap_or_default();
+        let is_pattern = last_part.contains(['*', '?', '[']) || (names.is_some() && last_part.contains('{'));
+        let default_name =
+            if is_pattern || rule.operation.is_of_moist_air() { rule.operation.as_str() } else { last_part };
         let quantity = rule.quantity.as_deref().unwrap_or(default_name).to_owned();
         if quantity.is_empty() {
             return Err(DerivedError::EmptyQuantity);
@@ -137,9 +139,11 @@ impl Derived {
 
     /// Whether two rules with placeholders give the same names.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
-        let covers =
-            |a: &Self, b: &Self| b.names.as_ref().is_some_and(|b| a.makes(&b.fill(|name| format!("{{{name}}}"))));
-        covers(self, other) || covers(other, self)
+        self.makes_names_of(other) || other.makes_names_of(self)
+    }
+
+    fn makes_names_of(&self, other: &Self) -> bool {
+        other.names.as_ref().is_some_and(|names| self.makes(&names.fill(|name| format!("{{{name}}}"))))
     }
 
     /// The group key of its value with this name.
@@ -203,15 +207,16 @@ impl Derived {
         found: &[(&GroupKey, Estimate)],
         terms: &Terms,
     ) -> Estimate {
-        let of = |input: &Input| {
-            found.iter().filter(|(key, _)| self.is_input(input, own, key)).map(|(_, e)| e).collect::<Vec<_>>()
-        };
-        let matched: Vec<Vec<&Estimate>> = self.inputs.iter().map(of).collect();
+        let matched = self.inputs.iter().map(|input| {
+            found.iter().filter(|(key, _)| self.is_input(input, own, key)).map(|(_, estimate)| estimate).collect()
+        });
+        let matched: Vec<Vec<&Estimate>> = matched.collect();
         let unit = match self.operation {
             Operation::VapourPressureDeficit => Some("kPa".to_owned()),
             Operation::AbsoluteHumidity => Some("g/m³".to_owned()),
             _ => matched.iter().flatten().next().and_then(|first| first.subject.unit.clone()),
         };
+
         let mut estimate = blank(own.subject(region, unit), 0, 0, 0, terms);
         let all = || found.iter().map(|(_, estimate)| estimate);
         estimate.derived = Some(self.operation);
@@ -221,25 +226,29 @@ impl Derived {
         estimate.rejected = all().flat_map(|input| &input.rejected).cloned().collect();
         estimate.marked = all().flat_map(|input| &input.marked).cloned().collect();
         // Distances are in the units of the inputs.
-        estimate.rejected.iter_mut().for_each(|rejected| rejected.off = None);
+        for rejected in &mut estimate.rejected {
+            rejected.off = None;
+        }
         estimate.oldest = all().filter_map(|input| input.oldest).min();
         estimate.newest = all().filter_map(|input| input.newest).max();
+
         let unit = estimate.subject.unit.as_deref();
-        let in_unit = || all().map(|input| Term::of(input, unit));
+        let in_unit = all().map(|input| Term::of(input, unit));
         let pair = match &matched[..] {
             [first, second] if first.len() == 1 && second.len() == 1 => Some((first[0], second[0])),
             _ => None,
         };
         let term = match self.operation {
             Operation::Sum if matched.iter().any(Vec::is_empty) => None,
-            Operation::Sum => in_unit().collect::<Option<Vec<_>>>().map(|terms| sum(&terms)),
+            Operation::Sum => in_unit.collect::<Option<Vec<_>>>().map(|terms| sum(&terms)),
             Operation::Difference => pair.and_then(|(a, b)| Some(difference(Term::of(a, unit)?, Term::of(b, unit)?))),
-            Operation::Maximum => in_unit().flatten().reduce(maximum),
-            Operation::Minimum => in_unit().flatten().map(Term::negated).reduce(maximum).map(Term::negated),
+            Operation::Maximum => in_unit.flatten().reduce(maximum),
+            Operation::Minimum => in_unit.flatten().map(Term::negated).reduce(maximum).map(Term::negated),
             Operation::DewPoint => pair.and_then(moist_air::dew_point),
             Operation::VapourPressureDeficit => pair.and_then(moist_air::vapour_pressure_deficit),
             Operation::AbsoluteHumidity => pair.and_then(moist_air::absolute_humidity),
         };
+
         let Some(term) = term.filter(|term| term.value.is_finite()) else { return estimate };
         let is_inconsistent = all().any(|input| input.status == Status::Inconsistent);
         Estimate {
@@ -278,6 +287,10 @@ impl Term {
         }
     }
 
+    fn shared_or_zero(&self) -> f64 {
+        self.shared.unwrap_or(0.0)
+    }
+
     fn negated(self) -> Self {
         Self { value: -self.value, interval: self.interval.map(|i| Interval::new(-i.hi, -i.lo)), ..self }
     }
@@ -285,9 +298,10 @@ impl Term {
 
 /// Adds terms. Their shared errors may be fully correlated, so those add linearly rather than in quadrature.
 fn sum(terms: &[Term]) -> Term {
-    let shared = |term: &Term| term.shared.unwrap_or(0.0);
-    let own: Option<f64> = terms.iter().map(|term| Some(term.sigma? * term.sigma? - shared(term) * shared(term))).sum();
-    let all_shared: f64 = terms.iter().map(shared).sum();
+    let own_variances =
+        terms.iter().map(|term| Some(term.sigma? * term.sigma? - term.shared_or_zero() * term.shared_or_zero()));
+    let own: Option<f64> = own_variances.sum();
+    let all_shared: f64 = terms.iter().map(Term::shared_or_zero).sum();
     let ends = |end: fn(Interval) -> f64| terms.iter().map(|term| term.interval.map(end)).sum::<Option<f64>>();
     Term {
         value: terms.iter().map(|term| term.value).sum(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::circle::Cut;
 use crate::edition::Edition;
-use crate::grid::{Cell, Grid};
+use crate::grid::Cell;
 use crate::interval;
 use crate::interval::{Interval, faults_tolerated};
 use crate::kind::Kind;
@@ -212,54 +212,49 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
     if terms.edition == Edition::FIRST {
         return first::exact(subject, sorted, terms, at);
     }
+
     let faulty = sorted.faulty.len() as u64;
     let voters = sorted.fresh.len() as u64;
     let mut estimate = blank(subject, faulty, voters, sorted.stale.len() as u64, terms);
     estimate.rejected = sorted.faulty.iter().map(|(member, reason)| rejected(member, reason.clone())).collect();
     estimate.oldest = sorted.fresh.iter().map(|(member, _)| member.time).min();
     estimate.newest = sorted.fresh.iter().map(|(member, _)| member.time).max();
-    if terms.edition >= Edition::MAJORITY || (terms.edition >= Edition::ADVISORY_MARKS && voters == 1) {
+    let lists_lone_marked = terms.edition >= Edition::ADVISORY_MARKS && voters == 1;
+    if terms.edition >= Edition::MAJORITY || lists_lone_marked {
         let marked = sorted.fresh.iter().filter_map(|(member, _)| Some(rejected(member, member.fault.clone()?)));
         estimate.marked = marked.collect();
     }
-    let values = || sorted.fresh.iter().map(|(_, value)| *value);
-    estimate.kind = terms.measure.kind.unwrap_or_else(|| Kind::by_values(values()));
-    let plain = |(member, _): &(&'a Member, f64)| Part::plain(member, sorted.fresh.len());
+
+    let values = sorted.fresh.iter().map(|(_, value)| *value);
+    estimate.kind = terms.measure.kind.unwrap_or_else(|| Kind::by_values(values.clone()));
+    let plain_parts = sorted.fresh.iter().map(|(member, _)| Part::plain(member, sorted.fresh.len()));
     let parts = match estimate.kind {
         Kind::Amount | Kind::Direction if sorted.fresh.iter().any(|(member, _)| member.reference) => {
             by_reference(&mut estimate, &sorted.fresh, terms, at)
         }
         Kind::Amount | Kind::Direction => average(&mut estimate, &sorted.fresh, terms, at),
         Kind::State => {
-            estimate.count_on(values().filter(|value| *value != 0.0).count() as u64, voters);
-            sorted.fresh.iter().map(plain).collect()
+            estimate.count_on(values.filter(|value| *value != 0.0).count() as u64, voters);
+            plain_parts.collect()
         }
         Kind::Alarm => {
-            let louder =
-                |a: &&(&Member, f64), b: &&(&Member, f64)| a.1.total_cmp(&b.1).then(b.0.sensor.cmp(&a.0.sensor));
-            if let Some((member, value)) = sorted.fresh.iter().max_by(louder) {
-                estimate.take(*value, member.sigma, &member.sensor, voters);
-            }
-            // A detector beyond its range may be broken, or saturated.
-            let is_higher = |(member, _): &(&Member, String)| member.out_of_range() > estimate.value;
-            if terms.edition >= Edition::ADVISORY_MARKS && voters > 0 && sorted.faulty.iter().any(is_higher) {
-                estimate.status = Status::Inconsistent;
-            }
-            let weight = |part: &Part<'_>| f64::from(estimate.from.as_ref() == Some(&part.member.sensor));
-            sorted.fresh.iter().map(plain).map(|part| Part { weight: weight(&part), ..part }).collect()
+            estimate.take_highest(sorted, terms);
+            let highest = estimate.from.as_ref();
+            plain_parts.map(|part| Part { weight: f64::from(highest == Some(&part.member.sensor)), ..part }).collect()
         }
         Kind::Counter | Kind::Sum => {
             // A single counter gives its own value; several have no mean.
             if let [(member, value)] = sorted.fresh[..] {
                 estimate.take(value, member.sigma, &member.sensor, voters);
             }
-            sorted.fresh.iter().map(plain).collect()
+            plain_parts.collect()
         }
     };
+
     if terms.edition >= Edition::MAJORITY && matches!(estimate.kind, Kind::Amount | Kind::Direction) {
         estimate.require_majority(sorted, terms, at);
     }
-    estimate.rejected.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+    estimate.sort_rejected();
     (estimate, parts)
 }
 
@@ -271,6 +266,7 @@ fn by_reference<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms
     estimate.reference = true;
     estimate.oldest = references.iter().map(|(member, _)| member.time).min();
     estimate.newest = references.iter().map(|(member, _)| member.time).max();
+
     let mut parts = average(estimate, &references, terms, at);
     if let [(member, _)] = references[..] {
         estimate.from = Some(member.sensor.clone());
@@ -284,17 +280,18 @@ fn by_reference<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms
 fn average<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<Part<'a>> {
     let before = voters.iter().any(|(member, _)| member.stated_sigma.is_some()).then(|| estimate.clone());
     let parts = weighted_average(estimate, voters, terms, at);
-    let agreeing = |estimate: &Estimate| if estimate.status == Status::Ok { estimate.used } else { 0 };
     let Some(mut wider) = before else { return parts };
-    if agreeing(estimate) == voters.len() as u64 {
+    if estimate.agreeing() == voters.len() as u64 {
         return parts;
     }
+
     let members: Vec<Member> = voters.iter().map(|(member, _)| member.apart()).collect();
     let apart: Vec<(&Member, f64)> = members.iter().zip(voters).map(|(member, (_, value))| (member, *value)).collect();
     let wider_parts = weighted_average(&mut wider, &apart, terms, at);
-    if agreeing(&wider) <= agreeing(estimate) {
+    if wider.agreeing() <= estimate.agreeing() {
         return parts;
     }
+
     *estimate = wider;
     let both = wider_parts.into_iter().zip(voters);
     both.map(|(Part { sigma, weight, off, reason, .. }, (member, _))| Part { member, sigma, weight, off, reason })
@@ -308,10 +305,9 @@ fn weighted_average<'a>(
     terms: &Terms,
     at: Wall,
 ) -> Vec<Part<'a>> {
-    let turn = if estimate.kind == Kind::Direction { terms.measure.turn } else { None };
-    let cut = turn.map(|turn| Cut::of(voters.iter().map(|(_, value)| *value), turn));
-    let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
-    let fresh: Vec<(&Member, f64)> = voters.iter().map(|(member, value)| (*member, straight(*value))).collect();
+    let cut = estimate.turn(terms).map(|turn| Cut::of(voters.iter().map(|(_, value)| *value), turn));
+    let fresh: Vec<(&Member, f64)> = voters.iter().map(|(member, value)| (*member, straighten(cut, *value))).collect();
+
     let priors = priors(&fresh, terms, at);
     let sigmas = small::sigma_range(&priors, terms, estimate.subject.unit.as_deref());
     let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
@@ -320,9 +316,10 @@ fn weighted_average<'a>(
     } else {
         Agreement::Usual
     };
+
     let mut budget = budget(fresh.len() as u64, terms);
     let Some((weighted, mut location)) = weigh_and_locate(&priors, agreement, budget, sigmas) else {
-        if let (true, [(member, value)]) = (has_small_rules, voters) {
+        if has_small_rules && let [(member, value)] = voters {
             let sigma = member.shared_sigma.filter(|sigma| *sigma > 0.0 || terms.edition < Edition::QUANTITY_LIMITS);
             estimate.take(*value, sigma, &member.sensor, 1);
             estimate.shared_sigma = member.shared_sigma;
@@ -330,35 +327,40 @@ fn weighted_average<'a>(
         return fresh.iter().map(|(member, _)| Part::plain(member, fresh.len())).collect();
     };
     small::bound_third(&mut location, &priors, terms, estimate.subject.unit.as_deref());
+
     // Two of three are a majority: the median of their intervals contains the true value if one sensor is wrong.
     let is_two_of_three = fresh.len() == 3 && location.part.iter().filter(|part| **part).count() == 2;
     if has_small_rules && is_two_of_three && terms.tolerate != Some(0) {
         budget = 1;
         estimate.tolerates += 1;
     }
-    let claim = |(d, prior): (&Datum, &Prior)| {
+
+    let intervals = weighted.data.iter().zip(&priors).map(|(d, prior)| {
         // The scatter of contradictory values does not measure their uncertainty.
         let sigma = if agreement == Agreement::Contradiction { small::known_sigma(prior) } else { d.sigma };
         (Interval::around(d.value, terms.coverage * sigma), 1)
-    };
-    let intervals: Vec<(Interval, u64)> = weighted.data.iter().zip(&priors).map(claim).collect();
-    let part = |(i, d): (usize, &Datum)| Part {
+    });
+    let intervals: Vec<(Interval, u64)> = intervals.collect();
+
+    let parts = weighted.data.iter().enumerate().map(|(i, d)| Part {
         member: fresh[i].0,
         sigma: Some(d.sigma),
         weight: location.weights[i],
         off: Some(d.value - location.value),
         reason: (!location.part[i]).then_some(OUTLIER),
-    };
-    let parts: Vec<Part<'a>> = weighted.data.iter().enumerate().map(part).collect();
+    });
+    let parts: Vec<Part<'a>> = parts.collect();
     let out = parts.iter().filter(|part| part.reason.is_some());
     estimate.rejected.extend(out.map(|part| Rejected { off: part.off, ..rejected(part.member, OUTLIER.to_owned()) }));
     estimate.used = location.part.iter().filter(|part| **part).count() as u64;
+
     let agreed = if agreement != Agreement::Contradiction { terms.method.apply(&intervals, budget) } else { None };
     estimate.conclude(&location, &weighted, &intervals, agreed, budget);
+
     if let Some(shared) = shared_sigma(&parts) {
         estimate.widen(shared, terms);
-        let is_known = |part: &Part<'_>| part.reason.is_some() || part.member.shared_sigma.is_some();
-        estimate.shared_sigma = parts.iter().all(is_known).then_some(shared);
+        let is_known = parts.iter().all(|part| part.reason.is_some() || part.member.shared_sigma.is_some());
+        estimate.shared_sigma = is_known.then_some(shared);
     }
     estimate.wrap_angle(cut, &location, &weighted);
     parts
@@ -367,9 +369,9 @@ fn weighted_average<'a>(
 /// The uncertainty that the sensors have in common, if any of them knows one. Errors that are fully correlated add up by
 /// their weights, and not by the root of their number (JCGM 100:2008, 5.2.2).
 fn shared_sigma(parts: &[Part<'_>]) -> Option<f64> {
-    let known = || parts.iter().filter_map(|part| Some((part.weight, part.member.shared_sigma?)));
-    let total: f64 = known().map(|(weight, _)| weight).sum();
-    (total > 0.0).then(|| known().map(|(weight, shared)| weight / total * shared).sum())
+    let known = parts.iter().filter_map(|part| Some((part.weight, part.member.shared_sigma?)));
+    let total: f64 = known.clone().map(|(weight, _)| weight).sum();
+    (total > 0.0).then(|| known.map(|(weight, shared)| weight / total * shared).sum())
 }
 
 /// Assigns each value an uncertainty and computes the robust location. A small group's outlier is excluded from both.
@@ -379,15 +381,16 @@ fn weigh_and_locate(
     budget: u64,
     sigmas: Option<[f64; 2]>,
 ) -> Option<(WeightedValues, Location)> {
-    let weigh = |priors: &[Prior]| small::weigh_within(priors, sigmas);
     let Agreement::Outlier(outlier) = agreement else {
-        let weighted = weigh(priors);
+        let weighted = small::weigh_within(priors, sigmas);
         return locate(&weighted, budget).map(|location| (weighted, location));
     };
+
     let mut pair = priors.to_vec();
     let far = pair.remove(outlier);
-    let mut weighted = weigh(&pair);
+    let mut weighted = small::weigh_within(&pair, sigmas);
     let mut location = locate(&weighted, 0)?;
+
     let sigma = far.sigma.unwrap_or(weighted.data[0].sigma.max(weighted.data[1].sigma));
     weighted.data.insert(outlier, Datum { value: far.value, sigma, count: 1 });
     weighted.part.insert(outlier, false);
@@ -406,13 +409,15 @@ pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
     if terms.edition == Edition::FIRST {
         return first::of_sketch(subject, sketch, terms);
     }
+
     let voters = sketch.grid.n();
     let mut estimate = blank(subject, sketch.faulty, voters, sketch.stale, terms);
     estimate.rejected = sketch.named.clone();
     estimate.oldest = sketch.oldest;
     estimate.newest = sketch.newest;
-    let by_values = || Kind::by_values(sketch.grid.cells().map(|cell| cell.range.lo));
-    estimate.kind = terms.measure.kind.unwrap_or_else(by_values);
+
+    estimate.kind =
+        terms.measure.kind.unwrap_or_else(|| Kind::by_values(sketch.grid.cells().map(|cell| cell.range.lo)));
     match estimate.kind {
         Kind::Amount | Kind::Direction => average_sketch(&mut estimate, sketch, terms),
         Kind::State => {
@@ -426,6 +431,7 @@ pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
         }
         Kind::Counter | Kind::Sum => {}
     }
+
     let explained = estimate.rejected.len() as u64;
     estimate.unnamed = match estimate.kind {
         Kind::Amount | Kind::Direction => (estimate.n - estimate.used).saturating_sub(explained),
@@ -435,49 +441,46 @@ pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
 }
 
 fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
-    let turn = if estimate.kind == Kind::Direction { terms.measure.turn } else { None };
-    let cut = turn.map(|turn| Cut::of(sketch.grid.cells().map(|cell| cell.middle()), turn));
-    let moved = |cell: Cell| {
+    let cut = estimate.turn(terms).map(|turn| Cut::of(sketch.grid.cells().map(|cell| cell.middle()), turn));
+    let cells = sketch.grid.cells().map(|cell| {
         let by = cut.map_or(0.0, |cut| cut.straight(cell.middle()) - cell.middle());
         Cell { range: Interval::new(cell.range.lo + by, cell.range.hi + by), ..cell }
-    };
-    let cells: Vec<Cell> = sketch.grid.cells().map(moved).collect();
-    let data: Vec<Datum> =
-        cells.iter().map(|cell| Datum { value: cell.middle(), sigma: cell.sigma, count: cell.count }).collect();
+    });
+    let cells: Vec<Cell> = cells.collect();
+
+    let data: Vec<Datum> = cells.iter().map(datum_of).collect();
     let budget = budget(sketch.grid.n(), terms);
     let weighted = WeightedValues { part: vec![true; data.len()], data, student: None };
     let Some(mut location) = locate(&weighted, budget) else { return };
+
     // The grid moves each value, and so each median, by at most half a cell. The deviations that determine the outlier
     // gate and the weights move by at most twice that.
     let approximate = 2.0 * sketch.grid.error();
     location.sigma = (location.sigma * location.sigma + approximate * approximate / 4.0).sqrt();
     estimate.approximate = Some(approximate);
-    let reach = |cell: &Cell| {
-        let reach = terms.coverage * cell.sigma;
-        (Interval::new(cell.range.lo - reach, cell.range.hi + reach), cell.count)
-    };
-    let intervals: Vec<(Interval, u64)> = cells.iter().map(reach).collect();
+
+    let intervals: Vec<_> = cells.iter().map(|cell| interval_of(cell, terms)).collect();
     // Use the sketch's exact interval endpoints if it has enough. Otherwise use the cells, which are rounded outward
     // and so still contain the true value.
     let agreed = if (budget as usize) < sketch.lowers.len() && cut.is_none() {
-        let once = |ends: &[f64]| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>();
-        interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget)
+        between_ends(sketch, budget)
     } else {
         terms.method.apply(&intervals, budget)
     };
+
     let used = weighted.data.iter().zip(&location.part).filter(|(_, part)| **part);
     estimate.used = used.map(|(d, _)| d.count).sum();
     let outliers = estimate.n - sketch.faulty - estimate.used;
-    let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
-    let listed = sketch.extremes.iter().filter(|end| location.rejects(straight(end.value), end.sigma));
+    let listed = sketch.extremes.iter().filter(|end| location.rejects(straighten(cut, end.value), end.sigma));
     let listed = listed.take(outliers as usize).map(|end| Rejected {
         node: end.sensor.node.clone(),
         channel: end.sensor.channel.clone(),
         reason: OUTLIER.to_owned(),
-        off: Some(straight(end.value) - location.value),
+        off: Some(straighten(cut, end.value) - location.value),
     });
     estimate.rejected.extend(listed);
-    estimate.rejected.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+    estimate.sort_rejected();
+
     estimate.conclude(&location, &weighted, &intervals, agreed, budget);
     if let Some(shared) = sketch.shared_sigma {
         estimate.widen(shared, terms);
@@ -486,8 +489,26 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
     estimate.wrap_angle(cut, &location, &weighted);
 }
 
-pub(super) fn data_of(grid: &Grid) -> Vec<Datum> {
-    grid.cells().map(|cell| Datum { value: cell.middle(), sigma: cell.sigma, count: cell.count }).collect()
+/// Maps an angle onto the line. Without a cut the value is no angle, and stays as it is.
+fn straighten(cut: Option<Cut>, value: f64) -> f64 {
+    cut.map_or(value, |cut| cut.straight(value))
+}
+
+fn datum_of(cell: &Cell) -> Datum {
+    Datum { value: cell.middle(), sigma: cell.sigma, count: cell.count }
+}
+
+/// The hull of the intervals of a cell's values, and their number.
+fn interval_of(cell: &Cell, terms: &Terms) -> (Interval, u64) {
+    let reach = terms.coverage * cell.sigma;
+    (Interval::new(cell.range.lo - reach, cell.range.hi + reach), cell.count)
+}
+
+/// The fault-tolerant interval from the exact endpoints that a sketch stores.
+fn between_ends(sketch: &Sketch, budget: u64) -> Option<Interval> {
+    let [lowers, uppers] =
+        [&sketch.lowers, &sketch.uppers].map(|ends| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>());
+    interval::between(&lowers, &uppers, budget)
 }
 
 /// How many of the voters may be wrong.
@@ -536,6 +557,27 @@ impl Estimate {
         self.derived == Some(Operation::Difference) || units::names_difference(&self.subject.quantity)
     }
 
+    /// A full turn, if it is an estimate of directions.
+    fn turn(&self, terms: &Terms) -> Option<f64> {
+        if self.kind == Kind::Direction { terms.measure.turn } else { None }
+    }
+
+    /// The number of sensors that agree with it.
+    fn agreeing(&self) -> u64 {
+        if self.status == Status::Ok { self.used } else { 0 }
+    }
+
+    fn sort_rejected(&mut self) {
+        self.rejected.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+    }
+
+    /// Marks it as inconsistent: the true value may be anywhere in `range`.
+    fn set_inconsistent(&mut self, range: Interval) {
+        self.status = Status::Inconsistent;
+        self.sigma = Some(range.width() / 2.0);
+        self.interval = Some(range);
+    }
+
     /// Fills in the results and sets the status.
     fn conclude(
         &mut self,
@@ -548,6 +590,7 @@ impl Estimate {
         let out: u64 = weighted.data.iter().zip(&location.part).filter(|(_, part)| !**part).map(|(d, _)| d.count).sum();
         self.value = Some(location.value);
         self.inflation = location.inflation;
+
         if let Some(agreed) = agreed
             && out <= budget
             && interval::is_consistent(all, budget)
@@ -558,23 +601,19 @@ impl Estimate {
             self.sigma = Some(location.sigma);
             self.interval = Some(Interval::new(agreed.lo.min(low), agreed.hi.max(high)));
         } else {
-            let span = span(all);
-            self.status = Status::Inconsistent;
-            self.sigma = Some(span.width() / 2.0);
-            self.interval = Some(span);
+            self.set_inconsistent(span(all));
         }
     }
 
     /// Makes the estimate inconsistent unless most sensors confirm its value.
     fn require_majority(&mut self, sorted: &Sorted<'_>, terms: &Terms, at: Wall) {
         let (Status::Ok, Some(value), 2..) = (self.status, self.value, self.n) else { return };
-        let turn = if self.kind == Kind::Direction { terms.measure.turn } else { None };
+        let turn = self.turn(terms);
         let Some(range) = majority::dissent(value, sorted, self.subject.unit.as_deref(), turn, terms, at) else {
             return;
         };
-        self.status = Status::Inconsistent;
-        self.sigma = Some(range.width() / 2.0);
-        self.interval = Some(range);
+
+        self.set_inconsistent(range);
         if let Some(turn) = turn {
             self.clamp_to_turn(turn / 2.0);
         }
@@ -596,6 +635,7 @@ impl Estimate {
         if high - low >= cut.half() {
             self.status = Status::Inconsistent;
         }
+
         self.clamp_to_turn(cut.half());
         let by = cut.back(value);
         self.value = Some(value + by);
@@ -615,6 +655,19 @@ impl Estimate {
             self.value = Some(on as f64);
             self.used = voters;
             self.status = Status::Ok;
+        }
+    }
+
+    /// Sets the result for alarms: the highest value. Of equal ones, that of the first sensor counts.
+    fn take_highest(&mut self, sorted: &Sorted<'_>, terms: &Terms) {
+        let highest = sorted.fresh.iter().max_by(|a, b| a.1.total_cmp(&b.1).then(b.0.sensor.cmp(&a.0.sensor)));
+        let Some((member, highest)) = highest else { return };
+        self.take(*highest, member.sigma, &member.sensor, sorted.fresh.len() as u64);
+
+        // A detector beyond its range may be broken, or saturated.
+        let mut out_of_range = sorted.faulty.iter().filter_map(|(member, _)| member.out_of_range());
+        if terms.edition >= Edition::ADVISORY_MARKS && out_of_range.any(|value| value > *highest) {
+            self.status = Status::Inconsistent;
         }
     }
 
@@ -639,7 +692,7 @@ impl Estimate {
 
 fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
     let total: f64 = parts.iter().map(|part| part.weight).sum();
-    let explained = |part: &Part<'_>| Contribution {
+    let of_voters = parts.iter().map(|part| Contribution {
         sensor: part.member.sensor.clone(),
         value: part.member.value,
         sigma: part.sigma.or(part.member.sigma),
@@ -647,8 +700,9 @@ fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
         weight: if total > 0.0 { part.weight / total } else { 0.0 },
         residual: part.off.zip(part.sigma).map(|(off, sigma)| off / sigma),
         reason: part.reason.map(str::to_owned),
-    };
-    let mut found: Vec<Contribution> = parts.iter().map(explained).collect();
+    });
+    let mut found: Vec<Contribution> = of_voters.collect();
+
     let stale = sorted.stale.iter().map(|member| (*member, Rejection::Stale.to_string()));
     let copies = sorted.copies.iter().map(|member| (*member, COPY.to_owned()));
     let faulty = sorted.faulty.iter().map(|(member, reason)| (*member, reason.clone()));
@@ -663,6 +717,7 @@ fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
             reason: Some(reason),
         });
     }
+
     found.sort_by(|a, b| a.sensor.cmp(&b.sensor));
     found
 }

@@ -54,13 +54,14 @@ impl TryFrom<RawGrid> for Grid {
         if cells.len() > CELLS_MAX {
             return Err(GridError("more cells than there may be"));
         }
-        let sound = |(edge, sigma, count): &(f64, f64, u64)| {
+
+        let are_valid = cells.iter().all(|(edge, sigma, count)| {
             edge.abs() <= 1e101
                 && (1e-13..=1e120).contains(sigma)
                 && (1..=COUNT_MAX).contains(count)
                 && floor_to(*edge, exponent) == *edge
-        };
-        if !cells.iter().all(sound) || cells.windows(2).any(|pair| (pair[0].0, pair[0].1) >= (pair[1].0, pair[1].1)) {
+        });
+        if !are_valid || cells.windows(2).any(|pair| (pair[0].0, pair[0].1) >= (pair[1].0, pair[1].1)) {
             return Err(GridError("a cell is invalid or out of order"));
         }
         Ok(Self { exponent, cells })
@@ -93,19 +94,14 @@ impl Grid {
             // Negative zero is zero.
             classes.entry(sigma_class(sigma).to_bits()).or_default().push(ordered(value + 0.0));
         }
-        classes.values_mut().for_each(|values| values.sort_unstable());
-        let occupied = |exponent| {
-            let of_class = |values: &Vec<u64>| {
-                let mut last = f64::NAN;
-                let new = values.iter().filter(|bits| {
-                    let cell = floor_to(unordered(**bits), exponent);
-                    cell != std::mem::replace(&mut last, cell)
-                });
-                new.count()
-            };
-            classes.values().map(of_class).sum::<usize>()
-        };
-        let exponent = narrowest(EXPONENT_MIN, |exponent| occupied(exponent) <= CELLS_MAX);
+        for values in classes.values_mut() {
+            values.sort_unstable();
+        }
+
+        let exponent = narrowest(EXPONENT_MIN, |exponent| {
+            classes.values().map(|values| occupied_cells(values, exponent)).sum::<usize>() <= CELLS_MAX
+        });
+
         let mut cells: Vec<(f64, f64, u64)> = Vec::new();
         for (class, values) in &classes {
             let from = cells.len();
@@ -163,6 +159,18 @@ impl Grid {
     pub fn error(&self) -> f64 {
         power(self.exponent) / 2.0
     }
+}
+
+/// The number of cells that sorted values occupy. They are given as [`ordered`] bits.
+fn occupied_cells(values: &[u64], exponent: i32) -> usize {
+    let mut count = 0;
+    let mut last = f64::NAN;
+    for bits in values {
+        let cell = floor_to(unordered(*bits), exponent);
+        count += usize::from(cell != last);
+        last = cell;
+    }
+    count
 }
 
 /// The smallest exponent from `from` on that is `enough`; the predicate must be monotonic.

@@ -24,10 +24,9 @@ pub struct GroupKey {
 impl GroupKey {
     /// The subject of its estimate in `unit`, in one region or across several.
     pub fn subject(&self, region: Option<&RegionId>, unit: Option<String>) -> Subject {
-        let by_region = || region.map_or_else(|| GLOBAL.to_owned(), ToString::to_string);
         Subject {
             quantity: self.quantity.clone(),
-            group: self.rule.clone().unwrap_or_else(by_region),
+            group: self.rule.clone().unwrap_or_else(|| region.map_or_else(|| GLOBAL.to_owned(), ToString::to_string)),
             region: region.cloned(),
             unit,
         }

@@ -50,15 +50,17 @@ impl Groups {
         // A derived value has the sensors of its inputs, so that it comes and goes with them.
         let derived = self.note_derived(members.iter().map(|(key, _)| key));
         members.extend(derived.into_iter().map(|key| (key, held(&own, unit, None, edition))));
-        let same = self.memberships.get(&sensor).is_some_and(|memberships| {
+
+        let has_same_groups = self.memberships.get(&sensor).is_some_and(|memberships| {
             memberships.iter().zip(&members).all(|((key, at), (new, _))| key == new && at == region)
                 && memberships.len() == members.len()
         });
-        if !same {
+        if !has_same_groups {
             self.remove(&sensor);
             let memberships = members.iter().map(|(key, _)| (key.clone(), region.clone())).collect();
             self.memberships.insert(sensor.clone(), memberships);
         }
+
         for (key, member) in members {
             let regions = self.groups.entry(key).or_insert_with(|| VecMap::with_capacity(1));
             regions.entry(region.clone()).or_default().insert(member);
@@ -180,10 +182,13 @@ impl Groups {
 
     /// Whether a group of a region has no estimate of its own, since it is among the `unitless_failures` of another.
     fn is_merged(&self, key: &GroupKey, region: &RegionId) -> bool {
-        let has_failed = || self.regions(key, Some(region)).any(|(_, members)| members.have_no_value());
-        if key.measures.is_some() || !merges_unitless_failures(self.rules.params().edition) || !has_failed() {
+        let may_be_merged = key.measures.is_none()
+            && merges_unitless_failures(self.rules.params().edition)
+            && self.regions(key, Some(region)).any(|(_, members)| members.have_no_value());
+        if !may_be_merged {
             return false;
         }
+
         let mut others = self.groups.range(key..).take_while(|(other, _)| other.quantity == key.quantity);
         others
             .any(|(other, regions)| other.measures.is_some() && other.rule == key.rule && regions.get(region).is_some())
@@ -224,19 +229,23 @@ impl Groups {
     fn take_marked<'a>(&self, key: &'a GroupKey, of: &mut Estimate, at: Wall) -> Vec<(&'a GroupKey, Estimate)> {
         let subject = &of.subject;
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, subject.unit.as_deref());
-        let outliers = of.rejected.iter().filter(|it| it.reason == OUTLIER);
+        let outliers = of.rejected.iter().filter(|rejected| rejected.reason == OUTLIER);
         let outliers: VecSet<Sensor> =
-            outliers.map(|it| Sensor { node: it.node.clone(), channel: it.channel.clone() }).collect();
+            outliers.map(|outlier| Sensor { node: outlier.node.clone(), channel: outlier.channel.clone() }).collect();
+
         let mut found = Vec::new();
         for (region, sensors) in self.regions(key, subject.region.as_ref()) {
-            for current in sensors
-                .iter()
-                .filter(|current| current.member.is_only_marked() || outliers.contains(&current.member.sensor))
-            {
+            for current in sensors.iter() {
                 let sensor = &current.member.sensor;
+                if !current.member.is_only_marked() && !outliers.contains(sensor) {
+                    continue;
+                }
+
                 let share = Share::new(vec![current.in_unit(subject.unit.as_deref())], EXACT_MAX, &terms, at);
                 let mut alone = estimate(subject.clone(), &Partial::of(region.clone(), share), &terms, at);
-                match of.rejected.iter().position(|it| it.node == sensor.node && it.channel == sensor.channel) {
+                let listed =
+                    of.rejected.iter().position(|other| other.node == sensor.node && other.channel == sensor.channel);
+                match listed {
                     Some(index) => alone.marked = vec![Rejected { off: None, ..of.rejected.remove(index) }],
                     None if of.unnamed > 0 && alone.n > 0 => of.unnamed -= 1,
                     None => continue,
@@ -519,12 +528,14 @@ mod tests {
         let mut groups = Groups::new(Rules::new(params).unwrap());
         put(&mut groups, "eu", "gw", "b/temp", 24.0, "°C");
         put(&mut groups, "eu", "gw", "c/temp", 24.0, "°C");
+
         let mut under = |mark: &str| {
             let hot =
                 Reading { quality: Quality::Uncertain, note: Some(format!("{mark}: why")), ..reading(44.0, "°C") };
             take(&mut groups, "eu", "gw", "a/temp", &hot);
             ["racks", "eu", "hottest", "hottest-group", "sum"].map(|name| estimate_of(&groups, name))
         };
+
         for mark in ["drift", "spike", "noise"] {
             let found = under(mark);
             assert!(found[1..].iter().all(|it| it.marked[0].reason == mark && it.used == it.n), "{found:?}");
@@ -532,6 +543,7 @@ mod tests {
         }
         assert_eq!(under("range").map(|it| it.value), [Some(24.0), None, Some(24.0), Some(24.0), None]);
         assert!(under("range")[2..4].iter().all(|maximum| maximum.status == Status::Inconsistent));
+
         put(&mut groups, "eu", "gw", "a/temp", 44.0, "°C");
         let hottest = estimate_of(&groups, "hottest-group");
         assert_eq!((hottest.value, &*hottest.marked[0].reason), (Some(44.0), OUTLIER));

@@ -111,7 +111,7 @@ pub fn between(lowers: &[(f64, u64)], uppers: &[(f64, u64)], f: u64) -> Option<I
 }
 
 /// The element at index `at` of a list in which each item is repeated `count` times.
-fn nth_weighted(sorted: &[(f64, u64)], at: u64) -> Option<f64> {
+pub(crate) fn nth_weighted(sorted: &[(f64, u64)], at: u64) -> Option<f64> {
     let mut before = 0;
     sorted.iter().find_map(|(value, count)| {
         before += count;
@@ -152,10 +152,13 @@ pub fn is_consistent(intervals: &[(Interval, u64)], f: u64) -> bool {
 fn covered(intervals: &[(Interval, u64)], f: u64) -> Vec<(Interval, u64)> {
     let n: u64 = intervals.iter().map(|(_, count)| count).sum();
     let Some(needed) = n.checked_sub(f).filter(|needed| *needed > 0) else { return Vec::new() };
+
     let mut starts: Vec<(f64, u64)> = intervals.iter().map(|(i, count)| (i.lo, *count)).collect();
     let mut ends: Vec<(f64, u64)> = intervals.iter().map(|(i, count)| (i.hi, *count)).collect();
     starts.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     ends.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+
+    // Sweep the line from left to right, counting the intervals that cover each piece.
     let mut pieces = Vec::new();
     let mut s = 0;
     let mut e = 0;

@@ -113,13 +113,17 @@ fn hint(part: &str) -> Option<Kind> {
     let mut end = letters.len();
     while end > 0 {
         let mut start = end - 1;
-        let begins = |at: usize| letters[at - 1].is_ascii_lowercase() && letters[at].is_ascii_uppercase();
-        while start > 0 && letters[start - 1].is_ascii_alphanumeric() && !begins(start) {
+        while start > 0 && letters[start - 1].is_ascii_alphanumeric() {
+            let begins_camel_case_word = letters[start - 1].is_ascii_lowercase() && letters[start].is_ascii_uppercase();
+            if begins_camel_case_word {
+                break;
+            }
             start -= 1;
         }
         if let Some(kind) = word(&letters[start..end]) {
             return Some(kind);
         }
+
         end = start;
         while end > 0 && !letters[end - 1].is_ascii_alphanumeric() {
             end -= 1;
@@ -133,10 +137,14 @@ fn word(letters: &[u8]) -> Option<Kind> {
     let small = small.get_mut(..letters.len())?;
     small.copy_from_slice(letters);
     small.make_ascii_lowercase();
-    let find = |word: &[u8]| WORDS.binary_search_by(|(known, _)| known.as_bytes().cmp(word)).ok().map(|at| WORDS[at].1);
+
     // Keep the digits of such a short name, so that `co2` is not read as `co`.
     let name = small.iter().rposition(|letter| !letter.is_ascii_digit()).map_or(0, |last| last + 1);
-    find(small).or_else(|| if name > 2 { find(&small[..name]) } else { None })
+    find_word(small).or_else(|| if name > 2 { find_word(&small[..name]) } else { None })
+}
+
+fn find_word(word: &[u8]) -> Option<Kind> {
+    WORDS.binary_search_by(|(known, _)| known.as_bytes().cmp(word)).ok().map(|at| WORDS[at].1)
 }
 
 /// No known word is longer.
@@ -211,10 +219,12 @@ mod tests {
             ("alarm", "boiler/co", "ppm"),
             ("alarm", "cellar/leak1", ""),
         ];
+
         for (kind, channel, unit) in kinds {
             let told = Kind::told(channel, Some(unit)).map_or("by values", Kind::as_str);
             assert_eq!(told, kind, "{channel} {unit}");
         }
+
         assert_eq!((Kind::by_values([0.0, 1.0]), Kind::by_values([0.0, 2.0])), (Kind::State, Kind::Amount));
     }
 }

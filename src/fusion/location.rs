@@ -74,11 +74,15 @@ pub(super) fn locate(weighted: &WeightedValues, tolerated: u64) -> Option<Locati
     if used < 2 && weighted.student.is_some() {
         return None;
     }
+
     if used > 2 {
         // No sensor gets more than the median weight.
-        rest.iter_mut().for_each(|d| d.sigma = d.sigma.max(gate.middle_sigma));
+        for d in &mut rest {
+            d.sigma = d.sigma.max(gate.middle_sigma);
+        }
     }
     let weights: f64 = rest.iter().map(|d| d.count as f64 / (d.sigma * d.sigma)).sum();
+
     let scale = scale.max(SCALE_MIN);
     let huber = match used {
         0..6 => None,
@@ -92,15 +96,18 @@ pub(super) fn locate(weighted: &WeightedValues, tolerated: u64) -> Option<Locati
             gate.middle + sum / weights
         }
     };
-    let mut each = rest.iter().map(|d| {
+
+    let mut of_used = rest.iter().map(|d| {
         let bent = huber.map_or(1.0, |(scale, bend)| robust::huber_weight((d.value - value) / (scale * d.sigma), bend));
         d.count as f64 / (d.sigma * d.sigma) * bent
     });
-    let each = part.iter().map(|part| part.then(|| each.next()).flatten().unwrap_or(0.0)).collect();
-    let found = Location { value, sigma: 0.0, inflation: 1.0, part, weights: each, gate };
+    let of_all = part.iter().map(|is_used| is_used.then(|| of_used.next()).flatten().unwrap_or(0.0)).collect();
+    let found = Location { value, sigma: 0.0, inflation: 1.0, part, weights: of_all, gate };
+
     if weighted.student.is_some() || used < 2 {
         return Some(Location { sigma: (1.0 / weights).sqrt(), ..found });
     }
+
     let chi2 = chi_squared(&rest, value) / (used - 1) as f64;
     let chance = robust::chance(used - 1);
     let by_disagreement = chi2.sqrt() * robust::student(used - 1) * (chi2 / chance).min(1.0);
@@ -108,6 +115,7 @@ pub(super) fn locate(weighted: &WeightedValues, tolerated: u64) -> Option<Locati
     let known = if used < LARGE_GROUP { by_claim } else { sandwich(&rest, value, scale).max(1.0 / weights) };
     let left = tolerated.saturating_sub(robust::number(all) - used);
     let variance = known + hidden(used, left, chi2 - 1.0 - 0.3 * (chance - 1.0), scale) * used as f64 / weights;
+
     // In any case, the true value lies within some sensor's claimed range.
     let claimed = rest.iter().map(|d| (d.value - value).abs() + 4.0 * d.sigma).fold(0.0, f64::max);
     Some(Location { sigma: variance.sqrt().min(claimed / 2.0), inflation: chi2.sqrt().max(1.0), ..found })
@@ -141,8 +149,10 @@ fn gate(data: &[Datum], n: u64) -> Option<(Gate, f64)> {
     };
     let middle = median(&|d| d.value)?;
     let middle_sigma = MEDIAN_TO_MEAN * median(&|d| d.sigma)? / (robust::number(data) as f64).sqrt();
-    let joint = |d: &Datum| (d.sigma * d.sigma + middle_sigma * middle_sigma).sqrt();
-    let scale = robust::MAD_TO_SIGMA * median(&|d| (d.value - middle).abs() / joint(d))?;
+    let joint_sigmas_off =
+        median(&|d| (d.value - middle).abs() / (d.sigma * d.sigma + middle_sigma * middle_sigma).sqrt())?;
+    let scale = robust::MAD_TO_SIGMA * joint_sigmas_off;
+
     // 97% of groups of `n` normally distributed values have none beyond this threshold.
     let healthy = match n {
         0..=10 => 3.0,
@@ -159,8 +169,8 @@ fn gate(data: &[Datum], n: u64) -> Option<(Gate, f64)> {
 }
 
 fn chi_squared(data: &[Datum], center: f64) -> f64 {
-    let share = |d: &Datum| (d.value - center) / d.sigma;
-    data.iter().map(|d| d.count as f64 * (share(d) * share(d))).sum()
+    let residuals = data.iter().map(|d| (d.count, (d.value - center) / d.sigma));
+    residuals.map(|(count, residual)| count as f64 * (residual * residual)).sum()
 }
 
 /// The variance of Huber's location of many values, from the values themselves.

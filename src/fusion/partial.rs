@@ -5,6 +5,7 @@
 //! once, verbatim, up to [`EXACT_MAX`] sensors. Beyond that a [`Sketch`] replaces them, and results are flagged as
 //! approximate.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -122,42 +123,37 @@ impl Extremes {
     }
 
     fn of(voters: &[(&Member, Datum)]) -> Self {
-        let end = |order: fn(f64, f64) -> std::cmp::Ordering| {
-            let by_value = |a: &usize, b: &usize| {
-                let (one, d) = &voters[*a];
-                let (other, e) = &voters[*b];
-                order(d.value, e.value).then_with(|| one.sensor.cmp(&other.sensor))
-            };
-            let mut indices: Vec<usize> = (0..voters.len()).collect();
-            if indices.len() > LISTED_MAX {
-                indices.select_nth_unstable_by(LISTED_MAX, by_value);
-                indices.truncate(LISTED_MAX);
-            }
-            indices.sort_unstable_by(by_value);
-            let listed = indices.into_iter().map(|at| (&voters[at].0.sensor, &voters[at].1));
-            listed.map(|(sensor, d)| Extreme { value: d.value, sigma: d.sigma, sensor: sensor.clone() }).collect()
-        };
-        Self { lowest: end(|a, b| a.total_cmp(&b)), highest: end(|a, b| b.total_cmp(&a)) }
+        Self { lowest: outermost(voters, f64::total_cmp), highest: outermost(voters, descending) }
     }
 
     fn merge(&self, other: &Self) -> Self {
-        let join = |a: &[Extreme], b: &[Extreme], order: fn(f64, f64) -> std::cmp::Ordering| {
-            let mut all = [a, b].concat();
-            all.sort_by(|a, b| order(a.value, b.value).then_with(|| a.sensor.cmp(&b.sensor)));
-            all.truncate(LISTED_MAX);
-            all
-        };
         Self {
-            lowest: join(&self.lowest, &other.lowest, |a, b| a.total_cmp(&b)),
-            highest: join(&self.highest, &other.highest, |a, b| b.total_cmp(&a)),
+            lowest: merge_ends(&self.lowest, &other.lowest, f64::total_cmp),
+            highest: merge_ends(&self.highest, &other.highest, descending),
         }
     }
 
     /// Each sensor once.
     pub fn iter(&self) -> impl Iterator<Item = &Extreme> {
-        let also_low = |high: &&Extreme| self.lowest.iter().any(|low| low.sensor == high.sensor);
-        self.lowest.iter().chain(self.highest.iter().filter(move |high| !also_low(high)))
+        let only_high = self.highest.iter().filter(|high| self.lowest.iter().all(|low| low.sensor != high.sensor));
+        self.lowest.iter().chain(only_high)
     }
+}
+
+/// The first [`LISTED_MAX`] voters in this order of values.
+fn outermost(voters: &[(&Member, Datum)], order: fn(&f64, &f64) -> Ordering) -> Vec<Extreme> {
+    let mut first: Vec<_> = voters.iter().collect();
+    keep_first(&mut first, LISTED_MAX, |(one, d), (other, e)| {
+        order(&d.value, &e.value).then_with(|| one.sensor.cmp(&other.sensor))
+    });
+    first.iter().map(|(member, d)| Extreme { value: d.value, sigma: d.sigma, sensor: member.sensor.clone() }).collect()
+}
+
+fn merge_ends(a: &[Extreme], b: &[Extreme], order: fn(&f64, &f64) -> Ordering) -> Vec<Extreme> {
+    let mut all = [a, b].concat();
+    all.sort_by(|a, b| order(&a.value, &b.value).then_with(|| a.sensor.cmp(&b.sensor)));
+    all.truncate(LISTED_MAX);
+    all
 }
 
 /// Members classified as of a given time.
@@ -257,12 +253,8 @@ impl Share {
                 }
             }
             Content::Sketch(sketch) => {
-                let ordered = |ends: &[f64]| ends.windows(2).all(|pair| pair[0] <= pair[1]);
-                let reversed: Vec<f64> = sketch.lowers.iter().rev().copied().collect();
-                if sketch.lowers.len().max(sketch.uppers.len()) > ENDS_KEPT
-                    || !ordered(&reversed)
-                    || !ordered(&sketch.uppers)
-                {
+                let are_ordered = sketch.lowers.iter().rev().is_sorted() && sketch.uppers.is_sorted();
+                if sketch.lowers.len().max(sketch.uppers.len()) > ENDS_KEPT || !are_ordered {
                     return Err("interval ends of a sketch that are too many or out of order");
                 }
                 if sketch.stale.max(sketch.faulty).max(sketch.moments.n) > COUNT_MAX
@@ -309,8 +301,14 @@ impl Share {
     /// Whether this share is newer. Ties go to the larger text, so that all nodes agree.
     #[doc(hidden)]
     pub fn supersedes(&self, other: &Self) -> bool {
-        let text = |share: &Self| serde_json::to_string(share).expect("a share is JSON");
-        self.taken > other.taken || (self.taken == other.taken && self != other && text(self) > text(other))
+        if self.taken != other.taken {
+            return self.taken > other.taken;
+        }
+        self != other && self.to_json() > other.to_json()
+    }
+
+    fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("a share is JSON")
     }
 }
 
@@ -322,17 +320,21 @@ pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Te
             sorted.stale.push(member);
             continue;
         }
+
         // A detector that its gateway suspects may still be the only one that detects the smoke.
-        let excludes = |fault: &&String| {
-            !(terms.measure.is_alarm() && member.value.is_some() && Rejection::parse(fault) != Rejection::Range)
-        };
-        match (member.fault.as_ref().filter(excludes), member.value) {
+        let is_detector_with_value = terms.measure.is_alarm() && member.value.is_some();
+        let fault = member
+            .fault
+            .as_ref()
+            .filter(|fault| !is_detector_with_value || Rejection::parse(fault) == Rejection::Range);
+        match (fault, member.value) {
             (Some(fault), _) => sorted.faulty.push((member, fault.clone())),
             (None, None) => sorted.faulty.push((member, Rejection::Failed.to_string())),
             (None, Some(value)) if member.is_computable() => sorted.fresh.push((member, value)),
             (None, Some(_)) => sorted.faulty.push((member, Rejection::Range.to_string())),
         }
     }
+
     if terms.edition >= Edition::SHARED_JUMPS {
         sorted.keep_shared_jump();
     }
@@ -349,17 +351,18 @@ impl Sorted<'_> {
     /// Readmits the sensors that are marked as spikes, if most of the group has jumped the same way. Each gateway marks
     /// a reading when it arrives, and cannot know then that the others will jump too.
     fn keep_shared_jump(&mut self) {
-        let is_jump = |member: &Member, reason: &str| reason == "spike" && member.is_computable();
         let jumped = self.faulty.iter().filter(|(member, reason)| is_jump(member, reason));
         let jumped: Vec<(&Member, f64)> = jumped.filter_map(|(member, _)| Some((*member, member.value?))).collect();
+
         // A device received by several gateways counts as one jump.
-        let is_other = |(member, _): &(&Member, f64)| member.device.is_none() || member.device != jumped[0].0.device;
-        if jumped.len() <= self.fresh.len() || !jumped[1..].iter().any(is_other) {
+        let is_one_jump = is_one_device(jumped.iter().map(|(member, _)| *member));
+        if jumped.len() <= self.fresh.len() || is_one_jump {
             return;
         }
-        let values = || jumped.iter().map(|(_, value)| *value);
-        let low = values().fold(f64::INFINITY, f64::min);
-        let high = values().fold(f64::NEG_INFINITY, f64::max);
+
+        let values = jumped.iter().map(|(_, value)| *value);
+        let low = values.clone().fold(f64::INFINITY, f64::min);
+        let high = values.fold(f64::NEG_INFINITY, f64::max);
         // The sensors that jumped are closer to each other than to any that did not.
         if self.fresh.iter().all(|(_, stayed)| (low - stayed).max(stayed - high) > high - low) {
             self.faulty.retain(|(member, reason)| !is_jump(member, reason) || member.value.is_none());
@@ -374,9 +377,10 @@ impl Sorted<'_> {
         if !self.fresh.is_empty() {
             return;
         }
-        let faulty = || self.faulty.iter().map(|(member, _)| *member);
-        let is_alone = is_one_device(faulty().chain(self.stale.iter().copied()));
-        let are_several = !is_one_device(faulty().filter(|member| member.is_only_marked()));
+
+        let faulty = self.faulty.iter().map(|(member, _)| *member);
+        let is_alone = is_one_device(faulty.clone().chain(self.stale.iter().copied()));
+        let are_several = !is_one_device(faulty.filter(|member| member.is_only_marked()));
         if is_alone || (are_several && edition >= Edition::MAJORITY) {
             let marked = self.faulty.extract_if(.., |(member, _)| member.is_only_marked());
             self.fresh.extend(marked.filter_map(|(member, _)| Some((member, member.value?))));
@@ -388,11 +392,11 @@ impl Sorted<'_> {
         let mut newest: BTreeMap<Arc<str>, (Wall, Sensor)> = BTreeMap::new();
         for (member, _) in &self.fresh {
             let Some(device) = &member.device else { continue };
-            let newer = |(time, _): &(Wall, Sensor)| member.time > *time;
-            if newest.get(device).is_none_or(newer) {
+            if newest.get(device).is_none_or(|(time, _)| member.time > *time) {
                 newest.insert(device.clone(), (member.time, member.sensor.clone()));
             }
         }
+
         let is_copy = |member: &Member| {
             let device = member.device.as_ref().and_then(|device| newest.get(device));
             device.is_some_and(|(_, sensor)| *sensor != member.sensor)
@@ -404,6 +408,10 @@ impl Sorted<'_> {
         self.fresh.retain(|(member, _)| !is_copy(member));
         self.faulty.retain(|(member, _)| !is_copy(member));
     }
+}
+
+fn is_jump(member: &Member, reason: &str) -> bool {
+    reason == "spike" && member.is_computable()
 }
 
 /// Whether all members after the first are copies of it.
@@ -427,16 +435,17 @@ impl Sketch {
         let apart: Option<Vec<Member>> = has_records.then(|| members.iter().map(Member::apart).collect());
         let sorted = sort(apart.as_deref().unwrap_or(members), terms, at);
         let voters = voters(&sorted, terms, at);
-        let ends = |d: &Datum| Interval::around(d.value, terms.coverage * d.sigma);
-        let data = || voters.iter().map(|(_, datum)| datum);
-        let mut lowers: Vec<f64> = data().map(|d| ends(d).lo).collect();
-        let mut uppers: Vec<f64> = data().map(|d| ends(d).hi).collect();
-        keep_smallest(&mut uppers, f64::total_cmp);
-        keep_smallest(&mut lowers, |a, b| b.total_cmp(a));
+
+        let data = voters.iter().map(|(_, datum)| datum);
+        let intervals = data.clone().map(|d| Interval::around(d.value, terms.coverage * d.sigma));
+        let (mut lowers, mut uppers) = intervals.map(|interval| (interval.lo, interval.hi)).unzip();
+        keep_first(&mut uppers, ENDS_KEPT, f64::total_cmp);
+        keep_first(&mut lowers, ENDS_KEPT, descending);
+
         let listed = sorted.faulty.iter().take(LISTED_MAX).map(|(member, reason)| rejected(member, reason.clone()));
         Self {
-            grid: Grid::of(data().map(|d| (d.value, d.sigma))),
-            moments: data().fold(Moments::default(), |all, d| all.merge(&Moments::of(d))),
+            grid: Grid::of(data.clone().map(|d| (d.value, d.sigma))),
+            moments: data.fold(Moments::default(), |all, d| all.merge(&Moments::of(d))),
             lowers,
             uppers,
             stale: sorted.stale.len() as u64,
@@ -452,14 +461,15 @@ impl Sketch {
     /// Merges two sketches of disjoint sensors.
     #[must_use]
     pub fn merge(&self, other: &Self) -> Self {
-        let join = |a: &[f64], b: &[f64]| [a, b].concat();
-        let mut lowers = join(&self.lowers, &other.lowers);
-        let mut uppers = join(&self.uppers, &other.uppers);
-        keep_smallest(&mut uppers, f64::total_cmp);
-        keep_smallest(&mut lowers, |a, b| b.total_cmp(a));
+        let mut lowers = [&self.lowers[..], &other.lowers].concat();
+        let mut uppers = [&self.uppers[..], &other.uppers].concat();
+        keep_first(&mut uppers, ENDS_KEPT, f64::total_cmp);
+        keep_first(&mut lowers, ENDS_KEPT, descending);
+
         let mut listed = [self.named.clone(), other.named.clone()].concat();
         listed.sort_by(|a, b| (&a.node, &a.channel, &a.reason).cmp(&(&b.node, &b.channel, &b.reason)));
         listed.truncate(LISTED_MAX);
+
         Self {
             grid: self.grid.merge(&other.grid),
             moments: self.moments.merge(&other.moments),
@@ -482,14 +492,15 @@ impl Sketch {
         if conversion == Conversion::IDENTITY {
             return self.clone();
         }
+
         let ends = |ends: &[f64]| ends.iter().map(|end| conversion.value(*end)).collect();
         let extremes = |ends: &[Extreme]| {
-            let converted = |e: &Extreme| Extreme {
-                value: conversion.value(e.value),
-                sigma: conversion.sigma(e.sigma),
-                sensor: e.sensor.clone(),
-            };
-            ends.iter().map(converted).collect()
+            let converted = ends.iter().map(|end| Extreme {
+                value: conversion.value(end.value),
+                sigma: conversion.sigma(end.sigma),
+                sensor: end.sensor.clone(),
+            });
+            converted.collect()
         };
         Self {
             grid: self.grid.converted(conversion),
@@ -507,13 +518,17 @@ pub(super) fn rejected(member: &Member, reason: String) -> Rejected {
     Rejected { node: member.sensor.node.clone(), channel: member.sensor.channel.clone(), reason, off: None }
 }
 
-/// Sorts, and keeps the first [`ENDS_KEPT`].
-fn keep_smallest(values: &mut Vec<f64>, order: impl Fn(&f64, &f64) -> std::cmp::Ordering + Copy) {
-    if values.len() > ENDS_KEPT {
-        values.select_nth_unstable_by(ENDS_KEPT, order);
-        values.truncate(ENDS_KEPT);
+/// Sorts, and keeps the first `count`.
+fn keep_first<T>(values: &mut Vec<T>, count: usize, order: impl Fn(&T, &T) -> Ordering + Copy) {
+    if values.len() > count {
+        values.select_nth_unstable_by(count, order);
+        values.truncate(count);
     }
     values.sort_unstable_by(order);
+}
+
+fn descending(a: &f64, b: &f64) -> Ordering {
+    b.total_cmp(a)
 }
 
 #[cfg(test)]

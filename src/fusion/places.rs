@@ -67,36 +67,49 @@ pub fn places<'a>(
     let measures = move |unit: &'a str| if is_first { unit } else { measures(unit) };
     let kind =
         move |name: &str, unit: Option<&str>| if is_first { None } else { given.or_else(|| Kind::told(name, unit)) };
+
     let own = (is_first || !compat::is_of_machine(channel, reading)).then(|| {
         let quantity = if is_first { quantity(channel) } else { channel.as_str() };
         let group = GroupRef { quantity, measures: unit.map(measures), rule: None, kind: kind(quantity, unit) };
         (group, None)
     });
+
     let stated = reading.quantity.as_deref();
-    let by_rule = move |(name, rule): (Cow<'a, str>, &'a GroupRule)| {
+    let selecting = rules.groups_of(node, channel).filter(move |(_, rule)| rule.selects(&channel.written(), stated));
+    let by_rule = selecting.map(move |(name, rule)| {
         let unit = rule.unit.as_deref().or(unit);
-        // `telling` is the name from which the kind is inferred. All spellings of a quantity must get the same kind.
-        let (quantity, telling) = match rule.quantity.as_deref() {
-            Some(given) => (given, given),
-            None if rules.params().edition < Edition::DESCRIBED_SENSORS => (quantity(channel), channel.as_str()),
-            None => {
-                let name = rule.listed_quantity(channel.as_str(), stated);
-                let name = name.unwrap_or_else(|| synonyms::in_group(&rule.channels, quantity(channel), stated));
-                (name, synonyms::canonical(name).unwrap_or(channel.as_str()))
-            }
-        };
+        let (quantity, kind_hint) = quantity_in_group(rule, rules.params().edition, channel, stated);
         let group = GroupRef {
             quantity,
             measures: unit.map(measures),
             rule: Some(name),
-            kind: rule.kind.map(Kind::fused).or_else(|| kind(telling, unit)),
+            kind: rule.kind.map(Kind::fused).or_else(|| kind(kind_hint, unit)),
         };
         (group, Some(rule))
-    };
+    });
+
     let is_load = rules.params().edition >= Edition::WITHOUT_LOAD && channel.as_str().starts_with(LOAD_PREFIX);
-    let is_sensor = !is_load && !rules.excludes(channel);
-    let selecting = rules.groups_of(node, channel).filter(move |(_, rule)| rule.selects(&channel.written(), stated));
-    own.into_iter().chain(selecting.map(by_rule)).filter(move |_| is_sensor)
+    let count = if is_load || rules.excludes(channel) { 0 } else { usize::MAX };
+    own.into_iter().chain(by_rule).take(count)
+}
+
+/// What a rule's group calls the quantity of a channel, and the name from which its kind is inferred. All spellings of a
+/// quantity must get the same kind.
+fn quantity_in_group<'a>(
+    rule: &'a GroupRule,
+    edition: Edition,
+    channel: &'a Channel,
+    stated: Option<&'a str>,
+) -> (&'a str, &'a str) {
+    match rule.quantity.as_deref() {
+        Some(given) => (given, given),
+        None if edition < Edition::DESCRIBED_SENSORS => (quantity(channel), channel.as_str()),
+        None => {
+            let name = rule.listed_quantity(channel.as_str(), stated);
+            let name = name.unwrap_or_else(|| synonyms::in_group(&rule.channels, quantity(channel), stated));
+            (name, synonyms::canonical(name).unwrap_or(channel.as_str()))
+        }
+    }
 }
 
 /// What a channel measures: the last part of its name.
@@ -109,11 +122,10 @@ pub fn is_meant(wanted: &str, quantity: &str) -> bool {
     let wanted = &*written(wanted);
     let quantity = &*written(quantity);
     let last = quantity.rsplit('/').next().unwrap_or_default();
-    let glob = || Glob::new(wanted).is_ok_and(|glob| glob.matches(quantity));
-    quantity == wanted
-        || last == wanted
-        || synonyms::are_synonyms(wanted, quantity)
-        || (wanted.contains(['*', '?', '[']) && glob())
+    if quantity == wanted || last == wanted || synonyms::are_synonyms(wanted, quantity) {
+        return true;
+    }
+    wanted.contains(['*', '?', '[']) && Glob::new(wanted).is_ok_and(|glob| glob.matches(quantity))
 }
 
 /// A member with the unit that its numbers are in.
@@ -128,23 +140,25 @@ pub struct MemberWithUnit {
 /// A reading as a member of the group of its channel.
 pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Reading) -> Member {
     let known = rules.sensor(region, &sensor.node, &sensor.channel);
-    let outside = |value: f64| {
-        known.is_some_and(|rule| rule.min.is_some_and(|min| value < min) || rule.max.is_some_and(|max| value > max))
-    };
+    let is_out_of_range = known.zip(reading.value).is_some_and(|(rule, value)| {
+        rule.min.is_some_and(|min| value < min) || rule.max.is_some_and(|max| value > max)
+    });
     let fault = match reading.quality {
-        Quality::Good if reading.value.is_some_and(outside) => Some(Rejection::Range.to_string()),
+        Quality::Good if is_out_of_range => Some(Rejection::Range.to_string()),
         Quality::Good => None,
         Quality::Uncertain => Some(reading.note.as_deref().and_then(leading_words).unwrap_or("uncertain").to_owned()),
         Quality::Bad => Some(Rejection::Failed.to_string()),
     };
+
     // Edition 1 has neither `step` nor `device`, and its summaries must stay byte-identical.
-    let later = rules.params().edition > Edition::FIRST;
+    let edition = rules.params().edition;
+    let is_later_edition = edition > Edition::FIRST;
     let Sensor { node, channel } = &sensor;
     let record = rules.calibration(region, node, channel, reading.time).map(Record::of);
     // No measurement is exact: a sigma or a step of zero counts as unstated.
-    let edition = rules.params().edition;
     let is_stated = |number: &f64| *number > 0.0 || edition < Edition::QUANTITY_LIMITS;
     let record = record.map(|record| Record { scatter: record.scatter.filter(is_stated), ..record });
+
     let member = Member {
         reference: rules.is_reference(region, node, channel),
         ttl_ms: Some(rules.ttl_of(region, node, channel, reading.interval_s))
@@ -154,12 +168,13 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
         sigma: reading.sigma.filter(is_stated).or_else(|| known?.sigma.filter(is_stated)),
         stated_sigma: None,
         spread: known.and_then(|rule| rule.spread).unwrap_or(0.0),
-        step: reading.step.filter(|step| later && is_stated(step)),
-        device: if later { reading.device.clone() } else { None },
+        step: reading.step.filter(|step| is_later_edition && is_stated(step)),
+        device: if is_later_edition { reading.device.clone() } else { None },
         time: reading.time,
         fault,
         shared_sigma: None,
     };
+
     match record {
         Some(record) => record.apply(member, rules.correct(&record, known, reading), edition),
         None => member,
@@ -173,11 +188,13 @@ pub fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, editi
         let of_group = if member.reference { None } else { rule.and_then(|rule| rule.shared_sigma) };
         Member { shared_sigma: member.shared_sigma.or(of_group), ..member }
     };
+
     let quantity = rule.and_then(|rule| rule.quantity.as_deref()).unwrap_or(member.sensor.channel.as_str());
     let is_difference = is_difference(quantity, edition);
     let Some(wanted) = rule.and_then(|rule| rule.unit.as_deref()) else {
         return MemberWithUnit { member: in_group(member.clone()), unit: unit.map(str::to_owned), is_difference };
     };
+
     let conversion = match edition {
         Edition::FIRST => units::first::between(unit, wanted),
         _ => Conversion::between(unit, wanted),

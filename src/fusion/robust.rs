@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::interval::nth_weighted;
 use crate::units::Conversion;
 
 /// One value with its standard uncertainty.
@@ -30,15 +31,8 @@ const STEPS_MAX: usize = 64;
 pub fn median(values: &mut [(f64, u64)]) -> Option<f64> {
     values.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     let n: u64 = values.iter().map(|(_, count)| count).sum();
-    let at = |rank: u64| {
-        let mut before = 0;
-        values.iter().find_map(|(value, count)| {
-            before += count;
-            (before > rank).then_some(*value)
-        })
-    };
-    let low = at(n.checked_sub(1)? / 2)?;
-    let high = at(n / 2)?;
+    let low = nth_weighted(values, n.checked_sub(1)? / 2)?;
+    let high = nth_weighted(values, n / 2)?;
     Some(low + (high - low) / 2.0)
 }
 

@@ -91,22 +91,27 @@ pub(super) fn compare(values: &[Prior], terms: &Terms, unit: Option<&str>) -> Ag
     if values.iter().all(|prior| prior.sigma.is_some()) {
         return Agreement::Usual;
     }
+
     let fixed = fixed_limit(terms, unit);
     let limit = Limit::of(terms, unit);
     let contradict = |a: &Prior, b: &Prior| {
         let limit = limit.between(a.value, b.value);
         (a.value - b.value).abs() > limit.max(terms.coverage * (known_sigma(a) + known_sigma(b)))
     };
+
     match values {
         [a, b] if contradict(a, b) => Agreement::Contradiction,
         [_, _, _] => {
             let [middle, near, far] = from_the_middle(values);
-            let gap = |end: usize| (values[end].value - values[middle].value).abs();
-            let centre = &values[middle];
-            let is_beyond = contradict(&values[middle], &values[far]);
-            let apart = gap(near) + 2.0 * known_sigma(centre).max(known_sigma(&values[far]));
-            let stands_out = fixed.is_none() && gap(far) > VERY_FAR * apart && gap(far) > centre.value.abs() / 10.0;
-            if !contradict(centre, &values[near]) && (stands_out || is_beyond && gap(far) > FAR * gap(near)) {
+            let [centre, near_value, far_value] = [middle, near, far].map(|index| &values[index]);
+            let near_gap = (near_value.value - centre.value).abs();
+            let far_gap = (far_value.value - centre.value).abs();
+            let is_beyond = contradict(centre, far_value);
+
+            let apart = near_gap + 2.0 * known_sigma(centre).max(known_sigma(far_value));
+            let stands_out = fixed.is_none() && far_gap > VERY_FAR * apart && far_gap > centre.value.abs() / 10.0;
+            let is_far_beyond = is_beyond && far_gap > FAR * near_gap;
+            if !contradict(centre, near_value) && (stands_out || is_far_beyond) {
                 Agreement::Outlier(far)
             } else if is_beyond {
                 Agreement::Contradiction
@@ -135,6 +140,7 @@ pub(super) fn bound_third(location: &mut Location, values: &[Prior], terms: &Ter
     if terms.edition < Edition::BOUNDED_THIRD || !is_plain_mean || !is_temperature {
         return;
     }
+
     let [middle, near, far] = from_the_middle(values);
     let centre = values[middle].value;
     let gap = |end: usize| (values[end].value - centre).abs();
@@ -191,9 +197,10 @@ fn limit(terms: &Terms, unit: Option<&str>) -> Option<(f64, f64)> {
         return None;
     }
     let unit = units::find(unit?)?;
-    let is_same_quantity = |name: &str| units::find(name).is_some_and(|listed| listed.measures == unit.measures);
-    let listed = BY_UNIT.iter().find(|(name, ..)| *name == unit.name);
-    let (name, absolute, relative) = listed.or_else(|| BY_UNIT.iter().find(|(name, ..)| is_same_quantity(name)))?;
+    let listed = BY_UNIT.iter().find(|(name, ..)| *name == unit.name).or_else(|| {
+        BY_UNIT.iter().find(|(name, ..)| units::find(name).is_some_and(|listed| listed.measures == unit.measures))
+    });
+    let (name, absolute, relative) = listed?;
     Some((Conversion::between(Some(name), unit.name).ok()?.sigma(*absolute), *relative))
 }
 

@@ -17,8 +17,8 @@ pub(super) fn canonical(name: &str) -> Option<&'static str> {
 /// Whether an alarm, a query or an input that names `one` also matches `other`. A limit for `temp` does not apply to
 /// `tempf`.
 pub(super) fn are_synonyms(one: &str, other: &str) -> bool {
-    let is_fahrenheit = |name: &str| name.ends_with(['f', 'F']);
-    is_same_quantity(one, other) && is_fahrenheit(one) == is_fahrenheit(other)
+    let [is_fahrenheit, is_other_fahrenheit] = [one, other].map(|name| name.ends_with(['f', 'F']));
+    is_same_quantity(one, other) && is_fahrenheit == is_other_fahrenheit
 }
 
 fn is_same_quantity(one: &str, other: &str) -> bool {

@@ -66,17 +66,20 @@ impl Template {
         let mut tokens = Vec::new();
         let mut names = Vec::new();
         let mut repeated = Vec::new();
+
         let mut rest = text;
         while let Some(letter) = rest.chars().next() {
             let begins_part = rest.len() == text.len() || text[..text.len() - rest.len()].ends_with('/');
             if let Some(after) = rest.strip_prefix("**") {
-                if !begins_part || !(after.is_empty() || after.starts_with('/')) {
+                let ends_part = after.is_empty() || after.starts_with('/');
+                if !begins_part || !ends_part {
                     return Err(TemplateError::MisplacedDoubleStar);
                 }
                 tokens.push(Token::DoubleStar);
                 rest = after.strip_prefix('/').unwrap_or(after);
                 continue;
             }
+
             rest = &rest[letter.len_utf8()..];
             tokens.push(match letter {
                 '*' => Token::Star,
@@ -85,11 +88,13 @@ impl Template {
                 '}' => return Err(TemplateError::UnopenedBrace),
                 '{' => {
                     let (name, after) = rest.split_once('}').ok_or(TemplateError::UnclosedBrace)?;
-                    let plain = |letter: char| letter.is_alphanumeric() || letter == '_' || letter == '-';
-                    if name.is_empty() || !name.chars().all(plain) {
+                    let is_plain =
+                        name.chars().all(|letter| letter.is_alphanumeric() || letter == '_' || letter == '-');
+                    if name.is_empty() || !is_plain {
                         return Err(TemplateError::InvalidName { name: name.to_owned() });
                     }
                     rest = after;
+
                     let at = names.iter().position(|known| known == name).unwrap_or(names.len());
                     if at == names.len() {
                         names.push(name.to_owned());
@@ -125,14 +130,14 @@ impl Template {
 
     /// The text with `value(name)` in place of each name.
     pub(crate) fn fill(&self, value: impl Fn(&str) -> String) -> String {
-        let write = |token: &Token| match token {
+        let parts = self.tokens.iter().map(|token| match token {
             Token::Literal(letter) => letter.to_string(),
             Token::AnyChar => "?".to_owned(),
             Token::Star => "*".to_owned(),
             Token::DoubleStar => "**/".to_owned(),
             Token::Name(at) => value(&self.names[*at]),
-        };
-        self.tokens.iter().map(write).collect()
+        });
+        parts.collect()
     }
 }
 
@@ -176,10 +181,13 @@ impl<'a> Search<'_, 'a> {
         if self.failed.get(&attempt).is_some_and(|longest| text.len() <= *longest) {
             return false;
         }
+
         let name = if let Token::Name(at) = wildcard { Some(*at) } else { None };
-        let is_end =
-            |end: &usize| text.is_char_boundary(*end) && (!takes_parts || *end == 0 || text[..*end].ends_with('/'));
-        for end in (usize::from(name.is_some())..=reach).filter(is_end) {
+        for end in usize::from(name.is_some())..=reach {
+            let may_end_here = text.is_char_boundary(end) && (!takes_parts || end == 0 || text[..end].ends_with('/'));
+            if !may_end_here {
+                continue;
+            }
             if let Some(at) = name {
                 self.found[at] = Some(&text[..end]);
             }
@@ -187,6 +195,7 @@ impl<'a> Search<'_, 'a> {
                 return true;
             }
         }
+
         if let Some(at) = name {
             self.found[at] = None;
         }

@@ -52,9 +52,11 @@ pub(super) fn priors(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<P
     } else {
         0.0
     };
+
     let own_age_s = |member: &Member| at.millis_after(member.time).max(0) as f64 / 1000.0;
     let mean_age_s = fresh.iter().map(|(member, _)| own_age_s(member)).sum::<f64>() / fresh.len() as f64;
-    let of_member = |(member, value): &(&Member, f64)| {
+
+    let priors = fresh.iter().map(|(member, value)| {
         let age_s = if terms.shares_age { mean_age_s } else { own_age_s(member) };
         let aged = (1.0 + terms.walk * terms.walk * age_s).sqrt();
         let by_step = member.step.or(member.sigma.is_none().then_some(observed)).unwrap_or(0.0) / 3f64.sqrt();
@@ -63,30 +65,32 @@ pub(super) fn priors(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<P
             (own * own + member.spread * member.spread).sqrt()
         });
         Prior { value: *value, sigma, least: by_step.max(terms.measure.least_sigma).max(member.spread), aged }
-    };
-    fresh.iter().map(of_member).collect()
+    });
+    priors.collect()
 }
 
 /// Assigns each value an uncertainty. Those without one get the group's scatter, but at least the median of the stated
 /// ones.
 pub(super) fn weigh(priors: &[Prior]) -> WeightedValues {
-    let mut stated: Vec<(f64, u64)> = priors.iter().filter_map(|priors| Some((priors.sigma?, 1))).collect();
-    let silent = priors.len() - stated.len();
-    let (scatter, student, near) = if silent == 0 { (0.0, 1.0, Vec::new()) } else { scatter(priors) };
+    let mut stated: Vec<(f64, u64)> = priors.iter().filter_map(|prior| Some((prior.sigma?, 1))).collect();
+    let unstated = priors.len() - stated.len();
+    let (scatter, student, near) = if unstated == 0 { (0.0, 1.0, Vec::new()) } else { scatter(priors) };
     let typical = robust::median(&mut stated).unwrap_or(0.0);
-    let mut sizes: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.value.abs(), 1)).collect();
+    let mut sizes: Vec<(f64, u64)> = priors.iter().map(|prior| (prior.value.abs(), 1)).collect();
     let size = robust::median(&mut sizes).unwrap_or(0.0);
-    let weighted = priors.iter().map(|priors| {
-        let learned = || (scatter * student).max(typical).max(priors.least) * priors.aged;
+
+    let weighted = priors.iter().map(|prior| {
+        let sigma = prior.sigma.unwrap_or_else(|| (scatter * student).max(typical).max(prior.least) * prior.aged);
         // A floor at the limit of numeric precision keeps the weight finite.
-        let digits = (priors.value.abs().max(size) * 1e-12).max(1e-100);
-        Datum { value: priors.value, sigma: priors.sigma.unwrap_or_else(learned).max(digits), count: 1 }
+        let digits = (prior.value.abs().max(size) * 1e-12).max(1e-100);
+        Datum { value: prior.value, sigma: sigma.max(digits), count: 1 }
     });
-    let all_silent = silent == priors.len() && silent > 0;
+
+    let is_none_stated = unstated == priors.len() && unstated > 0;
     WeightedValues {
         data: weighted.collect(),
-        part: if all_silent { near } else { vec![true; priors.len()] },
-        student: all_silent.then_some(student),
+        part: if is_none_stated { near } else { vec![true; priors.len()] },
+        student: is_none_stated.then_some(student),
     }
 }
 
@@ -99,19 +103,21 @@ fn scatter(priors: &[Prior]) -> (f64, f64, Vec<bool>) {
     let mut values: Vec<f64> = priors.iter().map(|priors| priors.value).collect();
     values.sort_unstable_by(f64::total_cmp);
     let middle = values[(n - 1) / 2] + (values[n / 2] - values[(n - 1) / 2]) / 2.0;
+
     let honest = n - faults_tolerated(n as u64) as usize;
     let narrowest = values.windows(honest).map(|run| run[honest - 1] - run[0]).fold(f64::INFINITY, f64::min);
     let mut least: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.sigma.unwrap_or(priors.least), 1)).collect();
     let step = 3f64.sqrt() * robust::median(&mut least).unwrap_or(0.0);
     let reach = healthy_range_factor(n) * (narrowest + step);
     let near: Vec<bool> = priors.iter().map(|priors| (priors.value - middle).abs() <= reach).collect();
-    let retained = || priors.iter().zip(&near).filter(|(_, near)| **near).map(|(priors, _)| priors.value);
-    let count = retained().count();
+
+    let retained = priors.iter().zip(&near).filter(|(_, near)| **near).map(|(prior, _)| prior.value);
+    let count = retained.clone().count();
     if count < 2 {
         return (0.0, 1.0, near);
     }
-    let mean = retained().sum::<f64>() / count as f64;
-    let squares: f64 = retained().map(|value| (value - mean) * (value - mean)).sum();
+    let mean = retained.clone().sum::<f64>() / count as f64;
+    let squares: f64 = retained.map(|value| (value - mean) * (value - mean)).sum();
     (CUT_OFF * (squares / (count - 1) as f64).sqrt(), robust::student(count as u64 - 1), near)
 }
 
@@ -144,6 +150,7 @@ fn likely_step(values: impl Iterator<Item = f64>) -> f64 {
     if values.len() == all {
         return 0.0;
     }
+
     let fits = |scale: f64| values.iter().all(|value| is_whole(value * scale));
     let mut decimals = 1.0;
     while !fits(decimals) && decimals < 1e22 {

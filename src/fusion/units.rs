@@ -252,12 +252,13 @@ static SPELLINGS: LazyLock<[Vec<Spelling>; 2]> = LazyLock::new(|| {
             }
         }
     }
+
     for all in &mut spellings {
         all.sort_by(|a, b| a.0.cmp(&b.0));
         all.dedup_by(|later, first| {
             let same = later.0 == first.0;
-            let meant = |unit: &Unit| (unit.measures, unit.base);
-            if same && meant(&first.1[0]) != meant(&later.1[0]) {
+            let [one, other] = [first.1[0], later.1[0]].map(|unit| (unit.measures, unit.base));
+            if same && one != other {
                 first.1.append(&mut later.1);
             }
             same
@@ -272,13 +273,16 @@ pub fn find(text: &str) -> Option<Unit> {
     if text.is_empty() {
         return None;
     }
-    let among = |all: &[Spelling], plain: &str| {
-        let units = all.binary_search_by(|(spelling, _)| (**spelling).cmp(plain)).map(|at| &all[at].1);
-        units.ok().filter(|units| units.len() == 1).map(|units| units[0])
-    };
+
     let plain = plain(text);
-    let exact = among(&SPELLINGS[0], &plain).or_else(|| rare_unit(text));
-    exact.or_else(|| among(&SPELLINGS[1], &plain.to_lowercase()))
+    let exact = find_spelling(&SPELLINGS[0], &plain).or_else(|| rare_unit(text));
+    exact.or_else(|| find_spelling(&SPELLINGS[1], &plain.to_lowercase()))
+}
+
+/// The unit with this normalized spelling, if there is exactly one.
+fn find_spelling(all: &[Spelling], plain: &str) -> Option<Unit> {
+    let at = all.binary_search_by(|(spelling, _)| (**spelling).cmp(plain)).ok()?;
+    if let [unit] = all[at].1[..] { Some(unit) } else { None }
 }
 
 /// Whether the last part of a name says that its values are differences: `temp_diff`, `delta-t`, `dT`.
@@ -305,14 +309,16 @@ pub fn common<'a>(texts: impl Iterator<Item = (&'a str, u64)> + Clone) -> Option
     if texts.clone().all(|(text, _)| text == first) {
         return Some(first.to_owned());
     }
+
     let mut counts: VecMap<&str, (u64, VecSet<&str>)> = VecMap::new();
     for (text, count) in texts {
         let (all, spellings) = counts.entry(find(text).map_or(text.trim(), |unit| unit.name)).or_default();
         *all += count;
         spellings.insert(text);
     }
-    let most = |a: &(&str, (u64, VecSet<&str>)), b: &(&str, (u64, VecSet<&str>))| a.1.0.cmp(&b.1.0).then(b.0.cmp(a.0));
-    let (name, (_, spellings)) = counts.into_iter().max_by(most)?;
+
+    let (name, (_, spellings)) =
+        counts.into_iter().max_by(|(a, (a_count, _)), (b, (b_count, _))| a_count.cmp(b_count).then(b.cmp(a)))?;
     Some(if spellings.len() == 1 { spellings.first()?.to_string() } else { name.to_owned() })
 }
 

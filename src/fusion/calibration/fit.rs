@@ -4,6 +4,8 @@
 //!
 //! Invariant: no record has a larger cross-validated error than the raw values.
 
+use std::vec::IntoIter;
+
 use crate::calibration::Record;
 use crate::calibration::regression::{
     Pair, changed_for, has_range, is_correlated, is_unrelated, moments, without_outliers,
@@ -110,17 +112,23 @@ type Column = Vec<Option<f64>>;
 pub fn fit(table: &Table<'_>) -> Fit {
     let target = table.reference.map_or_else(|| table.mean_of_peers(), <[_]>::to_vec);
     let lines: Vec<Result<Line, Unfit>> = table.sensors.iter().map(|raw| table.line(raw, &target)).collect();
-    let fitted = || table.sensors.iter().zip(&lines).filter_map(|(raw, line)| Some((raw, line.as_ref().ok()?)));
+    let fitted = lines.iter().flatten();
+
     // Exclude sensors with a large error from the mean, since estimates give them little weight too.
-    let typical = median_of(fitted().map(|(_, line)| line.errors.corrected)).unwrap_or(0.0);
+    let typical = median_of(fitted.clone().map(|line| line.errors.corrected)).unwrap_or(0.0);
     let rounding = ROUNDING * rms(&target).unwrap_or(0.0);
-    let sound: Vec<_> = fitted().filter(|(_, line)| line.errors.corrected <= ERRATIC * typical + rounding).collect();
-    let mean = |of: fn(&Line) -> &Column| mean_of(&sound.iter().map(|(_, line)| of(line)).collect::<Vec<_>>());
-    let raw = mean(|l| &l.raw);
-    let validated = mean(|l| &l.validated);
-    let residual = mean(|l| &l.residual);
-    let mean = rms(&raw).zip(rms(&validated)).map(|(raw, corrected)| Errors { raw, corrected });
-    let mean = if table.reference.is_some() { mean } else { None };
+    let sound: Vec<&Line> = fitted.filter(|line| line.errors.corrected <= ERRATIC * typical + rounding).collect();
+
+    let raw = mean_of(&sound, |line| &line.raw);
+    let validated = mean_of(&sound, |line| &line.validated);
+    let residual = mean_of(&sound, |line| &line.residual);
+    let (mean, shared_sigma) = if table.reference.is_some() {
+        let mean = rms(&raw).zip(rms(&validated)).map(|(raw, corrected)| Errors { raw, corrected });
+        (mean, mean.map(|errors| errors.corrected))
+    } else {
+        (None, median_of(table.records.iter().flatten().filter_map(|record| record.shared_sigma)))
+    };
+
     // The mean of n sensors includes the sensor itself, which shrinks its distance by `sqrt((n - 1) / n)`. Undo that.
     let unbiased = (sound.len() as f64 / (sound.len() as f64 - 1.0).max(1.0)).sqrt();
     let scatter = |line: &Line| {
@@ -128,9 +136,8 @@ pub fn fit(table: &Table<'_>) -> Fit {
         unbiased * rms(&apart).unwrap_or(line.errors.corrected)
     };
     // So short a period gives no useful weights, so no sensor gets less than the median scatter.
-    let least = median_of(sound.iter().map(|(_, line)| scatter(line))).unwrap_or(0.0);
-    let shared_before = || median_of(table.records.iter().flatten().filter_map(|record| record.shared_sigma));
-    let shared_sigma = if table.reference.is_some() { mean.map(|errors| errors.corrected) } else { shared_before() };
+    let least = median_of(sound.iter().map(|line| scatter(line))).unwrap_or(0.0);
+
     // The scatter is zero for a single sensor, and for coarse sensors that always agreed. These keep their own sigma.
     let complete = |line: &Line| Fitted {
         record: Record {
@@ -160,6 +167,12 @@ struct Line {
     validated: Column,
 }
 
+impl Line {
+    fn beats_raw_values(&self) -> bool {
+        self.errors.corrected < self.errors.raw
+    }
+}
+
 impl Table<'_> {
     fn line(&self, raw: &[Option<f64>], target: &[Option<f64>]) -> Result<Line, Unfit> {
         let all = self.pairs(raw, target);
@@ -175,30 +188,36 @@ impl Table<'_> {
         if is_unrelated(&pairs, STEP_MAX) {
             return Err(Unfit::Unrelated);
         }
-        let line =
-            |model: Model| Line { outliers: all.len() - pairs.len(), ..self.validated(&pairs, raw.len(), model) };
-        let is_better_than_none = |line: &Line| line.errors.corrected < line.errors.raw;
-        let mut best = line(Model::Offset);
+
         let kelvin = self.unit.and_then(units::find).and_then(|unit| unit.kelvin());
-        if self.turn.is_none() && has_range(&pairs, KELVINS_MIN * kelvin.unwrap_or(0.0)) {
-            let with_gain = line(Model::Gain);
-            let pays = rms(&with_gain.residual) < rms(&best.residual).map(|residual| GAIN_RESIDUAL_RATIO * residual);
-            if pays && is_better_than_none(&with_gain) {
-                best = with_gain;
-            }
-        }
-        if !is_better_than_none(&best) {
-            best = line(Model::Unchanged);
-        }
+        let best = Line { outliers: all.len() - pairs.len(), ..self.best_model(&pairs, raw.len(), kelvin) };
+
         let is_computable = best.record.gain > 0.0 && (best.errors.raw + best.errors.corrected).is_finite();
         let is_elsewhere = kelvin.is_some_and(|kelvin| {
-            !THERMOMETER_GAINS.contains(&best.record.gain)
-                || best.errors.raw > KELVINS_OFF_MAX * kelvin && !is_correlated(&pairs)
+            let is_far_and_uncorrelated = best.errors.raw > KELVINS_OFF_MAX * kelvin && !is_correlated(&pairs);
+            !THERMOMETER_GAINS.contains(&best.record.gain) || is_far_and_uncorrelated
         });
         if !is_computable || is_elsewhere {
             return Err(Unfit::Unrelated);
         }
+
         changed_for(&all, &pairs, &best.record).map_or(Ok(best), |count| Err(Unfit::Changed(count)))
+    }
+
+    /// Chooses between a gain, an offset and no correction. `kelvin` is one kelvin in the unit of a thermometer.
+    fn best_model(&self, pairs: &[Pair], rows: usize, kelvin: Option<f64>) -> Line {
+        let with_offset = self.validated(pairs, rows, Model::Offset);
+
+        if self.turn.is_none() && has_range(pairs, KELVINS_MIN * kelvin.unwrap_or(0.0)) {
+            let with_gain = self.validated(pairs, rows, Model::Gain);
+            let residuals = rms(&with_gain.residual).zip(rms(&with_offset.residual));
+            let gain_pays = residuals.is_some_and(|(of_gain, of_offset)| of_gain < GAIN_RESIDUAL_RATIO * of_offset);
+            if gain_pays && with_gain.beats_raw_values() {
+                return with_gain;
+            }
+        }
+
+        if with_offset.beats_raw_values() { with_offset } else { self.validated(pairs, rows, Model::Unchanged) }
     }
 
     fn pairs(&self, raw: &[Option<f64>], target: &[Option<f64>]) -> Vec<Pair> {
@@ -216,6 +235,7 @@ impl Table<'_> {
     fn validated(&self, pairs: &[Pair], rows: usize, model: Model) -> Line {
         let (early, late) = pairs.split_at(pairs.len() / 2);
         let [record, of_early, of_late] = [pairs, early, late].map(|pairs| self.record(pairs, model));
+
         let errors = |correct: &dyn Fn(&Pair) -> f64| {
             let mut errors = vec![None; rows];
             for pair in pairs {
@@ -245,62 +265,68 @@ impl Table<'_> {
     /// when a sensor is missing. Its absolute level is that of the calibrated sensors, or of all if none is calibrated.
     fn mean_of_peers(&self) -> Column {
         let record = |sensor: usize| self.records.get(sensor).copied().flatten();
-        let corrected = |(sensor, raw): (usize, &Column)| {
+        let corrected = self.sensors.iter().enumerate().map(|(sensor, raw)| {
             raw.iter().map(|value| value.map(|x| record(sensor).map_or(x, |record| record.correct(x)))).collect()
-        };
-        let sensors: Vec<Column> = self.sensors.iter().enumerate().map(corrected).collect();
-        let rows = sensors.first().map_or(0, Vec::len);
-        let middle = |offsets: &[Option<f64>], of: fn(&[f64]) -> Option<f64>| -> Column {
-            let at = |row: usize| {
-                let values = sensors.iter().zip(offsets).filter_map(|(raw, offset)| Some(raw[row]? - (*offset)?));
-                let values: Vec<f64> = values.collect();
-                if values.len() <= 1 {
-                    return None;
-                }
-                let first = *values.first()?;
-                let apart: Vec<f64> = values.iter().map(|value| shortest(value - first, self.turn)).collect();
-                Some(first + of(&apart)?)
-            };
-            (0..rows).map(at).collect()
-        };
-        let median: fn(&[f64]) -> Option<f64> = |values| median_of(values.iter().copied());
-        let distances = |level: &Column| -> Vec<Vec<f64>> {
-            let apart = |(x, level): (&Option<f64>, &Option<f64>)| Some(shortest((*x)? - (*level)?, self.turn));
-            sensors.iter().map(|raw| raw.iter().zip(level).filter_map(apart).collect()).collect()
-        };
-        let level = middle(&vec![Some(0.0); self.sensors.len()], median);
-        let offsets: Column = distances(&level).iter().map(|all| median(all)).collect();
-        let mean: fn(&[f64]) -> Option<f64> = |values| average(values.iter().copied());
-        let deviation = |all: &Vec<f64>| {
-            let centre = mean(all)?;
-            Some(average(all.iter().map(|d| (d - centre) * (d - centre)))?.sqrt())
-        };
-        let scatters: Column = distances(&middle(&offsets, median)).iter().map(deviation).collect();
+        });
+        let sensors: Vec<Column> = corrected.collect();
+
+        // Each sensor's offset from the median, and its scatter once the offsets are removed.
+        let level = self.combine(&sensors, &vec![Some(0.0); sensors.len()], median_of);
+        let offsets: Column = sensors.iter().map(|values| median_of(self.distances(values, &level))).collect();
+        let level = self.combine(&sensors, &offsets, median_of);
+        let scatters: Column = sensors.iter().map(|values| deviation(self.distances(values, &level))).collect();
+
         // Use the upper median of the scatters: a sensor that is itself the median has zero deviation.
         let mut sorted: Vec<f64> = scatters.iter().flatten().copied().collect();
         sorted.sort_unstable_by(f64::total_cmp);
         let typical = sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
-        let follows = |(offset, scatter): (&Option<f64>, &Option<f64>)| {
-            if *scatter <= Some(ERRATIC * typical) { *offset } else { None }
-        };
-        let offsets: Column = offsets.iter().zip(&scatters).map(follows).collect();
+        let of_tracking = offsets.iter().zip(&scatters).map(|(offset, scatter)| {
+            let tracks_peers = scatter.is_none_or(|scatter| scatter <= ERRATIC * typical);
+            if tracks_peers { *offset } else { None }
+        });
+        let offsets: Column = of_tracking.collect();
+
         let of_calibrated = offsets.iter().enumerate().filter_map(|(sensor, offset)| record(sensor).and(*offset));
-        let all = || level_of(&offsets.iter().flatten().copied().collect::<Vec<_>>());
-        let level = level_of(&of_calibrated.collect::<Vec<_>>()).or_else(all).unwrap_or(0.0);
-        middle(&offsets, mean).into_iter().map(|value| Some(value? + level)).collect()
+        let level = level_of(of_calibrated).or_else(|| level_of(offsets.iter().flatten().copied())).unwrap_or(0.0);
+        self.combine(&sensors, &offsets, average).into_iter().map(|value| Some(value? + level)).collect()
+    }
+
+    /// For each time with at least two values, the `centre` of the values less their sensors' offsets.
+    fn combine(&self, sensors: &[Column], offsets: &[Option<f64>], centre: fn(IntoIter<f64>) -> Option<f64>) -> Column {
+        let rows = 0..sensors.first().map_or(0, Vec::len);
+        let combined = rows.map(|row| {
+            let values = sensors.iter().zip(offsets).filter_map(|(raw, offset)| Some(raw[row]? - (*offset)?));
+            let values: Vec<f64> = values.collect();
+            let [first, _, ..] = values[..] else { return None };
+            let apart: Vec<f64> = values.iter().map(|value| shortest(value - first, self.turn)).collect();
+            Some(first + centre(apart.into_iter())?)
+        });
+        combined.collect()
+    }
+
+    /// A sensor's distances from a level, at the times at which both have a value.
+    fn distances(&self, values: &[Option<f64>], level: &[Option<f64>]) -> impl Iterator<Item = f64> + Clone {
+        values.iter().zip(level).filter_map(|(value, level)| Some(shortest((*value)? - (*level)?, self.turn)))
     }
 }
 
-/// The mean of some offsets, without those that are far from the others.
-fn level_of(offsets: &[f64]) -> Option<f64> {
-    let middle = median_of(offsets.iter().copied())?;
-    let typical = median_of(offsets.iter().map(|offset| (offset - middle).abs()))?;
-    average(offsets.iter().copied().filter(|offset| (offset - middle).abs() <= 2.0 * ERRATIC * typical))
+/// The standard deviation of a population.
+fn deviation(values: impl Iterator<Item = f64> + Clone) -> Option<f64> {
+    let centre = average(values.clone())?;
+    average(values.map(|value| (value - centre) * (value - centre))).map(f64::sqrt)
 }
 
-fn mean_of(columns: &[&Column]) -> Column {
-    let rows = columns.first().map_or(0, |column| column.len());
-    (0..rows).map(|row| average(columns.iter().filter_map(|column| column[row]))).collect()
+/// The mean of some offsets, without those that are far from the others.
+fn level_of(offsets: impl Iterator<Item = f64> + Clone) -> Option<f64> {
+    let middle = median_of(offsets.clone())?;
+    let typical = median_of(offsets.clone().map(|offset| (offset - middle).abs()))?;
+    average(offsets.filter(|offset| (offset - middle).abs() <= 2.0 * ERRATIC * typical))
+}
+
+/// The mean of one column of these lines, at each time.
+fn mean_of(lines: &[&Line], column: fn(&Line) -> &Column) -> Column {
+    let rows = lines.first().map_or(0, |line| column(line).len());
+    (0..rows).map(|row| average(lines.iter().filter_map(|line| column(line)[row]))).collect()
 }
 
 fn rms(column: &[Option<f64>]) -> Option<f64> {

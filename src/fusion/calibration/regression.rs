@@ -31,17 +31,23 @@ impl Pair {
     fn target(&self) -> f64 {
         self.raw + self.correction
     }
+
+    /// The change of the correction per change of the target.
+    fn slope_to(&self, other: &Self) -> f64 {
+        (other.correction - self.correction) / (other.target() - self.target())
+    }
 }
 
 /// Leaves out the pairs that are far from the line that most follow, as when a sensor was still warming up.
 pub(super) fn without_outliers(pairs: &[Pair], is_angle: bool) -> Vec<Pair> {
     let sampled: Vec<&Pair> = pairs.iter().step_by(pairs.len().div_ceil(SAMPLED_PAIRS)).collect();
-    let slope = |a: &Pair, b: &Pair| (b.correction - a.correction) / (b.target() - a.target());
-    let slopes = sampled.iter().enumerate().flat_map(|(i, a)| sampled[..i].iter().map(|b| slope(a, b)));
+    let slopes = sampled.iter().enumerate().flat_map(|(i, a)| sampled[..i].iter().map(|b| a.slope_to(b)));
     let slope = if is_angle { 0.0 } else { median_of(slopes.filter(|slope| slope.is_finite())).unwrap_or(0.0) };
+
     let intercept = |pair: &Pair| pair.correction - slope * pair.target();
     let middle = median_of(pairs.iter().map(intercept)).unwrap_or(0.0);
     let off = |pair: &Pair| (intercept(pair) - middle).abs();
+
     let sigma = MAD_TO_SIGMA * median_of(pairs.iter().map(off)).unwrap_or(0.0);
     let limit = (OUTLIER_SIGMAS * sigma).max(OUTLIER_RANGE * range(pairs.iter().map(Pair::target)));
     pairs.iter().copied().filter(|pair| off(pair) <= limit).collect()
@@ -49,14 +55,15 @@ pub(super) fn without_outliers(pairs: &[Pair], is_angle: bool) -> Vec<Pair> {
 
 /// Whether the pairs can give a gain. Least squares shrinks the gain of values that vary by little more than their noise.
 pub(super) fn has_range(pairs: &[Pair], least_range: f64) -> bool {
-    let raw = || pairs.iter().map(|pair| pair.raw);
+    let raw = pairs.iter().map(|pair| pair.raw);
     let line = moments(pairs.iter().map(|pair| (pair.target(), pair.raw)));
     // Both noise estimates are too high, so take the smaller. The raw values include fast real changes, and the
     // residuals include the target's noise.
-    let noise = noise(raw()).min(noise(pairs.iter().map(|pair| pair.raw - line.at(pair.target()))));
+    let noise = noise(raw.clone()).min(noise(pairs.iter().map(|pair| pair.raw - line.at(pair.target()))));
+
     let steps = pairs.windows(2).map(|two| (two[1].raw - two[0].raw).abs()).filter(|step| *step > 0.0);
     let step = steps.fold(f64::INFINITY, f64::min);
-    range(raw()) > RANGE_TO_NOISE * noise.max(step / 2.0) && range(pairs.iter().map(Pair::target)) > least_range
+    range(raw) > RANGE_TO_NOISE * noise.max(step / 2.0) && range(pairs.iter().map(Pair::target)) > least_range
 }
 
 /// Whether the sensor does not track its targets. They are uncorrelated, and either one of them varies by more than
@@ -65,6 +72,7 @@ pub(super) fn is_unrelated(pairs: &[Pair], least_range: f64) -> bool {
     let varies = |of: fn(&Pair) -> f64| {
         range(pairs.iter().map(of)) > least_range.max(RANGE_TO_NOISE * noise(pairs.iter().map(of)))
     };
+
     let is_far = pairs[0].correction.abs() > 2.0 * least_range || range(pairs.iter().map(Pair::target)) > least_range;
     let is_stuck = is_far && pairs.iter().all(|pair| pair.raw == pairs[0].raw);
     !is_correlated(pairs) && (is_stuck || varies(Pair::target) || varies(|pair| pair.raw))
@@ -82,15 +90,21 @@ pub(super) fn changed_for(all: &[Pair], retained: &[Pair], record: &Record) -> O
     let middle = median_of(retained.iter().map(residual))?;
     let off = |pair: &Pair| (residual(pair) - middle).abs();
     let limit = OUTLIER_SIGMAS * MAD_TO_SIGMA * median_of(retained.iter().map(off))?;
+
     let last_kept = retained.last()?.row;
-    let is_harmed = |pair: &Pair| off(pair) > limit && residual(pair).abs() > pair.correction.abs() + limit;
-    let count = all.iter().rev().take_while(|pair| pair.row > last_kept || is_harmed(pair)).count();
+    let contradicting = all.iter().rev().take_while(|pair| {
+        let is_harmed = off(pair) > limit && residual(pair).abs() > pair.correction.abs() + limit;
+        pair.row > last_kept || is_harmed
+    });
+    let count = contradicting.count();
     (count >= SUSTAINED_PAIRS).then_some(count)
 }
 
 pub(super) fn moments(pairs: impl Iterator<Item = (f64, f64)>) -> Moments {
     let mut moments = Moments::default();
-    pairs.for_each(|(x, y)| moments.add(x, y));
+    for (x, y) in pairs {
+        moments.add(x, y);
+    }
     moments
 }
 

@@ -53,8 +53,11 @@ impl Input {
             (Some(part), Some(name)) => part.matches(name),
             (group, rule) => group.is_none() && rule.is_none(),
         };
-        let is_synonym = || matches!(&self.quantity, Part::Glob(glob) if are_synonyms(glob.as_str(), &key.quantity));
-        is_group && (self.quantity.matches(&written(&key.quantity)) || (self.takes_synonyms && is_synonym()))
+        is_group && (self.quantity.matches(&written(&key.quantity)) || self.takes_synonym(&key.quantity))
+    }
+
+    fn takes_synonym(&self, quantity: &str) -> bool {
+        self.takes_synonyms && matches!(&self.quantity, Part::Glob(glob) if are_synonyms(glob.as_str(), quantity))
     }
 
     /// `names` with the values that the placeholders have for a group. `None` if it has none, or does not take the group.

@@ -26,6 +26,7 @@ type Inputs<'a> = (&'a Estimate, &'a Estimate);
 pub(super) fn dew_point(inputs: Inputs<'_>) -> Option<Term> {
     let back = Conversion::between(Some("°C"), inputs.0.subject.unit.as_deref()?).ok()?;
     let air = Air::of(inputs).filter(|air| air.percent.value >= DEW_PERCENT_MIN)?;
+
     let (_, a, b) = MAGNUS;
     let gamma = |t: f64, h: f64| ln(h.max(DEW_PERCENT_MIN) / 100.0) + exponent(t);
     let (t, h) = (air.celsius.value, air.percent.value);
@@ -72,16 +73,17 @@ impl Air {
         let Self { celsius: t, percent: h } = self;
         let at = |t: f64, h: f64| formula(t.clamp(CELSIUS.0, CELSIUS.1), h.clamp(0.0, 100.0));
         let propagated = |t: Option<f64>, h: Option<f64>| joint(t.map(|t| by_t * t), h.map(|h| by_h * h));
-        let range = |(t, h): (Interval, Interval)| {
+        let interval = t.interval.zip(h.interval).map(|(t, h)| {
             let corners = [at(t.lo, h.lo), at(t.lo, h.hi), at(t.hi, h.lo), at(t.hi, h.hi)];
             let least = corners.into_iter().fold(f64::INFINITY, f64::min);
             Interval::new(least, corners.into_iter().fold(least, f64::max))
-        };
+        });
+
         Term {
             value: at(t.value, h.value),
             sigma: propagated(t.sigma, h.sigma),
             shared: propagated(t.shared, h.shared),
-            interval: t.interval.zip(h.interval).map(range),
+            interval,
         }
     }
 }

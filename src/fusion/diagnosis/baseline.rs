@@ -126,6 +126,7 @@ impl Tracker {
         // For angles, ignore the level: the distance from the peers does not depend on the direction.
         self.current.add(if tolerance.turn.is_some() { 0.0 } else { peers.value }, distance);
         self.scatters += peers.sigma;
+
         // A clock that was set back must not stop the averages.
         let began = self.began.map_or(at, |began| began.min(at));
         let average_ms = (tolerance.drift_after_ms / u64::from(AVERAGES)).max(1);
@@ -137,12 +138,15 @@ impl Tracker {
         if passed == 0 {
             return;
         }
+
+        // An average is complete.
         let average = std::mem::take(&mut self.current);
         let sigma = std::mem::take(&mut self.scatters) / f64::from(average.count());
         let (level, distance) = average.means();
         if self.learned.count() == 0 {
             return self.learned.add(level, distance);
         }
+
         self.distance = distance;
         self.limit = self.limit_at(Peers { value: level, sigma }, tolerance);
         // Cap the elapsed time, so that one reading after a long silence cannot establish a drift.
@@ -150,6 +154,7 @@ impl Tracker {
         if self.beyond == 0.0 && self.drifts_since.take().is_some() {
             self.pending = Moments::default();
         }
+
         if !self.is_complete() && !self.drifts() {
             self.learn(level, tolerance);
         }
@@ -189,6 +194,7 @@ impl Tracker {
         let has_passed_them = self.distance * self.offset().signum() < -limit;
         let is_nearer = may_vanish && self.distance.abs() < self.offset().abs() && !has_passed_them;
         let is_beyond = tolerance.can_drift && off.abs() > limit && !is_nearer;
+
         self.beyond = if is_beyond && self.drifts() {
             tolerance.averages_needed().copysign(off)
         } else if is_beyond {
@@ -207,6 +213,7 @@ impl Tracker {
         // Without a sigma, the first averages set the tolerance.
         let is_first = tolerance.sigma == 0.0 && self.learned.count() < AVERAGES / 2;
         let is_harmless = self.beyond == 0.0 && self.pending.count() >= AVERAGES;
+
         self.pending.add(level, self.distance);
         if is_near || has_crossed || is_first || is_harmless {
             self.learned.merge(&std::mem::take(&mut self.pending));

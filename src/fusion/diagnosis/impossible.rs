@@ -33,13 +33,14 @@ const NEAR: f64 = 0.05;
 
 /// Why `value` is impossible, if it is. `last_accepted` is the last accepted value, if any.
 pub(super) fn judge(value: f64, nature: Nature, last_accepted: Option<f64>) -> Option<Impossible> {
-    let far = |from: f64| (value - from).abs() > (NEAR * value.abs()).max(nature.smallest_jump(value));
-    let jumped = last_accepted.is_some_and(far);
+    let jumped =
+        last_accepted.is_some_and(|last| (value - last).abs() > (NEAR * value.abs()).max(nature.smallest_jump(value)));
     if (jumped || last_accepted.is_none())
         && let Some(who) = nothing_measured(value, nature, jumped)
     {
         return Some(Impossible::NothingMeasured(who));
     }
+
     match nature {
         Nature::Temperature(to_celsius) if to_celsius.value(value) < ABSOLUTE_ZERO - 1e-6 => {
             let is_small = |value: f64| to_celsius.sigma(value.abs()) < DIFFERENCE_KELVINS_MAX;
@@ -65,28 +66,22 @@ fn is_kelvins(to_celsius: Conversion) -> bool {
 #[inline(never)]
 fn nothing_measured(value: f64, nature: Nature, jumped: bool) -> Option<&'static str> {
     match nature {
-        Nature::Temperature(to_celsius) => thermometer(to_celsius.value(value))
-            .or(register_sentinel(value))
-            .or(missing(value).filter(|_| outside(value, -99.0))),
+        Nature::Temperature(to_celsius) => {
+            let of_logger = if value <= -99.0 || value >= 999.0 { missing(value) } else { None };
+            thermometer(to_celsius.value(value)).or(register_sentinel(value)).or(of_logger)
+        }
         // Not sentinels here: 99.9 is the maximum of a DHT22, and 99 is the maximum of many displays.
-        Nature::Humidity => register_sentinel(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
+        Nature::Humidity if HUMIDITY.contains(&value) => register_sentinel(value),
+        Nature::Humidity => register_sentinel(value).or(missing(value)),
         // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is not.
-        Nature::Steady => register_sentinel(value).filter(|_| jumped).or(missing(value).filter(|_| value <= -888.0)),
-        Nature::Ambient | Nature::Jumps { signed: false } => {
-            if value < 0.0 {
-                register_sentinel(value).or(missing(value))
-            } else {
-                None
-            }
+        Nature::Steady => {
+            let of_register = if jumped { register_sentinel(value) } else { None };
+            let of_logger = if value <= -888.0 { missing(value) } else { None };
+            of_register.or(of_logger)
         }
-        Nature::Jumps { signed: true } => {
-            if value.abs() > 1e9 {
-                register_sentinel(value)
-            } else {
-                None
-            }
-        }
-        Nature::Direction { .. } => None,
+        Nature::Ambient | Nature::Jumps { signed: false } if value < 0.0 => register_sentinel(value).or(missing(value)),
+        Nature::Jumps { signed: true } if value.abs() > 1e9 => register_sentinel(value),
+        Nature::Ambient | Nature::Jumps { .. } | Nature::Direction { .. } => None,
     }
 }
 
@@ -94,13 +89,14 @@ fn nothing_measured(value: f64, nature: Nature, jumped: bool) -> Option<&'static
 fn thermometer(celsius: f64) -> Option<&'static str> {
     // DallasTemperature.h 4.0.5: DEVICE_DISCONNECTED_C is -127, its other faults are -251 to -254. DS18B20 data sheet:
     // the power-on reset value of the temperature register is +85 °C.
-    match () {
-        () if is(celsius, -127.0) => Some("a DS18B20 that does not answer"),
-        () if is(celsius, 85.0) => Some("a DS18B20 that was just switched on"),
-        () if [-251.0, -252.0, -253.0, -254.0].iter().any(|fault| is(celsius, *fault)) => {
-            Some("a DS18B20 with a fault")
-        }
-        () => None,
+    if is(celsius, -127.0) {
+        Some("a DS18B20 that does not answer")
+    } else if is(celsius, 85.0) {
+        Some("a DS18B20 that was just switched on")
+    } else if [-251.0, -252.0, -253.0, -254.0].iter().any(|fault| is(celsius, *fault)) {
+        Some("a DS18B20 with a fault")
+    } else {
+        None
     }
 }
 
@@ -111,12 +107,12 @@ fn register_sentinel(value: f64) -> Option<&'static str> {
     // implemented". Most devices put one or two digits behind the point.
     const SHORT: [f64; 3] = [32_767.0, -32_768.0, 65_535.0];
     const LONG: [f64; 3] = [2_147_483_647.0, -2_147_483_648.0, 4_294_967_295.0];
-    match () {
-        () if SHORT.iter().any(|full| [1.0, 10.0, 100.0].iter().any(|scale| is(value, full / scale))) => {
-            Some("a 16-bit register without a value")
-        }
-        () if LONG.iter().any(|full| is(value, *full)) => Some("a 32-bit register without a value"),
-        () => None,
+    if SHORT.iter().any(|full| [1.0, 10.0, 100.0].iter().any(|scale| is(value, full / scale))) {
+        Some("a 16-bit register without a value")
+    } else if LONG.iter().any(|full| is(value, *full)) {
+        Some("a 32-bit register without a value")
+    } else {
+        None
     }
 }
 
@@ -125,11 +121,14 @@ fn missing(value: f64) -> Option<&'static str> {
     // Campbell CR300 manual, 17.2: NAN of type FP2 appears as -7999; -6999 is that of their older loggers. Onset, tech
     // note on -888.88: the logger gets no answer from the sensor. EBAS data submission manual: a missing value is all
     // nines; so do weather services, and Vaisala with -999.
-    match () {
-        () if is(value, -7999.0) || is(value, -6999.0) => Some("a Campbell logger without a value"),
-        () if is(value, -888.88) || is(value, -888.888) => Some("a HOBO logger whose sensor does not answer"),
-        () if is_nines(value.abs()) => Some("a missing value"),
-        () => None,
+    if is(value, -7999.0) || is(value, -6999.0) {
+        Some("a Campbell logger without a value")
+    } else if is(value, -888.88) || is(value, -888.888) {
+        Some("a HOBO logger whose sensor does not answer")
+    } else if is_nines(value.abs()) {
+        Some("a missing value")
+    } else {
+        None
     }
 }
 
@@ -143,11 +142,6 @@ fn is_nines(value: f64) -> bool {
         nines = nines * 10.0 + 9.0;
     }
     false
-}
-
-/// Whether a value is not between `least` and a thousand.
-fn outside(value: f64, least: f64) -> bool {
-    value <= least || value >= 999.0
 }
 
 /// Equal within `f32` precision.

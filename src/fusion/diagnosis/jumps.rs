@@ -86,43 +86,47 @@ impl Jumps {
     /// spikes, which is known once the sensor has returned.
     pub(super) fn next(&mut self, value: f64, typical: f64, passed: &Passed) -> (Step, u8) {
         let typical = typical * passed.turns.sqrt();
-        let near = |a: f64, b: f64| (a - b).abs() <= typical;
         // The prediction covers no change, the same slope, and up to twice that slope.
-        let foretold = |from: f64, slope: f64| {
+        let is_predicted = |from: f64, slope: f64| {
             let ahead = 2.0 * slope * passed.turns;
             value >= from + ahead.min(0.0) - typical && value <= from + ahead.max(0.0) + typical
         };
-        if foretold(self.level, self.slope) || passed.turns > LONG_SILENCE {
-            let back = std::mem::take(&mut self.suspect_count);
-            if back > 0 {
+
+        if is_predicted(self.level, self.slope) || passed.turns > LONG_SILENCE {
+            let spikes = std::mem::take(&mut self.suspect_count);
+            if spikes > 0 {
                 self.learn(true);
             }
             self.count_steady();
-            self.slope = if back > 0 { 0.0 } else { (value - self.level) / passed.turns };
+            self.slope = if spikes > 0 { 0.0 } else { (value - self.level) / passed.turns };
             self.level = value;
-            return (Step::Usual, back);
+            return (Step::Usual, spikes);
         }
-        let known = near(value, self.other) && self.other != self.level;
-        let again = self.suspect_count > 0 && foretold(self.suspect_value, self.suspect_value - self.level);
+
+        let is_known_level = (value - self.other).abs() <= typical && self.other != self.level;
+        let confirms_suspect =
+            self.suspect_count > 0 && is_predicted(self.suspect_value, self.suspect_value - self.level);
         // If a sensor's jumps are mostly spikes, a new jump is suspect even if it goes to a known level.
-        let known_well = known && (self.spikes < 0.5 || self.since_jump < CONFIRMING_REPEATS);
-        let last_accepted = again || known_well || self.suspect_count + 1 >= CONFIRMING_REPEATS;
-        if !last_accepted {
+        let is_trusted_level = is_known_level && (self.spikes < 0.5 || self.since_jump < CONFIRMING_REPEATS);
+        let is_accepted = confirms_suspect || is_trusted_level || self.suspect_count + 1 >= CONFIRMING_REPEATS;
+        if !is_accepted {
             self.suspect_count += 1;
             self.suspect_value = value;
             return (Step::Suspect, 0);
         }
+
         // Detect a return from a level that lasted only one or two readings.
-        let back = if known && self.since_jump < CONFIRMING_REPEATS { self.since_jump } else { 0 };
-        if back > 0 {
+        let spikes = if is_known_level && self.since_jump < CONFIRMING_REPEATS { self.since_jump } else { 0 };
+        if spikes > 0 {
             self.learn(true);
         }
+
         self.other = self.level;
-        self.slope = if again { value - self.suspect_value } else { 0.0 };
+        self.slope = if confirms_suspect { value - self.suspect_value } else { 0.0 };
         self.level = value;
-        self.since_jump = if back > 0 { CONFIRMING_REPEATS } else { 1 + self.suspect_count };
+        self.since_jump = if spikes > 0 { CONFIRMING_REPEATS } else { 1 + self.suspect_count };
         self.suspect_count = 0;
-        (Step::Switched, back)
+        (Step::Switched, spikes)
     }
 
     /// Counts another reading at the same level.

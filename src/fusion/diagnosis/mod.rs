@@ -257,7 +257,9 @@ impl Diagnosis {
         let is_steady = self.nature == Nature::Steady && !self.steps.has_varied();
         let is_at_end = self.nature.scale().is_some_and(|scale| self.ends_reached(scale).next().is_some());
         let may_be_constant = comparison.group.1 == 2 && (is_steady || is_at_end);
-        if std::mem::replace(&mut self.basis, comparison.basis) != comparison.basis || may_be_constant {
+        let has_new_basis = self.basis != comparison.basis;
+        self.basis = comparison.basis;
+        if has_new_basis || may_be_constant {
             self.runs.forget_peers();
         }
         self.compare_with_peers(comparison.value, comparison.peers, comparison.baseline, limits);
@@ -299,8 +301,10 @@ impl Diagnosis {
                 *self = Self::new(observation);
             }
         }
+
         self.last_seen = observation.arrived;
         self.scores.weigh(Fault::Silent, false, observation.arrived);
+
         let own = match self.out_of_range(observation.value, limits) {
             Some(reason) => Some((Fault::Range, reason)),
             None => {
@@ -310,6 +314,7 @@ impl Diagnosis {
             }
         };
         self.scores.weigh(Fault::Range, matches!(own, Some((Fault::Range, _))), observation.arrived);
+
         let mark = self.mark();
         let Some((fault, reason)) = own else { return mark };
         if fault.is_statistical() && mark.as_ref().is_some_and(|mark| !mark.fault.is_statistical()) {
@@ -364,10 +369,12 @@ impl Diagnosis {
         if let Some(max) = limits.max.filter(|max| value > *max) {
             return Some(Reason::TooHigh { value, max });
         }
+
         let last_accepted = (self.seen > 0).then(|| self.jumps.level());
         if let Some(why) = impossible::judge(value, self.nature, last_accepted) {
             return Some(Reason::Impossible { value, why });
         }
+
         let has_fallen = last_accepted.is_some_and(|last| {
             !impossible::is_cryogenic(last, self.nature)
                 && last - value > CRYOGENIC_JUMPS * self.nature.smallest_jump(value)
@@ -392,6 +399,7 @@ impl Diagnosis {
             let jumped = Reason::Jumped { from: self.jumps.level(), to: observation.value };
             return self.jumps.is_suspect(observation.value).then_some(jumped);
         };
+
         self.seen = self.seen.saturating_add(1);
         let at = observation.arrived;
         let value = observation.value;
@@ -402,8 +410,10 @@ impl Diagnosis {
         if is_suspect {
             return Some(Reason::Jumped { from, to: value });
         }
+
         self.least = self.least.min(value as f32);
         self.greatest = self.greatest.max(value as f32);
+
         // A delayed reading cannot be compared with the peers' current values.
         if passed.live
             && let Some(peers) = peers
@@ -421,9 +431,10 @@ impl Diagnosis {
         self.pace = Pace::new(time, arrived);
         self.jumps = Jumps::new(value);
         self.scatter.jump(value);
-        if std::mem::replace(&mut self.last, value) != value {
+        if self.last != value {
             self.runs.end(arrived);
         }
+        self.last = value;
         if self.basis == 0 {
             self.least = value as f32;
             self.greatest = value as f32;
@@ -475,12 +486,14 @@ impl Diagnosis {
         let step = self.steps.likely(self.last);
         self.baseline = Some(baseline);
         self.runs.beside(peers.value, turn);
+
         if let Some(scatter) = baseline.following {
             let off = shortest(value - peers.value - baseline.offset, turn).abs();
             let stated = limits.sigma.unwrap_or(0.0) + limits.spread;
             let enough = (SIGMAS * scatter.max(peers.sigma)).max(2.0 * stated) + 1.5 * step;
             self.runs.left_baseline |= off > enough && self.runs.moved().abs() > enough / 2.0;
         }
+
         self.runs.is_stuck |= self.is_stuck(peers, step, limits);
         if self.runs.is_stuck {
             self.scores.set(Fault::Stuck, 1.0, self.last_seen);
@@ -497,6 +510,7 @@ impl Diagnosis {
             (None, false) => f64::INFINITY,
             (noise, _) => (JUMP_NOISE * noise.unwrap_or(0.0)).max(smallest).max(SIGMAS * step),
         };
+
         let (jump, spikes) = self.jumps.next(value, baseline, passed);
         if jump != Step::Suspect {
             let score = self.scores.of(Fault::Spike);
@@ -506,11 +520,12 @@ impl Diagnosis {
             };
             self.scores.set(Fault::Spike, score, at);
         }
-        let alone = self.since_jump > JUMPS_APART;
+
+        let is_isolated = self.since_jump > JUMPS_APART;
         self.since_jump = if jump == Step::Usual { self.since_jump.saturating_add(1) } else { 0 };
         match jump {
             Step::Suspect => {}
-            Step::Switched if alone => self.scatter.jump(value),
+            Step::Switched if is_isolated => self.scatter.jump(value),
             _ => {
                 let noisy = self.scatter.next(value, claimed.max(step));
                 self.scores.weigh(Fault::Noise, noisy, at);
@@ -527,9 +542,11 @@ impl Diagnosis {
             .into_iter()
             .flatten()
             .any(|(min, max)| self.ends_reached((min, max)).any(|end| (peers.value - end).abs() * 5.0 <= max - min));
+
         let averages =
             self.last_seen.millis_after(self.runs.since()) as f64 * f64::from(AVERAGES) / limits.drift_after_ms as f64;
         let has_left = self.runs.left_baseline && averages >= 2.0 && self.runs.is_longer(2.0, 1.5);
+
         let sigma = self.claimed(limits).min(4.0 * peers.sigma).max(peers.sigma);
         let mut enough = (SIGMAS * sigma).max(limits.spread) + 1.5 * step;
         if self.nature.ordinary_sigma().is_none() {
@@ -539,6 +556,7 @@ impl Diagnosis {
         // A sheltered sensor may see no wind or no light for a whole day.
         let is_long = averages >= if self.nature.is_smooth() { 1.0 } else { f64::from(2 * AVERAGES) };
         let is_left_behind = is_long && self.runs.is_longer(12.0, 3.0) && self.runs.moved().abs() > enough;
+
         (has_left || is_left_behind) && !at_end && !self.is_at_floor(limits)
     }
 
@@ -549,9 +567,13 @@ impl Diagnosis {
 
     /// Whether the last value is the least that the sensor can report, where a healthy one rests: dust in clean air.
     fn is_at_floor(&self, limits: &Limits) -> bool {
-        let may_be_co2 = || self.unit().is_none_or(|unit| units::find(unit).is_some_and(|unit| unit.name == "ppm"));
-        self.nature == Nature::Steady
-            && (self.last == 0.0 || limits.min == Some(self.last) || (self.last == CO2_FLOOR && may_be_co2()))
+        if self.nature != Nature::Steady {
+            return false;
+        }
+
+        let is_co2_floor = self.last == CO2_FLOOR
+            && self.unit().is_none_or(|unit| units::find(unit).is_some_and(|unit| unit.name == "ppm"));
+        self.last == 0.0 || limits.min == Some(self.last) || is_co2_floor
     }
 
     fn reason(&self, fault: Fault) -> Reason {

@@ -48,20 +48,13 @@ impl Nature {
             Kind::Direction => return Self::Direction { turn: Measure::of(Some(kind), unit).turn.unwrap_or(360.0) },
             Kind::State | Kind::Counter | Kind::Sum | Kind::Alarm => return Self::Jumps { signed: false },
         }
+
         let name = channel.rsplit('/').next().unwrap_or(channel).to_lowercase();
-        let Some(unit) = unit.map(str::trim).filter(|unit| !unit.is_empty()) else {
-            return match () {
-                () if name.contains("temp") => Self::Temperature(Conversion::IDENTITY),
-                () if is_humidity(&name) => Self::Humidity,
-                () if SIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Jumps { signed: true },
-                () if AMBIENT_NAMES.iter().any(|part| name.replace("window", "").contains(part)) => Self::Ambient,
-                () if UNSIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Jumps { signed: false },
-                () => Self::Steady,
-            };
-        };
+        let Some(unit) = unit.map(str::trim).filter(|unit| !unit.is_empty()) else { return Self::by_name(&name) };
         if let Ok(to_celsius) = Conversion::between(Some(unit), "°C") {
             return Self::Temperature(to_celsius.for_differences(units::names_difference(channel)));
         }
+
         let Some(known) = units::find(unit) else { return Self::Steady };
         match known.measures {
             units::SHARE if unit.to_lowercase().contains("rh") || is_humidity(&name) => Self::Humidity,
@@ -69,6 +62,23 @@ impl Nature {
             measures if AMBIENT.contains(&measures) => Self::Ambient,
             measures if UNSIGNED.contains(&measures) || known.name == TURNS => Self::Jumps { signed: false },
             _ => Self::Steady,
+        }
+    }
+
+    /// The nature of a quantity without a unit, by the last part of its name in lower case.
+    fn by_name(name: &str) -> Self {
+        if name.contains("temp") {
+            Self::Temperature(Conversion::IDENTITY)
+        } else if is_humidity(name) {
+            Self::Humidity
+        } else if SIGNED_NAMES.iter().any(|part| name.contains(part)) {
+            Self::Jumps { signed: true }
+        } else if AMBIENT_NAMES.iter().any(|part| name.replace("window", "").contains(part)) {
+            Self::Ambient
+        } else if UNSIGNED_NAMES.iter().any(|part| name.contains(part)) {
+            Self::Jumps { signed: false }
+        } else {
+            Self::Steady
         }
     }
 

@@ -130,13 +130,16 @@ impl Levels {
         at: Wall,
     ) -> Vec<Option<Comparison>> {
         self.0.retain(|_, level| at.millis_after(level.learned_at) < RETAINED_MS);
-        let mut seen: BTreeMap<&GroupKey, Option<Snapshot>> = BTreeMap::new();
-        let mut compare = |(sensor, unit): &(Sensor, Option<String>)| {
+
+        let mut snapshots: BTreeMap<&GroupKey, Option<Snapshot>> = BTreeMap::new();
+        let comparisons = sensors.iter().map(|(sensor, unit)| {
             let (key, region) = group_of(groups, sensor)?;
-            let snapshot = || self.snapshot(groups, (key, region), sensor, drift_after_ms, at);
-            seen.entry(key).or_insert_with(snapshot).as_ref()?.compare(sensor, unit.as_deref())
-        };
-        sensors.iter().map(&mut compare).collect()
+            let snapshot = snapshots
+                .entry(key)
+                .or_insert_with(|| self.snapshot(groups, (key, region), sensor, drift_after_ms, at));
+            snapshot.as_ref()?.compare(sensor, unit.as_deref())
+        });
+        comparisons.collect()
     }
 
     /// Whether a sensor has any peer to be compared with.
@@ -170,26 +173,33 @@ impl Levels {
     ) -> Option<Snapshot> {
         let name = name_of(key);
         let id = xxh3_64(name.as_bytes());
-        let new =
-            || Level { unit: groups.unit_of(key, Some(region)), since: at, learned_at: at, sensors: BTreeMap::new() };
-        let level = self.0.entry(name).or_insert_with(new);
+        let level = self.0.entry(name).or_insert_with(|| Level {
+            unit: groups.unit_of(key, Some(region)),
+            since: at,
+            learned_at: at,
+            sensors: BTreeMap::new(),
+        });
         let nature = Nature::of(key.kind.unwrap_or_default(), own.channel.as_str(), level.unit.as_deref());
         let scope = Scope { rules: groups.rules(), region, node: &own.node, nature, drift_after_ms, at };
+
         let mut devices = BTreeSet::new();
         let mut voters = BTreeMap::new();
         for member in groups.members(key, region, level.unit.as_deref()) {
             let Some(voter) = Voter::of(&member, &scope) else { continue };
-            if level.sensors.get(&voter.name).is_some_and(|it| it.is_reset && it.time == Some(voter.time)) {
+            let tracked = level.sensors.get(&voter.name);
+            if tracked.is_some_and(|tracked| tracked.is_reset && tracked.time == Some(voter.time)) {
                 continue;
             }
             let is_copy = member.device.is_some_and(|device| !devices.insert(device));
             voters.insert(member.sensor, Voter { is_copy, ..voter });
         }
+
         let all: Vec<&Voter> = voters.values().collect();
         let kind = key.kind.unwrap_or_else(|| Kind::by_values(all.iter().map(|voter| voter.value)));
         if all.iter().filter(|voter| !voter.is_copy).count() < 2 || kind == Kind::State {
             return None;
         }
+
         level.update_members(&all, &scope);
         let compared = level.compare(&all, &scope)?;
         Some(Snapshot { id, unit: level.unit.clone(), since: level.since, voters, compared })
@@ -211,6 +221,7 @@ impl Level {
                 self.sensors.remove(&voter.name);
             }
         }
+
         if self.remote(scope.node) >= REMOTE_MAX {
             let present: VecSet<&str> = voters.iter().map(|voter| &*voter.name).collect();
             self.sensors.retain(|name, _| is_of(name, scope.node) || present.contains(&**name));
@@ -225,20 +236,22 @@ impl Level {
     /// The level of these sensors and their scatter around it. The scatter is the larger of the usual and the current
     /// one.
     fn peers(&mut self, voters: &[&Voter], scope: &Scope<'_>) -> Option<Peers> {
-        let voting = || voters.iter().filter(|voter| !voter.is_copy);
+        let voting = voters.iter().filter(|voter| !voter.is_copy);
         let mut known: Vec<(&Voter, &Tracker)> =
-            voting().filter_map(|voter| Some((*voter, &self.sensors.get(&voter.name)?.tracker))).collect();
+            voting.clone().filter_map(|voter| Some((*voter, &self.sensors.get(&voter.name)?.tracker))).collect();
         // If all sensors are flagged they still vote, or none could ever recover.
         if known.iter().any(|(voter, _)| voter.mark.is_none()) {
             known.retain(|(voter, _)| voter.mark.is_none());
         }
+
         let typical = median_of(known.iter().map(|(_, tracker)| tracker.scatter()));
         let mut values: Vec<f64> = known.iter().map(|(voter, tracker)| voter.value - tracker.offset()).collect();
         if values.is_empty() {
-            values = voting().map(|voter| voter.value).collect();
+            values = voting.map(|voter| voter.value).collect();
             self.since = scope.at;
             self.sensors.clear();
         }
+
         let turn = scope.nature.turn();
         let first = *values.first()?;
         let value = first + median_of(values.iter().map(|value| shortest(value - first, turn)))?;
@@ -253,10 +266,12 @@ impl Level {
     fn compare(&mut self, voters: &[&Voter], scope: &Scope<'_>) -> Option<BTreeMap<String, (Peers, Baseline)>> {
         let peers = self.peers(voters, scope)?;
         self.learned_at = scope.at;
+
         let turn = scope.nature.turn();
         let sound = voters.iter().filter(|voter| voter.mark.is_none() && !voter.is_copy).count();
         let mut remote = self.remote(scope.node);
         let mut compared = BTreeMap::new();
+
         for voter in voters {
             if !voter.is_own && !self.sensors.contains_key(&voter.name) {
                 if voter.mark.is_some() || remote >= REMOTE_MAX {
@@ -264,14 +279,18 @@ impl Level {
                 }
                 remote += 1;
             }
-            let new = || Tracked { record: voter.record, ..Tracked::default() };
-            let Tracked { time, tracker, .. } = self.sensors.entry(voter.name.clone()).or_insert_with(new);
+
+            let entry = self.sensors.entry(voter.name.clone());
+            let Tracked { time, tracker, .. } =
+                entry.or_insert_with(|| Tracked { record: voter.record, ..Tracked::default() });
             let off = |tracker: &Tracker| shortest(voter.value - peers.value - tracker.offset(), turn);
-            if time.replace(voter.time) != Some(voter.time) && voter.mark != Some(Fault::Stuck) {
+            let is_new_reading = time.replace(voter.time) != Some(voter.time);
+            if is_new_reading && voter.mark != Some(Fault::Stuck) {
                 let can_drift = voter.tolerance.can_drift && (sound >= SENSORS_MIN || tracker.drifts());
                 let tolerance = Tolerance { can_drift, ..voter.tolerance };
                 tracker.next(scope.at, tracker.offset() + off(tracker), peers, &tolerance);
             }
+
             if voter.is_own {
                 // With two sensors the level lies halfway between them, so compare each with the other instead.
                 let is_pair = sound == 2 && voter.mark.is_none();
@@ -309,14 +328,18 @@ impl Voter {
         let lasting = [Fault::Drift, Fault::Stuck, Fault::Noise, Fault::Battery];
         let mark = lasting.into_iter().find(|fault| member.fault.as_deref() == Some(fault.as_str()));
         let is_fresh = at.millis_after(member.time) <= member.ttl_ms.unwrap_or(rules.params().ttl_ms) as i64;
-        if !is_fresh || !member.is_computable() || mark.is_none() && member.fault.is_some() {
+        let has_other_fault = mark.is_none() && member.fault.is_some();
+        if !is_fresh || !member.is_computable() || has_other_fault {
             return None;
         }
+
         let Sensor { node, channel } = &member.sensor;
         let rule = rules.calibration(region, node, channel, member.time);
-        let record = rule.map(|rule| (rule.offset, rule.gain, &rule.date));
-        let text = |record| serde_json::to_vec(&record).expect("numbers and texts are JSON");
+        let record = rule.map_or(0, |rule| {
+            xxh3_64(&serde_json::to_vec(&(rule.offset, rule.gain, &rule.date)).expect("numbers and texts are JSON"))
+        });
         let (offset, gain) = rule.map(Record::of).map_or((0.0, 1.0), |record| (record.offset, record.gain));
+
         let sigma = member.own_sigma().unwrap_or(gain.abs() * nature.ordinary_sigma().unwrap_or(0.0));
         // A reference never counts as drifting, since its peers may drift together. Nor do wind and light sensors,
         // which can differ for days because of their orientation.
@@ -326,7 +349,7 @@ impl Voter {
             name: format!("{node}:{channel}"),
             value: member.value?,
             time: member.time,
-            record: record.map_or(0, |record| xxh3_64(&text(record))),
+            record,
             correction: (offset, gain),
             mark,
             tolerance: Tolerance { sigma, step, spread: member.spread, drift_after_ms, can_drift, turn: nature.turn() },

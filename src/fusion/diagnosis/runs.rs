@@ -56,8 +56,10 @@ impl Steps {
         if self.has_varied() {
             return self.smallest;
         }
-        let fits = |step: &&f64| value != 0.0 && (value / **step - (value / **step).round()).abs() < 1e-6;
-        [1.0, 0.5, 0.1].iter().find(fits).copied().unwrap_or(0.0)
+        let fitting = [1.0, 0.5, 0.1]
+            .into_iter()
+            .find(|step| value != 0.0 && (value / step - (value / step).round()).abs() < 1e-6);
+        fitting.unwrap_or(0.0)
     }
 }
 
@@ -110,7 +112,9 @@ impl Runs {
     /// Records the peers' level. For angles, `turn` is a full turn.
     pub(super) fn beside(&mut self, peers: f64, turn: Option<f64>) {
         let moved = shortest(f64::from(peers as f32 - *self.peers.get_or_insert(peers as f32)), turn) as f32;
-        self.moved = if moved.abs() > self.moved.abs() { moved } else { self.moved };
+        if moved.abs() > self.moved.abs() {
+            self.moved = moved;
+        }
     }
 
     /// Forgets the peers' level, since its basis has changed.

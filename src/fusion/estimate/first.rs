@@ -3,9 +3,11 @@
 //! In that edition, sensors that state no uncertainty get the group's scatter, however few sensors there are. The
 //! interval may exclude the value. Angles, states and counters are averaged like amounts.
 
-use crate::estimate::{Estimate, OUTLIER, Part, Status, Subject, blank, budget, data_of, span};
+use crate::estimate::{
+    Estimate, OUTLIER, Part, Status, Subject, between_ends, blank, budget, datum_of, interval_of, span,
+};
 use crate::interval::Interval;
-use crate::partial::{Member, Rejected, Sketch, Sorted, Terms, rejected};
+use crate::partial::{Rejected, Sketch, Sorted, Terms, rejected};
 use crate::robust::{Datum, HUBER_C};
 use crate::uncertainty::first::voters;
 use crate::{interval, robust};
@@ -18,9 +20,11 @@ pub(crate) fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at
     let mut rejects: Vec<Rejected> = sorted.faulty.iter().map(|(m, reason)| rejected(m, reason.clone())).collect();
     let intervals: Vec<(Interval, u64)> =
         data.iter().map(|d| (Interval::around(d.value, terms.coverage * d.sigma), 1)).collect();
+
     let mut estimate = blank(subject, sorted.faulty.len() as u64, data.len() as u64, sorted.stale.len() as u64, terms);
     estimate.oldest = voters.iter().map(|(member, _)| member.time).min();
     estimate.newest = voters.iter().map(|(member, _)| member.time).max();
+
     let budget = budget(data.len() as u64, terms);
     let Some((location, flags)) = location(&data, budget) else {
         estimate.rejected = rejects;
@@ -28,18 +32,20 @@ pub(crate) fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at
     };
     let agreed = terms.method.apply(&intervals, budget);
     fill(&mut estimate, location, &intervals, agreed, budget);
-    let part = |((member, d), part): (&(&'a Member, Datum), &bool)| Part {
+
+    let parts = voters.iter().zip(&flags).map(|((member, d), is_used)| Part {
         member,
         sigma: Some(d.sigma),
-        weight: if *part { 1.0 / (d.sigma * d.sigma) } else { 0.0 },
+        weight: if *is_used { 1.0 / (d.sigma * d.sigma) } else { 0.0 },
         off: Some(d.value - location.value),
-        reason: (!part).then_some(OUTLIER),
-    };
-    let parts: Vec<Part<'a>> = voters.iter().zip(&flags).map(part).collect();
+        reason: (!is_used).then_some(OUTLIER),
+    });
+    let parts: Vec<Part<'a>> = parts.collect();
+
     let out = parts.iter().filter(|part| part.reason.is_some());
     rejects.extend(out.map(|part| rejected(part.member, OUTLIER.to_owned())));
-    rejects.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
     estimate.rejected = rejects;
+    estimate.sort_rejected();
     estimate.used = flags.iter().filter(|part| **part).count() as u64;
     (estimate, parts)
 }
@@ -51,26 +57,21 @@ pub(crate) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Est
     estimate.rejected = sketch.named.clone();
     estimate.oldest = sketch.oldest;
     estimate.newest = sketch.newest;
-    let data = data_of(&sketch.grid);
+
+    let data: Vec<Datum> = sketch.grid.cells().map(|cell| datum_of(&cell)).collect();
     let budget = budget(voters, terms);
     let Some((location, parts)) = location(&data, budget) else { return estimate };
-    let intervals: Vec<(Interval, u64)> = sketch
-        .grid
-        .cells()
-        .map(|cell| {
-            let reach = terms.coverage * cell.sigma;
-            (Interval::new(cell.range.lo - reach, cell.range.hi + reach), cell.count)
-        })
-        .collect();
-    let once = |ends: &[f64]| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>();
+
+    let intervals: Vec<_> = sketch.grid.cells().map(|cell| interval_of(&cell, terms)).collect();
     // Use the sketch's exact interval endpoints if it has enough. Otherwise use the cells, which are rounded outward
     // and so still contain the true value.
     let agreed = if (budget as usize) < sketch.lowers.len() {
-        interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget)
+        between_ends(sketch, budget)
     } else {
         terms.method.apply(&intervals, budget)
     };
     fill(&mut estimate, location, &intervals, agreed, budget);
+
     estimate.used = data.iter().zip(&parts).filter(|(_, part)| **part).map(|(d, _)| d.count).sum();
     estimate.unnamed = (estimate.n - estimate.used).saturating_sub(estimate.rejected.len() as u64);
     // The grid moves each value, and so each median, by at most half a cell. The deviations that determine the outlier
@@ -82,19 +83,15 @@ pub(crate) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Est
 fn fill(estimate: &mut Estimate, location: Location, all: &[(Interval, u64)], agreed: Option<Interval>, budget: u64) {
     estimate.value = Some(location.value);
     estimate.inflation = location.inflation;
-    match agreed.filter(|_| interval::is_consistent(all, budget)) {
-        Some(agreed) => {
-            estimate.status = Status::Ok;
-            estimate.sigma = Some(location.sigma);
-            estimate.interval = Some(agreed);
-        }
+    if let Some(agreed) = agreed
+        && interval::is_consistent(all, budget)
+    {
+        estimate.status = Status::Ok;
+        estimate.sigma = Some(location.sigma);
+        estimate.interval = Some(agreed);
+    } else {
         // It is unknown which sensors are right, so use the hull of all intervals.
-        None => {
-            let span = span(all);
-            estimate.status = Status::Inconsistent;
-            estimate.sigma = Some(span.width() / 2.0);
-            estimate.interval = Some(span);
-        }
+        estimate.set_inconsistent(span(all));
     }
 }
 
@@ -135,6 +132,7 @@ pub fn location(data: &[Datum], budget: u64) -> Option<(Location, Vec<bool>)> {
         let mut values: Vec<(f64, u64)> = rest.iter().map(|d| (d.value, d.count)).collect();
         center = robust::median(&mut values)?;
         scale = robust_inflation(&rest, center);
+
         let before = rest.len();
         for (d, part) in data.iter().zip(&mut part) {
             *part &= (d.value - center).abs() <= GATE * scale * d.sigma;
@@ -148,6 +146,7 @@ pub fn location(data: &[Datum], budget: u64) -> Option<(Location, Vec<bool>)> {
             break;
         }
     }
+
     let (value, weights) = robust::huber(&rest, center, scale, HUBER_C);
     let inflation = robust::birge_ratio(&rest, value);
     let n = robust::number(data);

@@ -460,6 +460,7 @@ fn with_a_third_arbitrarily_faulty_the_estimate_and_the_interval_hold() {
         let faulty = faults_tolerated(n) as usize;
         let (mut within, mut covered, mut mean_within) = (0, 0, 0);
         let mut ratio = Vec::new();
+
         for window in 0..500 {
             let truth = 20.0 + gauss(&mut rng);
             let collusion = (rng.unit() - 0.5) * 20.0;
@@ -471,6 +472,7 @@ fn with_a_third_arbitrarily_faulty_the_estimate_and_the_interval_hold() {
                 (true, _) => truth + (rng.unit() - 0.5) * 40.0,
             };
             let values: Vec<f64> = (0..n as usize).map(|i| value(i, &mut rng)).collect();
+
             let found = fuse(&values);
             let healthy = fuse(&values[faulty..]);
             let sigma = found.sigma.unwrap();
@@ -480,6 +482,7 @@ fn with_a_third_arbitrarily_faulty_the_estimate_and_the_interval_hold() {
             let mean = values.iter().sum::<f64>() / n as f64;
             mean_within += u32::from((mean - truth).abs() <= 2.0 * sigma);
         }
+
         ratio.sort_by(f64::total_cmp);
         assert!(within >= 475, "n {n}: {within}");
         assert!(covered >= 495, "n {n}: {covered}");

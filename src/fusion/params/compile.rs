@@ -7,7 +7,7 @@ use crate::calibration::Record;
 use crate::derived::Derived;
 use crate::params::groups::Compiled;
 use crate::params::index::RuleIndex;
-use crate::params::{Edition, FusionParams, GroupRule, Retention, Rules, Ttl};
+use crate::params::{Edition, FusionParams, GroupRule, Retention, Rules, SensorRule, Ttl};
 use crate::partial::NUMBER_MAX;
 use sensorctl_values::pattern::{Glob, Pattern};
 use sensorctl_values::spelling::{check_label, written};
@@ -29,10 +29,11 @@ impl Rules {
             let why = format!("edition {} is newer than this program; take a newer one", params.edition.0);
             return Err(RuleError { rule: "fusion".into(), why });
         }
+
         let mut by_name = BTreeMap::new();
         let mut groups = Vec::new();
         for (at, rule) in params.groups.iter().enumerate() {
-            let error = |why: String| RuleError { rule: format!("group {:?}", rule.name), why };
+            let error = |why| group_error(rule, why);
             if rule.name.is_empty() || by_name.insert(rule.name.clone(), at).is_some() {
                 return Err(error("every group needs a name of its own".into()));
             }
@@ -42,29 +43,23 @@ impl Rules {
             }
             groups.push(Compiled::of(rule, params.edition).map_err(|why| error(why.to_string()))?);
         }
+
         let exclude = params.exclude.iter().map(|text| {
             let rule = "exclude".to_owned();
             Glob::new(text).map_err(|e| RuleError { rule, why: format!("{text:?} is not a valid glob: {}", e.msg) })
         });
         let exclude = exclude.collect::<Result<Vec<_>, _>>()?;
+
         let mut sensors = Vec::new();
         let mut sensor_index = RuleIndex::default();
         for (at, rule) in params.sensors.iter().enumerate() {
-            let error = |why: String| RuleError { rule: format!("sensors {:?}", rule.sensors), why };
-            sensors.push(Pattern::parse(&rule.sensors).map_err(|e| error(e.to_string()))?);
-            for (name, value) in [("sigma", rule.sigma), ("spread", rule.spread)] {
-                if value.is_some_and(|value| !(value >= 0.0 && value.is_finite())) {
-                    return Err(error(format!("{name} must not be negative")));
-                }
-            }
-            if rule.min.zip(rule.max).is_some_and(|(min, max)| min.partial_cmp(&max) != Some(std::cmp::Ordering::Less))
-            {
-                return Err(error("min must be below max".into()));
-            }
-            Record::check(rule).map_err(|why| error(why.to_string()))?;
+            let pattern =
+                compile_sensor(rule).map_err(|why| RuleError { rule: format!("sensors {:?}", rule.sensors), why })?;
+            sensors.push(pattern);
             let channel = rule.sensors.split_once(':').map_or(&*rule.sensors, |(_, channel)| channel);
             sensor_index.add(at, sensors[at].only_node().unwrap_or("*"), &written(channel));
         }
+
         let mut derived: Vec<Derived> = Vec::new();
         for rule in &params.derived {
             let error = |why: String| RuleError { rule: format!("derived {:?}", rule.name), why };
@@ -76,13 +71,15 @@ impl Rules {
             }
             derived.push(new);
         }
-        let finite = (0.0..=1e3).contains(&params.walk) && params.coverage > 0.0 && params.coverage <= 1e3;
-        if !finite {
+
+        let are_in_range = (0.0..=1e3).contains(&params.walk) && params.coverage > 0.0 && params.coverage <= 1e3;
+        if !are_in_range {
             return Err(RuleError {
                 rule: "fusion".into(),
                 why: "walk and coverage must be positive, and 1000 at most".into(),
             });
         }
+
         let ttls = params.groups.iter().map(|rule| rule.ttl).chain(params.sensors.iter().map(|rule| rule.ttl));
         Ok(Self {
             has_group_ttl: params.groups.iter().any(|rule| rule.ttl.is_some()),
@@ -107,23 +104,44 @@ impl Rules {
     /// If a name of a gateway is no valid glob.
     #[doc(hidden)]
     pub fn with_gateways_of(&self, groups: &[GroupRule]) -> Result<Self, RuleError> {
-        let compile = |rule: &GroupRule| {
-            let error = |why| RuleError { rule: format!("group {:?}", rule.name), why };
-            Compiled::of(rule, self.params.edition).map_err(|why| error(why.to_string()))
-        };
+        let compiled = groups
+            .iter()
+            .map(|rule| Compiled::of(rule, self.params.edition).map_err(|why| group_error(rule, why.to_string())));
         Ok(Self {
-            groups: groups.iter().map(compile).collect::<Result<_, _>>()?,
+            groups: compiled.collect::<Result<_, _>>()?,
             group_index: Arc::new(index_of(groups)),
             ..self.clone()
         })
     }
 }
 
+fn group_error(rule: &GroupRule, why: String) -> RuleError {
+    RuleError { rule: format!("group {:?}", rule.name), why }
+}
+
+/// Reads the pattern of a sensor's rule, and checks its numbers.
+fn compile_sensor(rule: &SensorRule) -> Result<Pattern, String> {
+    let pattern = Pattern::parse(&rule.sensors).map_err(|e| e.to_string())?;
+
+    for (name, value) in [("sigma", rule.sigma), ("spread", rule.spread)] {
+        if value.is_some_and(|value| !(value >= 0.0 && value.is_finite())) {
+            return Err(format!("{name} must not be negative"));
+        }
+    }
+    if rule.min.zip(rule.max).is_some_and(|(min, max)| min.partial_cmp(&max) != Some(std::cmp::Ordering::Less)) {
+        return Err("min must be below max".into());
+    }
+    Record::check(rule).map_err(|why| why.to_string())?;
+    Ok(pattern)
+}
+
 fn index_of(groups: &[GroupRule]) -> RuleIndex {
     let mut index = RuleIndex::default();
     for (at, rule) in groups.iter().enumerate() {
         for node in rule.nodes.iter().map(String::as_str).chain(rule.nodes.is_empty().then_some("*")) {
-            rule.channels.iter().for_each(|channel| index.add(at, node, channel));
+            for channel in &rule.channels {
+                index.add(at, node, channel);
+            }
         }
     }
     index

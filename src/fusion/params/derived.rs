@@ -1,7 +1,7 @@
 //! Which rule makes a derived value.
 
 use crate::derived::{Derived, DerivedRule};
-use crate::params::{GroupRule, Rules};
+use crate::params::Rules;
 use crate::template::Template;
 
 impl Rules {
@@ -18,8 +18,8 @@ impl Rules {
 
     /// The rule that makes the derived value of this name. A group keeps its name if a placeholder would give it too.
     pub(crate) fn derived_of(&self, name: &str) -> Option<&Derived> {
-        let made = || self.derived.iter().find(|derived| derived.makes(name) && self.index_of(name).is_none());
-        self.derived.iter().find(|derived| !derived.has_placeholders() && derived.name() == name).or_else(made)
+        let named = self.derived.iter().find(|derived| !derived.has_placeholders() && derived.name() == name);
+        named.or_else(|| self.derived.iter().find(|derived| derived.makes(name) && self.index_of(name).is_none()))
     }
 
     /// Whether the names of some derived values depend on the sensors that exist.
@@ -31,11 +31,15 @@ impl Rules {
     /// The groups that a derived value names as inputs, and that no rule makes.
     #[doc(hidden)]
     pub fn unknown_inputs<'a>(&'a self, rule: &'a DerivedRule) -> impl Iterator<Item = &'a str> {
-        let is_known = |name: &str| {
-            let template = Template::parse(name).and_then(Result::ok);
-            let fits = |group: &GroupRule| template.as_ref().is_some_and(|it| it.fit(&group.name).is_some());
-            name.contains(['*', '?', '[']) || self.rule_of(name).is_some() || self.params.groups.iter().any(fits)
-        };
-        rule.of.iter().filter_map(|input| Some(input.rsplit_once(':')?.0)).filter(move |name| !is_known(name))
+        rule.of.iter().filter_map(|input| Some(input.rsplit_once(':')?.0)).filter(|name| !self.may_name_group(name))
+    }
+
+    /// Whether the group of an input is a glob, the name of a group, or a template that fits one.
+    fn may_name_group(&self, name: &str) -> bool {
+        if name.contains(['*', '?', '[']) || self.rule_of(name).is_some() {
+            return true;
+        }
+        let Some(Ok(template)) = Template::parse(name) else { return false };
+        self.params.groups.iter().any(|group| template.fit(&group.name).is_some())
     }
 }

@@ -20,11 +20,11 @@ impl Rules {
     ) -> impl Iterator<Item = (Cow<'a, str>, &'a GroupRule)> {
         let name = self.name_of(channel);
         self.group_index.candidates(node.as_str(), &name).into_iter().filter_map(move |at| {
-            let (rule, compiled) = (&self.params.groups[at], &self.groups[at]);
-            let here = compiled.nodes.is_empty() || fits(&compiled.nodes, node.as_str());
-            if !here {
+            let compiled = &self.groups[at];
+            if !compiled.nodes.is_empty() && !fits(&compiled.nodes, node.as_str()) {
                 return None;
             }
+            let rule = &self.params.groups[at];
             Some((compiled.group(rule, &name)?, rule))
         })
     }
@@ -55,15 +55,18 @@ impl Rules {
         let label = self.params.groups[at].label.as_ref()?;
         let Some(name) = &self.groups[at].name else { return Some(label.clone()) };
         let values = name.fit(group)?;
-        let fill = |text: String, (name, value): (&String, &&str)| text.replace(&format!("{{{name}}}"), value);
-        let filled = name.names().iter().zip(&values).fold(label.clone(), fill);
+        let mut filled = label.clone();
+        for (name, value) in name.names().iter().zip(&values) {
+            filled = filled.replace(&format!("{{{name}}}"), value);
+        }
         Some(if filled == *label { format!("{label} {}", values.join(" ")) } else { filled })
     }
 
     pub(super) fn index_of(&self, group: &str) -> Option<usize> {
-        let made =
-            || self.groups.iter().position(|compiled| compiled.name.as_ref().is_some_and(|n| n.fit(group).is_some()));
-        self.by_name.get(group).copied().or_else(made)
+        let named = self.by_name.get(group).copied();
+        named.or_else(|| {
+            self.groups.iter().position(|compiled| compiled.name.as_ref().is_some_and(|name| name.fit(group).is_some()))
+        })
     }
 }
 
@@ -99,6 +102,7 @@ impl Compiled {
         if rule.channels.is_empty() {
             return Err(GroupError::NoChannels);
         }
+
         let glob = |text: &String| Glob::new(text).map_err(|error| GroupError::Glob { text: text.clone(), error });
         let mut channels = Vec::new();
         let mut templates = Vec::new();
@@ -113,15 +117,12 @@ impl Compiled {
             }
         }
         let nodes = rule.nodes.iter().map(glob).collect::<Result<Vec<_>, _>>()?;
+
         let Some(first) = templates.first() else { return Ok(Self { channels, templates, name: None, nodes }) };
-        let sorted = |template: &Template| {
-            let mut names = template.names().to_vec();
-            names.sort();
-            names
-        };
-        if !channels.is_empty() || templates.iter().any(|template| sorted(template) != sorted(first)) {
+        if !channels.is_empty() || templates.iter().any(|template| sorted_names(template) != sorted_names(first)) {
             return Err(GroupError::MixedPlaceholders);
         }
+
         let named = Template::of_name(&rule.name, first)?;
         match named.names().iter().find(|name| !first.names().contains(name)) {
             Some(name) => Err(GroupError::UnknownPlaceholder { name: name.clone() }),
@@ -137,13 +138,18 @@ impl Compiled {
         let name = self.name.as_ref()?;
         self.templates.iter().find_map(|template| {
             let values = template.fit(channel)?;
-            let value = |name: &str| {
+            Some(Cow::Owned(name.fill(|name| {
                 let at = template.names().iter().position(|known| known == name);
                 at.map(|at| values[at].to_owned()).unwrap_or_default()
-            };
-            Some(Cow::Owned(name.fill(value)))
+            })))
         })
     }
+}
+
+fn sorted_names(template: &Template) -> Vec<String> {
+    let mut names = template.names().to_vec();
+    names.sort();
+    names
 }
 
 fn fits(globs: &[Glob], text: &str) -> bool {

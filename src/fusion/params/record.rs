@@ -46,10 +46,12 @@ impl Record {
     /// Checks the keys of a rule that belong to a record.
     pub(super) fn check(rule: &SensorRule) -> Result<(), RecordError> {
         let Self { offset, gain, scatter, shared_sigma, range } = Self::of(rule);
-        let has_details = scatter.or(shared_sigma).is_some() || range.is_some();
-        if !rule.has_record() && (has_details || rule.date.is_some() || rule.origin.is_some()) {
+        let has_details =
+            scatter.or(shared_sigma).is_some() || range.is_some() || rule.date.is_some() || rule.origin.is_some();
+        if has_details && !rule.has_record() {
             return Err(RecordError::DetailsWithoutRecord);
         }
+
         if !(0.0..=NUMBER_MAX).contains(&offset.abs()) {
             return Err(RecordError::Offset);
         }
@@ -64,6 +66,7 @@ impl Record {
         if range.is_some_and(|[low, high]| !(-NUMBER_MAX <= low && low <= high && high <= NUMBER_MAX)) {
             return Err(RecordError::Range);
         }
+
         for (key, text) in [("date", &rule.date), ("origin", &rule.origin)] {
             if text.as_deref().is_some_and(|text| check_label(text).is_err()) {
                 return Err(RecordError::Label { key });

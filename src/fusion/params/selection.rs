@@ -15,11 +15,10 @@ impl GroupRule {
     /// The entry of `quantities` that a channel measures. Its name counts only if its reading states no quantity.
     #[doc(hidden)]
     pub fn listed_quantity(&self, channel: &str, stated: Option<&str>) -> Option<&str> {
-        let is_measured = |listed: &&str| {
+        self.quantities.iter().map(String::as_str).find(|listed| {
             let measured = stated.unwrap_or_else(|| last_part(channel));
             *listed == measured || are_synonyms(listed, measured)
-        };
-        self.quantities.iter().map(String::as_str).find(is_measured)
+        })
     }
 
     /// Whether a pattern that ends in the channel's own name matches it.

@@ -23,10 +23,10 @@ impl Rules {
             return None;
         }
         let name = self.name_of(channel);
-        let fits = |at: usize| {
+        let first = self.sensor_index.first(node.as_str(), &name, |at| {
             has(&self.params.sensors[at]) && self.sensors[at].matches(region.as_str(), node.as_str(), &name)
-        };
-        self.sensor_index.first(node.as_str(), &name, fits).map(|at| &self.params.sensors[at])
+        });
+        first.map(|at| &self.params.sensors[at])
     }
 
     /// The rule with a sensor's calibration record at time `at`: the first rule in effect by then, or a newer one in
@@ -36,17 +36,28 @@ impl Rules {
         if self.sensors.is_empty() {
             return None;
         }
+
         let name = self.name_of(channel);
         let mut found: Option<(&SensorRule, Option<Wall>)> = None;
         for index in self.sensor_index.candidates(node.as_str(), &name) {
             let rule = &self.params.sensors[index];
-            // Equal patterns match alike, and comparing them is cheaper.
-            let matches = || self.sensors[index].matches(region.as_str(), node.as_str(), &name);
-            if rule.has_record() && found.map_or_else(matches, |(first, _)| first.sensors == rule.sensors) {
-                let from = rule.holds_from();
-                if from <= Some(at) && found.is_none_or(|(_, newest)| newest < from) {
-                    found = Some((rule, from));
-                }
+            let applies = rule.has_record()
+                && match found {
+                    // Equal patterns match alike, and comparing them is cheaper.
+                    Some((first, _)) => first.sensors == rule.sensors,
+                    None => self.sensors[index].matches(region.as_str(), node.as_str(), &name),
+                };
+            if !applies {
+                continue;
+            }
+
+            // A record without a date has always been in effect, and is older than any with one.
+            let from = rule.holds_from();
+            let is_in_effect = from.is_none_or(|from| from <= at);
+            let is_newer =
+                found.is_none_or(|(_, newest)| from.is_some_and(|from| newest.is_none_or(|newest| newest < from)));
+            if is_in_effect && is_newer {
+                found = Some((rule, from));
             }
         }
         found.map(|(rule, _)| rule)
@@ -96,7 +107,6 @@ impl Rules {
     #[doc(hidden)]
     pub fn kind_by_rule(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<Kind> {
         let of_sensor = self.sensor(region, node, channel).and_then(|rule| rule.kind);
-        let of_group = || self.groups_of(node, channel).find_map(|(_, rule)| rule.kind);
-        of_sensor.or_else(of_group)
+        of_sensor.or_else(|| self.groups_of(node, channel).find_map(|(_, rule)| rule.kind))
     }
 }

@@ -74,6 +74,12 @@ struct Settings {
     date: Option<String>,
 }
 
+impl Settings {
+    fn if_any(self) -> Option<Self> {
+        (self != Self::default()).then_some(self)
+    }
+}
+
 impl Default for StoredParams {
     fn default() -> Self {
         Self::from(FusionParams { edition: Edition::FIRST, ..FusionParams::default() })
@@ -85,19 +91,21 @@ impl From<FusionParams> for StoredParams {
         let walk = (params.is_default_walk_set || params.walk != DEFAULT_WALK).then_some(params.walk);
         let FusionParams { edition, ttl_ms, coverage, method, mut groups, mut sensors, mut derived, exclude, .. } =
             params;
-        let is_newer = |rule: &DerivedRule| {
-            matches!(rule.operation, Operation::VapourPressureDeficit | Operation::AbsoluteHumidity)
-        };
-        let newer_derived = take(&mut derived, |rule| is_newer(rule).then(|| rule.clone()));
-        derived.retain(|rule| !is_newer(rule));
-        groups.iter_mut().for_each(|rule| rule.label = None);
-        sensors.iter_mut().for_each(|rule| rule.origin = None);
-        let if_any = |settings: Settings| (settings != Settings::default()).then_some(settings);
+
+        for rule in &mut groups {
+            rule.label = None;
+        }
+        for rule in &mut sensors {
+            rule.origin = None;
+        }
+
+        let newer_derived = take(&mut derived, |rule| has_newer_operation(rule).then(|| rule.clone()));
+        derived.retain(|rule| !has_newer_operation(rule));
         let group_settings = take(&mut groups, |rule| {
-            if_any(Settings { ttl: rule.ttl.take(), shared_sigma: rule.shared_sigma.take(), ..Settings::default() })
+            Settings { ttl: rule.ttl.take(), shared_sigma: rule.shared_sigma.take(), ..Settings::default() }.if_any()
         });
         let sensor_settings = take(&mut sensors, |rule| {
-            if_any(Settings {
+            let settings = Settings {
                 ttl: rule.ttl.take(),
                 keep: rule.keep.take(),
                 reference: rule.reference.take(),
@@ -107,8 +115,10 @@ impl From<FusionParams> for StoredParams {
                 shared_sigma: rule.shared_sigma.take(),
                 range: rule.range.take(),
                 date: rule.date.take().filter(|text| date::parse(text).is_some()),
-            })
+            };
+            settings.if_any()
         });
+
         Self {
             edition,
             ttl_ms,
@@ -137,11 +147,15 @@ impl From<StoredParams> for FusionParams {
             stored;
         let walk = stored.walk.unwrap_or(DEFAULT_WALK);
         let is_default_walk_set = stored.walk == Some(DEFAULT_WALK);
+
         for (at, rule) in stored.newer_derived {
             derived.insert(at.min(derived.len()), rule);
         }
         put_back(&mut groups, stored.group_kinds, |rule, kind| rule.kind = Some(kind));
-        put_back(&mut groups, stored.group_settings, |rule, s| (rule.ttl, rule.shared_sigma) = (s.ttl, s.shared_sigma));
+        put_back(&mut groups, stored.group_settings, |rule, settings| {
+            rule.ttl = settings.ttl;
+            rule.shared_sigma = settings.shared_sigma;
+        });
         put_back(&mut groups, stored.group_quantities, |rule, quantities| rule.quantities = quantities);
         put_back(&mut sensors, stored.sensor_kinds, |rule, kind| rule.kind = Some(kind));
         put_back(&mut sensors, stored.sensor_settings, |rule, settings| {
@@ -149,8 +163,14 @@ impl From<StoredParams> for FusionParams {
             let rest = std::mem::take(rule);
             *rule = SensorRule { ttl, keep, reference, offset, gain, scatter, shared_sigma, range, date, ..rest };
         });
+
         Self { edition, ttl_ms, walk, is_default_walk_set, coverage, method, groups, sensors, derived, exclude }
     }
+}
+
+/// Whether version 0.1.1 lacks the rule's operation.
+fn has_newer_operation(rule: &DerivedRule) -> bool {
+    matches!(rule.operation, Operation::VapourPressureDeficit | Operation::AbsoluteHumidity)
 }
 
 /// Removes a setting from each rule that has it, and returns the removed values by rule index.

@@ -73,10 +73,11 @@ impl Rules {
     /// default allows for one missed report, if the sensor states its interval.
     #[doc(hidden)]
     pub fn ttl_of(&self, region: &RegionId, node: &NodeId, channel: &Channel, interval_s: Option<u32>) -> u64 {
-        let own = self.first_with((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
-        let of_groups =
-            || self.has_group_ttl.then(|| self.groups_of(node, channel).filter_map(|(_, rule)| rule.ttl).max())?;
-        own.or_else(of_groups).map_or_else(|| self.general_ttl_ms(interval_s), Ttl::as_millis)
+        let mut ttl = self.first_with((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
+        if ttl.is_none() && self.has_group_ttl {
+            ttl = self.groups_of(node, channel).filter_map(|(_, rule)| rule.ttl).max();
+        }
+        ttl.map_or_else(|| self.general_ttl_ms(interval_s), Ttl::as_millis)
     }
 
     /// The `ttl` of a sensor that no rule gives one. A general `ttl` below the default is a limit for all sensors.

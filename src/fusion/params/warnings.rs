@@ -50,7 +50,6 @@ impl Rules {
 /// A character in a pattern that no channel can contain.
 fn impossible(pattern: &str) -> Option<char> {
     let filled = Template::parse(pattern).and_then(Result::ok).map(|template| template.fill(|_| "x".into()));
-    let of_globs = |letter: &char| "*?[]!".contains(*letter);
     let plain = filled.unwrap_or_else(|| pattern.to_owned());
-    plain.chars().filter(|letter| !of_globs(letter)).find(|letter| Channel::new(&letter.to_string()).is_err())
+    plain.chars().filter(|letter| !"*?[]!".contains(*letter)).find(|letter| Channel::new(&letter.to_string()).is_err())
 }

@@ -21,6 +21,7 @@ static DIMENSIONS: LazyLock<Vec<(&'static str, Vec<Named>)>> = LazyLock::new(|| 
             dimensions.push((name.trim_end_matches(']'), Vec::new()));
             continue;
         }
+
         let mut columns = line.split('\t');
         let names = columns.next().expect("a line has a first column");
         let mut number = || columns.next().map_or(0.0, |text| text.parse().expect("the table holds numbers"));
@@ -28,8 +29,11 @@ static DIMENSIONS: LazyLock<Vec<(&'static str, Vec<Named>)>> = LazyLock::new(|| 
         let (_, units) = dimensions.last_mut().expect("a dimension precedes its units");
         units.extend(names.split('|').map(|name| (name, conversion)));
     }
+
     // Of two units of the same name the first counts: the sort keeps their order.
-    dimensions.iter_mut().for_each(|(_, units)| units.sort_by_key(|(name, _)| *name));
+    for (_, units) in &mut dimensions {
+        units.sort_by_key(|(name, _)| *name);
+    }
     dimensions
 });
 
@@ -39,8 +43,8 @@ pub(crate) fn between(from: Option<&str>, to: &str) -> Result<Conversion, UnitEr
     if from_text == to || alias(from_text) == alias(to) {
         return Ok(Conversion::IDENTITY);
     }
-    let both = |units: &Vec<Named>| Some((named(units, alias(from_text))?.1, named(units, alias(to))?.1));
-    let known = DIMENSIONS.iter().find_map(|(_, units)| both(units));
+    let known =
+        DIMENSIONS.iter().find_map(|(_, units)| Some((named(units, alias(from_text))?.1, named(units, alias(to))?.1)));
     let (from, to) = known.ok_or_else(|| UnitError::new(from_text, to))?;
     Ok(Conversion { scale: from.scale / to.scale, offset: (from.offset - to.offset) / to.scale })
 }

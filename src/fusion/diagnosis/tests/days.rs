@@ -31,10 +31,12 @@ fn play(group: &mut Group, hours: std::ops::Range<u64>, seed: u64) -> Vec<Outcom
     let limits = Limits { sigma: group.sigma, ..LIMITS };
     let mut watched: Vec<Option<Diagnosis>> = vec![None; group.sensors.len()];
     let mut all = vec![Outcome::default(); group.sensors.len()];
+
     for minute in hours.start * 60..hours.end * 60 {
         let hour = minute as f64 / 60.0;
         let values: Vec<f64> = group.sensors.iter_mut().map(|signal| signal(hour, &mut rng)).collect();
         let peers = (values.len() > 2).then(|| estimate(&values, group.sigma.unwrap_or(0.0)));
+
         for ((value, watched), marks) in values.iter().zip(&mut watched).zip(&mut all) {
             let at = Wall::from_millis(BEGAN_MS + minute * 60_000);
             let observation = Observation {
@@ -137,6 +139,7 @@ fn healthy() -> Vec<Group> {
         hour if hour < 11.0 => 980.0,
         hour => 20.0 + 960.0 * (-(hour - 11.0) / 1.5).exp(),
     };
+
     vec![
         group("fridge/power", "W", three(&fridge)),
         group("fridge", "", three(&fridge)),

@@ -62,6 +62,7 @@ impl Place {
             self.readings += 1;
             let (at, hour) =
                 (at(self.readings * 3600 / READINGS_AN_HOUR), self.readings as f64 / READINGS_AN_HOUR as f64);
+
             let marks = [(0, 0.0), (1, 0.4), (2, -0.7)].map(|(i, offset): (usize, f64)| {
                 let (Sensor { node, channel }, unit) = self.sensors.get(i)?;
                 let kind = self.groups.rules().kind(&region, node, channel, unit.as_deref());
@@ -75,6 +76,7 @@ impl Place {
                         .take()
                         .map_or(Diagnosis::new(&observation), |all| Diagnosis::resume(&observation, all))
                 };
+
                 let fault =
                     self.diagnoses[i].get_or_insert_with(resumed).observe(&observation, &LIMITS, None).map(|v| v.fault);
                 let (quality, note) =
@@ -87,10 +89,14 @@ impl Place {
                 );
                 fault
             });
+
             let compared = self.levels.compare(&self.groups, &self.sensors, LIMITS.drift_after_ms, at);
             for (diagnosis, comparison) in self.diagnoses.iter_mut().flatten().zip(compared) {
-                comparison.iter().for_each(|comparison| diagnosis.compare(comparison, &LIMITS));
+                if let Some(comparison) = comparison {
+                    diagnosis.compare(&comparison, &LIMITS);
+                }
             }
+
             assert_eq!(marks[1..], [None; 2], "at hour {hour}");
             marks[0]
         };
