@@ -53,6 +53,7 @@ impl Column {
         if step == 0 {
             return best;
         }
+
         let multiples: Vec<i64> = numbers.iter().map(|n| multiple(n.wrapping_sub(first), step)).collect();
         let mut steps: Vec<i64> = multiples.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
         let guesses = [
@@ -60,6 +61,7 @@ impl Column {
             Predictor::Level(median(&mut multiples[1..].to_vec())),
             Predictor::Trend,
         ];
+
         best.width = u64::MAX;
         for predictor in guesses {
             let residuals = residuals(&multiples, predictor);
@@ -83,6 +85,7 @@ impl Column {
         if self.step == 0 {
             return;
         }
+
         match self.predictor {
             Predictor::Trend => bits.put(0, 2),
             Predictor::Step(typical) => {
@@ -94,10 +97,13 @@ impl Column {
                 bits.put_number(zigzag(level));
             }
         }
+
         for (chunk, parameter) in self.residuals.chunks(CHUNK).zip(&self.parameters) {
             bits.put(u64::from(*parameter), 6);
             if *parameter != ALL_ZERO {
-                chunk.iter().for_each(|residual| put_residual(bits, *residual, *parameter));
+                for residual in chunk {
+                    put_residual(bits, *residual, *parameter);
+                }
             }
         }
     }
@@ -124,12 +130,14 @@ pub(super) fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesEr
         bits.check()?;
         return Ok(vec![first; count]);
     }
+
     let predictor = match bits.take(2) {
         0 => Predictor::Trend,
         1 => Predictor::Step(unzigzag(bits.take_number())),
         2 => Predictor::Level(unzigzag(bits.take_number())),
         _ => return Err(SeriesError::Malformed("a guess")),
     };
+
     let mut numbers = Vec::with_capacity(count);
     numbers.push(first);
     let mut multiple = 0i64;
@@ -165,7 +173,7 @@ impl Predictor {
 /// The residual of each number but the first.
 fn residuals(multiples: &[i64], predictor: Predictor) -> Vec<u64> {
     let mut last_step = 0i64;
-    let residual = |pair: &[i64]| {
+    let residuals = multiples.windows(2).map(|pair| {
         let step = pair[1].wrapping_sub(pair[0]);
         let residual = match predictor {
             Predictor::Step(typical) => step.wrapping_sub(typical),
@@ -174,8 +182,8 @@ fn residuals(multiples: &[i64], predictor: Predictor) -> Vec<u64> {
         };
         last_step = step;
         zigzag(residual)
-    };
-    multiples.windows(2).map(residual).collect()
+    });
+    residuals.collect()
 }
 
 /// The parameter that makes a chunk shortest, and the bits it takes then.
@@ -184,6 +192,7 @@ fn parameter(chunk: &[u64]) -> (u32, u64) {
     if highest == 0 {
         return (ALL_ZERO, 6);
     }
+
     // The optimum is not above the mean. Outliers raise the mean, so search downwards while the size shrinks.
     let mean = chunk.iter().map(|residual| u128::from(*residual)).sum::<u128>() / chunk.len() as u128;
     let mut parameter = (64 - (mean as u64).leading_zeros()).min(ALL_ZERO - 1);
@@ -200,11 +209,11 @@ fn parameter(chunk: &[u64]) -> (u32, u64) {
 }
 
 fn width(chunk: &[u64], parameter: u32) -> u64 {
-    let width = |residual: &u64| match residual >> parameter {
+    let widths = chunk.iter().map(|residual| match residual >> parameter {
         ones if ones < u64::from(ESCAPE) => ones + 1 + u64::from(parameter),
         _ => u64::from(ESCAPE) + number_width(*residual),
-    };
-    chunk.iter().map(width).sum()
+    });
+    widths.sum()
 }
 
 fn put_residual(bits: &mut Writer, residual: u64, parameter: u32) {

@@ -136,8 +136,11 @@ pub(super) fn append(table: &Table, rows: &mut Vec<u8>) {
     if table.values().flatten().any(|row| row.detail.is_none()) {
         return;
     }
-    let of = |rows: &Vec<Row>| rows.iter().map(|row| (row.from, row.detail.unwrap_or_default())).collect();
-    let details = table.iter().map(|(source, rows)| (source.clone(), of(rows))).collect();
+
+    let details = table.iter().map(|(source, rows)| {
+        (source.clone(), rows.iter().map(|row| (row.from, row.detail.unwrap_or_default())).collect())
+    });
+    let details = details.collect();
     let length = rows.len() as u32;
     rows.extend([&payload::pack::<(Wall, Detail)>(&details)[..], &length.to_le_bytes(), MARK].concat());
 }
@@ -192,55 +195,62 @@ impl Record for (Wall, Detail) {
     }
 
     fn put_numbers(all: &[Self], bits: &mut Writer) {
+        let details = all.iter().map(|(_, detail)| detail);
+
         // Most rows have no time without a value, and so a column of zeros.
         let times: [fn(&Detail) -> u64; 3] = [
-            |it| it.first_ms,
-            |it| it.last_ms.wrapping_sub(it.first_ms),
-            |it| it.last_ms.wrapping_sub(it.first_ms).wrapping_sub(it.held_ms),
+            |detail| detail.first_ms,
+            |detail| detail.last_ms.wrapping_sub(detail.first_ms),
+            |detail| detail.last_ms.wrapping_sub(detail.first_ms).wrapping_sub(detail.held_ms),
         ];
         for time in times {
-            column::put(&all.iter().map(|(_, it)| time(it) as i64).collect::<Vec<_>>(), bits);
+            column::put(&details.clone().map(|detail| time(detail) as i64).collect::<Vec<_>>(), bits);
         }
-        let values: [fn(&Detail) -> f64; 3] = [|it| it.first, |it| it.resets, |it| it.resultant];
+
+        let values: [fn(&Detail) -> f64; 3] =
+            [|detail| detail.first, |detail| detail.resets, |detail| detail.resultant];
         for value in values {
-            numbers::put(&[all.iter().map(|(_, it)| value(it)).collect()], bits);
+            numbers::put(&[details.clone().map(value).collect()], bits);
         }
-        if all.iter().any(|(_, it)| it.tally.is_some()) {
-            Tally::put(all.iter().filter_map(|(_, it)| it.tally.as_ref()), bits);
+
+        if details.clone().any(|detail| detail.tally.is_some()) {
+            Tally::put(details.clone().filter_map(|detail| detail.tally.as_ref()), bits);
         }
+
         let mut extensions = Vec::with_capacity(all.len());
-        extensions.extend(all.iter().map(|(_, it)| it.extension()).filter(|it| *it != [0; 5]));
+        extensions.extend(details.map(Detail::extension).filter(|extension| *extension != [0; 5]));
         for field in 0..5 {
-            column::put(&extensions.iter().map(|it| it[field] as i64).collect::<Vec<_>>(), bits);
+            column::put(&extensions.iter().map(|extension| extension[field] as i64).collect::<Vec<_>>(), bits);
         }
     }
 
     fn take_numbers(all: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
-        let mut time = || column::take(bits, all.len());
-        let first_ms = time()?;
-        let length = time()?;
-        let unheld = time()?;
-        let mut value = || numbers::take::<1>(bits, all.len());
-        let [first] = value()?;
-        let [resets] = value()?;
-        let [resultant] = value()?;
-        for (at, (_, it)) in all.iter_mut().enumerate() {
-            it.first_ms = first_ms[at] as u64;
-            it.last_ms = first_ms[at].wrapping_add(length[at]) as u64;
-            it.held_ms = length[at].wrapping_sub(unheld[at]) as u64;
-            it.first = first[at];
-            it.resets = resets[at];
-            it.resultant = resultant[at];
+        let count = all.len();
+        let first_ms = column::take(bits, count)?;
+        let length = column::take(bits, count)?;
+        let unheld = column::take(bits, count)?;
+        let [first] = numbers::take(bits, count)?;
+        let [resets] = numbers::take(bits, count)?;
+        let [resultant] = numbers::take(bits, count)?;
+        for (at, (_, detail)) in all.iter_mut().enumerate() {
+            detail.first_ms = first_ms[at] as u64;
+            detail.last_ms = first_ms[at].wrapping_add(length[at]) as u64;
+            detail.held_ms = length[at].wrapping_sub(unheld[at]) as u64;
+            detail.first = first[at];
+            detail.resets = resets[at];
+            detail.resultant = resultant[at];
         }
-        let tallies: Vec<_> = all.iter_mut().filter_map(|(_, it)| it.tally.as_mut()).collect();
+
+        let tallies: Vec<_> = all.iter_mut().filter_map(|(_, detail)| detail.tally.as_mut()).collect();
         if !tallies.is_empty() {
             Tally::take(tallies, bits)?;
         }
-        let extended: Vec<_> = all.iter_mut().filter(|(_, it)| it.ttl_ms != 0).collect();
+
+        let extended: Vec<_> = all.iter_mut().filter(|(_, detail)| detail.ttl_ms != 0).collect();
         let mut field = || column::take(bits, extended.len());
         let fields = [field()?, field()?, field()?, field()?, field()?];
-        for (at, (_, it)) in extended.into_iter().enumerate() {
-            it.extend(fields.each_ref().map(|field| field[at] as u64));
+        for (at, (_, detail)) in extended.into_iter().enumerate() {
+            detail.extend(fields.each_ref().map(|field| field[at] as u64));
         }
         Ok(())
     }

@@ -44,15 +44,15 @@ impl<'a> Directory<'a> {
     /// The number of each of these labels.
     pub(super) fn labels(&mut self, labels: impl Iterator<Item = Label<&'a str>>) -> Vec<i64> {
         let mut last = None;
-        let number = |label| match last {
+        let numbers = labels.map(|label| match last {
             Some((same, number)) if same == label => number,
             _ => {
                 let number = self.label(label);
                 last = Some((label, number));
                 number
             }
-        };
-        labels.map(number).collect()
+        });
+        numbers.collect()
     }
 
     fn label(&mut self, label: Label<&'a str>) -> i64 {
@@ -83,6 +83,7 @@ impl<'a> Directory<'a> {
                 numbers.put_number(text.map_or(0, |text| self.words.number(text) as u64 + 1));
             }
         }
+
         put_table(&self.times, &mut numbers);
         put_table(&self.channels, &mut numbers);
         let lengths = self.words.items.iter().map(|word| word.len() as i64).collect();
@@ -118,19 +119,25 @@ impl Contents {
             labels.push([bits.take(4), bits.take_number(), bits.take_number()]);
             bits.check()?;
         }
+
         let times = take_table(&mut bits, bytes.len())?;
         let channels = take_table(&mut bits, bytes.len())?;
         let lengths = take_table(&mut bits, bytes.len())?;
         *bytes = bits.rest()?;
-        let word = |[length]: [usize; 1]| {
-            let text = std::str::from_utf8(split(bytes, length)?);
-            text.map(SmolStr::new).map_err(|_| SeriesError::Malformed("a text"))
-        };
-        let words = lengths.into_iter().map(word).collect::<Result<Vec<_>, _>>()?;
+
+        let mut words = Vec::with_capacity(lengths.len());
+        for [length] in lengths {
+            let text = std::str::from_utf8(split(bytes, length)?).map_err(|_| SeriesError::Malformed("a text"))?;
+            words.push(SmolStr::new(text));
+        }
+
         let labels = labels.into_iter().map(|label| read_label(label, &words)).collect::<Result<_, _>>()?;
-        let entry =
-            |[node, device, sensor, times, bytes]: [usize; 5]| Entry { name: [node, device, sensor], times, bytes };
-        Ok(Self { words, labels, times, channels: channels.into_iter().map(entry).collect() })
+        let channels = channels.into_iter().map(|[node, device, sensor, times, bytes]| Entry {
+            name: [node, device, sensor],
+            times,
+            bytes,
+        });
+        Ok(Self { words, labels, times, channels: channels.collect() })
     }
 
     /// The three parts of a channel's name.
@@ -181,12 +188,16 @@ impl<T: Eq + Hash> Listed<T> {
 }
 
 fn push<const N: usize>(table: &mut [Vec<i64>; N], row: [i64; N]) {
-    table.iter_mut().zip(row).for_each(|(column, number)| column.push(number));
+    for (column, number) in table.iter_mut().zip(row) {
+        column.push(number);
+    }
 }
 
 fn put_table(table: &[Vec<i64>], bits: &mut Writer) {
     bits.put_number(table[0].len() as u64);
-    table.iter().for_each(|column| column::put(column, bits));
+    for numbers in table {
+        column::put(numbers, bits);
+    }
 }
 
 /// Reads a table of at most `max` rows, whose numbers are indexes or lengths.

@@ -4,6 +4,7 @@
 //! all blocks with lower numbers.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use super::{Dated, Kind, Sealed, Table, pack_rows};
 use sensorctl_values::time::Wall;
@@ -84,9 +85,8 @@ pub fn all_due(blocks: &[Mark], now: Wall) -> Vec<Due> {
 impl Rule {
     fn due(&self, blocks: &[Mark], now: Wall) -> Vec<Due> {
         let mut slots: BTreeMap<u64, Slot> = BTreeMap::new();
-        let within = |block: &Mark| block.from.as_millis() / self.slot..=block.to.as_millis() / self.slot;
         for block in blocks.iter().filter(|block| block.kind == self.of) {
-            let within = within(block);
+            let within = self.slots_of(block);
             let count = block.count / (within.end() - within.start() + 1);
             for slot in within {
                 let slot = slots.entry(slot).or_default();
@@ -94,43 +94,66 @@ impl Rule {
                 slot.count += count;
             }
         }
+
         // Most rollups of a full history are of samples that are gone, and need no slots.
         for block in blocks.iter().filter(|block| block.kind == self.kind && block.from <= block.to) {
-            slots.range_mut(within(block)).for_each(|(_, slot)| slot.summed = slot.summed.max(block.number));
+            for (_, slot) in slots.range_mut(self.slots_of(block)) {
+                slot.summed = slot.summed.max(block.number);
+            }
         }
-        let next = |due: &Due| self.first_due(&slots, due.to.as_millis() / self.slot, now);
-        std::iter::successors(self.first_due(&slots, 0, now), next).collect()
+
+        let first = self.first_due(&slots, 0, now);
+        std::iter::successors(first, |due| self.first_due(&slots, due.to.as_millis() / self.slot, now)).collect()
     }
 
+    /// The first rollup that is due from the slot `from` on. It ends with the last outdated slot that fits into its block.
     fn first_due(&self, slots: &BTreeMap<u64, Slot>, from: u64, now: Wall) -> Option<Due> {
-        let group = |slot: u64| slot * self.slot / self.group;
-        let is_over = |slot: u64| group(slot) < now.as_millis() / self.group;
+        let is_over = |slot: u64| self.group_of(slot) < now.as_millis() / self.group;
         let first = *slots.range(from..).find(|(number, slot)| slot.is_outdated() && is_over(**number))?.0;
+
         let mut last = first;
         let mut count = 0;
-        let month = |slot: u64| slot * self.slot / MONTH;
-        // Whole days with few readings share a block, since each block costs two syncs of the disk.
-        let is_sparse = |from: u64, before: u64| {
-            let next = slots.range(from..).take_while(|(number, _)| group(**number) == group(from));
-            next.clone().any(|(_, slot)| slot.is_outdated())
-                && before + next.map(|(_, slot)| slot.count).sum::<u64>() <= SPARSE_COUNT
-        };
-        let mut current = group(first);
-        for (number, slot) in slots.range(first..).take_while(|(it, _)| month(**it) == month(first) && is_over(**it)) {
-            if group(*number) != current && (group(*number) > current + 1 || !is_sparse(*number, count)) {
+        let mut current = self.group_of(first);
+        for (&number, slot) in slots.range(first..) {
+            let is_same_month = number * self.slot / MONTH == first * self.slot / MONTH;
+            if !is_same_month || !is_over(number) {
                 break;
             }
-            current = group(*number);
+
+            // Whole days with few readings share a block, since each block costs two syncs of the disk.
+            let group = self.group_of(number);
+            let joins = group == current || (group == current + 1 && self.is_sparse(slots, number, count));
+            if !joins {
+                break;
+            }
+
+            current = group;
             count += slot.count;
-            if count > self.count_max && *number > first {
+            if count > self.count_max && number > first {
                 break;
             }
             if slot.is_outdated() {
-                last = *number;
+                last = number;
             }
         }
-        let time = |slot: u64| Wall::from_millis(slot * self.slot);
-        Some(Due { kind: self.kind, from: time(first), to: time(last + 1) })
+
+        let [from, to] = [first, last + 1].map(|slot| Wall::from_millis(slot * self.slot));
+        Some(Due { kind: self.kind, from, to })
+    }
+
+    /// True if the group that begins at the slot `from` is outdated, and small enough to join `before` samples in a block.
+    fn is_sparse(&self, slots: &BTreeMap<u64, Slot>, from: u64, before: u64) -> bool {
+        let group = slots.range(from..).take_while(|(number, _)| self.group_of(**number) == self.group_of(from));
+        group.clone().any(|(_, slot)| slot.is_outdated())
+            && before + group.map(|(_, slot)| slot.count).sum::<u64>() <= SPARSE_COUNT
+    }
+
+    fn slots_of(&self, block: &Mark) -> RangeInclusive<u64> {
+        block.from.as_millis() / self.slot..=block.to.as_millis() / self.slot
+    }
+
+    fn group_of(&self, slot: u64) -> u64 {
+        slot * self.slot / self.group
     }
 }
 

@@ -137,20 +137,24 @@ pub fn each_rows(
     mut take: impl FnMut(Source, Vec<Row>),
 ) -> Result<(), SeriesError> {
     let (rows, details) = detail::split(bytes).map_or((bytes, None), |(rows, details)| (rows, Some(details)));
+
     // Details are read right after the rows, so they belong to the channel read last.
     let current = core::cell::RefCell::new(None::<Source>);
     let is_current = |node: &NodeId, channel: &Channel| {
-        current.borrow().as_ref().is_some_and(|it| (&it.0, &it.1) == (node, channel))
+        current.borrow().as_ref().is_some_and(|source| (&source.0, &source.1) == (node, channel))
     };
     let details =
         details.map(|bytes| payload::channels::<(Wall, Detail)>(bytes, payload::named(is_current), within.clone()));
     let mut details = details.transpose()?;
+
     for found in payload::channels::<Row>(rows, payload::named(wanted), within)? {
         let (source, mut rows) = found?;
         current.replace(Some(source.clone()));
         if let Some(details) = &mut details {
             let (_, details) = details.next().ok_or(SeriesError::Malformed("the details of rows"))??;
-            rows.iter_mut().zip(details).for_each(|(row, (_, detail))| row.detail = Some(detail));
+            for (row, (_, detail)) in rows.iter_mut().zip(details) {
+                row.detail = Some(detail);
+            }
         }
         take(source, rows);
     }
@@ -180,6 +184,7 @@ pub fn merge<T: Dated>(into: &mut BTreeMap<Source, Vec<T>>, other: BTreeMap<Sour
             ours.extend(theirs);
             continue;
         }
+
         let mut theirs = theirs.into_iter().peekable();
         let mut merged = Vec::with_capacity(ours.len() + theirs.len());
         for own in ours.drain(..) {

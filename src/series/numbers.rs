@@ -21,17 +21,21 @@ pub(super) fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
     if columns[0].is_empty() {
         return;
     }
+
     // Nothing is written for a constant column but its first number.
-    let is_constant = |column: &Vec<f64>| column.iter().all(|number| number.to_bits() == column[0].to_bits());
-    let count = if columns.iter().all(is_constant) { 1 } else { columns[0].len() };
+    let are_constant = columns.iter().all(|column| column.iter().all(|number| number.to_bits() == column[0].to_bits()));
+    let count = if are_constant { 1 } else { columns[0].len() };
     let numbers = columns.each_ref().map(|column| &column[..count]).concat();
     let (form, mut integers) = scaled(&numbers)
         .unwrap_or_else(|| (BITS, numbers.iter().map(|number| ordered(number.to_bits() as i64)).collect()));
+
     bits.put(form, 4);
     let (first, others) = integers.split_at_mut(count);
     put_integers(first, bits);
     for distances in others.chunks_mut(count) {
-        distances.iter_mut().zip(&*first).for_each(|(number, first)| *number = number.wrapping_sub(*first));
+        for (number, first) in distances.iter_mut().zip(&*first) {
+            *number = number.wrapping_sub(*first);
+        }
         put_integers(distances, bits);
     }
 }
@@ -45,6 +49,7 @@ pub(super) fn take<const N: usize>(bits: &mut Reader, count: usize) -> Result<[V
     if count == 0 {
         return Ok(columns);
     }
+
     let form = bits.take(4);
     let ten = POWERS_OF_TEN.get(form as usize);
     if ten.is_none() && form != BITS {
@@ -54,6 +59,7 @@ pub(super) fn take<const N: usize>(bits: &mut Reader, count: usize) -> Result<[V
         Some(ten) => integer as f64 / ten,
         None => f64::from_bits(ordered(integer) as u64),
     };
+
     let first = take_integers(bits, count)?;
     for column in &mut columns[1..] {
         let distances = take_integers(bits, count)?;
@@ -85,9 +91,10 @@ fn take_integers(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesErro
     }
     let different = usize::try_from(bits.take_number()).ok().filter(|different| *different <= count);
     let different = column::take(bits, different.ok_or(SeriesError::Malformed("a number of ranks"))?)?;
-    let at = |rank| usize::try_from(rank).ok().and_then(|rank| different.get(rank)).copied();
+
     let ranks = column::take(bits, count)?.into_iter();
-    ranks.map(|rank| at(rank).ok_or(SeriesError::Malformed("a rank"))).collect()
+    let integers = ranks.map(|rank| different.get(usize::try_from(rank).ok()?).copied());
+    integers.collect::<Option<_>>().ok_or(SeriesError::Malformed("a rank"))
 }
 
 /// The [`places`] of these numbers, and the numbers as integers of that scale.
@@ -105,10 +112,9 @@ fn scaled(numbers: &[f64]) -> Option<(u64, Vec<i64>)> {
 /// The fewest decimal places with which all numbers can be written, if they can.
 pub(super) fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Option<usize> {
     // Extra decimal places are lossless while the scaled number stays below `INTEGER_MAX`.
-    let more = |decimals, number: &f64| {
+    let decimals = numbers.clone().try_fold(0, |decimals, number| {
         (decimals..POWERS_OF_TEN.len()).find(|decimals| scaled_integer(*number, *decimals).is_some())
-    };
-    let decimals = numbers.clone().try_fold(0, more)?;
+    })?;
     numbers.clone().all(|number| scaled_integer(*number, decimals).is_some()).then_some(decimals)
 }
 
@@ -133,14 +139,16 @@ fn ranked(integers: &[i64]) -> Option<(Column, Column, usize)> {
     if integers.len() < 4 || integers.iter().all(|integer| *integer == integers[0]) {
         return None;
     }
+
     let mut different = integers.to_vec();
     different.sort_unstable();
     different.dedup();
     if different.len() < 2 || different.len() * 2 > integers.len() {
         return None;
     }
-    let rank = |integer: &i64| different.partition_point(|other| other < integer) as i64;
-    let ranks: Vec<i64> = integers.iter().map(rank).collect();
+
+    let ranks: Vec<i64> =
+        integers.iter().map(|integer| different.partition_point(|other| other < integer) as i64).collect();
     Some((Column::of(&different), Column::of(&ranks), different.len()))
 }
 

@@ -64,6 +64,7 @@ const RECORDS_PER_BYTE: usize = 4;
 pub(super) fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
     let channels = channels.iter().filter(|(_, records)| !records.is_empty());
     let channels: Vec<_> = channels.map(|(source, records)| (source, ascending(records))).collect();
+
     let mut directory = Directory::default();
     let mut times = Times::default();
     let mut data = Vec::new();
@@ -78,6 +79,7 @@ pub(super) fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
         directory.add_channel(source, times.column_index(records), bytes.len());
         data.extend(bytes);
     }
+
     let mut columns = Vec::new();
     for times in &times.columns {
         let mut bits = Writer::default();
@@ -86,7 +88,10 @@ pub(super) fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
         directory.add_times(times.len(), bytes.len());
         columns.extend(bytes);
     }
+
     let mut payload = [&[FORMAT, R::KIND], &directory.finish()[..], &columns, &data, &trailer.finish()].concat();
+
+    // Pad it to the size that `records_max` demands.
     let records: usize = channels.iter().map(|(_, records)| records.len()).sum();
     let needed = records.saturating_sub(RECORDS_FREE).div_ceil(RECORDS_PER_BYTE);
     payload.resize(payload.len().max(needed), 0);
@@ -136,6 +141,7 @@ pub(super) fn channels<R: Record>(
     if *kind != R::KIND {
         return Err(SeriesError::Kind);
     }
+
     let mut rest = rest;
     let contents = Contents::take(&mut rest)?;
     let mut times = Vec::new();
@@ -144,6 +150,7 @@ pub(super) fn channels<R: Record>(
     }
     let data_bytes = contents.channels.iter().map(|entry| entry.bytes).fold(0, usize::saturating_add);
     let trailer = rest.get(data_bytes..).map(Trailer::read).unwrap_or_default();
+
     let mut records = 0usize;
     let mut last = None;
     let all = 0..contents.channels.len();
@@ -155,6 +162,7 @@ pub(super) fn channels<R: Record>(
         if records > records_max(bytes.len()) {
             return Err(SeriesError::TooMany { bytes: bytes.len() });
         }
+
         let (source, is_wanted) = select(&contents, entry)?;
         if last.replace(source.clone()).is_some_and(|last| last >= source) {
             return Err(SeriesError::Malformed("the order of channels"));
@@ -162,14 +170,18 @@ pub(super) fn channels<R: Record>(
         if !is_wanted {
             return Ok(None);
         }
+
         let times = times.get()?;
         let position = |time: Wall| times.partition_point(|at| (*at as u64) < time.as_millis());
         let part = within.as_ref().map_or(0..times.len(), |within| position(within.start)..position(within.end));
         if within.is_some() && part.is_empty() {
             return Ok(None);
         }
+
         let mut found: Vec<R> = take_records(packed, times, &contents.labels)?;
-        found.iter_mut().zip(trailer.of_channel(index)).for_each(|(record, declared)| record.declare(declared));
+        for (record, declared) in found.iter_mut().zip(trailer.of_channel(index)) {
+            record.declare(declared);
+        }
         if part.len() < found.len() {
             found = found.drain(part).collect();
         }
@@ -182,13 +194,14 @@ pub(super) fn channels<R: Record>(
 fn take_records<R: Record>(bytes: &[u8], times: &[i64], labels: &[Label<SmolStr>]) -> Result<Vec<R>, SeriesError> {
     let mut bits = Reader::new(bytes);
     let numbers = column::take(&mut bits, times.len())?;
-    let label = |number| usize::try_from(number).ok().and_then(|number| labels.get(number));
-    let blank = |(time, number): (&i64, i64)| {
-        let label = label(number).ok_or(SeriesError::Malformed("a label's number"))?;
-        Ok(R::blank(Wall::from_millis(*time as u64), label))
-    };
+
     let mut records = Vec::with_capacity(times.len());
-    times.iter().zip(numbers).try_for_each(|record| blank(record).map(|record| records.push(record)))?;
+    for (time, number) in times.iter().zip(numbers) {
+        let label = usize::try_from(number).ok().and_then(|number| labels.get(number));
+        let label = label.ok_or(SeriesError::Malformed("a label's number"))?;
+        records.push(R::blank(Wall::from_millis(*time as u64), label));
+    }
+
     R::take_numbers(&mut records, &mut bits)?;
     bits.check()?;
     Ok(records)

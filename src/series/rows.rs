@@ -84,6 +84,7 @@ pub fn rows_by(samples: &[Sample], span: Span, profile: Profile) -> Vec<Row> {
     let minute = |sample: &Sample| Span::Minute.start(sample.time);
     let chunks = || samples.chunk_by(|a, b| minute(a) == minute(b));
     let mut minutes: Vec<Row> = Vec::with_capacity(chunks().count());
+
     // The sample of the last row, if the next row may be a copy with another time and value.
     let mut model: Option<&Sample> = None;
     for samples in chunks() {
@@ -93,13 +94,17 @@ pub fn rows_by(samples: &[Sample], span: Span, profile: Profile) -> Vec<Row> {
             repeat_last(&mut minutes, first);
             continue;
         }
+
         let mut summarizer = Summarizer::new(profile, minute(first));
-        samples.iter().for_each(|sample| summarizer.add(&Row::from(sample)));
+        for sample in samples {
+            summarizer.add(&Row::from(sample));
+        }
         let profile = summarizer.profile();
         minutes.push(rounded(summarizer.row(None), Span::Minute, profile));
         let is_model = is_plain && profile.kind != Kind::Counter && profile.turn(first.unit.as_deref()).is_none();
         model = is_model.then_some(first);
     }
+
     match span {
         Span::Minute => minutes,
         Span::Hour => coarser_by(&minutes, Span::Hour, profile),
@@ -127,12 +132,14 @@ fn repeat_last(minutes: &mut Vec<Row>, sample: &Sample) {
 /// [`coarser`] for a channel with this profile.
 #[doc(hidden)]
 pub fn coarser_by(rows: &[Row], span: Span, profile: Profile) -> Vec<Row> {
-    let joined = |rows: &[Row]| {
+    let joined = rows.chunk_by(|a, b| span.start(a.from) == span.start(b.from)).map(|rows| {
         let mut summarizer = Summarizer::new(profile, span.start(rows[0].from));
-        rows.iter().for_each(|row| summarizer.add(row));
+        for row in rows {
+            summarizer.add(row);
+        }
         rounded(summarizer.row(None), span, summarizer.profile())
-    };
-    rows.chunk_by(|a, b| span.start(a.from) == span.start(b.from)).map(joined).collect()
+    });
+    joined.collect()
 }
 
 /// Adds the rows of another chain. Of two rows for the same time, the one with more samples wins: the chains have the
@@ -172,34 +179,36 @@ fn rounded(mut row: Row, span: Span, profile: Profile) -> Row {
         detail.gap_minutes = 0;
     }
     let (Some(values), Some(detail)) = (&mut row.values, &mut row.detail) else { return row };
+
     let places = numbers::places([values.min, values.max, values.last].iter());
-    let more = if places == Some(0) {
-        3
-    } else if span == Span::Minute {
-        1
-    } else {
-        2
+    let more_places = match (places, span) {
+        (Some(0), _) => 3,
+        (_, Span::Minute) => 1,
+        (_, Span::Hour) => 2,
     };
-    let mean = places.and_then(|places| numbers::rounded(values.mean, places + more)).unwrap_or(values.mean);
+    let mean = places.and_then(|places| numbers::rounded(values.mean, places + more_places)).unwrap_or(values.mean);
     values.mean = if detail.resultant == 1.0 && (values.min..=values.max).contains(&values.mean) {
         mean.clamp(values.min, values.max)
     } else {
         profile.turn(values.unit.as_deref()).map_or(mean, |turn| mean % turn)
     };
+
     if profile.kind != Kind::Counter {
         detail.counts = false;
         detail.first = 0.0;
         detail.resets = 0.0;
     }
     if let Some(tally) = &mut detail.tally {
-        // Sums and differences of decimals have floating-point error.
-        let clean =
-            |number: f64| if number.abs() < 1e-3 { number } else { numbers::rounded(number, 8).unwrap_or(number) };
         let needs_sum = matches!(profile.kind, Kind::Counter | Kind::Sum) && values.min != values.max;
-        tally.sum = if needs_sum { tally.sum.map(clean) } else { None };
+        tally.sum = if needs_sum { tally.sum.map(without_float_error) } else { None };
     }
     detail.resultant = numbers::rounded(detail.resultant, 4).unwrap_or(detail.resultant);
     row
+}
+
+/// Rounds away the floating-point error that sums and differences of decimals have.
+fn without_float_error(number: f64) -> f64 {
+    if number.abs() < 1e-3 { number } else { numbers::rounded(number, 8).unwrap_or(number) }
 }
 
 impl Dated for Row {
@@ -245,8 +254,12 @@ impl Record for Row {
 
     fn take_numbers(rows: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
         let missing = column::take(bits, rows.len())?;
-        rows.iter_mut().zip(missing).for_each(|(row, missing)| row.missing = missing as u64);
+        for (row, missing) in rows.iter_mut().zip(missing) {
+            row.missing = missing as u64;
+        }
+
         let mut all: Vec<&mut Summary> = rows.iter_mut().filter_map(|row| row.values.as_mut()).collect();
+
         let counts = column::take(bits, all.len())?;
         let [min, max, mean, last] = numbers::take(bits, all.len())?;
         for (i, values) in all.iter_mut().enumerate() {
@@ -256,9 +269,12 @@ impl Record for Row {
             values.mean = mean[i];
             values.last = last[i];
         }
-        let places: Vec<&mut f64> = all.into_iter().filter_map(|values| values.sigma.as_mut()).collect();
-        let [sigmas] = numbers::take(bits, places.len())?;
-        places.into_iter().zip(sigmas).for_each(|(slot, sigma)| *slot = sigma);
+
+        let slots: Vec<&mut f64> = all.into_iter().filter_map(|values| values.sigma.as_mut()).collect();
+        let [sigmas] = numbers::take(bits, slots.len())?;
+        for (slot, sigma) in slots.into_iter().zip(sigmas) {
+            *slot = sigma;
+        }
         Ok(())
     }
 }

@@ -61,14 +61,13 @@ impl Sample {
 impl From<&Reading> for Sample {
     #[inline]
     fn from(reading: &Reading) -> Self {
-        let text = |text: &Option<String>| text.as_deref().map(SmolStr::new);
         Self {
             time: reading.time,
             value: reading.value,
             sigma: reading.sigma,
-            unit: text(&reading.unit),
+            unit: reading.unit.as_deref().map(SmolStr::new),
             quality: reading.quality,
-            note: text(&reading.note),
+            note: reading.note.as_deref().map(SmolStr::new),
             declared: Declared::of(reading),
         }
     }
@@ -124,15 +123,15 @@ impl Record for Sample {
     }
 
     fn take_numbers(samples: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError> {
-        let count = |has: fn(&Self) -> bool| samples.iter().filter(|sample| has(sample)).count();
-        let with_value = count(|sample| sample.value.is_some());
-        let with_sigma = count(|sample| sample.sigma.is_some());
-        let [values] = numbers::take(bits, with_value)?;
-        let [sigmas] = numbers::take(bits, with_sigma)?;
-        let slots = samples.iter_mut().filter_map(|sample| sample.value.as_mut());
-        slots.zip(values).for_each(|(slot, value)| *slot = value);
-        let slots = samples.iter_mut().filter_map(|sample| sample.sigma.as_mut());
-        slots.zip(sigmas).for_each(|(slot, sigma)| *slot = sigma);
+        let [values] = numbers::take(bits, samples.iter().filter(|sample| sample.value.is_some()).count())?;
+        let [sigmas] = numbers::take(bits, samples.iter().filter(|sample| sample.sigma.is_some()).count())?;
+
+        for (slot, value) in samples.iter_mut().filter_map(|sample| sample.value.as_mut()).zip(values) {
+            *slot = value;
+        }
+        for (slot, sigma) in samples.iter_mut().filter_map(|sample| sample.sigma.as_mut()).zip(sigmas) {
+            *slot = sigma;
+        }
         Ok(())
     }
 }

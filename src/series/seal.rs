@@ -21,13 +21,16 @@ pub fn seal<'a>(
         // An unreadable payload is foreign or corrupt: skip it, and seal the rest.
         let unpacked = unpack(payload, |_, _| true).unwrap_or_default();
         if all.keys().eq(unpacked.keys()) {
-            all.values_mut().zip(unpacked.into_values()).for_each(|(earlier, samples)| earlier.extend(samples));
+            for (earlier, samples) in all.values_mut().zip(unpacked.into_values()) {
+                earlier.extend(samples);
+            }
             continue;
         }
         for (source, samples) in unpacked {
             all.entry(source).or_default().extend(samples);
         }
     }
+
     let mut blocks = BTreeMap::<_, Series>::new();
     for (source, samples) in all {
         let retention = retention(&source);
@@ -42,6 +45,7 @@ pub fn seal<'a>(
             }
         }
     }
+
     blocks.into_values().filter_map(|series| sealed(&series)).collect()
 }
 
@@ -52,6 +56,7 @@ fn by_version(mut samples: Vec<Sample>) -> [Vec<Sample>; VERSIONS_MAX] {
         versions[0] = samples;
         return versions;
     }
+
     samples.sort_by_key(|sample| sample.time);
     let mut version = 0;
     for sample in samples {

@@ -54,9 +54,11 @@ impl Weighted {
     /// The mean, and the length of the mean vector.
     fn mean(&self, turn: Option<f64>) -> (f64, f64) {
         let [x, y] = self.sum.map(|sum| sum / (self.weight as f64 * WEIGHT));
+        let Some(turn) = turn else { return (x, 1.0) };
+
         // Rounded, so that the mean of 350° and 10° is 0°, and not next to 360°.
-        let share = || ((y.atan2(x) / core::f64::consts::TAU * 3.6e11).round() / 3.6e11).rem_euclid(1.0).abs();
-        turn.map_or((x, 1.0), |turn| (share() * turn, x.hypot(y)))
+        let share = ((y.atan2(x) / core::f64::consts::TAU * 3.6e11).round() / 3.6e11).rem_euclid(1.0).abs();
+        (share * turn, x.hypot(y))
     }
 }
 
@@ -108,6 +110,26 @@ struct Totals {
     /// True if a row has not stored its sum.
     lacks_sum: bool,
     tally: Tally,
+}
+
+impl Totals {
+    /// Adds the good values of a row. `sum` is theirs, if the row has stored it.
+    #[inline]
+    fn add_values(&mut self, values: &Summary, detail: &Detail, sum: Option<f64>, turn: Option<f64>) {
+        self.gap_minutes = self.gap_minutes.max(detail.gap_minutes);
+        self.has_amounts |= Kind::by_values([values.min, values.max, values.last]) != Kind::State;
+
+        self.lacks_sum |= sum.is_none() && values.min != values.max;
+        self.sum = (self.sum + sum.unwrap_or(values.mean * values.count as f64)).clamp(f64::MIN, f64::MAX);
+        self.count = self.count.saturating_add(values.count);
+
+        widen(&mut self.range, values.min, values.max);
+        widen(&mut self.held_range, values.min, values.max);
+        self.sigma = self.sigma.into_iter().chain(values.sigma).reduce(f64::max);
+
+        self.by_time.add(values.mean, detail.resultant, detail.held_ms, turn);
+        self.by_count.add(values.mean, detail.resultant, values.count, turn);
+    }
 }
 
 impl Summarizer {
@@ -185,14 +207,17 @@ impl Summarizer {
             // Struck samples are counted, and otherwise treated as if they had never been there.
             return self.span.tally.add(tally);
         }
+
         let at = |ms| Wall::from_millis(row.from.as_millis().saturating_add(ms));
         let first_at = at(detail.first_ms);
         let last_at = at(detail.last_ms);
         let is_late = self.newest.is_some_and(|(newest, _)| last_at < newest);
+
         self.hold_last_value(first_at);
         self.span.first_at = Some(self.span.first_at.map_or(first_at, |known| known.min(first_at)));
         self.span.missing = self.span.missing.saturating_add(row.missing);
         self.span.is_approximate |= detail.is_approximate;
+
         // A sensor that has failed still says what it measures.
         if row.values.is_none() && self.declared.quantity.is_none() {
             self.declared.quantity = detail.declared.quantity;
@@ -203,6 +228,7 @@ impl Summarizer {
                 self.profile = self.base.with(detail.declared);
             }
             self.convert(&values.unit);
+
             let (mut first, mut resets) = detail.counter_state(values);
             if self.profile.kind == Kind::Counter && !is_late {
                 self.look_ahead(row);
@@ -214,18 +240,10 @@ impl Summarizer {
                 self.check_counter(first, first_at);
                 self.before_jump = outlier::before_last_jump(row, self.last);
             }
+
             let span = &mut self.span;
-            span.gap_minutes = span.gap_minutes.max(detail.gap_minutes);
+            span.add_values(values, &detail, tally.sum, self.turn);
             span.has_other_ttl |= detail.ttl_ms != 0 && detail.differs_with_ttl(self.profile.ttl_ms);
-            span.has_amounts |= Kind::by_values([values.min, values.max, values.last]) != Kind::State;
-            span.lacks_sum |= tally.sum.is_none() && values.min != values.max;
-            span.sum = (span.sum + tally.sum.unwrap_or(values.mean * values.count as f64)).clamp(f64::MIN, f64::MAX);
-            span.count = span.count.saturating_add(values.count);
-            widen(&mut span.range, values.min, values.max);
-            widen(&mut span.held_range, values.min, values.max);
-            span.sigma = span.sigma.into_iter().chain(values.sigma).reduce(f64::max);
-            span.by_time.add(values.mean, detail.resultant, detail.held_ms, self.turn);
-            span.by_count.add(values.mean, detail.resultant, values.count, self.turn);
             span.first = span.first.or(Some(first));
             if !is_late || self.last.is_none() {
                 let before = self.last.map_or(0.0, |last| lost_by_reset(last, first));
@@ -234,6 +252,7 @@ impl Summarizer {
                 self.last_value_at = last_at;
             }
         }
+
         self.span.tally.add(tally);
         if !is_late {
             self.newest = Some((last_at, detail.holds));
@@ -253,6 +272,7 @@ impl Summarizer {
         if !outlier::continues(before, first) {
             return;
         }
+
         self.last = Some(before.min(first));
         let span = &mut self.span;
         if span.count == 0 {
@@ -278,6 +298,7 @@ impl Summarizer {
         let since = since.max(self.from).as_millis();
         let gap_minutes = until.as_millis().saturating_sub(since).div_ceil(60_000);
         self.span.gap_minutes = self.span.gap_minutes.max(gap_minutes);
+
         let duration_ms = until.min(end).as_millis().saturating_sub(since);
         if duration_ms > 0 {
             self.span.by_time.add(value, 1.0, duration_ms, self.turn);
@@ -286,6 +307,7 @@ impl Summarizer {
                 widen(&mut self.span.held_range, value, value);
             }
         }
+
         if self.is_switch() {
             let overdue = &mut self.span.overdue_ms[value as usize];
             *overdue = overdue.saturating_add(until.as_millis().saturating_sub(end.max(self.from).as_millis()));
@@ -301,11 +323,13 @@ impl Summarizer {
         if self.unit == *unit {
             return;
         }
+
         let both = self.unit.as_deref().zip(unit.as_deref());
         let conversion = both.and_then(|(from, to)| Conversion::between(Some(from), to).ok());
         self.unit = unit.clone();
         self.before_jump = None;
         self.turn = self.profile.turn(unit.as_deref());
+
         let span = &mut self.span;
         let Some(by) = conversion else {
             let first_at = span.first_at;
@@ -315,16 +339,19 @@ impl Summarizer {
             self.last = None;
             return;
         };
+
         let value = |value: f64| by.value(value).clamp(f64::MIN, f64::MAX);
-        for sum in [&mut span.by_time, &mut span.by_count].into_iter().filter(|it| it.weight > 0 && self.turn.is_none())
-        {
-            sum.sum[0] = value(sum.mean(None).0) * (sum.weight as f64 * WEIGHT);
+        for mean in [&mut span.by_time, &mut span.by_count] {
+            if mean.weight > 0 && self.turn.is_none() {
+                mean.sum[0] = value(mean.mean(None).0) * (mean.weight as f64 * WEIGHT);
+            }
         }
         for range in [&mut span.range, &mut span.held_range] {
             *range = range.map(|(min, max)| (value(min), value(max)));
         }
         span.first = span.first.map(value);
         self.last = self.last.map(value);
+
         let scaled = |size: f64| by.sigma(size).min(f64::MAX);
         span.sigma = span.sigma.map(scaled);
         span.resets = scaled(span.resets);
@@ -334,20 +361,26 @@ impl Summarizer {
     /// The row of the span. With its `end`, the last value holds until then; without, the row can be part of a longer span.
     pub fn row(&self, end: Option<Wall>) -> Row {
         let mut whole = self.clone();
-        end.into_iter().for_each(|end| whole.hold_last_value(end));
+        if let Some(end) = end {
+            whole.hold_last_value(end);
+        }
         let Self { from, unit, turn, last, newest, mut span, .. } = whole;
+
+        // The value of a switch holds beyond its `ttl`.
         for (value, overdue) in [0.0, 1.0].into_iter().zip(span.overdue_ms) {
             if overdue > 0 && !span.has_amounts {
                 span.by_time.add(value, 1.0, overdue, turn);
                 widen(&mut span.held_range, value, value);
             }
         }
+
         let (mean, resultant) = if span.by_time.weight > 0 { span.by_time } else { span.by_count }.mean(turn);
         let values = span.held_range.zip(last).map(|((least, most), last)| {
             let mean = if turn.is_some() { mean } else { mean.max(least).min(most) };
             let (min, max) = span.range.unwrap_or((least, most));
             Summary { count: span.count, min, max, mean, last, sigma: span.sigma, unit }
         });
+
         let offset = |at: Option<Wall>| at.map_or(0, |at| at.as_millis().saturating_sub(from.as_millis()));
         let detail = Detail {
             first_ms: offset(span.first_at),

@@ -65,23 +65,28 @@ impl Tally {
     /// Writes a column of flags, and then the columns of the few tallies that are not empty. Two columns are zeros,
     /// and only there because released versions read them.
     pub(super) fn put<'a>(all: impl Iterator<Item = &'a Self> + Clone, bits: &mut Writer) {
-        let flags = |it: &Self| {
-            i64::from(*it != Self::default()) | i64::from(it.doubted.is_some()) << 1 | i64::from(it.sum.is_some()) << 2
-        };
-        column::put(&all.clone().map(flags).collect::<Vec<_>>(), bits);
-        let mut all: Vec<Self> = all.filter(|it| **it != Self::default()).copied().collect();
+        let flags = all.clone().map(|tally| {
+            i64::from(*tally != Self::default())
+                | i64::from(tally.doubted.is_some()) << 1
+                | i64::from(tally.sum.is_some()) << 2
+        });
+        column::put(&flags.collect::<Vec<_>>(), bits);
+
+        let mut all: Vec<Self> = all.filter(|tally| **tally != Self::default()).copied().collect();
         if all.is_empty() {
             return;
         }
+
         for count in 0..5 {
-            column::put(&all.iter_mut().map(|it| *it.counts()[count] as i64).collect::<Vec<_>>(), bits);
+            column::put(&all.iter_mut().map(|tally| *tally.counts()[count] as i64).collect::<Vec<_>>(), bits);
         }
         column::put(&vec![0; all.len()], bits);
+
         let values: [fn(&Self) -> f64; 4] = [
-            |it| it.doubted.unwrap_or_default().0,
-            |it| it.doubted.unwrap_or_default().1,
+            |tally| tally.doubted.unwrap_or_default().0,
+            |tally| tally.doubted.unwrap_or_default().1,
             |_| 0.0,
-            |it| it.sum.unwrap_or_default(),
+            |tally| tally.sum.unwrap_or_default(),
         ];
         for value in values {
             numbers::put(&[all.iter().map(value).collect()], bits);
@@ -94,17 +99,19 @@ impl Tally {
         if all.is_empty() {
             return Ok(());
         }
+
         for count in 0..5 {
-            for (number, (it, _)) in column::take(bits, all.len())?.into_iter().zip(&mut all) {
-                *it.counts()[count] = number as u64;
+            for (number, (tally, _)) in column::take(bits, all.len())?.into_iter().zip(&mut all) {
+                *tally.counts()[count] = number as u64;
             }
         }
         column::take(bits, all.len())?;
+
         let mut value = || numbers::take::<1>(bits, all.len());
         let [[least], [greatest], _, [sum]] = [value()?, value()?, value()?, value()?];
-        for (at, (it, flags)) in all.into_iter().enumerate() {
-            it.doubted = (flags & 2 != 0).then_some((least[at], greatest[at]));
-            it.sum = (flags & 4 != 0).then_some(sum[at]);
+        for (at, (tally, flags)) in all.into_iter().enumerate() {
+            tally.doubted = (flags & 2 != 0).then_some((least[at], greatest[at]));
+            tally.sum = (flags & 4 != 0).then_some(sum[at]);
         }
         Ok(())
     }

@@ -41,10 +41,11 @@ impl Sample {
     pub(super) fn differs_from(&self, other: &Self) -> bool {
         // When a table is imported twice, diagnosis may not mark the same reading again. That is not a correction.
         let is_diagnosed = self.note.as_deref().map(Note::parse).is_some_and(Note::depends_on_other_readings);
+        let is_excluded_by_diagnosis = is_diagnosed && self.usable_value().is_none();
         self.value != other.value
             || self.unit != other.unit
             || self.sigma != other.sigma
-            || (self.usable_value() != other.usable_value() && !(is_diagnosed && self.usable_value().is_none()))
+            || (!is_excluded_by_diagnosis && self.usable_value() != other.usable_value())
             || self.is_struck() != other.is_struck()
     }
 
@@ -72,15 +73,17 @@ pub fn resolve(samples: &mut Vec<Sample>) {
 }
 
 fn current(versions: &[Sample]) -> Sample {
-    let last = versions.iter().find(|it| it.is_permanent_tombstone()).unwrap_or(&versions[versions.len() - 1]);
+    let last =
+        versions.iter().find(|version| version.is_permanent_tombstone()).unwrap_or(&versions[versions.len() - 1]);
     if versions.len() == 1 {
         return last.clone();
     }
     if last.is_struck() {
-        let struck = versions.iter().rfind(|it| it.value.is_some()).unwrap_or(last);
+        let struck = versions.iter().rfind(|version| version.value.is_some()).unwrap_or(last);
         return Sample { value: struck.value, unit: struck.unit.clone(), ..last.clone() };
     }
-    let declared = versions.iter().fold(Declared::default(), |earlier, it| it.declared.or(earlier));
+
+    let declared = versions.iter().fold(Declared::default(), |earlier, version| version.declared.or(earlier));
     let mut values: Vec<String> = Vec::new();
     for version in versions {
         let listed = version.replaced().into_iter().flat_map(|values| values.split(", ")).map(str::to_owned);
@@ -90,8 +93,9 @@ fn current(versions: &[Sample]) -> Sample {
             }
         }
     }
+
     // Writing the same value again keeps the note, and can only change what is declared.
-    let last = versions.iter().rev().take_while(|it| !it.differs_from(last)).last().unwrap_or(last);
+    let last = versions.iter().rev().take_while(|version| !version.differs_from(last)).last().unwrap_or(last);
     if values.is_empty() {
         return Sample { declared, ..last.clone() };
     }

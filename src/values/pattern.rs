@@ -82,6 +82,7 @@ impl Pattern {
             "" => Err(error("a part is empty")),
             part => Part::new(part).map_err(|e| error(e.msg)),
         };
+
         let (origin, channel) = match text.split_once(':') {
             Some((origin, channel)) => (Some(origin), channel),
             None => (None, text),
@@ -91,6 +92,7 @@ impl Pattern {
             Some(None) => (None, origin.map(glob).transpose()?),
             None => (None, None),
         };
+
         // `gw-1:*` means all channels of the node, at any depth.
         let channel = if channel == "*" { "**" } else { channel };
         Ok(Self { region, node, channel: glob(&written(channel))? })

@@ -7,8 +7,11 @@ use std::borrow::Cow;
 
 /// A query value: everything but plain characters becomes %XX.
 pub fn encode(text: &str) -> String {
-    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~/*:".contains(byte);
-    text.bytes().map(|byte| if plain(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    let encoded = text.bytes().map(|byte| {
+        let is_plain = byte.is_ascii_alphanumeric() || b"-._~/*:".contains(&byte);
+        if is_plain { char::from(byte).to_string() } else { format!("%{byte:02X}") }
+    });
+    encoded.collect()
 }
 
 /// A name as it is stored and sent. Non-letters are left unchanged, for the caller to validate.
@@ -28,6 +31,7 @@ pub fn written(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return name.into();
     }
+
     let mut written = String::with_capacity(name.len());
     let mut rest = name;
     while !rest.is_empty() {
@@ -52,8 +56,8 @@ pub fn written(name: &str) -> Cow<'_, str> {
 /// Decodes a `%XX` escape of a non-ASCII byte.
 fn byte(three: &[u8]) -> Option<u8> {
     let [b'%', high @ (b'8'..=b'9' | b'A'..=b'F'), low @ (b'0'..=b'9' | b'A'..=b'F')] = three else { return None };
-    let digit = |c: u8| if c.is_ascii_digit() { c - b'0' } else { c - b'A' + 10 };
-    Some(digit(*high) << 4 | digit(*low))
+    let [high, low] = [high, low].map(|&c| if c.is_ascii_digit() { c - b'0' } else { c - b'A' + 10 });
+    Some(high << 4 | low)
 }
 
 /// True for visible non-ASCII letters, digits and accents.

@@ -14,10 +14,13 @@ const CONTINUES_UP_TO: f64 = 1.05;
 
 /// Whether `value` is wrong if the next reading continues from `before`.
 pub fn is_jump(before: f64, value: f64) -> bool {
-    let steps = || numbers::places([before].iter()).map_or(f64::MAX, |places| before * 10f64.powi(places as i32));
-    before >= 1.0
-        && !(before * RESET_BELOW..=before / RESET_BELOW).contains(&value)
-        && (before >= LARGE || steps() >= STEPS_MIN)
+    let is_near = (before * RESET_BELOW..=before / RESET_BELOW).contains(&value);
+    before >= 1.0 && !is_near && (before >= LARGE || steps(before) >= STEPS_MIN)
+}
+
+/// A value in units of its last decimal place.
+fn steps(value: f64) -> f64 {
+    numbers::places([value].iter()).map_or(f64::MAX, |places| value * 10f64.powi(places as i32))
 }
 
 pub(super) fn continues(before: f64, next: f64) -> bool {

@@ -252,11 +252,11 @@ impl FromStr for StoreId {
     type Err = NameError;
 
     fn from_str(s: &str) -> Result<Self, NameError> {
-        let bad = || NameError::Hex { kind: "store id", name: clip(s), digits: 32 };
-        if s.len() != 32 || !s.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(bad());
+        let is_hex = s.len() == 32 && s.bytes().all(|b| b.is_ascii_hexdigit());
+        match u128::from_str_radix(s, 16) {
+            Ok(bits) if is_hex => Ok(Self(bits)),
+            _ => Err(NameError::Hex { kind: "store id", name: clip(s), digits: 32 }),
         }
-        u128::from_str_radix(s, 16).map(Self).map_err(|_| bad())
     }
 }
 

@@ -27,6 +27,7 @@ impl Reading {
             kind: _,
             first_read: _,
         } = self;
+
         let start = into.len();
         write_field(into, r#","value":"#, value.as_ref());
         write_field(into, r#","unit":"#, unit.as_deref());
@@ -42,6 +43,7 @@ impl Reading {
         write_field(into, r#","retry_s":"#, retry_s.as_ref());
         write_field(into, r#","queued_s":"#, queued_s.as_ref());
         write_field(into, r#","meaning":"#, meaning.as_ref());
+
         // Overwrites the first field's leading comma.
         into[start] = b'{';
         into.push(b'}');

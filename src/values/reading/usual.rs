@@ -104,6 +104,7 @@ pub(super) fn finite(text: &str) -> Cut<'_> {
         let count = bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         (count > 0).then_some(from + count)
     };
+
     let first = usize::from(text.starts_with('-'));
     let mut end = if bytes.get(first) == Some(&b'0') { first + 1 } else { after_digits(first)? };
     if bytes.get(end) == Some(&b'.') {
@@ -113,8 +114,10 @@ pub(super) fn finite(text: &str) -> Cut<'_> {
     if has_exponent {
         end = after_digits(end + 1 + usize::from(matches!(bytes.get(end + 1), Some(b'+' | b'-'))))?;
     }
+
     let (number, rest) = text.split_at(end);
-    ((!has_exponent && end <= FINITE_BYTES_MAX) || number.parse().is_ok_and(f64::is_finite)).then_some((number, rest))
+    let is_surely_finite = !has_exponent && end <= FINITE_BYTES_MAX;
+    (is_surely_finite || number.parse().is_ok_and(f64::is_finite)).then_some((number, rest))
 }
 
 /// The integer at the start of a text, written without sign and leading zeros, and what follows its digits.
@@ -153,8 +156,9 @@ pub(super) fn plain(text: &str, bytes_max: usize) -> Cut<'_> {
     let is_end = |byte: &u8| (*byte == b'"') | (*byte == b'\\') | (*byte < 0x20);
     let bytes = &text.as_bytes()[..text.len().min(bytes_max + 1)];
     // Without an early exit, one instruction checks a whole block.
-    let is_within = |block: &&[u8; BLOCK]| !block.iter().fold(false, |ends, byte| ends | is_end(byte));
-    let within = bytes.as_chunks().0.iter().take_while(is_within).count() * BLOCK;
+    let blocks = bytes.as_chunks::<BLOCK>().0.iter();
+    let within = blocks.take_while(|block| !block.iter().fold(false, |ends, byte| ends | is_end(byte))).count() * BLOCK;
+
     let end = within + bytes[within..].iter().position(is_end)?;
     let (plain, rest) = text.split_at(end);
     Some((plain, rest.strip_prefix('"')?))
