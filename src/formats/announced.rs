@@ -188,11 +188,16 @@ impl Announced {
     pub fn hear(&mut self, topic: &str, payload: &[u8]) -> bool {
         // An empty message retracts an announcement, which still applies to readings that arrive later.
         let json = || serde_json::from_slice::<Value>(payload).unwrap_or_default();
+
         if let Some(base) = topic.strip_suffix("/bridge/devices") {
-            json().as_array().into_iter().flatten().for_each(|device| self.device(base, device));
+            for device in json().as_array().into_iter().flatten() {
+                self.device(base, device);
+            }
         } else if topic.starts_with("homeassistant/") && topic.ends_with("/config") {
             let platform = topic.split('/').nth(1).unwrap_or_default();
-            home_assistant::sensors(platform, &json()).into_iter().for_each(|sensor| self.discovered(sensor));
+            for sensor in home_assistant::sensors(platform, &json()) {
+                self.discovered(sensor);
+            }
         } else if let Some(rest) = topic.strip_prefix("tasmota/discovery/") {
             match rest.split_once('/') {
                 Some((mac, "config")) => self.tasmota(mac, &json()),
@@ -204,6 +209,7 @@ impl Announced {
         } else if let Some(device) = topic.strip_suffix("/$description") {
             self.homie_device(device, &json());
         } else {
+            // The status of a Shelly names its unit, but does not count as an announcement.
             if let Some(device) = topic.strip_suffix("/info").filter(|device| device.starts_with("shellies/"))
                 && let Some(unit @ ("C" | "F")) = json()["tmp"]["units"].as_str()
             {
@@ -253,11 +259,10 @@ impl Announced {
     /// The announced sensors on the source's topics that have a quantity, whether they have reported or not.
     pub fn quantities(&self) -> impl Iterator<Item = (&Channel, &str)> {
         // Gateways announce what they publish themselves, and no source reads that.
-        let is_read = |topic: &str| {
+        let read = self.sensors.iter().filter(|(_, Details { topic, .. })| {
             !topic.starts_with("sensorctl/")
                 && self.filters.iter().any(|filter| topics::matched(filter, topic).is_some())
-        };
-        let read = self.sensors.iter().filter(move |(_, details)| is_read(&details.topic));
+        });
         read.filter_map(|(channel, details)| Some((channel, details.quantity.as_deref()?)))
     }
 
@@ -278,7 +283,7 @@ impl Announced {
     pub fn record_sleeper(&mut self, origin: &Origin<'_>) {
         let interval = origin.interval.unwrap_or(SLEEP_INTERVAL);
         if let Some(name) = &origin.sleeper
-            && self.sleep_intervals.get(name) < Some(&interval)
+            && self.sleep_intervals.get(name).is_none_or(|known| *known < interval)
             && self.sleep_intervals.len() < ENTRIES_MAX
         {
             self.sleep_intervals.insert(name.clone(), interval);
@@ -299,7 +304,7 @@ impl Announced {
 
     /// The topics that say whether a sensor is online.
     pub fn availability_topics(&self, channel: &Channel) -> impl Iterator<Item = &String> {
-        self.sensors.get(channel).into_iter().flat_map(|details| &details.availability).map(|it| &it.topic)
+        self.sensors.get(channel).into_iter().flat_map(|details| &details.availability).map(|source| &source.topic)
     }
 
     /// Records a message if it is on an availability topic, and returns whether it was.
@@ -315,22 +320,25 @@ impl Announced {
     /// state topic is its bridge's.
     pub fn offline(&self, channel: &Channel) -> Option<Offline> {
         let Details { topic, availability, needs_one_online, .. } = self.sensors.get(channel)?;
-        let is_offline =
-            |it: &&AvailabilityTopic| self.availability.get(&it.topic).is_some_and(|last| it.reports_offline(last));
-        if *needs_one_online && !availability.iter().all(|it| is_offline(&it)) {
+        let offline = availability
+            .iter()
+            .filter(|source| self.availability.get(&source.topic).is_some_and(|last| source.reports_offline(last)));
+        if *needs_one_online && offline.clone().count() < availability.len() {
             return None;
         }
-        let subject = |it: &AvailabilityTopic| {
-            let is_beside = it.topic.rsplit_once('/').is_some_and(|(device, _)| topic.starts_with(device));
+
+        let subjects = offline.map(|source| {
+            let is_beside = source.topic.rsplit_once('/').is_some_and(|(device, _)| topic.starts_with(device));
             if is_beside || availability.len() == 1 { Offline::Device } else { Offline::Bridge }
-        };
-        availability.iter().filter(is_offline).map(subject).min()
+        });
+        subjects.min()
     }
 
     /// A sensor of Home Assistant's discovery.
     fn discovered(&mut self, sensor: Announcement) {
         // zigbee2mqtt has a list of its own, which includes the switches.
-        let is_bridged = origin(&self.profiles, &sensor.topic, &sensor.message).is_some_and(|it| it.bridge.is_some());
+        let is_bridged =
+            origin(&self.profiles, &sensor.topic, &sensor.message).is_some_and(|origin| origin.bridge.is_some());
         if !is_bridged {
             self.list_topic(&sensor.topic, sensor.message.is_object());
         }
@@ -340,7 +348,8 @@ impl Announced {
     fn list_topic(&mut self, topic: &str, is_understood: bool) {
         let before = self.listed_topics.get(topic).copied();
         let after = is_understood && before != Some(false);
-        if before != Some(after) && (before.is_some() || self.listed_topics.len() < ENTRIES_MAX) {
+        let has_room = before.is_some() || self.listed_topics.len() < ENTRIES_MAX;
+        if before != Some(after) && has_room {
             self.listed_topics.insert(topic.to_owned(), after);
             self.is_changed = true;
         }
@@ -354,6 +363,7 @@ impl Announced {
         let base = layout.replace("%prefix%", prefix).replace("%topic%", name);
         let topic = format!("{}/SENSOR", base.trim_end_matches('/'));
         let Some(Origin { device, .. }) = origin(&self.profiles, &topic, &json!({})) else { return };
+
         if self.addresses.len() < ENTRIES_MAX {
             self.addresses.insert(mac.to_owned(), topic);
         }
@@ -392,6 +402,7 @@ impl Announced {
                 self.abandoned.extend(before);
             }
         }
+
         let exposes = device.pointer("/definition/exposes").and_then(Value::as_array);
         if let Some((name, exposes)) = name.zip(exposes) {
             let topic = format!("{base}/{name}");
@@ -402,24 +413,24 @@ impl Announced {
 
     /// Records a device's features. `within` nests a value as the device's messages do.
     fn features(&mut self, topic: &str, features: &[Value], within: &dyn Fn(Value) -> Value, depth: usize) {
-        if depth < DEPTH_MAX {
-            for feature in features.iter() {
-                let text = |key: &str| feature.get(key).and_then(Value::as_str);
-                let property = text("property");
-                let at_path =
-                    |value: Value| within(property.map_or(value.clone(), |property| json!({ property: value })));
-                if let Some(inner) = feature.get("features").and_then(Value::as_array) {
-                    self.features(topic, inner, &at_path, depth + 1);
-                } else if property.is_some() {
-                    let is_contact = text("name") == Some("contact");
-                    let details = Details {
-                        unit: text("unit").map(str::to_owned),
-                        meaning: if is_contact { home_assistant::meaning("door", &feature["value_on"]) } else { None },
-                        role: (text("category") == Some("config")).then_some(Role::Setting),
-                        ..Details::default()
-                    };
-                    self.learn(Announcement { topic: topic.to_owned(), message: at_path(json!(0)), details });
-                }
+        if depth >= DEPTH_MAX {
+            return;
+        }
+
+        for feature in features {
+            let property = feature["property"].as_str();
+            let at_path = |value: Value| within(property.map_or(value.clone(), |property| json!({ property: value })));
+            if let Some(inner) = feature["features"].as_array() {
+                self.features(topic, inner, &at_path, depth + 1);
+            } else if property.is_some() {
+                let is_contact = feature["name"] == "contact";
+                let details = Details {
+                    unit: feature["unit"].as_str().map(str::to_owned),
+                    meaning: if is_contact { home_assistant::meaning("door", &feature["value_on"]) } else { None },
+                    role: (feature["category"] == "config").then_some(Role::Setting),
+                    ..Details::default()
+                };
+                self.learn(Announcement { topic: topic.to_owned(), message: at_path(json!(0)), details });
             }
         }
     }
@@ -428,11 +439,8 @@ impl Announced {
     fn homie_device(&mut self, device: &str, description: &Value) {
         for (node, attributes) in description["nodes"].as_object().into_iter().flatten() {
             for (property, attributes) in attributes["properties"].as_object().into_iter().flatten() {
-                self.learn_unit(
-                    &format!("{device}/{node}/{property}"),
-                    json!(0),
-                    attributes["unit"].as_str().unwrap_or_default(),
-                );
+                let unit = attributes["unit"].as_str().unwrap_or_default();
+                self.learn_unit(&format!("{device}/{node}/{property}"), json!(0), unit);
             }
         }
     }
@@ -447,21 +455,24 @@ impl Announced {
         if self.sensors.len().max(self.state_topics.len()).max(self.availability_topics.len()) >= ENTRIES_MAX {
             return;
         }
+
         let Some(origin) = origin(&self.profiles, &topic, &message) else { return };
         self.is_changed |= self.state_topics.insert(topic.clone());
         let values = payload::numbers(&origin, &message, Wall::default(), &()).values;
         let Some(value) = values.into_iter().find(|value| value.reading.value.is_some() || !message.is_null()) else {
             return;
         };
-        let is_unusable = |text: &mut String| text.is_empty() || text.len() > UNIT_BYTES_MAX;
-        details.quantity.take_if(is_unusable);
-        details.unit.take_if(is_unusable);
+
+        for text in [&mut details.quantity, &mut details.unit] {
+            text.take_if(|text| text.is_empty() || text.len() > UNIT_BYTES_MAX);
+        }
         details.topic = topic;
         if let Some(before) = self.sensors.get(&value.channel) {
             details = details.merged_with(before.clone());
         }
         let of_profile = value.reading.quantity.as_deref().map(str::to_owned);
         details.quantity = of_profile.or_else(|| details.quantity_of(quantity(&value.channel)));
+
         // Ignore the announced availability topics of a bridged device: the bridge reports it online only after its
         // first message, and the bridge's profile already covers those topics.
         if origin.bridge.is_some() {
@@ -470,8 +481,9 @@ impl Announced {
                 self.bridged.extend(value.channel.as_str().rsplit_once('/').map(|(device, _)| device.to_owned()));
             }
         }
-        for it in &details.availability {
-            self.availability_topics.insert(it.topic.clone());
+
+        for source in &details.availability {
+            self.availability_topics.insert(source.topic.clone());
         }
         self.is_changed |= self.sensors.get(&value.channel) != Some(&details);
         self.sensors.insert(value.channel, details);

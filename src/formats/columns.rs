@@ -197,8 +197,8 @@ fn named_times(header: &[String], sample: &[String]) -> Vec<usize> {
 fn date_parts(header: &[String]) -> Option<Vec<usize>> {
     let mut parts = Vec::new();
     for names in DATE_PARTS {
-        let is_part = |i: &usize| !parts.contains(i) && names.contains(&&*words(&header[*i]));
-        let Some(column) = (0..header.len()).find(is_part) else { break };
+        let found = (0..header.len()).find(|i| !parts.contains(i) && names.contains(&&*words(&header[*i])));
+        let Some(column) = found else { break };
         parts.push(column);
     }
     (parts.len() >= 2).then_some(parts)
@@ -223,57 +223,68 @@ pub(crate) fn find_times(header: &[String], requested: &[String], sample: &[Stri
     if !requested.is_empty() {
         return requested.iter().map(|name| position(header, name)).collect();
     }
+
     let all = named_times(header, sample);
     let has_date = |i: &usize| sample.get(*i).is_some_and(|cell| times::is_date(cell));
     if let Some(parts) = date_parts(header).filter(|parts| all.iter().all(|i| parts.contains(i) && !has_date(i))) {
         return Some(parts);
     }
-    let is_only = |i: &usize, of: &[&str]| {
-        let words = words(&header[*i]);
-        let mut own = words.split(' ').filter(|word| TIME.contains(word)).peekable();
-        own.peek().is_some() && own.all(|word| of.contains(&word))
-    };
-    let first = |of: &[&str]| all.iter().copied().find(|i| is_only(i, of));
+
+    // Date and time of day may have a column each. One that has both is preferred.
+    let first = |of: &[&str]| all.iter().copied().find(|i| names_only(&header[*i], of));
     if let (Some(date), Some(clock)) = (first(DATE), first(CLOCK)) {
-        let date_time = all.iter().find(|i| !is_only(i, DATE) && !is_only(i, CLOCK));
+        let date_time = all.iter().find(|i| !names_only(&header[**i], DATE) && !names_only(&header[**i], CLOCK));
         return Some(date_time.map_or(vec![date, clock], |date_time| vec![*date_time]));
     }
+
     // An export has local times for spreadsheets beside its exact ones.
-    let is_local = |i: &usize| words(&header[*i]).split(' ').any(|word| word == "local");
-    let has_zone = |i: &usize| sample.get(*i).is_some_and(|cell| cell.parse::<jiff::Timestamp>().is_ok());
-    if let Some(exact) = all.iter().copied().find(has_zone).filter(|_| all.iter().any(is_local)) {
+    let has_local = all.iter().any(|i| words(&header[*i]).split(' ').any(|word| word == "local"));
+    let exact =
+        all.iter().copied().find(|i| sample.get(*i).is_some_and(|cell| cell.parse::<jiff::Timestamp>().is_ok()));
+    if has_local && let Some(exact) = exact {
         return Some(vec![exact]);
     }
-    let is_bare = |i: &usize| [DATE, CLOCK].iter().any(|of| of.contains(&&*words(&header[*i])));
-    Some(vec![*all.iter().find(|i| !is_bare(i)).or(all.first())?])
+
+    let qualified = all.iter().find(|i| ![DATE, CLOCK].iter().any(|of| of.contains(&&*words(&header[**i]))));
+    Some(vec![*qualified.or(all.first())?])
+}
+
+/// Whether a header has words for times, and all of them are among these.
+fn names_only(header: &str, allowed: &[&str]) -> bool {
+    let words = words(header);
+    let mut time_words = words.split(' ').filter(|word| TIME.contains(word)).peekable();
+    time_words.peek().is_some() && time_words.all(|word| allowed.contains(&word))
 }
 
 /// Classifies the columns other than the times. `sensors` are those that the user declared to name sensors.
 pub fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], sample: &[String]) -> Option<Columns> {
     let words: Vec<String> = header.iter().map(|field| words(field)).collect();
     let is_any_of = |i: &usize, of: &[&str]| of.contains(&words[*i].as_str());
-    let all = named_times(header, sample);
+
     let offset = times.iter().rev().find_map(|i| offset_of(&header[*i]));
     let has_date_parts = date_parts(header).as_ref() == Some(&times);
-    let is_quality = |i: &usize| words[*i] == "quality" && sample.get(*i).is_some_and(|cell| quality(cell).is_some());
-    let quality = (0..header.len()).find(is_quality);
+    let quality = (0..header.len())
+        .find(|i| words[*i] == "quality" && sample.get(*i).is_some_and(|cell| quality(cell).is_some()));
     let mut columns = Columns { times, offset, has_date_parts, quality, ..Columns::default() };
+
+    // The other columns are left out, identify sensors, or hold data.
+    let all_times = named_times(header, sample);
     let rest = (0..header.len()).filter(|i| !columns.times.contains(i) && !sensors.contains(i) && quality != Some(*i));
-    let (others, rest): (Vec<usize>, Vec<usize>) = rest.partition(|i| all.contains(i) || is_any_of(i, COUNTS));
+    let (mut left_out, rest): (Vec<usize>, Vec<usize>) =
+        rest.partition(|i| all_times.contains(i) || is_any_of(i, COUNTS));
     let (keys, data): (Vec<usize>, Vec<usize>) =
         rest.iter().partition(|i| is_any_of(i, DEVICE) || is_any_of(i, SENSOR));
+
     let value = VALUE.iter().find_map(|name| data.iter().copied().find(|i| words[*i] == *name));
     let unit = data.iter().copied().find(|i| is_any_of(i, UNIT));
     let has_sensor = keys.iter().any(|i| is_any_of(i, SENSOR));
     let is_alone = data.iter().all(|i| Some(*i) == value || Some(*i) == unit);
+    let is_long = has_sensor || (keys.len() + sensors.len() > 0 && is_alone);
     let value_of = |column: usize| {
         let (name, unit) = unit_of(&header[column]);
         Value { column, header: header[column].to_string(), name, unit, unit_column: None }
     };
-    let mut left_out = others;
-    if (has_sensor || keys.len() + sensors.len() > 0 && is_alone)
-        && let Some(value) = value
-    {
+    if is_long && let Some(value) = value {
         columns.unit = unit;
         columns.values = vec![Value { name: String::new(), ..value_of(value) }];
         left_out.extend(data.into_iter().filter(|i| *i != value && Some(*i) != unit));
@@ -287,39 +298,55 @@ pub fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], sample:
             assign_unit_columns(&mut columns.values);
         }
     }
+
     // Device keys precede sensor keys, whatever their order in the table.
     let keys = keys.into_iter().filter(|i| columns.values.iter().all(|value| value.column != *i));
     let (devices, others): (Vec<usize>, Vec<usize>) = keys.partition(|i| is_any_of(i, DEVICE));
     let keys = [sensors, &devices, &others].concat();
     columns.keys = keys.into_iter().map(|column| Key { column, value: value_of(column) }).collect();
+
     left_out.sort_unstable();
     columns.others = left_out.into_iter().map(|i| header[i].to_string()).filter(|name| !name.is_empty()).collect();
     (!columns.values.is_empty()).then_some(columns)
 }
 
+impl Value {
+    fn first_word(&self) -> String {
+        words(&self.name).split(|c: char| !c.is_alphabetic()).next().unwrap_or_default().to_owned()
+    }
+
+    fn holds_units(&self) -> bool {
+        UNIT.contains(&words(&self.header).trim_end_matches(|c: char| !c.is_alphabetic()))
+    }
+
+    /// Whether its name says no quantity, as `value` and `max` do.
+    fn is_generic(&self) -> bool {
+        [VALUE, SUMMARY].concat().contains(&&*self.first_word())
+    }
+}
+
 /// Takes the columns of units out of a wide table's values, and gives each to the columns that it describes. One that
 /// may describe different quantities stays, and is left out as text.
 fn assign_unit_columns(values: &mut Vec<Value>) {
-    let first_word = |value: &Value| {
-        let words = words(&value.name);
-        words.split(|c: char| !c.is_alphabetic()).next().unwrap_or_default().to_owned()
-    };
-    let is_unit = |value: &Value| UNIT.contains(&words(&value.header).trim_end_matches(|c: char| !c.is_alphabetic()));
-    let is_generic = |value: &Value| [VALUE, SUMMARY].concat().contains(&&*first_word(value));
-    let units: Vec<usize> = values.iter().filter(|value| is_unit(value)).map(|value| value.column).collect();
+    let units: Vec<usize> = values.iter().filter(|value| value.holds_units()).map(|value| value.column).collect();
     for &unit in &units {
-        let is_free = |value: &&mut Value| value.unit.is_none() && value.unit_column.is_none() && !is_unit(value);
-        let mut free: Vec<&mut Value> = values.iter_mut().filter(is_free).collect();
-        if units.len() == 1 && free.iter().any(|value| is_generic(value)) {
-            free.retain(|value| is_generic(value));
+        let free = values
+            .iter_mut()
+            .filter(|value| value.unit.is_none() && value.unit_column.is_none() && !value.holds_units());
+        let mut free: Vec<&mut Value> = free.collect();
+        if units.len() == 1 && free.iter().any(|value| value.is_generic()) {
+            free.retain(|value| value.is_generic());
         } else if units.len() > 1 {
             free.retain(|value| value.column + 1 == unit);
         } else if free.iter().any(|value| value.column < unit) {
             free.retain(|value| value.column < unit);
         }
-        let is_one_quantity = free.iter().all(|value| is_generic(value) || first_word(value) == first_word(free[0]));
+
+        let is_one_quantity = free.iter().all(|value| value.is_generic() || value.first_word() == free[0].first_word());
         if !free.is_empty() && is_one_quantity {
-            free.into_iter().for_each(|value| value.unit_column = Some(unit));
+            for value in free {
+                value.unit_column = Some(unit);
+            }
             values.retain(|value| value.column != unit);
         }
     }
@@ -327,8 +354,8 @@ fn assign_unit_columns(values: &mut Vec<Value>) {
 
 /// The zone that a header of times names.
 fn offset_of(header: &str) -> Option<Offset> {
-    let begins_with_utc = || matches!(words(header).split(' ').next(), Some("utc" | "utcdatetime"));
-    times::zone(header.trim_end_matches([')', ']'])).1.or_else(|| begins_with_utc().then_some(Offset::UTC))
+    let begins_with_utc = matches!(words(header).split(' ').next(), Some("utc" | "utcdatetime"));
+    times::zone(header.trim_end_matches([')', ']'])).1.or(begins_with_utc.then_some(Offset::UTC))
 }
 
 /// The date order given by a pattern in the header, such as `MM/DD/YYYY`.
@@ -357,16 +384,20 @@ pub fn words(header: &str) -> String {
 /// Whether this is the header of a column of times.
 pub fn is_time(header: &str) -> bool {
     let words = &*words(header);
-    let is_beside = |word: &str| {
-        TIME_QUALIFIERS.contains(&word)
-            || times::is_zone(word)
-            || PATTERN.contains(&word)
-            || word.bytes().all(|byte| byte.is_ascii_digit())
-    };
-    TIMES.contains(&words)
-        || words.starts_with("timestamp for ")
-        || (words.split(' ').any(|word| TIME.contains(&word)) || order_of(header).is_some())
-            && words.split(' ').all(|word| TIME.contains(&word) || is_beside(word))
+    if TIMES.contains(&words) || words.starts_with("timestamp for ") {
+        return true;
+    }
+
+    let names_time = words.split(' ').any(|word| TIME.contains(&word)) || order_of(header).is_some();
+    names_time && words.split(' ').all(|word| TIME.contains(&word) || qualifies_time(word))
+}
+
+/// Whether a word may stand beside a word for time in its header.
+fn qualifies_time(word: &str) -> bool {
+    TIME_QUALIFIERS.contains(&word)
+        || times::is_zone(word)
+        || PATTERN.contains(&word)
+        || word.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// The usual way to write a unit, if it is known.
@@ -392,9 +423,11 @@ pub fn unit_of(header: &str) -> (String, Option<String>) {
             }
         }
     }
+
     if let Some((name, unit)) = trailing_unit(header, &[]) {
         return (name.to_owned(), Some(unit));
     }
+
     let Some((before, remark)) = remark else { return (header.to_owned(), None) };
     let bare = if is_phase(before, remark) { &[ELECTRIC_UNITS, &["A"]].concat() } else { &Vec::new() };
     match trailing_unit(before, bare) {
@@ -428,8 +461,9 @@ fn is_phase(before: &str, inner: &str) -> bool {
     let words = words(before);
     let quantity = words.rsplit(' ').next().unwrap_or_default();
     let has_unit = ELECTRIC_UNITS.contains(&last) || words.ends_with("current a");
-    matches!(inner, "A" | "B" | "C")
-        && (has_unit || ELECTRIC.contains(&quantity) && (quantity, inner) != ("current", "A"))
+    let is_amperes = quantity == "current" && inner == "A";
+    let is_electric = ELECTRIC.contains(&quantity) && !is_amperes;
+    matches!(inner, "A" | "B" | "C") && (has_unit || is_electric)
 }
 
 /// Splits a trailing unit off a name. Units in `bare` are recognized without a delimiter.
@@ -557,6 +591,7 @@ mod tests {
         ] {
             assert_eq!(unit_of(header), (name.to_owned(), unit.map(Into::into)), "{header}");
         }
+
         assert_eq!(
             ["Outside temp", "lobby/temp", "Temp (Süd)", "@x", "№"].map(named),
             ["Outside_temp", "lobby/temp", "Temp_Süd", "x", "_"]

@@ -39,15 +39,17 @@ pub(crate) fn name_and_unit(
 ) -> (String, Option<String>) {
     let stem_of = |end: &str| key.strip_suffix(end).filter(|stem| !stem.is_empty());
     let plain = SUFFIXES.iter().find_map(|(end, unit)| Some((stem_of(end)?, *unit)));
-    let ambiguous = || {
+    let suffixed = plain.or_else(|| {
         AMBIGUOUS_SUFFIXES.iter().find_map(|(end, unit, quantities)| {
             let stem = stem_of(end)?;
             let names_quantity = quantities.iter().any(|quantity| stem.to_lowercase().contains(quantity));
             let is_series = ["_B", "_U", "_out"].iter().any(|end| siblings.contains_key(&format!("{stem}{end}")));
-            (ends_are_units || names_quantity && !is_series).then_some((stem, *unit))
+            let is_likely_unit = names_quantity && !is_series;
+            (ends_are_units || is_likely_unit).then_some((stem, *unit))
         })
-    };
-    match plain.or_else(ambiguous) {
+    });
+
+    match suffixed {
         Some((name, unit)) => (name.to_owned(), Some(unit.to_owned())),
         None => columns::unit_of(key),
     }

@@ -90,16 +90,19 @@ pub fn read(line: &str) -> Result<Option<Sample>, String> {
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
+
     let (metric, rest) = line.split_at(metric_of(line).len());
     if metric.is_empty() {
         return Err("a line does not begin with the name of a metric".to_owned());
     }
+
     let wrong = |what: &str| format!("{metric} has {what}");
     let (mut labels, rest) = match rest.trim_start().strip_prefix('{') {
         Some(rest) => read_labels(rest).ok_or_else(|| wrong("labels that cannot be read"))?,
         None => (Vec::new(), rest),
     };
     labels.sort();
+
     let mut words = rest.split_whitespace();
     let value = words.next().and_then(|word| word.parse().ok()).ok_or_else(|| wrong("no number"))?;
     let time = words.next().and_then(|word| word.parse::<f64>().ok()).filter(|time| *time > 0.0);

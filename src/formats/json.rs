@@ -167,6 +167,7 @@ impl PushReading {
         if value.is_none() && quality != Quality::Bad {
             return Err(PushError::MissingValue);
         }
+
         let (time, wrong) = self.time.as_deref().map_or(Ok((now, None)), |text| time(text, now, self.recorded))?;
         let Self { unit, sigma, device, .. } = self;
         let note = with(self.note.or(missing), wrong);
@@ -191,7 +192,8 @@ fn time(text: &str, now: Wall, recorded: bool) -> Result<(Wall, Option<String>),
         return Err(PushError::TooEarly { text: text.to_owned() });
     }
     let read = Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0));
-    if (read >= CLOCKS_SET || recorded) && read <= now + FAST_MAX {
+    let is_clock_set = read >= CLOCKS_SET || recorded;
+    if is_clock_set && read <= now + FAST_MAX {
         return Ok((read, None));
     }
     Ok((now, Some(format!("time of arrival: the sensor's clock says {time:.0}"))))
@@ -221,11 +223,10 @@ pub fn read_line(line: &[u8], now: Wall) -> Result<(Channel, Reading), String> {
 /// Why it cannot be read, and how it begins.
 pub fn parse_line(line: &[u8]) -> Result<PushReading, String> {
     let text = json(line).map_err(|error| error.to_string())?;
-    let message = |error| {
+    serde_json::from_str(&text).map_err(|error| {
         let hint = if text.starts_with('{') { "" } else { "a line must be one JSON object: " };
         format!("{hint}{error} in {:?}", text.chars().take(EXCERPT_MAX).collect::<String>())
-    };
-    serde_json::from_str(&text).map_err(message)
+    })
 }
 
 const TIME: &[u8] = b"\"time\":";
@@ -299,13 +300,14 @@ fn read_any_batch(body: &[u8], now: Wall) -> Result<Readings, BatchError> {
         _ => BatchError::Syntax { error },
     })?;
     parser.end().map_err(|error| BatchError::TrailingData { error })?;
+
     if batch.is_empty() {
         return Err(BatchError::Empty);
     }
-    let check = |(i, pushed): (usize, PushReading)| {
-        pushed.validate(now).map_err(|error| BatchError::Reading { number: i + 1, error })
-    };
-    batch.into_iter().enumerate().map(check).collect()
+    let numbered = (1..).zip(batch);
+    numbered
+        .map(|(number, pushed)| pushed.validate(now).map_err(|error| BatchError::Reading { number, error }))
+        .collect()
 }
 
 /// Cuts a text into readings that [`read_line`] takes one by one: lines, an array, or objects that take several lines.
@@ -314,11 +316,11 @@ fn read_any_batch(body: &[u8], now: Wall) -> Result<Readings, BatchError> {
 /// If it is no JSON.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
     let text = json(text.as_bytes()).map_err(|error| error.to_string())?;
-    let lines = || text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
+    let lines = text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
     let readings: Result<Vec<Box<RawValue>>, _> = if text.starts_with('[') {
         serde_json::from_str(&text)
-    } else if lines().all(|line| line.starts_with('{') && line.ends_with('}')) {
-        return Ok(lines().map(ToOwned::to_owned).collect());
+    } else if lines.clone().all(|line| line.starts_with('{') && line.ends_with('}')) {
+        return Ok(lines.map(ToOwned::to_owned).collect());
     } else {
         serde_json::Deserializer::from_str(&text).into_iter().collect()
     };
@@ -362,11 +364,15 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
         let error = if is_trailing { EncodingError::TrailingZeros } else { EncodingError::ZeroBytes };
         return Err(error);
     }
+
     let text = std::str::from_utf8(bytes).map_err(|error| EncodingError::Invalid { error })?;
     let text = text.trim_start_matches('\u{FEFF}').trim();
-    if !NOT_FINITE.iter().any(|word| text.contains(word)) {
-        return Ok(text.into());
-    }
+    let has_not_finite = NOT_FINITE.iter().any(|word| text.contains(word));
+    Ok(if has_not_finite { quote_not_finite(text).into() } else { text.into() })
+}
+
+/// Puts quotes around the words for numbers that are not finite.
+fn quote_not_finite(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     // Leave such words alone inside strings.
     let mut in_text = false;
@@ -386,7 +392,7 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
         quoted.push_str(&rest[..consumed]);
         rest = &rest[consumed..];
     }
-    Ok(quoted.into())
+    quoted
 }
 
 /// What programs write for numbers that are not finite.

@@ -131,24 +131,13 @@ impl<'a> Lines<'a> {
             return Err(LineError::MissingFields);
         }
         let time = self.time(time.trim_matches(' '))?;
-        let (measurement, mut rest) = cut(series, ',');
+
+        let (measurement, tags) = cut(series, ',');
         if measurement.is_empty() {
             return Err(LineError::MissingMeasurement);
         }
-        let mut tags = Vec::new();
-        while !rest.is_empty() {
-            let (tag, more) = cut(rest, ',');
-            rest = more;
-            match cut(tag, '=') {
-                ("", _) => return Err(LineError::MissingTagKey),
-                (_, "") => return Err(LineError::MissingTagValue),
-                (key, value) => tags.push((plain(key), plain(value))),
-            }
-        }
-        tags.sort();
-        if let Some(twice) = tags.windows(2).find(|two| two[0].0 == two[1].0) {
-            return Err(LineError::DuplicateTag { key: twice[0].0.clone() });
-        }
+        let tags = sorted_tags(tags)?;
+
         let mut name = format!("{}/{}", part(self.database), part(&plain(measurement)));
         for (key, value) in &tags {
             let _ = write!(name, "/{}/{}", part(key), part(value));
@@ -157,6 +146,7 @@ impl<'a> Lines<'a> {
         let name = short(&name, NAME_BYTES_MAX);
         let unit = tags.iter().find(|(key, unit)| key == "unit" && value::may_be_unit(unit));
         let unit = unit.map(|(_, unit)| unit.clone());
+
         let mut readings = Readings::new();
         let mut rest = fields;
         while !rest.is_empty() {
@@ -166,6 +156,7 @@ impl<'a> Lines<'a> {
             if readings.len() == FIELDS_MAX {
                 return Err(LineError::TooManyFields);
             }
+
             let channel = short(&format!("{name}/{}", part(&plain(field))), NAME_BYTES_MAX);
             // A device that is identified by tags counts once, even if it switches between gateways.
             let device = (!tags.is_empty()).then(|| short(&channel, DEVICE_BYTES_MAX));
@@ -197,12 +188,33 @@ impl<'a> Lines<'a> {
     }
 }
 
+/// The keys and values in `room=attic,floor=2`, sorted by key.
+fn sorted_tags(mut text: &str) -> Result<Vec<(String, String)>, LineError> {
+    let mut tags = Vec::new();
+    while !text.is_empty() {
+        let (tag, more) = cut(text, ',');
+        text = more;
+        match cut(tag, '=') {
+            ("", _) => return Err(LineError::MissingTagKey),
+            (_, "") => return Err(LineError::MissingTagValue),
+            (key, value) => tags.push((plain(key), plain(value))),
+        }
+    }
+
+    tags.sort();
+    if let Some(twice) = tags.windows(2).find(|two| two[0].0 == two[1].0) {
+        return Err(LineError::DuplicateTag { key: twice[0].0.clone() });
+    }
+    Ok(tags)
+}
+
 /// Where the first line ends. A text between quotes may have several lines.
 fn line_end(text: &str) -> usize {
     let first = text.find('\n').unwrap_or(text.len());
     if !text[..first].contains('"') {
         return first;
     }
+
     let mut is_escaped = false;
     let mut in_fields = false;
     let mut in_text = false;
@@ -256,18 +268,12 @@ fn cut_fields(text: &str) -> (&str, &str) {
 /// The first field, its value, and those after it.
 fn cut_field(text: &str) -> Result<(&str, &str, &str), LineError> {
     let (key, rest) = cut(text, '=');
-    let end = match rest.strip_prefix('"') {
-        Some(_) => {
-            let mut is_escaped = false;
-            let closes = |(_, c): &(usize, char)| {
-                let is_end = *c == '"' && !is_escaped;
-                is_escaped = *c == '\\' && !is_escaped;
-                is_end
-            };
-            rest.char_indices().skip(1).find(closes).map(|(at, _)| at + 1).ok_or(LineError::UnbalancedQuotes)?
-        }
-        None => rest.find(',').unwrap_or(rest.len()),
+    let end = if rest.starts_with('"') {
+        closing_quote(rest).ok_or(LineError::UnbalancedQuotes)? + 1
+    } else {
+        rest.find(',').unwrap_or(rest.len())
     };
+
     let (value, more) = rest.split_at(end);
     match (key, value, more.strip_prefix(',')) {
         ("", ..) => Err(LineError::MissingFieldKey),
@@ -276,6 +282,18 @@ fn cut_field(text: &str) -> Result<(&str, &str, &str), LineError> {
         (_, _, Some("")) => Err(LineError::MissingFieldKey),
         (key, value, more) => Ok((key, value, more.unwrap_or_default())),
     }
+}
+
+/// The position of the quote that closes the string with which a text begins.
+fn closing_quote(text: &str) -> Option<usize> {
+    let mut is_escaped = false;
+    for (at, c) in text.char_indices().skip(1) {
+        if c == '"' && !is_escaped {
+            return Some(at);
+        }
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    None
 }
 
 /// The numeric value of a field; `None` for a string that is neither a number nor a switch state.
@@ -316,9 +334,11 @@ fn part(name: &str) -> String {
         match c {
             ' ' => part.push('+'),
             c if c.is_ascii_alphanumeric() || "._-()".contains(c) || is_letter(c) => part.push(c),
-            c => c.encode_utf8(&mut [0; 4]).bytes().for_each(|byte| {
-                let _ = write!(part, "%{byte:02X}");
-            }),
+            c => {
+                for byte in c.encode_utf8(&mut [0; 4]).bytes() {
+                    let _ = write!(part, "%{byte:02X}");
+                }
+            }
         }
     }
     part

@@ -99,20 +99,24 @@ impl<R> LimitLines<R> {
 impl<R: Read> Read for LimitLines<R> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let read = self.input.read(bytes)?;
-        // Some programs end lines with a carriage return alone.
-        let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
         // A line that begins and ends within one chunk is short enough.
         for chunk in bytes[..read].chunks(LINE_BYTES_MAX) {
-            self.length += chunk.iter().position(is_end).unwrap_or(chunk.len());
+            self.length += chunk.iter().position(is_line_end).unwrap_or(chunk.len());
             if self.length > LINE_BYTES_MAX {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, too_long()));
             }
-            if let Some(last) = chunk.iter().rposition(is_end) {
+            if let Some(last) = chunk.iter().rposition(is_line_end) {
                 self.length = chunk.len() - last - 1;
             }
         }
         Ok(read)
     }
+}
+
+/// Some programs end lines with a carriage return alone.
+#[inline]
+pub(crate) fn is_line_end(byte: &u8) -> bool {
+    matches!(byte, b'\r' | b'\n')
 }
 
 fn too_long() -> String {

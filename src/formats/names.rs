@@ -70,15 +70,15 @@ pub fn digest(text: &str) -> String {
 /// Truncates a name to `bytes_max`. A truncated name ends in a digest, so that names with a common prefix stay
 /// distinct.
 pub fn short(name: &str, bytes_max: usize) -> String {
-    let bytes = |text: &str| spelled(text).len();
-    if bytes(name) <= bytes_max {
+    if spelled(name).len() <= bytes_max {
         return name.to_owned();
     }
+
     let digest = Hash::of(name.as_bytes()).to_string();
     let mut short = String::new();
     let mut room = bytes_max - DIGEST_DIGITS - 1;
     for c in name.chars() {
-        match room.checked_sub(bytes(c.encode_utf8(&mut [0; 4]))) {
+        match room.checked_sub(spelled(c.encode_utf8(&mut [0; 4])).len()) {
             Some(left) => room = left,
             None => break,
         }

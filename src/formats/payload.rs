@@ -16,7 +16,7 @@ use crate::names::{NAME_BYTES_MAX, short, whole_part};
 use crate::profile::{Format, Origin, Profile};
 use crate::value::ParsedValue;
 use crate::{columns, path, value};
-use sensorctl_values::id::Channel;
+use sensorctl_values::id::{Channel, NameError};
 use sensorctl_values::reading::{Quality, Reading, UNIT_BYTES_MAX};
 use sensorctl_values::time::Wall;
 
@@ -155,7 +155,8 @@ pub struct BrokenJson(serde_json::Error);
 pub fn parse(text: &str) -> Result<Value, BrokenJson> {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\0' || c == '\u{FEFF}');
     // A line of a log may begin with `[INFO]`.
-    let is_text = !(text.starts_with('{') || text.starts_with('[') && (text.ends_with(']') || text.starts_with("[{")));
+    let looks_like_list = text.starts_with("[{") || (text.starts_with('[') && text.ends_with(']'));
+    let is_text = !text.starts_with('{') && !looks_like_list;
     match serde_json::from_str(text) {
         Ok(parsed) => Ok(parsed),
         Err(_) if is_text => Ok(Value::String(text.to_owned())),
@@ -220,18 +221,16 @@ pub fn pick(picks: &[Pick], open: &[&str], origin: &Origin<'_>, source: &str, me
     let message = resolved.as_ref().unwrap_or(message);
     let walk = Walk::new(origin, message, now);
     let mut decoded = Decoded { is_picked: true, ..walk.decoded.clone() };
+
     for pick in picks {
-        let name = open.iter().enumerate().fold(pick.channel.clone(), |name, (index, level)| {
-            let level = level.split('/').map(whole_part).collect::<Vec<_>>().join("/");
-            name.replace(&format!("{{{}}}", index + 1), &level)
-        });
-        let channel = match Channel::new(&short(&name, NAME_BYTES_MAX)) {
+        let channel = match picked_channel(pick, open) {
             Ok(channel) => channel,
             Err(error) => {
                 decoded.refused.push(error.to_string());
                 continue;
             }
         };
+
         let keys = pick.path.trim_matches('.');
         let Some(steps) = path::steps(message, keys) else {
             decoded.skipped.push((format!("{:?} of {source}", pick.path), "it is not in the message".to_owned()));
@@ -240,6 +239,7 @@ pub fn pick(picks: &[Pick], open: &[&str], origin: &Origin<'_>, source: &str, me
             }
             continue;
         };
+
         match walk.pick(pick, &steps, channel.clone()) {
             Some(mut value) => {
                 if resolved.is_some()
@@ -256,12 +256,23 @@ pub fn pick(picks: &[Pick], open: &[&str], origin: &Origin<'_>, source: &str, me
             }
         }
     }
+
     if let Some(pick) = picks.first()
         && decoded.skipped.len() == picks.len()
     {
         decoded.refused.push(format!("{source} has no {:?}", pick.path));
     }
     decoded
+}
+
+/// The channel of a pick, with these levels of the topic in place of `{1}`, `{2}`, …
+fn picked_channel(pick: &Pick, levels: &[&str]) -> Result<Channel, NameError> {
+    let mut name = pick.channel.clone();
+    for (number, level) in (1..).zip(levels) {
+        let level = level.split('/').map(whole_part).collect::<Vec<_>>().join("/");
+        name = name.replace(&format!("{{{number}}}"), &level);
+    }
+    Channel::new(&short(&name, NAME_BYTES_MAX))
 }
 
 /// A message's own timestamp.
@@ -302,28 +313,46 @@ struct Number {
     is_switch: bool,
 }
 
+impl Number {
+    fn amount(value: f64, unit: Option<String>) -> Self {
+        Self { value: Ok(value), unit, is_switch: false }
+    }
+
+    fn switch(state: f64) -> Self {
+        Self { value: Ok(state), unit: None, is_switch: true }
+    }
+
+    /// `word` is what the device has sent in place of a value.
+    fn failed(word: &str) -> Self {
+        Self { value: Err(format!("the device says {word}")), unit: None, is_switch: false }
+    }
+}
+
 /// Parses a number, a switch state, or either as text. Unless `is_wanted`, the unit must be known: `12AB` is a code.
 fn number(found: &Value, is_wanted: bool) -> Result<Number, SkipReason> {
-    let of = |value, unit| Ok(Number { value, unit, is_switch: false });
-    let switch = |state| Ok(Number { value: Ok(state), unit: None, is_switch: true });
-    let failed = |word: &str| of(Err(format!("the device says {word}")), None);
-    let none = || SkipReason::Number(value::NumberError::NotANumber);
+    const NOT_A_NUMBER: SkipReason = SkipReason::Number(value::NumberError::NotANumber);
     let text = match found {
-        Value::Number(number) => return of(Ok(number.as_f64().ok_or_else(none)?), None),
-        Value::Bool(is_on) => return switch(f64::from(*is_on)),
-        Value::Null => return failed("null"),
+        Value::Number(number) => return Ok(Number::amount(number.as_f64().ok_or(NOT_A_NUMBER)?, None)),
+        Value::Bool(is_on) => return Ok(Number::switch(f64::from(*is_on))),
+        Value::Null => return Ok(Number::failed("null")),
         Value::String(text) => text,
-        Value::Array(_) | Value::Object(_) => return Err(none()),
+        Value::Array(_) | Value::Object(_) => return Err(NOT_A_NUMBER),
     };
     if let Some(state) = value::switch(text) {
-        return switch(state);
+        return Ok(Number::switch(state));
     }
-    let is_unit = |unit: &str| unit.len() <= UNIT_BYTES_MAX && (is_wanted || columns::unit(unit).is_some());
-    let is_failure = |word: &str| ["nan", "inf", "infinity"].contains(&&*word.trim_start_matches('-').to_lowercase());
+
     match value::parse(text)? {
-        ParsedValue::Value(_, Some(own)) if !is_unit(&own) => Err(none()),
-        ParsedValue::Value(value, own) => of(Ok(value), own),
-        ParsedValue::Nothing(word) if is_failure(&word) || is_wanted && !word.is_empty() => failed(&word),
-        ParsedValue::Nothing(_) => Err(SkipReason::NoValue),
+        ParsedValue::Value(value, unit) => {
+            let has_valid_unit = unit
+                .as_deref()
+                .is_none_or(|unit| unit.len() <= UNIT_BYTES_MAX && (is_wanted || columns::unit(unit).is_some()));
+            if has_valid_unit { Ok(Number::amount(value, unit)) } else { Err(NOT_A_NUMBER) }
+        }
+        ParsedValue::Nothing(word) => {
+            let is_not_finite = ["nan", "inf", "infinity"].contains(&&*word.trim_start_matches('-').to_lowercase());
+            let is_failure = is_not_finite || (is_wanted && !word.is_empty());
+            if is_failure { Ok(Number::failed(&word)) } else { Err(SkipReason::NoValue) }
+        }
     }
 }

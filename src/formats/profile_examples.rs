@@ -42,11 +42,12 @@ fn check(profile: &Profile, profiles: &Profiles) -> Result<(), AddProfileError> 
         let mut expected = example.expect.clone();
         found.sort();
         expected.sort();
+
         // Built-in profiles may state a quantity that a user's example leaves out.
-        let is_expected = |(found, expected): (&String, &String)| {
+        let are_expected = found.iter().zip(&expected).all(|(found, expected)| {
             found == expected || found.rsplit_once(" as ").is_some_and(|(reading, _)| reading == expected)
-        };
-        if found.len() != expected.len() || !found.iter().zip(&expected).all(is_expected) {
+        });
+        if found.len() != expected.len() || !are_expected {
             return Err(AddProfileError::FailedExample { number, found, expected });
         }
     }
@@ -58,8 +59,10 @@ fn outcome(example: &Example, profiles: &Profiles) -> Result<Vec<String>, Exampl
         let decoded = weather::read(profiles, "weather", &weather::fields(&example.payload), Wall::default())?;
         return Ok(decoded.values.iter().map(line).collect());
     }
+
     let message = payload::parse(&example.payload)?;
     let (availability, content) = profiles.classify(&Envelope::new(example.source, &example.topic), &message);
+
     let mut lines = Vec::new();
     if let Some(Availability { name, is_online, .. }) = availability {
         lines.push(format!("{name} is {}", if is_online { "online" } else { "offline" }));

@@ -173,7 +173,7 @@ pub fn points(model: u16, words: &[u16]) -> Vec<Point> {
 }
 
 fn read(model: u16, runs: &[Run], words: &[u16], factors: &[u16], prefix: &str) -> Vec<Point> {
-    let of_run = |&(names, first, kind, factor, unit): &Run| {
+    let points = runs.iter().flat_map(|&(names, first, kind, factor, unit)| {
         names.split(' ').enumerate().filter_map(move |(index, name)| {
             let words = words.get(first + index * kind.registers()..)?.get(..kind.registers())?;
             if is_not_implemented(model, kind, words) {
@@ -183,8 +183,8 @@ fn read(model: u16, runs: &[Run], words: &[u16], factors: &[u16], prefix: &str) 
             let value = registers::scaled(registers::number(words, kind, Order::Abcd), factor)?;
             value.is_finite().then(|| Point { name: format!("{prefix}{name}"), value, unit })
         })
-    };
-    runs.iter().flat_map(of_run).collect()
+    });
+    points.collect()
 }
 
 /// Each type has a sentinel for "not implemented". Before model 701 the 32-bit integers are accumulators, whose
@@ -199,12 +199,14 @@ fn is_not_implemented(model: u16, kind: Type, words: &[u16]) -> bool {
 
 /// The maker and the serial number in the common model.
 pub fn maker_and_serial(words: &[u16]) -> (String, String) {
-    let text = |first: usize| {
-        let words = words.iter().skip(first).take(16);
-        let bytes: Vec<u8> = words.flat_map(|word| word.to_be_bytes()).take_while(|byte| *byte != 0).collect();
-        String::from_utf8_lossy(&bytes).trim().to_owned()
-    };
-    (text(0), text(48))
+    (text_at(words, 0), text_at(words, 48))
+}
+
+/// The text in the 16 registers from `first` on.
+fn text_at(words: &[u16], first: usize) -> String {
+    let words = words.iter().skip(first).take(16);
+    let bytes: Vec<u8> = words.flat_map(|word| word.to_be_bytes()).take_while(|byte| *byte != 0).collect();
+    String::from_utf8_lossy(&bytes).trim().to_owned()
 }
 
 #[cfg(test)]

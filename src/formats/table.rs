@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use csv::{ByteRecord, ReaderBuilder};
 
 use crate::gunzip::Gunzip;
-use crate::lines::{LINE_BYTES_MAX, LimitLines};
+use crate::lines::{LINE_BYTES_MAX, LimitLines, is_line_end};
 use crate::names::composed;
 use error::SplitDecimals;
 pub use error::TableError;
@@ -80,12 +80,15 @@ impl Cells<'_> {
 
     /// Whether a quote that is never closed has made one cell of the rows below it.
     pub(crate) fn has_open_quote(&self) -> bool {
-        let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
-        let is_row = |line: &[u8]| {
+        if !self.has_line_breaks {
+            return false;
+        }
+
+        let mut later_lines = self.record.iter().flat_map(|cell| cell.split(is_line_end).skip(1));
+        later_lines.any(|line| {
             line.split(|byte| *byte == self.layout.delimiter).count() >= self.layout.width
                 && line.iter().any(u8::is_ascii_digit)
-        };
-        self.has_line_breaks && self.record.iter().any(|cell| cell.split(is_end).skip(1).any(is_row))
+        })
     }
 
     /// Whether no cell has a text.
@@ -199,8 +202,7 @@ pub fn read<const N: usize>(
     mut take: impl FnMut(u64, Row<'_, N>) -> bool,
 ) -> Result<(), String> {
     let find = |header: &[Cow<'_, str>]| {
-        let column = |name: &str| header.iter().position(|field| field.eq_ignore_ascii_case(name));
-        let found = columns.map(column);
+        let found = columns.map(|name| header.iter().position(|field| field.eq_ignore_ascii_case(name)));
         if found.contains(&None) { None } else { Some(found.map(Option::unwrap_or_default)) }
     };
     let missing = format!("no row names the columns {}", columns.join(","));
@@ -284,12 +286,14 @@ impl Table {
                 rows <= layout.rows || take(line, Cells { record, layout, has_line_breaks: has_line_breaks(record) })
             });
         }
+
         let input = open(&self.path)?;
         // The last line may be unterminated.
         let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
         let mut csv = reader(layout.delimiter, QuoteWatch::new(input.chain(end)).take(ROW_BYTES_MAX));
         let mut record = ByteRecord::new();
         let mut flux = None;
+
         loop {
             csv.get_mut().set_limit(ROW_BYTES_MAX);
             match csv.read_byte_record(&mut record) {
@@ -302,15 +306,16 @@ impl Table {
                 Ok(false) => return Ok(()),
                 Err(error) => return Err(TableError::Csv { line: csv.position().line(), error }),
             }
+
             if rows <= layout.rows {
                 flux = flux::Tables::of(&record);
                 continue;
             }
+
             let has_line_breaks = csv.get_ref().get_ref().has_quotes && has_line_breaks(&record);
             let line = layout.end.line(&csv, if has_line_breaks { line_feeds(&record) } else { 0 }, rows);
-            if flux.as_mut().is_none_or(|flux| flux.align(&mut record))
-                && !take(line, Cells { record: &record, layout, has_line_breaks })
-            {
+            let is_data = flux.as_mut().is_none_or(|flux| flux.align(&mut record));
+            if is_data && !take(line, Cells { record: &record, layout, has_line_breaks }) {
                 return Ok(());
             }
         }
@@ -328,10 +333,10 @@ impl Table {
         if let Some((_, what)) = FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
             return Err(TableError::UnsupportedFormat { what });
         }
-        let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
         if read.is_err() || head.len() == HEAD_BYTES {
-            head.truncate(head.iter().rposition(is_end).map_or(0, |last| last + 1));
+            head.truncate(head.iter().rposition(is_line_end).map_or(0, |last| last + 1));
         }
+
         let end = LineEnd::of(&head);
         let candidates = DELIMITERS.iter().rev().filter_map(|delimiter| {
             let rows = reader(*delimiter, &*head).into_byte_records().take(HEAD_ROWS).map_while(Result::ok);
@@ -341,9 +346,10 @@ impl Table {
             Some((*delimiter, fits, located))
         });
         let best = candidates.max_by_key(|(_, fits, located)| (located.is_named, *fits, located.width));
+
         let Some((delimiter, _, Located { rows, width, header, .. })) = best else {
             read?;
-            let first = head.split(is_end).find(|line| !line.trim_ascii().is_empty());
+            let first = head.split(is_line_end).find(|line| !line.trim_ascii().is_empty());
             let first: String = text(first.unwrap_or_default()).chars().take(80).collect();
             return Err(TableError::NoHeader { missing: missing.to_owned(), first });
         };
@@ -362,6 +368,7 @@ impl Table {
         if let Some(sheet) = sheet.filter(|sheet| !sheets.iter().any(|name| name == sheet)) {
             return Err(TableError::UnknownSheet { sheet: sheet.to_owned(), sheets });
         }
+
         let mut tables = Vec::new();
         for name in sheets.into_iter().filter(|name| sheet.is_none_or(|sheet| sheet == name)) {
             let mut rows = Vec::new();
@@ -371,6 +378,7 @@ impl Table {
             })?;
             tables.extend(locate(&rows).map(|located| (name, located)));
         }
+
         if tables.len() > 1 {
             let names = tables.into_iter().map(|(name, _)| name).collect();
             return Err(TableError::SeveralSheets { names });

@@ -201,35 +201,40 @@ pub(crate) fn day_number(text: &str) -> Option<Moment> {
 /// Takes the zone off the end of a text: `UTC`, `GMT+01:00`, `+0100`.
 pub fn zone(text: &str) -> (&str, Option<Offset>) {
     let text = text.trim_end();
-    let named = |text: &'_ str| {
-        // Most times end in a digit, and a table has millions.
-        if !text.ends_with(|c: char| c.is_ascii_alphabetic()) {
-            return None;
-        }
-        ZONES.iter().find_map(|(name, hours)| {
-            let at = text.len().checked_sub(name.len()).filter(|at| text.is_char_boundary(*at))?;
-            let is_name = text[at..].eq_ignore_ascii_case(name) && !text[..at].ends_with(char::is_alphabetic);
-            is_name.then_some((at, *hours))
-        })
-    };
-    if let Some((at, hours)) = named(text) {
+    if let Some((at, hours)) = trailing_zone_name(text) {
         return (text[..at].trim_end(), Some(jiff::tz::offset(hours)));
     }
+
     let Some(at) = text.rfind(['+', '-', '−']) else { return (text, None) };
     let before = text[..at].trim_end();
     let sign = if text[at..].starts_with('+') { 1 } else { -1 };
     let digits: String = text[at..].chars().skip(1).filter(|c| *c != ':').collect();
     let is_offset = matches!(digits.len(), 1..=4) && digits.bytes().all(|byte| byte.is_ascii_digit());
-    let utc = named(before).filter(|(_, hours)| *hours == 0);
+    let utc = trailing_zone_name(before).filter(|(_, hours)| *hours == 0);
     // Directly after a date, this is part of the date.
     let is_behind_time = before.rsplit(['-', '/']).next().is_some_and(|last| last.contains(':'));
     if !is_offset || (utc.is_none() && !is_behind_time) {
         return (text, None);
     }
+
     let (hours, minutes) = digits.split_at(if digits.len() == 3 { 1 } else { digits.len().min(2) });
     let seconds = hours.parse::<i32>().unwrap_or(0) * 3600 + minutes.parse::<i32>().unwrap_or(0) * 60;
     let offset = Offset::from_seconds(sign * seconds).ok();
     if offset.is_none() { (text, None) } else { (utc.map_or(before, |(at, _)| text[..at].trim_end()), offset) }
+}
+
+/// Where the abbreviation of a zone begins that ends a text, and its distance from UTC in hours.
+fn trailing_zone_name(text: &str) -> Option<(usize, i8)> {
+    // Most times end in a digit, and a table has millions.
+    if !text.ends_with(|c: char| c.is_ascii_alphabetic()) {
+        return None;
+    }
+
+    ZONES.iter().find_map(|(name, hours)| {
+        let at = text.len().checked_sub(name.len()).filter(|at| text.is_char_boundary(*at))?;
+        let is_name = text[at..].eq_ignore_ascii_case(name) && !text[..at].ends_with(char::is_alphabetic);
+        is_name.then_some((at, *hours))
+    })
 }
 
 /// Suffixes of 12-hour times, and whether each means the afternoon.
@@ -257,6 +262,7 @@ fn civil(text: &str, order: Option<Order>) -> Option<DateTime> {
     let half = AM_PM.iter().find_map(|(word, is_pm)| Some((lower.strip_suffix(word)?.trim_end(), Some(*is_pm))));
     let (text, noon) = half.unwrap_or((&lower, None));
     let Some(colon) = text.find(':') else { return Some(date(text, order)?.at(0, 0, 0, 0)) };
+
     let (day, time) = text.split_at(text[..colon].trim_end_matches(|c: char| c.is_ascii_digit()).len());
     let mut parts = time.split(':').map(str::trim);
     let hour = parts.next()?.parse::<i8>().ok()?;
@@ -266,11 +272,13 @@ fn civil(text: &str, order: Option<Order>) -> Option<DateTime> {
         return None;
     }
     let nanos = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
+
     let hour = match noon {
         Some(_) if !(1..=12).contains(&hour) => return None,
         Some(is_pm) => hour % 12 + if is_pm { 12 } else { 0 },
         None => hour,
     };
+
     let day = day.trim_end_matches(|c: char| !c.is_alphanumeric());
     let day = date(day.strip_suffix('t').unwrap_or(day), order)?;
     let second = second.parse().ok()?;
@@ -297,20 +305,27 @@ const MONTHS: [&[&str]; 12] = [
     &["dec", "dez"],
 ];
 
+/// The number of the month with this name.
+fn month_of(name: &str) -> Option<i16> {
+    let index = MONTHS.iter().position(|starts| starts.iter().any(|start| name.starts_with(start)))?;
+    Some(index as i16 + 1)
+}
+
 fn date(text: &str, order: Option<Order>) -> Option<Date> {
     let is_dotted = text.contains('.');
     let mut parts: Vec<&str> = text.split(|c: char| !c.is_alphanumeric()).filter(|part| !part.is_empty()).collect();
-    let month_of = |part: &str| MONTHS.iter().position(|names| names.iter().any(|name| part.starts_with(name)));
     if parts.len() == 4 && parts[0].chars().all(char::is_alphabetic) {
         // A day of the week.
         parts.remove(0);
     }
     let [a, b, c] = parts[..] else { return None };
+
     let number = |part: &str| if part.len() <= 4 { part.parse::<i16>().ok() } else { None };
+    let may_begin_with_year = a.len() == 4 || (order == Some(Order::Ymd) && c.len() < 3);
     let (year, month, day) = match (month_of(a), month_of(b)) {
-        (Some(month), _) => (c, month as i16 + 1, b),
-        (None, Some(month)) if a.len() == 4 || order == Some(Order::Ymd) && c.len() < 3 => (a, month as i16 + 1, c),
-        (None, Some(month)) => (c, month as i16 + 1, a),
+        (Some(month), _) => (c, month, b),
+        (None, Some(month)) if may_begin_with_year => (a, month, c),
+        (None, Some(month)) => (c, month, a),
         (None, None) => match order {
             _ if a.len() == 4 => (a, number(b)?, c),
             // Dotted dates that end in a four-digit year begin with the day.
@@ -321,6 +336,7 @@ fn date(text: &str, order: Option<Order>) -> Option<Date> {
             Some(Order::Ymd) | None => return None,
         },
     };
+
     let full = match year.len() {
         4 => number(year)?,
         2 => number(year).map(|year| year + if year < 70 { 2000 } else { 1900 })?,
@@ -359,6 +375,7 @@ impl Dates {
         if read.iter().all(Option::is_none) {
             return;
         }
+
         self.is_needed = true;
         for (impossible, _) in self.impossible.iter_mut().zip(&read).filter(|(_, read)| read.is_none()) {
             impossible.get_or_insert_with(|| text.to_owned());
@@ -383,35 +400,32 @@ impl Dates {
     /// # Errors
     /// If more than one order fits, or none.
     pub fn order(&self) -> Result<Option<Order>, String> {
+        if !self.is_needed {
+            return Ok(None);
+        }
+
         let mut fits: Vec<usize> = (0..3).filter(|i| self.impossible[*i].is_none()).collect();
         // Prefer the orders that put no date in the future.
         if fits.iter().any(|i| !self.is_future[*i]) {
             fits.retain(|i| !self.is_future[*i]);
         }
-        match fits[..] {
-            _ if !self.is_needed => Ok(None),
-            [] => {
-                let two: Vec<&str> = self.impossible[1..].iter().flatten().map(String::as_str).collect();
-                let advice = "correct them, or choose the order with --date-order dmy, mdy or ymd";
-                Err(format!("its dates are not all written in one order: {}; {advice}", two.join(" and ")))
-            }
-            [only] => Ok(Some(ORDERS[only])),
-            [first, ..] => {
-                let pairs = PAIRS.iter().zip(&self.differ);
-                let mut open = pairs.filter(|((a, b), _)| fits.contains(a) && fits.contains(b));
-                match open.find_map(|(_, text)| text.as_ref()) {
-                    None => Ok(Some(ORDERS[first])),
-                    Some(text) => {
-                        let choice = |i: &usize| {
-                            let date = read(text, Some(ORDERS[*i]))?.civil();
-                            Some(format!("--date-order {} for {}", ORDER_NAMES[*i], date.strftime("%-d %B %Y")))
-                        };
-                        let advice = fits.iter().filter_map(choice).collect::<Vec<_>>().join(", or ");
-                        Err(format!("{text} may be more than one date, and no other row tells which: pass {advice}"))
-                    }
-                }
-            }
-        }
+
+        let Some(&first) = fits.first() else {
+            let two: Vec<&str> = self.impossible[1..].iter().flatten().map(String::as_str).collect();
+            let advice = "correct them, or choose the order with --date-order dmy, mdy or ymd";
+            return Err(format!("its dates are not all written in one order: {}; {advice}", two.join(" and ")));
+        };
+
+        // Several orders may fit and give the same dates.
+        let mut open = PAIRS.iter().zip(&self.differ).filter(|((a, b), _)| fits.contains(a) && fits.contains(b));
+        let Some(text) = open.find_map(|(_, text)| text.as_ref()) else { return Ok(Some(ORDERS[first])) };
+
+        let choices = fits.iter().filter_map(|i| {
+            let date = read(text, Some(ORDERS[*i]))?.civil();
+            Some(format!("--date-order {} for {}", ORDER_NAMES[*i], date.strftime("%-d %B %Y")))
+        });
+        let advice = choices.collect::<Vec<_>>().join(", or ");
+        Err(format!("{text} may be more than one date, and no other row tells which: pass {advice}"))
     }
 }
 
@@ -448,28 +462,29 @@ impl Passes {
                     local.strftime("%Y-%m-%d %H:%M")
                 ));
             }
-            AmbiguousOffset::Fold { before, after } => {
-                let mut next = at(before)?;
-                let mut other = at(after)?;
-                if newest_first {
-                    (next, other) = (other, next);
-                }
-                let is_past = |last: i64| if newest_first { next > last } else { next < last };
-                let again = |last: i64| next == last && self.step >= FAR_APART_MS;
-                let is_repeated = self.last == Some(next);
-                let has_gone_back = self.last.is_some_and(|last| is_past(last) || again(last));
-                self.folded += 1;
-                match self.folded {
-                    1 => self.may_be_paired = self.last.is_some() && !self.repeats,
-                    2 => self.may_be_paired &= is_repeated,
-                    _ => {}
-                }
-                let is_second = if self.may_be_paired && self.folded > 1 { is_repeated } else { has_gone_back };
-                if is_second { other } else { next }
-            }
+            AmbiguousOffset::Fold { before, after } => self.pick_in_fold(at(before)?, at(after)?, newest_first),
         };
+
         self.note(time);
         Ok(time)
+    }
+
+    /// Chooses between the two instants of a local time in the repeated hour.
+    fn pick_in_fold(&mut self, earlier: i64, later: i64, newest_first: bool) -> i64 {
+        let [first, second] = if newest_first { [later, earlier] } else { [earlier, later] };
+        let is_repeated = self.last == Some(first);
+        let is_past = self.last.is_some_and(|last| if newest_first { first > last } else { first < last });
+        let has_gone_back = is_past || (is_repeated && self.step >= FAR_APART_MS);
+
+        self.folded += 1;
+        match self.folded {
+            1 => self.may_be_paired = self.last.is_some() && !self.repeats,
+            2 => self.may_be_paired &= is_repeated,
+            _ => {}
+        }
+
+        let is_second = if self.may_be_paired && self.folded > 1 { is_repeated } else { has_gone_back };
+        if is_second { second } else { first }
     }
 
     /// Records the resolved time of a row.
@@ -535,6 +550,7 @@ mod tests {
         ] {
             assert_eq!(parsed(text, None).as_deref(), Some(time), "{text}");
         }
+
         for text in [
             "",
             "12:00",

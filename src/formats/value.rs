@@ -61,9 +61,11 @@ pub fn parse(text: &str) -> Result<ParsedValue, NumberError> {
     if NOTHING.contains(&text.to_lowercase().as_str()) {
         return Ok(ParsedValue::Nothing(text.to_owned()));
     }
-    let is_name = |name: &str| name.trim().chars().all(|c| c.is_alphanumeric() || "_-.".contains(c));
+
     let text = match text.split_once('=') {
-        Some((name, rest)) if is_name(name) => rest.trim_start(),
+        Some((name, rest)) if name.trim().chars().all(|c| c.is_alphanumeric() || "_-.".contains(c)) => {
+            rest.trim_start()
+        }
         _ => text,
     };
     let end = number_end(text);
@@ -74,8 +76,10 @@ pub fn parse(text: &str) -> Result<ParsedValue, NumberError> {
         "'F" | "*F" => "°F",
         other => other,
     };
+
     let value = number_of(number)?.ok_or(NumberError::NotANumber)?;
-    if !(unit.is_empty() || is_unit(unit)) || (number == "0" && unit.starts_with(['x', 'X'])) {
+    let is_hexadecimal = number == "0" && unit.starts_with(['x', 'X']);
+    if !(unit.is_empty() || is_unit(unit)) || is_hexadecimal {
         return Err(NumberError::TrailingText);
     }
     Ok(ParsedValue::Value(value, Some(unit.to_owned()).filter(|unit| !unit.is_empty())))
@@ -108,24 +112,25 @@ pub fn text_of(bytes: &[u8]) -> Cow<'_, str> {
 
 /// Whether this may be a unit: one word that begins with no digit, and has digits for powers alone, as in `kg/m3`.
 fn is_unit(text: &str) -> bool {
-    let is_part = |c: char| c.is_alphanumeric() || "%‰°˚℃℉'/·*^-".contains(c);
+    let has_unit_letters = text.chars().all(|c| c.is_alphanumeric() || "%‰°˚℃℉'/·*^-".contains(c));
     let has_number =
         text.chars().zip(text.chars().skip(1)).any(|(c, next)| c.is_ascii_digit() && next.is_alphanumeric());
-    text.chars().all(is_part) && !has_number && !text.starts_with(|c: char| c.is_numeric() || "-/*^".contains(c))
+    has_unit_letters && !has_number && !text.starts_with(|c: char| c.is_numeric() || "-/*^".contains(c))
 }
 
 /// Where the number ends that a text begins with.
 fn number_end(text: &str) -> usize {
-    let is_sign = |c: char| "+-−".contains(c);
+    const SIGNS: [char; 3] = ['+', '-', '−'];
     let mut end = 0;
     let mut before = None;
     for (i, c) in text.char_indices() {
         let follows_exponent = matches!(before, Some('e' | 'E'));
         let is_exponent = matches!(c, 'e' | 'E') && i > 0 && {
-            let rest = text[i + 1..].trim_start_matches(is_sign);
+            let rest = text[i + 1..].trim_start_matches(SIGNS);
             rest.starts_with(|c: char| c.is_ascii_digit())
         };
-        if !(c.is_ascii_digit() || ".,".contains(c) || is_exponent || is_sign(c) && (i == 0 || follows_exponent)) {
+        let is_sign = (i == 0 || follows_exponent) && SIGNS.contains(&c);
+        if !(c.is_ascii_digit() || ".,".contains(c) || is_exponent || is_sign) {
             break;
         }
         end = i + c.len_utf8();
@@ -142,6 +147,7 @@ fn number_of(text: &str) -> Result<Option<f64>, NumberError> {
     let text = text.replace('−', "-");
     let value = |text: &str| text.parse::<f64>().ok().filter(|value| value.is_finite());
     let Some((whole, decimals)) = text.split_once(',') else { return Ok(value(&text)) };
+
     let digits = whole.trim_start_matches(['+', '-']);
     if decimals.contains([',', '.']) || whole.contains('.') {
         return Err(NumberError::SeveralSeparators);

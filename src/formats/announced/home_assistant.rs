@@ -55,6 +55,7 @@ impl<'a> Component<'a> {
             (_, "sensor" | "binary_sensor") => Role::Sensor,
             _ => Role::Control,
         };
+
         let details = Details {
             role: Some(role),
             meaning: if platform == "binary_sensor" { self.meaning() } else { None },
@@ -69,6 +70,7 @@ impl<'a> Component<'a> {
             needs_one_online: self.text(["availability_mode", "avty_mode"]) == Some("any"),
             ..Details::default()
         };
+
         let message = keys.map(|keys| keys.into_iter().rev().fold(json!(0), |inner, key| json!({ key: inner })));
         Some(Announcement { topic, message: message.unwrap_or_default(), details })
     }
@@ -88,30 +90,35 @@ impl<'a> Component<'a> {
     }
 
     fn availability(&self) -> Vec<AvailabilityTopic> {
-        const OFFLINE: [&str; 2] = ["payload_not_available", "pl_not_avail"];
-        let read = |config: &Self, topic: [&str; 2], template: [&str; 2]| {
-            let (keys, words) = match config.text(template) {
-                Some(text) => match condition(text) {
-                    Some((path, words)) => (keys_of(path)?, Some(words)),
-                    None => (selected_keys(text)?, None),
-                },
-                None => (Vec::new(), None),
-            };
-            Some(AvailabilityTopic {
-                topic: Some(self.topic(config.text(topic)?)).filter(|topic| is_topic(topic))?,
-                path: keys.join("."),
-                words,
-                offline: config.get(OFFLINE).or(self.get(OFFLINE)).map_or_else(|| "offline".to_owned(), word),
-            })
-        };
         let listed = match self.get(["availability", "avty"]) {
             Some(Value::Array(list)) => list.iter().take(TOPICS_MAX).collect(),
             one => Vec::from_iter(one),
         };
-        let listed = listed
-            .into_iter()
-            .filter_map(|own| read(&Self { own, device: own }, ["topic", "t"], ["value_template", "val_tpl"]));
-        listed.chain(read(self, ["availability_topic", "avty_t"], ["availability_template", "avty_tpl"])).collect()
+        let listed = listed.into_iter().filter_map(|own| {
+            self.availability_topic(&Self { own, device: own }, ["topic", "t"], ["value_template", "val_tpl"])
+        });
+        let single =
+            self.availability_topic(self, ["availability_topic", "avty_t"], ["availability_template", "avty_tpl"]);
+        listed.chain(single).collect()
+    }
+
+    /// The availability topic in `config`, which has it and its template under these keys.
+    fn availability_topic(&self, config: &Self, topic: [&str; 2], template: [&str; 2]) -> Option<AvailabilityTopic> {
+        const OFFLINE: [&str; 2] = ["payload_not_available", "pl_not_avail"];
+        let (keys, words) = match config.text(template) {
+            Some(text) => match condition(text) {
+                Some((path, words)) => (keys_of(path)?, Some(words)),
+                None => (selected_keys(text)?, None),
+            },
+            None => (Vec::new(), None),
+        };
+
+        Some(AvailabilityTopic {
+            topic: Some(self.topic(config.text(topic)?)).filter(|topic| is_topic(topic))?,
+            path: keys.join("."),
+            words,
+            offline: config.get(OFFLINE).or(self.get(OFFLINE)).map_or_else(|| "offline".to_owned(), word),
+        })
     }
 }
 
@@ -155,12 +162,14 @@ fn condition(template: &str) -> Option<(&str, [String; 2])> {
 fn selected_keys(template: &str) -> Option<Vec<&str>> {
     let mut steps = template.trim().strip_prefix("{{")?.strip_suffix("}}")?.split('|').map(str::trim);
     let path = steps.next()?;
-    let keeps_value = |filter: &str| {
-        let (name, arguments) = filter.split_once('(').unwrap_or((filter, ")"));
-        let ends = arguments.find(')') == Some(arguments.len().saturating_sub(1));
-        ends && ["float", "int", "round", "default", "is_defined"].contains(&name.trim())
-    };
     if steps.all(keeps_value) { keys_of(path) } else { None }
+}
+
+/// Whether a template's filter leaves the quantity of a value as it is.
+fn keeps_value(filter: &str) -> bool {
+    let (name, arguments) = filter.split_once('(').unwrap_or((filter, ")"));
+    let ends = arguments.find(')') == Some(arguments.len().saturating_sub(1));
+    ends && ["float", "int", "round", "default", "is_defined"].contains(&name.trim())
 }
 
 /// The keys of a path such as `value_json.a['b']`.
@@ -170,7 +179,8 @@ fn keys_of(path: &str) -> Option<Vec<&str>> {
     }
     let keys = path.strip_prefix("value_json")?.split(['.', '[', ']', '\'', '"']).filter(|key| !key.is_empty());
     let keys: Vec<&str> = keys.collect();
-    let is_key =
-        |key: &&str| key.chars().all(|c| c.is_alphanumeric() || c == '_' || "-:".contains(c) && path.ends_with(']'));
-    (keys.len() <= KEYS_MAX && keys.iter().all(is_key)).then_some(keys)
+
+    let allowed_marks = if path.ends_with(']') { "_-:" } else { "_" };
+    let are_valid = keys.iter().all(|key| key.chars().all(|c| c.is_alphanumeric() || allowed_marks.contains(c)));
+    (keys.len() <= KEYS_MAX && are_valid).then_some(keys)
 }

@@ -65,6 +65,7 @@ pub(super) fn read(text: &str, marks: DecimalMarks) -> Content {
     {
         return Content::Number { value, unit: None, rounded: None };
     }
+
     let (sign, digits, rest) = split(text);
     let number = match (plain(digits, '.', ','), plain(digits, ',', '.')) {
         (Some(point), Some(comma)) if point != comma => match (digits.contains(','), only_commas) {
@@ -81,6 +82,7 @@ pub(super) fn read(text: &str, marks: DecimalMarks) -> Content {
         (None, Some(number)) if marks.comma || digits.contains(',') => number,
         (None, _) => return as_written(text, text, ""),
     };
+
     if number == digits {
         as_written(text, text, digits)
     } else {
@@ -94,6 +96,7 @@ pub(crate) fn short_decimal(cell: &[u8]) -> Option<f64> {
     if digits.len() > 15 || !digits.first()?.is_ascii_digit() {
         return None;
     }
+
     let mut integer = 0i64;
     let mut divisor = None;
     for byte in digits {
@@ -106,6 +109,7 @@ pub(crate) fn short_decimal(cell: &[u8]) -> Option<f64> {
             _ => return None,
         }
     }
+
     let value = integer as f64 / divisor.unwrap_or(1.0);
     Some(if digits.len() < cell.len() { -value } else { value })
 }
@@ -148,22 +152,29 @@ fn as_written(text: &str, plain: &str, digits: &str) -> Content {
 /// The sign, the digits with their marks, and the rest.
 fn split(text: &str) -> (&str, &str, &str) {
     let unsigned = text.strip_prefix(['+', '-', '−']).unwrap_or(text);
-    let is_part = |c: char| c.is_ascii_digit() || matches!(c, '.' | ',') || GROUP_MARKS.contains(&c);
-    let digits = unsigned[..unsigned.find(|c| !is_part(c)).unwrap_or(unsigned.len())].trim_end_matches(GROUP_MARKS);
+    let end = unsigned.find(|c: char| !(c.is_ascii_digit() || matches!(c, '.' | ',') || GROUP_MARKS.contains(&c)));
+    let digits = unsigned[..end.unwrap_or(unsigned.len())].trim_end_matches(GROUP_MARKS);
     (&text[..text.len() - unsigned.len()], digits, &unsigned[digits.len()..])
 }
 
 /// Normalizes digits to a decimal point and no thousands separators, if they parse with these separators.
 fn plain(digits: &str, decimal: char, group: char) -> Option<String> {
-    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let (whole, fraction) = digits.split_once(decimal).unwrap_or((digits, ""));
     let is_mark = |c: char| c == group || GROUP_MARKS.contains(&c);
-    let mut groups = whole.split(is_mark);
-    let is_first = |first: &str| (1..=3).contains(&first.len()) && is_digits(first) && !first.starts_with('0');
-    let is_whole = is_digits(whole)
-        || groups.next().is_some_and(is_first) && groups.all(|next| next.len() == 3 && is_digits(next));
-    (is_whole && is_digits(fraction) && !digits.is_empty())
-        .then(|| digits.chars().filter(|c| !is_mark(*c)).map(|c| if c == decimal { '.' } else { c }).collect())
+
+    let is_valid =
+        !digits.is_empty() && (is_digits(whole) || are_thousands(whole.split(is_mark))) && is_digits(fraction);
+    is_valid.then(|| digits.chars().filter(|c| !is_mark(*c)).map(|c| if c == decimal { '.' } else { c }).collect())
+}
+
+/// Whether these are the groups of a number with thousands separators.
+fn are_thousands<'a>(mut groups: impl Iterator<Item = &'a str>) -> bool {
+    groups.next().is_some_and(|first| (1..=3).contains(&first.len()) && is_digits(first) && !first.starts_with('0'))
+        && groups.all(|next| next.len() == 3 && is_digits(next))
+}
+
+fn is_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 #[cfg(test)]

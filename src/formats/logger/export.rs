@@ -75,13 +75,14 @@ impl Export {
         if self.count.is_some_and(|count| !cells.text(count).is_empty()) {
             return Err(ExportError::Summary);
         }
+
         let number = |column| match number(column) {
             Content::Number { value, .. } => Ok(Some(value)),
             Content::Nothing(_) => Ok(None),
             Content::Switch(_) => Err(ExportError::Switch { text: cells.text(column).into_owned() }),
             Content::Ambiguous(why) | Content::Text { why, .. } => Err(ExportError::NotANumber(why)),
         };
-        let text = |cell: &str| Some(unescaped(cell).to_owned()).filter(|text| !text.trim().is_empty());
+
         let word = cells.text(self.quality);
         let quality = parse_quality(&word.to_ascii_lowercase());
         let quality = quality.ok_or_else(|| ExportError::UnknownQuality { word: word.to_string() })?;
@@ -90,14 +91,14 @@ impl Export {
         if value.is_none() && quality != Quality::Bad {
             return Err(ExportError::NoValue);
         }
-        let unit = text(cells.verbatim(self.unit).trim());
-        let note = text(&cells.verbatim(self.note));
-        let seconds = |column| match number(column)? {
+
+        let unit = text_of(cells.verbatim(self.unit).trim());
+        let note = text_of(&cells.verbatim(self.note));
+        let interval_s = self.interval.map_or(Ok(None), |column| match number(column)? {
             Some(seconds) if seconds < 0.0 => Err(ExportError::Interval { text: cells.text(column).into_owned() }),
             seconds => Ok(seconds.map(|seconds| seconds.ceil() as u32)),
-        };
-        let interval_s = self.interval.map_or(Ok(None), seconds)?;
-        let kind = self.kind.and_then(|column| text(&cells.text(column))).map(|word| {
+        })?;
+        let kind = self.kind.and_then(|column| text_of(&cells.text(column))).map(|word| {
             serde_json::from_value(word.to_lowercase().into()).map_err(|_| ExportError::UnknownKind { word })
         });
         let kind = kind.transpose()?;
@@ -105,10 +106,15 @@ impl Export {
     }
 }
 
+/// The text of a cell, unless it is blank.
+fn text_of(cell: &str) -> Option<String> {
+    Some(unescaped(cell).to_owned()).filter(|text| !text.trim().is_empty())
+}
+
 /// A cell without the apostrophe that keeps a spreadsheet from taking it for a formula.
 pub(crate) fn unescaped(cell: &str) -> &str {
-    let is_formula = |text: &&str| {
-        text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && text.parse::<f64>().is_err()
-    };
-    cell.strip_prefix('\'').filter(is_formula).unwrap_or(cell)
+    let Some(text) = cell.strip_prefix('\'') else { return cell };
+    let is_formula =
+        text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && text.parse::<f64>().is_err();
+    if is_formula { text } else { cell }
 }

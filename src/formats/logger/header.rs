@@ -112,27 +112,23 @@ impl Head<'_> {
             if columns::find_times(row, requested, &[]).is_none() {
                 continue;
             }
-            let first = (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| times::is_date(cell)));
+
+            let mut below = at + 1..self.rows.len();
+            let first = below.clone().find(|i| has_date(&self.rows[*i]));
             // If no cell is a date, as with times split over columns or day numbers, take the first row with a value.
-            let first = first
-                .or_else(|| (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| cell::is_value(cell))));
+            let first = first.or_else(|| below.find(|i| has_value(&self.rows[*i])));
             let sample = first.map_or(&[][..], |first| &self.rows[first]);
-            let mut times = columns::find_times(row, requested, sample)?;
-            if let Some(pair) = date_columns(sample).filter(|pair| requested.is_empty() && pair.len() > times.len())
-                && pair.contains(&times[0])
-                && pair.iter().all(|column| *column < row.len())
-                && (pair[1] == times[0] || !sample[times[0]].contains(':'))
-            {
-                times = pair;
-            }
-            let is_reading = |row: &Vec<String>| {
-                filled(row).len() == filled(sample).len()
-                    && is_readings(row)
-                    && date_columns(row).as_ref() == Some(&times)
-            };
-            if self.rows[..at].iter().any(is_reading) {
+            let times = self.time_columns(row, sample)?;
+
+            let is_below_readings = self.rows[..at].iter().any(|above| {
+                filled(above).len() == filled(sample).len()
+                    && is_readings(above)
+                    && date_columns(above).as_ref() == Some(&times)
+            });
+            if is_below_readings {
                 break;
             }
+
             let Some(header) = self.header(Some(at), first.unwrap_or(at + 1), times) else { continue };
             let located = Located { rows: at + 1, width: row.len(), is_named: true, header };
             if filled(row).len() >= filled(sample).len() {
@@ -143,29 +139,39 @@ impl Head<'_> {
         narrow
     }
 
+    /// The columns of times by their names. A sample row may show that date and time of day have a column each.
+    fn time_columns(&self, names: &[String], sample: &[String]) -> Option<Vec<usize>> {
+        let requested = &self.options.settings.times;
+        let times = columns::find_times(names, requested, sample)?;
+
+        if let Some(pair) = date_columns(sample).filter(|pair| requested.is_empty() && pair.len() > times.len())
+            && pair.contains(&times[0])
+            && pair.iter().all(|column| *column < names.len())
+            && (pair[1] == times[0] || !sample[times[0]].contains(':'))
+        {
+            return Some(pair);
+        }
+        Some(times)
+    }
+
     /// Finds the header as the row above the first readings. If that row is not a header, the columns get numbers as
     /// names.
     fn by_dates(&self) -> Option<Located<Header>> {
         let rows = self.rows;
         let first = self.first_readings()?;
         let sample = &rows[first];
+        let width = filled(sample).len();
+
         // Treat malformed data rows as data, so that they are reported instead of being skipped as a title.
-        let is_data = |row: &[String]| {
-            filled(row).is_empty()
-                || row.len() > 1
-                    && row.iter().any(|cell| times::is_date(cell))
-                    && !row[0].starts_with(char::is_alphabetic)
-                || row.len() >= filled(sample).len() && row.iter().any(|cell| cell::is_value(cell))
+        let begin = (0..first).rev().take_while(|i| may_be_data(&rows[*i], width)).last().unwrap_or(first);
+        let header_above = |below: usize| {
+            let at = below.checked_sub(1)?;
+            (filled(&rows[at]).len() >= width && rows[at].get(1).is_none_or(|name| !name.is_empty())).then_some(at)
         };
-        let begin = (0..first).rev().take_while(|i| is_data(&rows[*i])).last().unwrap_or(first);
-        let is_header = |at: &usize| {
-            let row = &rows[*at];
-            filled(row).len() >= filled(sample).len() && row.iter().skip(1).take(1).all(|name| !name.is_empty())
-        };
-        let at = begin.checked_sub(1).filter(is_header);
-        let is_units =
-            |at: &usize| rows[*at].iter().skip(1).all(|cell| cell.is_empty() || columns::unit(cell).is_some());
-        let at = at.filter(is_units).and_then(|units| units.checked_sub(1)).filter(is_header).or(at);
+        let at = header_above(begin);
+        // A row of units stands below the names.
+        let at = at.filter(|at| is_units(&rows[*at])).and_then(header_above).or(at);
+
         let names = self.names(at, first);
         let times = match &self.options.settings.times[..] {
             [] => date_columns(sample)?,
@@ -178,11 +184,11 @@ impl Head<'_> {
     /// The first row of readings.
     fn first_readings(&self) -> Option<usize> {
         let rows = self.rows;
-        let is_followed_by_dates = |i: &usize| {
+        let followed_by_dates = (0..rows.len()).find(|i| {
             let next = rows[i + 1..].iter().find(|row| !filled(row).is_empty());
-            is_readings(&rows[*i]) && next.is_none_or(|next| next.iter().any(|cell| times::is_date(cell)))
-        };
-        if let Some(row) = (0..rows.len()).find(is_followed_by_dates) {
+            is_readings(&rows[*i]) && next.is_none_or(|next| has_date(next))
+        });
+        if let Some(row) = followed_by_dates {
             return Some(self.earlier_readings(row).unwrap_or(row));
         }
 
@@ -210,8 +216,10 @@ impl Head<'_> {
     }
 
     fn names(&self, at: Option<usize>, first: usize) -> Vec<String> {
-        let width = || self.rows[first..].iter().map(Vec::len).max().unwrap_or_default();
-        at.map_or_else(|| (0..width()).map(numbered).collect(), |at| self.rows[at].clone())
+        match at {
+            Some(at) => self.rows[at].clone(),
+            None => (0..self.rows[first..].iter().map(Vec::len).max().unwrap_or_default()).map(numbered).collect(),
+        }
     }
 
     /// The header in row `at`, if there is one, of readings that begin in row `first`.
@@ -226,10 +234,12 @@ impl Head<'_> {
         if at.is_none() && sensors.is_empty() {
             // Without a header, the text columns before the first value column identify the sensor.
             let others = (0..sample.len()).filter(|i| !times.contains(i) && !times::is_date(&sample[*i]));
-            let has_values =
-                |i: &usize| self.rows[first..].iter().filter_map(|row| row.get(*i)).any(|text| cell::is_value(text));
-            let is_word = |i: &usize| matches!(cell::read(&sample[*i], DecimalMarks::default()), Content::Text { .. });
-            sensors.extend(others.take_while(|i| !has_values(i)).filter(|i| is_word(i) && !ignored.contains(i)));
+            let leading = others.take_while(|i| {
+                !self.rows[first..].iter().filter_map(|row| row.get(*i)).any(|text| cell::is_value(text))
+            });
+            let words =
+                leading.filter(|i| matches!(cell::read(&sample[*i], DecimalMarks::default()), Content::Text { .. }));
+            sensors.extend(words.filter(|i| !ignored.contains(i)));
         }
 
         let order = times.iter().find_map(|column| columns::order_of(&names[*column]));
@@ -243,19 +253,18 @@ impl Head<'_> {
             }
         }
 
-        let is_identifier = |i: &usize| match kind {
+        let identifiers = (0..names.len()).filter(|i| match kind {
             Kind::Export(export) => *i == export.node,
             Kind::Logger | Kind::Recording => match &*columns::words(&names[*i]) {
                 // A meter's `register` column may hold its reading rather than an identifier.
                 "register" => sample.get(*i).is_some_and(|cell| !cell::is_value(cell)),
                 name => IDENTIFIERS.contains(&name),
             },
-        };
-        let identifiers: Vec<usize> =
-            (0..names.len()).filter(|i| is_identifier(i) && !sensors.contains(i) && !ignored.contains(i)).collect();
+        });
+        let identifiers: Vec<usize> = identifiers.filter(|i| !sensors.contains(i) && !ignored.contains(i)).collect();
         if columns.values.iter().any(|value| !identifiers.contains(&value.column)) {
-            let is_serial = |value: &mut Value| columns::words(&value.header) == "serial number";
-            columns.others.extend(columns.values.extract_if(.., is_serial).map(|value| value.header));
+            let serials = columns.values.extract_if(.., |value| columns::words(&value.header) == "serial number");
+            columns.others.extend(serials.map(|value| value.header));
         }
 
         let above = &self.rows[..if at.is_some() { first.min(self.rows.len()) } else { 0 }];
@@ -280,6 +289,7 @@ impl Head<'_> {
         if !self.detects_own_formats || !settings.times.is_empty() {
             return None;
         }
+
         let column = |column: usize| Value {
             column,
             header: names[column].clone(),
@@ -295,20 +305,22 @@ impl Head<'_> {
         if let Some(export) = Export::of(names) {
             return Some((Kind::Export(export), columns(export.time, &[export.channel], export.value)));
         }
+
         let [time, node, sensor, value] = RECORDING.map(|name| columns::position(names, name));
         let mut columns = columns(time?, &[node?, sensor?], value?);
         let year = sample.get(time?).map_or(Some("1970"), |time| time.get(..4))?;
         if settings.zone.is_some() || settings.order.is_some() || year.parse::<u16>().is_err() {
             return None;
         }
+
         columns.offset = Some(Offset::UTC);
         columns.unit = columns::position(names, "unit");
         columns.quality = columns::position(names, "quality")
             .filter(|i| sample.get(*i).is_some_and(|cell| columns::quality(cell).is_some()));
-        let is_used = |i: &usize| {
-            [time, node, sensor, value, columns.unit, columns.quality].contains(&Some(*i)) || sensors.contains(i)
-        };
-        let others = (0..names.len()).filter(|i| !is_used(i) && !names[*i].is_empty());
+
+        let used = [time, node, sensor, value, columns.unit, columns.quality];
+        let others =
+            (0..names.len()).filter(|i| !used.contains(&Some(*i)) && !sensors.contains(i) && !names[*i].is_empty());
         columns.others = others.map(|i| names[i].clone()).collect();
         Some((Kind::Recording, columns))
     }
@@ -317,25 +329,27 @@ impl Head<'_> {
     fn joined(&self, at: usize, times: &[usize]) -> Option<Vec<String>> {
         let mut names = self.rows[at].clone();
         let values: Vec<usize> = (0..names.len()).filter(|i| !times.contains(i) && !names[*i].is_empty()).collect();
-        let cell = |row: &'_ [String], i: usize| row.get(i).cloned().unwrap_or_default();
-        let is_part = |row: &&Vec<String>| {
-            let count = values.iter().filter(|i| !cell(row, **i).is_empty()).count();
-            cell(row, 0).is_empty()
-                && times.iter().all(|i| cell(row, *i).is_empty())
+        let mut upper = self.rows[..at].iter().rev().take_while(|row| {
+            let count = values.iter().filter(|i| !cell_at(row, **i).is_empty()).count();
+            cell_at(row, 0).is_empty()
+                && times.iter().all(|i| cell_at(row, *i).is_empty())
                 && count * 2 >= values.len().max(3)
-        };
-        let mut upper = self.rows[..at].iter().rev().take_while(is_part);
+        });
+
         if !values.iter().all(|i| columns::unit(&names[*i]).is_some()) {
             let row = upper.next()?;
-            values.iter().for_each(|i| names[*i] = format!("{} {}", cell(row, *i), names[*i]).trim().to_owned());
+            for i in values {
+                names[i] = format!("{} {}", cell_at(row, i), names[i]).trim().to_owned();
+            }
             return Some(names);
         }
+
         // The last row has only units. Above it stand the quantities, and above those the devices.
         let mut upper = upper.filter(|row| !row.iter().all(|cell| SMA_TYPES.contains(&cell.as_str())));
         let quantities = upper.next()?;
         let devices = upper.next().map_or(&[][..], Vec::as_slice);
         for i in values {
-            names[i] = format!("{} {} ({})", cell(devices, i), cell(quantities, i), names[i]).trim().to_owned();
+            names[i] = format!("{} {} ({})", cell_at(devices, i), cell_at(quantities, i), names[i]).trim().to_owned();
         }
         Some(names)
     }
@@ -373,6 +387,31 @@ fn spelled_unit(name: &str) -> Option<String> {
     columns::unit(["celsius", "fahrenheit", "kelvin", "percent"].into_iter().find(|unit| words.ends_with(unit))?)
 }
 
+/// A cell of a row; empty if the row is shorter.
+fn cell_at(row: &[String], column: usize) -> &str {
+    row.get(column).map_or("", String::as_str)
+}
+
+fn has_date(row: &[String]) -> bool {
+    row.iter().any(|cell| times::is_date(cell))
+}
+
+fn has_value(row: &[String]) -> bool {
+    row.iter().any(|cell| cell::is_value(cell))
+}
+
+/// Whether a row is empty, or like a row of readings with this many cells.
+fn may_be_data(row: &[String], width: usize) -> bool {
+    let is_dated = row.len() > 1 && has_date(row) && !row[0].starts_with(char::is_alphabetic);
+    let is_wide_with_value = row.len() >= width && has_value(row);
+    filled(row).is_empty() || is_dated || is_wide_with_value
+}
+
+/// Whether a row has nothing but units behind its first cell.
+fn is_units(row: &[String]) -> bool {
+    row.iter().skip(1).all(|cell| cell.is_empty() || columns::unit(cell).is_some())
+}
+
 /// Whether a row has a date and a value.
 fn is_readings(row: &[String]) -> bool {
     let dates = dates(row);
@@ -383,17 +422,22 @@ fn is_readings(row: &[String]) -> bool {
 fn dates(row: &[String]) -> Vec<usize> {
     let all = (0..row.len()).filter(|i| times::is_date(&row[*i]));
     let (numbers, dates): (Vec<usize>, Vec<usize>) = all.partition(|i| row[*i].parse::<f64>().is_ok());
-    let is_likely = |i: &usize| match times::read(&row[*i], None) {
+    if !dates.is_empty() {
+        return dates;
+    }
+
+    let likely = numbers.into_iter().find(|i| match times::read(&row[*i], None) {
         Some(moment @ times::Moment::Sure(ms)) => ms as f64 >= SECONDS_MIN * 1000.0 && !moment.is_future(),
         moment => moment.is_some(),
-    };
-    if dates.is_empty() { numbers.into_iter().filter(is_likely).take(1).collect() } else { dates }
+    });
+    Vec::from_iter(likely)
 }
 
 /// The one column of a row that has a date, and that of a time of day beside it.
 fn date_columns(row: &[String]) -> Option<Vec<usize>> {
     let [date] = dates(row)[..] else { return None };
     let is_midnight = !row[date].contains(':') || row[date].ends_with("00:00:00");
-    let is_clock = |i: &usize| is_midnight && row.get(*i).is_some_and(|cell| times::is_time_of_day(cell));
-    Some([date].into_iter().chain([date + 1, date.wrapping_sub(1)].into_iter().find(is_clock)).collect())
+    let mut beside = [date + 1, date.wrapping_sub(1)].into_iter();
+    let clock = beside.find(|i| is_midnight && row.get(*i).is_some_and(|cell| times::is_time_of_day(cell)));
+    Some([date].into_iter().chain(clock).collect())
 }

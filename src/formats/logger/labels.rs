@@ -9,7 +9,6 @@ use std::fmt;
 use super::cell::{self, Content, DecimalMarks};
 use super::header::{self, Header};
 use super::rows::{CHANNELS_MAX, has_digit};
-use crate::columns::Value;
 use crate::table::Cells;
 use crate::{columns, times, value};
 
@@ -143,8 +142,11 @@ impl Labels {
         for (column, name) in header.names.iter().enumerate() {
             let may_be_labels = census.texts[column] > census.numbers[column] || names_sensors(name);
             if may_be_labels && !taken.contains(&column) {
-                let is_compared = |value: &Value| value.column != column && !is_among(SIGNAL_HEADERS, &value.name);
-                let compared = roles.values.iter().map(is_compared).collect();
+                let compared = roles
+                    .values
+                    .iter()
+                    .map(|value| value.column != column && !is_among(SIGNAL_HEADERS, &value.name))
+                    .collect();
                 columns.push(LabelColumn { column, compared, by_device: BTreeMap::new(), channels: 0 });
             }
         }
@@ -311,20 +313,22 @@ impl Sequence {
 
     /// Whether the header or the labels are those of row numbers, remarks, directions or states.
     fn is_descriptive(&self, header: &str) -> bool {
-        let is_state = |Label { text, .. }: &Label| {
-            // Sensors are often called `north` and `south`.
-            let is_direction = text.len() <= 3 && cell::compass_point(text).is_some();
-            is_direction || value::switch(text).is_some() || is_among(STATES, text)
-        };
-
         let counts_rows =
             columns::is_count(header) && self.labels.len() > IDS_MAX && cell::is_value(&self.labels[0].text);
         let has_descriptive_header = columns::words(header).split(' ').any(|word| is_among(DESCRIPTIVE_HEADERS, word));
-        counts_rows || has_descriptive_header || self.labels.iter().all(is_state)
+        counts_rows || has_descriptive_header || self.labels.iter().all(Label::is_state)
     }
 }
 
 impl Label {
+    /// Whether it is a state or a point of the compass.
+    fn is_state(&self) -> bool {
+        let text = &self.text;
+        // Sensors are often called `north` and `south`.
+        let is_direction = text.len() <= 3 && cell::compass_point(text).is_some();
+        is_direction || value::switch(text).is_some() || is_among(STATES, text)
+    }
+
     /// Whether the periods of two labels' rows have more than a moment in common. Rows may be sorted either way.
     fn overlaps(&self, other: &Self) -> bool {
         let start = |label: &Self| label.first_ms.min(label.last_ms);

@@ -307,14 +307,16 @@ impl Logger {
             rows.len() < 2
         })?;
         let [a, b] = &rows.try_into().unwrap_or([vec![], vec![]]);
+
         let Header { names, columns, .. } = &self.header;
-        let is_only_value = |i: usize| matches!(&columns.values[..], [only] if only.column == i);
-        let differ = (0..a.len()).filter(|i| a[*i] != b[*i] && !names[*i].is_empty() && !is_only_value(*i));
+        let only_value = if let [only] = &columns.values[..] { Some(only.column) } else { None };
+        let differ = (0..a.len()).filter(|i| a[*i] != b[*i] && !names[*i].is_empty() && only_value != Some(*i));
         let differ = differ.filter(|i| !columns.times.contains(i) && !times::is_date(&a[*i]));
         let (numbers, words): (Vec<usize>, Vec<usize>) =
             differ.partition(|i| cell::is_value(&a[*i]) || cell::is_value(&b[*i]));
-        let is_integer = |i: &usize| a[*i].parse::<u64>().is_ok() && b[*i].parse::<u64>().is_ok();
-        let mut likely = if words.is_empty() { numbers.into_iter().filter(is_integer).collect() } else { words };
+
+        let integers = numbers.into_iter().filter(|i| a[*i].parse::<u64>().is_ok() && b[*i].parse::<u64>().is_ok());
+        let mut likely = if words.is_empty() { integers.collect() } else { words };
         likely.sort_by_key(|i| columns::is_count(&names[*i]));
         Ok(likely.into_iter().map(|i| names[i].clone()).collect())
     }
@@ -324,8 +326,11 @@ impl Logger {
             [] => "no row names a column of times: name it with --time COLUMN".to_owned(),
             requested => format!("no row names the column {}", requested.join(" and ")),
         };
-        let locate = |rows: &[Vec<String>]| header::locate(rows, &options, detects_own_formats);
-        let (table, header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
+
+        let sheet = options.sheet.as_deref();
+        let (table, header) =
+            Table::open(path, sheet, |rows| header::locate(rows, &options, detects_own_formats), &missing)?;
+
         let mut named = options.sensor_columns.iter().chain(&options.ignored_columns);
         if let Some(name) = named.find(|name| header::position(&header.names, name).is_none()) {
             return Err(LoggerError::UnknownColumn { name: name.to_owned(), known: header.names.join(", ") });
@@ -385,51 +390,55 @@ impl Logger {
         let mut dates = Dates::default();
         let mut marks = vec![DecimalMarks::default(); names.len()];
         let mut census = Census::new(names.len());
+
         let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
         // Assume spreadsheet day numbers only if the header mentions a date: under `Time`, they could be elapsed
         // seconds.
-        let is_date = |column: &usize| {
-            names
-                .get(*column)
-                .is_some_and(|name| ["date", "datum"].iter().any(|word| name.to_lowercase().contains(word)))
-        };
-        self.has_day_numbers = !self.settings.times.is_empty() || columns.times.iter().any(is_date);
+        let mut time_names = columns.times.iter().filter_map(|column| names.get(*column));
+        let names_date = time_names.any(|name| ["date", "datum"].iter().any(|word| name.to_lowercase().contains(word)));
+        self.has_day_numbers = !self.settings.times.is_empty() || names_date;
+
         self.table.rows(|_, cells| {
-            let is_unnamed = |i: &usize| names.get(*i).is_none_or(String::is_empty);
-            let shows_marks = |value: &columns::Value| marks[value.column].may_learn_from(cells.bytes(value.column));
-            let is_known = rows > LEARNED_ROWS && !dates.is_needed() && !columns.values.iter().any(shows_marks);
-            if is_known && !(1..cells.width()).any(|i| is_unnamed(&i)) {
+            // The first column often counts the rows.
+            let unnamed = (1..cells.width()).filter(|i| names.get(*i).is_none_or(String::is_empty));
+            let has_nothing_new = rows > LEARNED_ROWS
+                && !dates.is_needed()
+                && !columns.values.iter().any(|value| marks[value.column].may_learn_from(cells.bytes(value.column)))
+                && unnamed.clone().next().is_none();
+            if has_nothing_new {
                 return true;
             }
+
             let text = time_text(columns, &cells);
             if !has_digit(&text) {
                 return true;
             }
             rows += 1;
-            self.has_day_numbers = self.has_day_numbers && (rows > LEARNED_ROWS || times::day_number(&text).is_some());
-            if rows <= LEARNED_ROWS || dates.is_needed() {
+            let is_sampled = rows <= LEARNED_ROWS;
+
+            if is_sampled || dates.is_needed() {
                 dates.learn(&text);
             }
-            if rows <= LEARNED_ROWS {
+            if is_sampled {
+                self.has_day_numbers = self.has_day_numbers && times::day_number(&text).is_some();
                 census.add(&cells, &columns.times);
             }
-            if rows <= LEARNED_ROWS && is_wide {
+            if is_sampled && is_wide {
                 // In a wide table, a column with decimals holds values whatever its name is.
-                let is_value = |column| {
-                    let content = cell::read(&cells.text(column), DecimalMarks::default());
-                    !sensors.contains(&column)
+                let with_decimals = columns.keys.extract_if(.., |key| {
+                    let content = cell::read(&cells.text(key.column), DecimalMarks::default());
+                    !sensors.contains(&key.column)
                         && matches!(content, Content::Number { value, .. } if value.fract() != 0.0)
-                };
-                columns.values.extend(columns.keys.extract_if(.., |key| is_value(key.column)).map(|key| key.value));
+                });
+                columns.values.extend(with_decimals.map(|key| key.value));
             }
+
             for value in &columns.values {
                 let marks = &mut marks[value.column];
                 if marks.may_learn_from(cells.bytes(value.column)) {
                     marks.learn(&cells.text(value.column));
                 }
             }
-            // The first column often counts the rows.
-            let unnamed = (1..cells.width()).filter(is_unnamed);
             self.unnamed.extend(unnamed.filter(|i| !columns.times.contains(i) && !cells.text(*i).is_empty()));
             true
         })?;
@@ -528,8 +537,8 @@ fn reading_of(content: Content, unit: Option<String>, series: &Series) -> Result
     match content {
         Content::Number { value, unit: printed, .. } => {
             // A unit after the number overrides the column's unit if they differ.
-            let differs = |known: String| unit.as_deref().and_then(columns::unit) != Some(known);
-            let is_own = printed.as_deref().and_then(columns::unit).is_some_and(differs);
+            let known = printed.as_deref().and_then(columns::unit);
+            let is_own = known.is_some() && known != unit.as_deref().and_then(columns::unit);
             Ok(of(value, if is_own { printed } else { unit.or(printed) }))
         }
         Content::Switch(is_on) if series.is_switch() => Ok(of(f64::from(is_on), unit)),

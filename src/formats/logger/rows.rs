@@ -25,6 +25,24 @@ pub(super) struct Device {
     pub series: Vec<Series>,
 }
 
+impl Device {
+    /// Fails if a column that must not vary has another value than in the device's earlier rows.
+    #[inline]
+    fn check_identifiers(&mut self, header: &Header, cells: &Cells<'_>) -> Result<(), RowError> {
+        for (column, first) in header.identifiers.iter().zip(&mut self.identifiers) {
+            let here = cells.text(*column);
+            // Some loggers write their serial number in one row only.
+            if first.is_empty() {
+                *first = here.into_owned();
+            } else if !here.is_empty() && here != *first {
+                let name = header.names[*column].clone();
+                return Err(RowError::MixedSensors { name, here: here.into_owned(), first: first.clone() });
+            }
+        }
+        Ok(())
+    }
+}
+
 /// What a pass knows of the previous row.
 #[derive(Default)]
 struct Cursor {
@@ -55,7 +73,9 @@ pub(super) struct RawCells(Vec<Vec<u8>>);
 impl RawCells {
     fn set(&mut self, cells: &Cells<'_>, columns: &[usize]) {
         self.0.resize_with(columns.len(), Vec::new);
-        self.0.iter_mut().zip(columns).for_each(|(raw, column)| cells.bytes(*column).clone_into(raw));
+        for (raw, column) in self.0.iter_mut().zip(columns) {
+            cells.bytes(*column).clone_into(raw);
+        }
     }
 
     #[inline]
@@ -176,6 +196,7 @@ impl Logger {
         if cells.has_open_quote() {
             return Err(RowError::UnclosedQuote);
         }
+
         let Some(moment) = self.moment(cells, cursor) else {
             let text = time_text(&self.header.columns, cells).into_owned();
             if !self.is_heading(cells, &text, cursor.has_data)? {
@@ -187,6 +208,7 @@ impl Logger {
             return Ok(!is_left_out || each(Field::Heading));
         };
         cursor.has_data = true;
+
         let spelling = match self.known_spelling(cells, cursor) {
             Some(spelling) => spelling,
             None => {
@@ -203,22 +225,11 @@ impl Logger {
         if let Some(previous) = cursor.spelling.replace(spelling) {
             self.spellings.value_at(previous).next = spelling;
         }
+
         let device_index = self.spellings.value_at(spelling).device;
         let device = &mut self.devices[device_index];
-        for (column, first) in self.header.identifiers.iter().zip(&mut device.identifiers) {
-            let name = &self.header.names[*column];
-            let here = cells.text(*column);
-            // Some loggers write their serial number in one row only.
-            if first.is_empty() {
-                *first = here.into_owned();
-            } else if !here.is_empty() && here != *first {
-                return Err(RowError::MixedSensors {
-                    name: name.to_owned(),
-                    here: here.into_owned(),
-                    first: first.clone(),
-                });
-            }
-        }
+        device.check_identifiers(&self.header, cells)?;
+
         let time_ms = match moment {
             Moment::Sure(time_ms) => {
                 device.passes.note(time_ms);
@@ -233,6 +244,7 @@ impl Logger {
             let text = time_text(&self.header.columns, cells).into_owned();
             return Ok(each(broken(UnreadableCause::BeforeEpoch { text })));
         }
+
         let content = |column: usize| match cells.check_decimals(column) {
             Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why.to_string()),
             _ => {
@@ -247,17 +259,20 @@ impl Logger {
                 cell::read(&text, self.marks[column].or(default))
             }
         };
+
         if let Kind::Export(export) = self.header.kind {
             if export.is_struck(cells) {
                 return Ok(each(Field::Struck));
             }
-            let row = |reading| Row { line, time_ms, channel: device.series[0].row.channel.clone(), reading };
-            let reading = export.reading(cells, content).map_err(UnreadableCause::Export);
-            return Ok(match reading {
-                Ok(reading) => each(Field::ExportRow(&row(reading))),
-                Err(cause) => each(broken(cause)),
+            return Ok(match export.reading(cells, content) {
+                Ok(reading) => {
+                    let channel = device.series[0].row.channel.clone();
+                    each(Field::ExportRow(&Row { line, time_ms, channel, reading }))
+                }
+                Err(error) => each(broken(UnreadableCause::Export(error))),
             });
         }
+
         let columns = &self.header.columns;
         let unit = columns.unit.map(|column| cells.text(column)).filter(|unit| !unit.is_empty());
         let quality = &columns.quality.map(|column| cells.text(column)).unwrap_or_default();
@@ -273,6 +288,7 @@ impl Logger {
             each(Field::Cell { line, time_ms, series, unit, content, quality })
         });
         self.labels.add_row(device_index, time_ms, cells);
+
         Ok(goes_on)
     }
 
@@ -325,8 +341,9 @@ impl Logger {
         let is_label = cells.text(0).starts_with(|c: char| c.is_alphabetic() || c == '#')
             && columns.keys.iter().all(|key| key.column != 0);
         let has_value = columns.values.iter().any(|value| cell::is_value(&cells.text(value.column)));
-        Ok(!has_digit(time)
-            && if has_data { !has_value && !row.iter().any(|cell| has_digit(cell)) } else { !has_value || is_label })
+        let has_no_readings =
+            if has_data { !has_value && !row.iter().any(|cell| has_digit(cell)) } else { !has_value || is_label };
+        Ok(!has_digit(time) && has_no_readings)
     }
 
     /// Fails if a row with these names belongs to no channel.
@@ -365,6 +382,7 @@ impl Logger {
             let columns: Vec<&str> = columns.keys.iter().map(|key| key.value.header.as_str()).collect();
             return Err(RowError::TooManyChannels { columns: columns.join(" and ") });
         }
+
         let mut series = Vec::new();
         for value in &columns.values {
             let name = self.channel_name(names, value);
@@ -378,6 +396,7 @@ impl Logger {
             self.origins.insert(channel.clone(), header.clone());
             series.push(Series::new(channel, header));
         }
+
         let identifiers = identifiers.iter().map(|column| cells.text(*column).into_owned()).collect();
         Ok(Device { passes: Passes::default(), identifiers, series })
     }
@@ -402,25 +421,14 @@ pub(super) fn has_digit(text: &str) -> bool {
 
 /// The time of a row. If date and time of day are separate columns, the date may include a time of midnight.
 pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, str> {
-    let text = |column: &usize| cells.text(*column);
     if columns.has_date_parts {
-        let part = |at: usize, default: &'a str| -> Cow<'a, str> {
-            let cell = columns.times.get(at).map_or(default.into(), text);
-            cell.trim_end_matches(".0").to_owned().into()
-        };
-        if !has_digit(&part(0, "")) {
-            return part(0, "");
-        }
-        let mut clock = part(3, "0");
-        if !clock.contains(':') {
-            clock = format!("{clock}:{}:{}", part(4, "0"), part(5, "0")).into();
-        }
-        return format!("{}/{}/{} {clock}", part(0, ""), part(1, ""), part(2, "1")).into();
+        return time_of_parts(&columns.times, cells).into();
     }
+
     match &columns.times[..] {
         [date, clock] => {
-            let date = text(date);
-            let clock = text(clock);
+            let date = cells.text(*date);
+            let clock = cells.text(*clock);
             match (times::is_time_of_day(&clock), date.find(':')) {
                 (true, None) => format!("{date} {clock}").into(),
                 (true, Some(_)) => format!("{} {clock}", date.split([' ', 'T']).next().unwrap_or_default()).into(),
@@ -430,8 +438,26 @@ pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, 
                 (false, _) => format!("{date} {clock}").into(),
             }
         }
-        all => all.first().map_or(Cow::Borrowed(""), text),
+        all => all.first().map_or(Cow::Borrowed(""), |column| cells.text(*column)),
     }
+}
+
+/// The time of a row whose year, month, day and so on are in these columns.
+fn time_of_parts(columns: &[usize], cells: &Cells<'_>) -> String {
+    let part = |at: usize, default: &str| {
+        let cell = columns.get(at).map_or(default.into(), |column| cells.text(*column));
+        cell.trim_end_matches(".0").to_owned()
+    };
+    let year = part(0, "");
+    if !has_digit(&year) {
+        return year;
+    }
+
+    let mut clock = part(3, "0");
+    if !clock.contains(':') {
+        clock = format!("{clock}:{}:{}", part(4, "0"), part(5, "0"));
+    }
+    format!("{year}/{}/{} {clock}", part(1, ""), part(2, "1"))
 }
 
 fn no_time(text: &str) -> String {

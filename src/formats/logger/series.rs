@@ -69,7 +69,8 @@ impl Series {
 
     /// Whether its cells are readings.
     pub(super) fn is_read(&self) -> bool {
-        self.is_switch() || self.numbers > 0 && self.words <= self.numbers
+        let has_mostly_numbers = self.numbers > 0 && self.words <= self.numbers;
+        self.is_switch() || has_mostly_numbers
     }
 
     /// Why the cells cannot be imported as readings, if so.

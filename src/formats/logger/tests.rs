@@ -202,11 +202,13 @@ fn a_table_in_any_style_gives_the_readings_that_were_written() {
         let (delimiter, mark, step) = (draw(&[";", "\t", "|"]), draw(&[",", "."]), draw(&["5", "10", "30", "60"]));
         let (shape, order, end) = (draw(&["wide", "long"]), draw(&["oldest", "newest"]), draw(&["\n", "\r\n"]));
         let step: i64 = step.parse().unwrap();
+
         let mut rows: Vec<(Timestamp, f64)> =
             (0..300 / step).map(|i| (begin + (i * step).minutes(), (i * 7 % 40) as f64 + 0.25)).collect();
         if order == "newest" {
             rows.reverse();
         }
+
         let mut table =
             if shape == "wide" { vec!["time", "a", "b"] } else { vec!["time", "sensor", "value"] }.join(delimiter);
         table += end;
@@ -223,6 +225,7 @@ fn a_table_in_any_style_gives_the_readings_that_were_written() {
         }
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), &table).unwrap();
+
         // `26/10/24` may also be a day in 2026.
         let order = (format == "%d/%m/%y %H:%M").then_some(Order::Dmy);
         let mut logger = Logger::open(file.path(), Settings { order, ..berlin() }).unwrap();
@@ -234,6 +237,7 @@ fn a_table_in_any_style_gives_the_readings_that_were_written() {
                 true
             })
             .unwrap();
+
         assert_eq!(read, expected, "seed {seed}: {table}");
     }
 }

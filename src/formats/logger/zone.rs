@@ -31,8 +31,12 @@ pub(super) fn stated(header: &Header, machine: &TimeZone) -> Stated {
     if let Some(name) = names.iter().find(|name| times::has_unclear_zone(name)) {
         return Stated::Unclear((*name).clone());
     }
-    let in_header = || names.iter().find_map(|name| named_zone(name).or_else(|| utc_offset(name).map(TimeZone::fixed)));
-    if let Some(zone) = header.columns.offset.map(TimeZone::fixed).or_else(in_header) {
+
+    let in_header =
+        header.columns.offset.map(TimeZone::fixed).or_else(|| {
+            names.iter().find_map(|name| named_zone(name).or_else(|| utc_offset(name).map(TimeZone::fixed)))
+        });
+    if let Some(zone) = in_header {
         return Stated::Zone(zone);
     }
 

@@ -28,8 +28,8 @@ pub(super) fn names<'a>(
     let base = rule.and_then(|rule| rule.base.as_deref());
     let by_key: Vec<Vec<Option<EntryName<'a>>>> = keys.map(|key| unique_names(entries, key, base)).collect();
     let in_use = by_key.iter().find(|names| names.iter().flatten().any(|(name, _)| has_channels(name)));
-    let complete = || by_key.iter().find(|names| !names.is_empty() && names.iter().all(Option::is_some));
-    let of_list = in_use.or_else(complete)?;
+    let of_list =
+        in_use.or_else(|| by_key.iter().find(|names| !names.is_empty() && names.iter().all(Option::is_some)))?;
 
     let candidates = |position: usize| by_key.iter().filter_map(move |names| names[position].as_ref());
     let mut taken = BTreeSet::new();
@@ -51,7 +51,10 @@ fn unique_names<'a>(entries: &[Value], key: &'a str, base: Option<&str>) -> Vec<
         let own = entry.get(key).and_then(path::name_in).unwrap_or_default();
         names.push(format!("{}{own}", &start[..start.floor_char_boundary(200)]));
     }
+
     let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
-    names.iter().for_each(|name| *uses.entry(name).or_default() += 1);
+    for name in &names {
+        *uses.entry(name).or_default() += 1;
+    }
     names.iter().map(|name| (!name.is_empty() && uses[name.as_str()] == 1).then(|| (name.clone(), key))).collect()
 }

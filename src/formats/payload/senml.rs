@@ -26,6 +26,7 @@ pub(super) fn numbers(origin: &Origin<'_>, pack: &Value, now: Wall) -> Decoded {
         decoded.refused.push(format!("{} sends more than {FIELDS_MAX} records at once", origin.prefix));
         records.truncate(FIELDS_MAX);
     }
+
     records.sort_by_key(|record| time_of(record).unwrap_or(now));
     for record in records {
         let time = time_of(&record);

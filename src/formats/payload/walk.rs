@@ -130,7 +130,10 @@ impl<'a> Walk<'a> {
         let spelled = |name: &str| if is_lowercase { name.to_lowercase() } else { name.to_owned() };
         let named: Vec<_> = fields.keys().map(|key| name_and_unit(key, fields, profile.unit_suffixes)).collect();
         let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
-        named.iter().for_each(|(name, _)| *uses.entry(name).or_default() += 1);
+        for (name, _) in &named {
+            *uses.entry(name).or_default() += 1;
+        }
+
         let probe_id =
             if at.names.is_empty() && !self.origin.keeps_probe_keys { profile.probe_id.as_deref() } else { None };
         for ((key, found), (name, unit)) in fields.iter().zip(&named) {
@@ -144,8 +147,9 @@ impl<'a> Walk<'a> {
                 self.skip(&inner, "it describes the device or its signal");
             } else if let Some(serial) = probe_id.and_then(|id| found.get(id)?.as_str()) {
                 // Name the probe by its serial number, since probes are renumbered when one drops out.
-                let is_index = |(_, index): &(&str, &str)| index.bytes().all(|byte| byte.is_ascii_digit());
-                let kind = key.rsplit_once(['-', '_']).filter(is_index).map_or(key.as_str(), |(kind, _)| kind);
+                let numbered =
+                    key.rsplit_once(['-', '_']).filter(|(_, index)| index.bytes().all(|byte| byte.is_ascii_digit()));
+                let kind = numbered.map_or(key.as_str(), |(kind, _)| kind);
                 let probe = at.below(&spelled(&format!("{kind}-{serial}")), serial);
                 self.visit(&Cursor { is_probe: true, path: inner.path, ..probe }, found, probe_id);
             } else {
@@ -157,8 +161,8 @@ impl<'a> Walk<'a> {
     /// Entries are named by a field if its values are unique, and otherwise by zero-based position.
     fn list(&mut self, at: &Cursor<'a>, entries: &'a [Value]) {
         let rule = self.origin.profile.list.iter().find(|rule| rule.path.matches(&at.path));
-        let has_channels = |name: &str| self.known.has_entry(&self.channel(&at.below(name, name)));
-        if let Some(names) = entries::names(entries, rule, has_channels) {
+        let names = entries::names(entries, rule, |name| self.known.has_entry(&self.channel(&at.below(name, name))));
+        if let Some(names) = names {
             if self.decoded.named_lists.len() < FIELDS_MAX {
                 self.decoded.named_lists.push(self.channel(at));
             }
@@ -175,6 +179,7 @@ impl<'a> Walk<'a> {
             }
             return;
         }
+
         if self.decoded.lists.len() < FIELDS_MAX {
             self.decoded.lists.push(self.channel(at));
         }
@@ -189,9 +194,12 @@ impl<'a> Walk<'a> {
     fn field(&mut self, at: &Cursor<'a>, found: &Value) {
         let only = &self.origin.profile.only;
         let is_full = self.decoded.values.len() >= FIELDS_MAX;
-        if !only.is_empty() && !only.matches(&at.path) || is_full && !self.decoded.refused.is_empty() {
+        let is_unlisted = !only.is_empty() && !only.matches(&at.path);
+        let is_already_refused = is_full && !self.decoded.refused.is_empty();
+        if is_unlisted || is_already_refused {
             return;
         }
+
         match self.measure(at, found, self.channel(at), None) {
             Ok(_) if is_full => self.refuse(&format!("sends more than {FIELDS_MAX} numbers at once")),
             Ok(value) => self.decoded.values.push(value),
@@ -219,11 +227,13 @@ impl<'a> Walk<'a> {
         if found.is_null() && pick.is_none() && !profile.null_is_failure {
             return Err(SkipReason::NoValue);
         }
+
         let of_word = found.as_str().and_then(|word| profile.field(&at.path, None, self.message)?.number_for(word));
         let mut number = match of_word {
             Some(value) => Number { value: Ok(value), unit: None, is_switch: false },
             None => number(found, pick.is_some() || at.names.is_empty())?,
         };
+
         let rule = profile.field(&at.path, number.value.clone().ok(), self.message);
         let mut sensor = profile.describe(rule, &[at.parent.unwrap_or(self.message), self.message]);
         if let Some(pick) = pick {
@@ -237,15 +247,18 @@ impl<'a> Walk<'a> {
             sensor = profile.describe_switch(rule);
         }
         sensor.identity = Some(self.identity(at, rule.and_then(|rule| rule.same_as.as_deref())));
+
         let relayed_at = if *on_change { rule.and_then(|rule| rule.relayed_at.as_ref()) } else { None };
         let time = relayed_at.and_then(|key| time_at(at.parent?, key, self.time));
         sensor.interval = sensor.interval.or(*interval);
+
         let is_flag = profile.invalid.iter().any(|rule| at.keys.last() == Some(&rule.key));
         let invalid =
             at.invalid.iter().find(|(rule, _)| !is_flag && (rule.path.is_empty() || rule.path.matches(&at.path)));
         if let Some((_, why)) = invalid {
             number.value = Err(why.clone());
         }
+
         Ok(Measured {
             channel,
             reading: sensor.reading(number.value, time.unwrap_or(self.time)),

@@ -130,6 +130,7 @@ impl Profiles {
         let mut rules = rules.filter(|(_, rule)| rule.source == envelope.transport).filter_map(|(profile, rule)| {
             Some(Match { profile, rule, captures: rule.captures(envelope, &levels, message)?, message })
         });
+
         let mut availability = None;
         let content = rules.find_map(|found| {
             if found.rule.offline.is_empty() {
@@ -150,6 +151,7 @@ impl MessageRule {
         if self.plain && (message.is_object() || message.is_array() || message.is_null()) {
             return None;
         }
+
         let is_bridge = |base: &str| envelope.bridges.is_some_and(|bridges| bridges.contains(base));
         let mut captures = Captures::new();
         if !self.topic.is_empty() {
@@ -196,6 +198,7 @@ impl<'a> Match<'a, '_> {
             Scope::Worldwide => (Identity::worldwide(&name), Identity::worldwide(shared)),
             Scope::Broker => (Identity::worldwide(envelope.topic), envelope.scoped(shared)),
         };
+
         let device = or_topic(rule.device.as_ref());
         let mut origin = Origin {
             profile,
@@ -220,6 +223,7 @@ impl<'a> Match<'a, '_> {
             is_relayed: rule.bridge.is_some() || rule.scope == Scope::Worldwide,
             is_copy: rule.same_as.is_some(),
         };
+
         if let Some(id) = self.device_id().map(Value::to_string) {
             origin.device = format!("{}/{id}", origin.device);
             origin.key = origin.key.below(&id);

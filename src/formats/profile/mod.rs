@@ -21,11 +21,9 @@ pub use schema::{Example, Format, InvalidRule, ListRule, Profile, Transport};
 pub(super) const BUILTIN_FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/profiles.rs"));
 
 static BUILTIN: LazyLock<Vec<Profile>> = LazyLock::new(|| {
-    let parse = |(name, text): &(&str, &str)| Profile {
-        is_builtin: true,
-        ..parse(name, text).expect("a test reads each built-in profile")
-    };
-    let mut profiles: Vec<Profile> = BUILTIN_FILES.iter().map(parse).collect();
+    let parsed =
+        BUILTIN_FILES.iter().map(|(name, text)| parse(name, text).expect("a test reads each built-in profile"));
+    let mut profiles: Vec<Profile> = parsed.map(|profile| Profile { is_builtin: true, ..profile }).collect();
     profiles.sort_by_key(|profile| Reverse(profile.priority));
     profiles
 });
@@ -81,6 +79,7 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Profile, ProfileError> {
         }
         None => ProfileError::Toml { message: error.message().to_owned() },
     };
+
     let mut profile: Profile = toml::from_str(text).map_err(explain)?;
     if let Some(base) = &profile.extends {
         let Some((_, base)) = BUILTIN_FILES.iter().find(|(name, _)| name == base) else {
@@ -89,6 +88,7 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Profile, ProfileError> {
         };
         profile = extend(text.parse().map_err(explain)?, base.parse().map_err(explain)?).try_into().map_err(explain)?;
     }
+
     profile.check()?;
     Ok(Profile { name: name.to_owned(), ..profile })
 }

@@ -146,20 +146,23 @@ pub(super) struct Template(String);
 impl Template {
     /// A placeholder that is neither a payload path nor accepted by `is_captured`.
     pub(crate) fn unknown_part(&self, is_captured: impl Fn(&str) -> bool) -> Option<&str> {
-        let is_known = |name: &str| name.starts_with('.') || name == "topic" || is_captured(name);
-        self.0.split('/').find(|part| part.contains(['{', '}']) && !placeholder(part).is_some_and(is_known))
+        self.0.split('/').find(|part| {
+            let is_known =
+                placeholder(part).is_some_and(|name| name.starts_with('.') || name == "topic" || is_captured(name));
+            part.contains(['{', '}']) && !is_known
+        })
     }
 
     /// Parts that the message does not have are left out.
     pub(super) fn fill(&self, captures: &Captures<'_>, message: &Value) -> String {
-        let fill = |part: &str| {
+        let parts = self.0.split('/').filter_map(|part| {
             let Some(name) = placeholder(part) else { return Some(part.to_owned()) };
             match name.strip_prefix('.') {
                 Some(keys) => Some(path::name_in(path::find(message, keys)?)?.replace('/', "_")),
                 None => captures.iter().find(|(own, _)| *own == name).map(|(_, text)| text.clone()),
             }
-        };
-        self.0.split('/').filter_map(fill).collect::<Vec<_>>().join("/")
+        });
+        parts.collect::<Vec<_>>().join("/")
     }
 }
 

@@ -212,7 +212,8 @@ impl Profile {
     /// The first rule for a field.
     pub fn field(&self, path: &str, number: Option<f64>, message: &Value) -> Option<&FieldRule> {
         self.field.iter().find(|rule| {
-            rule.path.matches(path) && rule.has.occur_in(message) && (rule.above.is_none() || number > rule.above)
+            let is_in_range = rule.above.is_none_or(|limit| number.is_some_and(|number| number > limit));
+            rule.path.matches(path) && rule.has.occur_in(message) && is_in_range
         })
     }
 
@@ -252,11 +253,13 @@ impl Profile {
         if self.invalid.iter().any(|rule| rule.is.is_none() && rule.above.is_none()) {
             return Err(SchemaError::NoCondition);
         }
+
         let words = self.field.iter().flat_map(|rule| [&rule.unit, &rule.quantity]).flatten();
         let mut words = words.chain(self.unit_names.values()).chain(self.unit_quantities.values());
         if let Some(long) = words.find(|word| word.len() > UNIT_BYTES_MAX) {
             return Err(SchemaError::TooLong { long: long.to_owned() });
         }
+
         for (number, rule) in (1..).zip(&self.message) {
             rule.check().map_err(|why| SchemaError::Message { number, why })?;
         }
@@ -298,8 +301,6 @@ impl FieldRule {
     }
 
     fn check(&self) -> Result<(), &'static str> {
-        let is_word =
-            |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
         if self.path.is_empty() {
             Err("`path` is missing; write [\"temp\"], for instance")
         } else if self.scale.is_some_and(|scale| !scale.is_normal()) {
@@ -314,4 +315,8 @@ impl FieldRule {
             Ok(())
         }
     }
+}
+
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
 }

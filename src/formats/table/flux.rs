@@ -30,10 +30,16 @@ impl Tables {
     }
 
     fn cell(&self, row: &ByteRecord, name: &[u8]) -> Vec<u8> {
-        let cells = || self.current.iter().zip(row);
-        let is_new_tag = |column: &[u8]| !column.starts_with(b"_") && self.first.iter().all(|known| known != column);
-        let tags = cells().filter(|(column, _)| name == b"_field" && is_new_tag(column));
-        cells().filter(|(column, _)| *column == name).chain(tags).map(|(_, cell)| cell).collect::<Vec<_>>().join(&b'_')
+        let cells = self.current.iter().zip(row);
+        let new_tags = cells.clone().filter(|(column, _)| {
+            name == b"_field" && !column.starts_with(b"_") && self.first.iter().all(|known| known != *column)
+        });
+        cells
+            .filter(|(column, _)| *column == name)
+            .chain(new_tags)
+            .map(|(_, cell)| cell)
+            .collect::<Vec<_>>()
+            .join(&b'_')
     }
 }
 

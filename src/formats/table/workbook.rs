@@ -44,12 +44,14 @@ impl Workbook {
     ) -> Result<(), TableError> {
         let is_1904 = self.0.has_1904_epoch();
         let mut cells = self.0.worksheet_cells_reader(sheet).map_err(TableError::Xlsx)?;
+
         let mut record = ByteRecord::new();
         let mut line = 0;
         while let Some(cell) = cells.next_cell().map_err(TableError::Xlsx)? {
             let Some(text) = text(cell.get_value(), is_1904) else { continue };
             let row = u64::from(cell.get_position().0) + 1;
             let column = cell.get_position().1 as usize;
+
             if row != line {
                 if !record.is_empty() && !take(line, &record) {
                     return Ok(());
@@ -57,15 +59,20 @@ impl Workbook {
                 record.clear();
                 line = row;
             }
+
             if !(record.len()..COLUMNS_MAX).contains(&column) {
                 return Err(TableError::CellsOutOfOrder { row });
             }
             if record.as_slice().len() + text.len() > LINE_BYTES_MAX {
                 return Err(TableError::RowTooLong { row });
             }
-            (record.len()..column).for_each(|_| record.push_field(b""));
+
+            while record.len() < column {
+                record.push_field(b"");
+            }
             record.push_field(text.as_bytes());
         }
+
         if !record.is_empty() {
             take(line, &record);
         }
