@@ -68,9 +68,14 @@ fn a_history_with_a_stale_read_is_refused_with_exit_code_1() {
         )
     };
     std::fs::write(&file, format!("{}\n{}\n", read(1, 4), read(3, 3))).unwrap();
+    let modified = || file.metadata().unwrap().modified().unwrap();
+    let written = modified();
+
     let output =
         sensorctl(dir.path(), &["chaos", "--judge", &file.display().to_string(), "-o", "json"]).output().unwrap();
+
     assert_eq!(output.status.code(), Some(1));
+    assert_eq!(modified(), written, "the input is only read");
     let found: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(found["violations"][0]["judge"], "linearizable", "{found:#}");
 }

@@ -90,8 +90,9 @@ struct Operations {
 pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
     if let Some(file) = &args.judge {
         let history = History::load(file)?;
-        let found = ChaosReport::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());
-        return found.report(cx, &history, Some(file));
+        let mut found = ChaosReport::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());
+        found.history = Some(file.display().to_string());
+        return found.report(cx);
     }
 
     let cluster = cx.cluster_to_disturb(args.name.as_deref())?;
@@ -102,8 +103,9 @@ pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
     }
 
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let (found, history) = runtime.block_on(run_faults(args, &cluster))?;
-    found.report(cx, &history, args.history.as_ref())
+    let (mut found, history) = runtime.block_on(run_faults(args, &cluster))?;
+    found.save(&history, args.history.as_ref())?;
+    found.report(cx)
 }
 
 /// Runs clients and faults, and returns the result with the history.
@@ -285,15 +287,21 @@ impl ChaosReport {
         }
     }
 
-    fn report(mut self, cx: &Context, history: &History, file: Option<&PathBuf>) -> Result<(), CliError> {
+    /// Saves the history if `file` asks for that, or a guarantee was broken.
+    fn save(&mut self, history: &History, file: Option<&PathBuf>) -> Result<(), CliError> {
         let broken = !self.violations.is_empty();
         let file = file.cloned().or_else(|| broken.then(|| format!("chaos-{}.jsonl", self.seed).into()));
         if let Some(file) = file {
             history.save(&file)?;
             self.history = Some(file.display().to_string());
         }
+        Ok(())
+    }
+
+    /// Prints the report, and fails if a guarantee was broken.
+    fn report(&self, cx: &Context) -> Result<(), CliError> {
         self.print(cx)?;
-        if broken { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
+        if self.violations.is_empty() { Ok(()) } else { Err(CliError::silent(Kind::Failed)) }
     }
 
     fn print(&self, cx: &Context) -> Result<(), CliError> {
