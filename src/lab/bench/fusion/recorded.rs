@@ -41,7 +41,7 @@ pub(super) struct Recorded {
     /// Number of windows of five minutes.
     windows: usize,
     /// Number of neighbours that are fused.
-    neighbours: usize,
+    pub(super) neighbours: usize,
     /// How much the true values at neighbouring places differ, as a standard deviation.
     spread: f64,
     /// Error and coverage by number of faulty neighbours.

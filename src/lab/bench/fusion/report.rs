@@ -4,6 +4,7 @@ use crate::bench::fusion::{DETECTIONS, Item, Point, Report, columns};
 use crate::bench::html::{Chart, Page};
 use crate::bench::svg;
 use crate::bench::svg::{Axis, Line, percent, trim};
+use sensorctl_core::fusion::interval::faults_tolerated;
 
 /// A line of a chart: its name, and the function that takes its value from a point.
 type Series = (&'static str, fn(&Point) -> f64);
@@ -35,7 +36,7 @@ pub(super) fn page(report: &Report) -> String {
         for line in recorded.notes().lines() {
             page.paragraph(line);
         }
-        section(&mut page, &recorded.points, report.tolerates);
+        section(&mut page, &recorded.points, faults_tolerated(recorded.neighbours as u64));
     }
 
     page.heading("Faults found");
