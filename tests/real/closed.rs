@@ -83,7 +83,7 @@ fn a_machine_joins_with_the_printed_command_and_is_refused_after_removal() {
     let own = port();
     join.extend(["--port", &own]);
     let joined = second.ok(&join);
-    assert!(joined.starts_with("gw-2 is in greenhouse, with 1 other"), "{joined}");
+    assert!(joined.starts_with("gw-2 has joined greenhouse, with 1 other"), "{joined}");
     until("both hold both", || first.known_origins() == ["gw-1", "gw-2"] && second.known_origins() == ["gw-1", "gw-2"]);
 
     let refused = third.fails(&join);

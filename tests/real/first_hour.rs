@@ -26,7 +26,7 @@ fn temperature(c: &Cluster, group: &str) -> Option<Value> {
 #[test]
 fn the_demo_has_a_day_of_history_and_prints_what_the_readme_shows() {
     let (c, greeting) = demo();
-    assert!(greeting.contains("simulated") && greeting.contains("the page is at"), "{greeting}");
+    assert!(greeting.contains("simulated") && greeting.contains("the web page is at"), "{greeting}");
     c.until("each hour of a day has readings", || {
         let hours = c.run(&["get", "office/desk/temp", "--since", "24h", "--every", "1h", "-o", "ndjson"]);
         (hours.status.success() && String::from_utf8_lossy(&hours.stdout).lines().count() >= 24).then_some(())

@@ -256,7 +256,7 @@ fn a_failed_setup_reports_why_and_changes_nothing() {
     for (args, code, wanted) in [
         (["--join", "sctl_abc"], 2, "--join: "),
         (["--address", "192.0.2.11:7401"], 2, "without a port"),
-        (["--address", "0.0.0.0"], 2, "others cannot reach it there"),
+        (["--address", "0.0.0.0"], 2, "cannot connect to this address"),
     ] {
         let (ended, output) = image.setup(&args);
         assert!(ended == Some(code) && output.contains(wanted), "{args:?}: {output}");

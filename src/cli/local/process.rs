@@ -208,12 +208,12 @@ pub async fn run_node(node: &LocalNode, set: &[String]) -> Result<Child, CliErro
     let answer = async || {
         if let Ok(Some(status)) = child.try_wait() {
             let log = tail(&node.log_file(), 5);
-            return Some(Err(CliError::failed(format!("{} ended with {status}; its log ends:\n{log}", node.id))));
+            return Some(Err(CliError::failed(format!("{} ended with {status}; the end of its log:\n{log}", node.id))));
         }
         client.get_bytes(&endpoints::LIVEZ, Duration::from_secs(1)).await.ok().map(Ok)
     };
     let in_time = until_every(POLL_INTERVAL, START_TIMEOUT, answer).await;
-    in_time.ok_or_else(|| CliError::unreachable(format!("{} runs but does not answer", node.id)))??;
+    in_time.ok_or_else(|| CliError::unreachable(format!("{} is running but does not answer", node.id)))??;
     Ok(child)
 }
 

@@ -195,7 +195,10 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
         print_note(&format!("{} has a token for {who}, until {until}", path.display()));
         return Ok(());
     }
-    print_note(&format!("on the next machine, for {who}, until {until}:"));
+
+    let is_single_use = args.name.is_none() && args.uses.is_none_or(|uses| uses == 1);
+    let uses = if is_single_use { "single use".to_owned() } else { format!("for {who}") };
+    print_note(&format!("run this on the next machine ({uses}, expires {until}):"));
     println!("sensorctl join {}", issued.token);
     Ok(())
 }

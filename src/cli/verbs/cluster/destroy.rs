@@ -38,16 +38,14 @@ pub(super) async fn run(cx: &Context, args: DestroyArgs) -> Result<(), CliError>
         cx.home.save_contexts(&contexts)?;
     }
 
-    eprintln!("cluster {name} and its data are gone");
+    eprintln!("deleted cluster {name} and its data");
     Ok(())
 }
 
 fn confirmed(name: &str) -> Result<bool, CliError> {
     let stdin = std::io::stdin();
     if !stdin.is_terminal() {
-        return Err(
-            CliError::usage("this deletes all data of the cluster").hint("pass --yes to do it without being asked")
-        );
+        return Err(CliError::usage("this deletes all data of the cluster").hint("pass --yes to skip the confirmation"));
     }
     eprint!("delete cluster {name} with all its data? Type its name: ");
     std::io::stderr().flush()?;

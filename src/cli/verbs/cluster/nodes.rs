@@ -38,15 +38,17 @@ pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let node = cluster.node(&args.node_id)?;
     if cluster.in_process {
-        return Err(CliError::usage("all nodes of this cluster run in one process; one alone cannot be killed"));
+        return Err(CliError::usage(
+            "all nodes of this cluster run in one process, so they cannot be killed individually",
+        ));
     }
 
     let restart = format!("`sensorctl cluster restart {}`", node.id);
     if !process::signal(node, Signal::KILL) {
-        return Err(CliError::failed(format!("{} does not run", node.id)).hint(format!("{restart} starts it")));
+        return Err(CliError::failed(format!("{} is not running", node.id)).hint(format!("{restart} starts it")));
     }
     process::ended(&[node], Duration::from_secs(5)).await;
-    print_note(&format!("{} is killed; {restart} brings it back", node.id));
+    print_note(&format!("killed {}; {restart} brings it back", node.id));
     Ok(())
 }
 
@@ -59,7 +61,7 @@ pub(crate) fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliErr
         )));
     }
     if process::running(cluster).is_empty() {
-        Err(CliError::failed(format!("cluster {name} does not run"))
+        Err(CliError::failed(format!("cluster {name} is not running"))
             .hint(format!("`sensorctl cluster start --name {name}` starts it")))
     } else {
         Ok(())
@@ -71,7 +73,7 @@ pub async fn add(cx: &Context, args: AddArgs) -> Result<(), CliError> {
     must_run_as_processes(&cluster)?;
     let node = add_one(cx, &mut cluster, args.region.as_deref()).await?;
     eprintln!(
-        "{} runs: API http://{}, peers {}; it observes until the leader needs another voter",
+        "{} is running: API http://{}, peers {}; it is an observer until the leader needs another voter",
         node.id, node.api, node.listen
     );
     Ok(())
@@ -86,9 +88,8 @@ pub(crate) async fn add_one(
     if cluster.is_part_of_fleet() {
         let why =
             format!("this machine is a gateway of cluster {}, and starts no further gateways for it", cluster.name);
-        return Err(
-            CliError::usage(why).hint("run `sensorctl token gateway`, and on the new machine the line that it prints")
-        );
+        return Err(CliError::usage(why)
+            .hint("run `sensorctl token gateway`, then run the line that it prints on the new machine"));
     }
 
     let mut config = config_of(cluster)?;

@@ -30,7 +30,7 @@ use sensorctl_runtime::storage::{Opened, Recovery, Storage, Succession, hash_pre
 
 const LATEST: &str = "latest";
 const WITHOUT_STORE: &str =
-    "recover on another gateway, or run `sensorctl restore FILE`. Without either, add --empty to begin anew";
+    "recover on another gateway, or run `sensorctl restore FILE`. Without either, add --empty to start from scratch";
 /// A placeholder store id. A recovered gateway gets a new store, so it owns none of the history's existing chains.
 const NO_STORE: StoreId = StoreId(0);
 
@@ -80,7 +80,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     }
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     if !process::running(&cluster).is_empty() {
-        return Err(CliError::failed(format!("cluster {} runs; recovery needs it stopped", cluster.name))
+        return Err(CliError::failed(format!("cluster {} is running; stop it before recovering", cluster.name))
             .hint(format!("`sensorctl cluster stop --name {}`", cluster.name)));
     }
 
@@ -97,7 +97,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     for node in cluster.nodes.iter().filter(|node| node.id != survivor.id) {
         let dir = node.dir.join("data");
         if let Some(aside) = Storage::set_aside(&dir)? {
-            eprintln!("{}: its store of the old cluster is kept as {}", node.id, aside.display());
+            eprintln!("{}: its store from the old cluster is kept as {}", node.id, aside.display());
         }
     }
 
@@ -167,14 +167,16 @@ impl Outcome {
                 "then move store.redb aside in the data directory of each other gateway, and start it; its history stays"
             );
         } else if self.is_followed && others > 0 {
-            eprintln!("the other gateways that have their disks then follow by themselves, with their history");
+            eprintln!("the other gateways with intact disks then follow automatically, with their history");
             eprintln!(
-                "start each after the previous one has followed: a majority of them would go on as the old cluster"
+                "start each after the previous one has followed: a majority of them would continue as the old cluster"
             );
             eprintln!("one that runs an older version needs `sensorctl join TOKEN --rejoin`");
         } else if others > 0 {
             eprintln!("then `sensorctl token gateway --uses {others} --for 7d` prints a line for the other gateways");
-            eprintln!("run it with --rejoin on each that has its disk: it keeps its name, region and history");
+            eprintln!(
+                "run it with --rejoin on each gateway with an intact disk: it keeps its name, region and history"
+            );
         }
     }
 }
@@ -294,7 +296,7 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     if let Some(contents) = contents
         && !contents.regions.is_empty()
     {
-        eprintln!("  keep the file: `restore --history-only` gives a site that has lost its disk its history from it");
+        eprintln!("  keep the file: if a site loses its disk, `restore --history-only` restores its history from it");
     }
     if let Some(newest) = newest.filter(|newest| newest.index > header.index) {
         eprintln!("  LOST: checkpoints {} to {} that this node knew of", header.index.get() + 1, newest.index.get());
@@ -306,7 +308,7 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
     eprintln!("  the old store is kept as {}", done.set_aside.display());
 
     if args.empty {
-        eprintln!("  keys and tokens are those that this gateway knew last");
+        eprintln!("  keys and tokens are the last ones that this gateway knew");
     } else if is_followed {
         eprintln!("  keys and tokens that were removed after the checkpoint are valid until another gateway is back");
     } else if roster.is_closed() {
@@ -315,7 +317,9 @@ fn recover(config: &NodeConfig, args: &RecoverArgs, contents: Option<&Contents>)
         eprintln!(
             "  OPEN: the file has no roster, so any machine that reaches the cluster can join it, and no token is valid"
         );
-        eprintln!("  if it was closed before, run `sensorctl secure links` and `sensorctl secure api` once it runs");
+        eprintln!(
+            "  if it was closed before, run `sensorctl secure links` and `sensorctl secure api` once it is running"
+        );
     }
 
     if let Some(losses) = losses {

@@ -94,7 +94,7 @@ pub(super) async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliErro
 
     let in_region = if is_remote { alive_in(&known, region) } else { start(cx, &args, &client).await? };
     if in_region.is_empty() {
-        return Err(CliError::failed(format!("no gateway of region {region} runs"))
+        return Err(CliError::failed(format!("no gateway of region {region} is running"))
             .hint(format!("start its gateways first, with region = {region:?} in their files")));
     }
 
@@ -127,7 +127,7 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
         .hint("`sensorctl cluster grow` gives it a top level first"));
     }
     if has_region(known, region) {
-        return Err(CliError::failed(format!("region {region} exists")));
+        return Err(CliError::failed(format!("region {region} already exists")));
     }
 
     let latest = client.get(&endpoints::LATEST_CHECKPOINT.with("group", "top"), COMMIT_TIMEOUT).await?;
@@ -229,7 +229,7 @@ pub(super) async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), C
     let data = remove::drop_nodes(cx, &mut cluster, |node| node.region == *region)?;
     eprintln!("region {region} is removed, and its gateways are stopped");
     if !data.is_empty() {
-        eprintln!("their data stays in {}", remove::format_folders(&data));
+        eprintln!("their data is kept in {}", remove::format_folders(&data));
     }
     Ok(())
 }

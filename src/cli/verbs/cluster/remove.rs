@@ -66,7 +66,7 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
     wait_for_leader(&others, &node.id).await?;
 
     let data = drop_nodes(cx, &mut cluster, |other| other.id == node.id)?;
-    eprintln!("{} is removed; its data stays in {}", node.id, format_folders(&data));
+    eprintln!("{} is removed; its data is kept in {}", node.id, format_folders(&data));
     Ok(())
 }
 
@@ -90,7 +90,7 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     {
         let api = node.api.as_ref().unwrap_or(&node.addr);
         return Err(
-            CliError::failed(format!("{id} still runs, at {api}")).hint("stop its program on its machine first")
+            CliError::failed(format!("{id} is still running at {api}")).hint("stop its program on its machine first")
         );
     }
 
@@ -138,7 +138,7 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
 
     revoke_key(client, id).await?;
     if is_local && !has_majority {
-        eprintln!("{id} is shut out; its vote and readings stay while its region has no majority");
+        eprintln!("{id} is locked out; its vote and readings remain while its region has no majority");
         return Ok(());
     }
 
@@ -181,7 +181,7 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
     let retained: Vec<String> =
         issued.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
     if !retained.is_empty() {
-        eprintln!("these tokens that {id} made are still valid: {}", printable(&retained.join(", ")));
+        eprintln!("these tokens issued by {id} are still valid: {}", printable(&retained.join(", ")));
         eprintln!("if {id} may be in the wrong hands, revoke them: sensorctl token rm --made-by {id}");
     }
     Ok(())

@@ -47,7 +47,9 @@ pub(super) struct RestartArgs {
 pub(super) async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     if cluster.in_process {
-        return Err(CliError::usage("all gateways of this cluster run in one process; one alone cannot be restarted"));
+        return Err(CliError::usage(
+            "all gateways of this cluster run in one process, so they cannot be restarted individually",
+        ));
     }
     match &args.node_id {
         Some(id) => restart(&cluster, cluster.node(id)?, &args.set).await,
@@ -67,7 +69,7 @@ async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Re
     keys::readmit(cluster, node).await?;
     run_node(node, set).await?;
     let took = Clock::default().now().mono.since(began);
-    eprintln!("{} runs again after {}", node.id, duration_ms(took.as_millis() as u64));
+    eprintln!("{} is running again after {}", node.id, duration_ms(took.as_millis() as u64));
     Ok(())
 }
 
@@ -128,7 +130,7 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
         healthy(cluster).await?;
     }
 
-    eprintln!("all gateways of cluster {} run again, and it is healthy", cluster.name);
+    eprintln!("all gateways of cluster {} are running again, and it is healthy", cluster.name);
     Ok(())
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
     let name = cluster.name.clone();
     let running = process::running(&cluster);
     if running.is_empty() {
-        return Err(CliError::unreachable(format!("cluster {name}: none of its gateways runs"))
+        return Err(CliError::unreachable(format!("cluster {name}: none of its gateways is running"))
             .hint(format!("`sensorctl cluster start --name {name}` resumes it")));
     }
 
@@ -42,7 +42,7 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
         }
         if pid.is_none() {
             status.reasons.push(format!(
-                "{}: its process does not run; `sensorctl cluster restart {}` starts it",
+                "{}: its process is not running; `sensorctl cluster restart {}` starts it",
                 node.id, node.id
             ));
         }

@@ -19,7 +19,7 @@ pub(super) async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
     let name = cluster.name.clone();
     let running = process::running(&cluster);
     if running.is_empty() {
-        eprintln!("cluster {name} does not run");
+        eprintln!("cluster {name} is not running");
         return Ok(());
     }
 
@@ -27,7 +27,7 @@ pub(super) async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
     let nodes: Vec<_> = running.into_iter().map(|(node, _)| node).collect();
     let killed = process::stop(&nodes).await;
     if killed.is_empty() {
-        eprintln!("cluster {name}: {count} stopped; the data stays")
+        eprintln!("cluster {name}: {count} stopped; the data is kept")
     } else {
         eprintln!("cluster {name}: {count} stopped, of which these had to be killed: {}", killed.join(", "))
     }

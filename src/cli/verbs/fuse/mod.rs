@@ -181,7 +181,7 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
     // In a table of everything, the groups would be hard to find among the single sensors.
     if cx.format == Format::Table && args.quantity.is_none() && singles > 0 && groups.iter().any(|row| row.n > 1) {
         output::print(cx.format, estimates, &groups, COLUMNS)?;
-        output::print_note(&format!("`-o wide` also lists each sensor that has a channel of its own: {singles} more"));
+        output::print_note(&format!("`-o wide` also lists single-sensor estimates: {singles} more"));
         return Ok(());
     }
 

@@ -111,7 +111,7 @@ fn refused(why: &NotAdmitted) -> CliError {
             (format!("it expired at {}", time::minute_at(until.as_millis())), another.to_owned())
         }
         NotAdmitted::NameTaken(node) => (
-            format!("the cluster has a {node} already"),
+            format!("the cluster already has a gateway named {node}"),
             format!("choose another node.id; or, if this gateway replaces it: sensorctl token gateway --name {node}"),
         ),
         NotAdmitted::Other(assignment) => {

@@ -50,7 +50,7 @@ impl Host {
 /// Why a text is not the address of a machine.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ParseHostError {
-    #[error("others cannot reach it there: give the address that they use")]
+    #[error("other gateways cannot connect to this address: give the one that they use")]
     Unspecified,
     #[error("write an IP address or a DNS name, without a port")]
     Malformed,

@@ -49,12 +49,12 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     let host = match args.address {
         Some(host) => host,
         None if let Some(ip) = own_address() => {
-            print_note(&format!("other gateways will reach this machine at {ip}; --address sets another"));
+            print_note(&format!("other gateways will reach this machine at {ip}; use --address to change that"));
             Host::Ip(ip)
         }
         None => {
-            let why = "no network of this machine has an address under which others could reach it";
-            return Err(CliError::failed(why).hint("set one with --address IP; 127.0.0.1 is for this machine alone"));
+            let why = "this machine has no network address at which others could reach it";
+            return Err(CliError::failed(why).hint("set one with --address IP; 127.0.0.1 works on this machine only"));
         }
     };
 
@@ -82,7 +82,10 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADER_TIMEOUT, |status| status.leader.is_some()).await?;
 
-    print_note(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));
+    print_note(&format!(
+        "cluster {} is running, with gateway {}; other machines need a token to join",
+        args.cluster, args.name
+    ));
     print_location(&node);
     token::for_gateway(&client, &token::GatewayArgs::default()).await
 }

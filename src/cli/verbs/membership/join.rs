@@ -98,14 +98,14 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     }
 
     let others = others(&status);
-    println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
+    println!("{node} has joined {name}, with {others} other {}", if others == 1 { "gateway" } else { "gateways" });
     if !args.rejoin {
         print_location(&own);
     }
     if !args.rejoin && !lost::periods(&own.dir.join("data")).is_empty() {
         print_note(
-            "no other gateway of this region has its earlier history. Unless the hub has a copy, which comes back by \
-             itself: `sensorctl restore FILE --history-only`",
+            "no other gateway of this region has its earlier history. A copy at the hub is restored \
+             automatically; otherwise run `sensorctl restore FILE --history-only`",
         );
     }
     Ok(())
@@ -278,14 +278,14 @@ async fn request_readmission(
 /// Waits until the gateway's status satisfies the predicate.
 pub async fn until(client: &Client, limit: Duration, condition: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
     status::until(client, limit, condition).await.map_err(|wrong| {
-        let why = format!("the gateway runs, but is not ready after {} s: {wrong}", limit.as_secs());
+        let why = format!("the gateway is running, but is not ready after {} s: {wrong}", limit.as_secs());
         CliError::unreachable(why).hint("`sensorctl status` shows its progress, and `sensorctl cluster logs` the cause")
     })
 }
 
 /// The error and hint for a refusal.
 pub fn refused(error: &JoinError) -> CliError {
-    let another = "run `sensorctl token gateway` on any gateway of the cluster, and then here the line that it prints";
+    let another = "run `sensorctl token gateway` on any gateway of the cluster, then run the line that it prints here";
     let JoinError::NotAdmitted(why) = error else { return CliError::unreachable(error.to_string()) };
     match why {
         NotAdmitted::Used { node, at } => {
@@ -294,9 +294,10 @@ pub fn refused(error: &JoinError) -> CliError {
         NotAdmitted::TooOld { until } => {
             CliError::failed(format!("this token expired at {}", time::minute_at(until.as_millis()))).hint(another)
         }
-        NotAdmitted::NameTaken(node) => CliError::failed(format!("the cluster has a {node} already")).hint(format!(
-            "choose another --name; or, if this machine replaces it: sensorctl token gateway --name {node}"
-        )),
+        NotAdmitted::NameTaken(node) => CliError::failed(format!("the cluster already has a gateway named {node}"))
+            .hint(format!(
+                "choose another --name; or, if this machine replaces it: sensorctl token gateway --name {node}"
+            )),
         NotAdmitted::Unknown | NotAdmitted::Removed | NotAdmitted::Other(_) => {
             CliError::failed(why.to_string()).hint(another)
         }

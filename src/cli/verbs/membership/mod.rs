@@ -143,7 +143,7 @@ fn print_location(node: &LocalNode) {
     }
 
     let file = node.config_file();
-    print_note(&format!("its sensors: add them to {}, then `sensorctl reload`", file.display()));
+    print_note(&format!("to add sensors, edit {}, then run `sensorctl reload`", file.display()));
 }
 
 /// A folder for the key of a gateway that has no name yet. The same `purpose` gets the same folder, and so the same key.
@@ -159,7 +159,7 @@ fn require_new(cx: &Context, name: &str) -> Result<(), CliError> {
     if !cx.home.clusters().iter().any(|known| known == name) {
         return Ok(());
     }
-    Err(CliError::failed(format!("this machine has a gateway of {name} already")).hint(format!(
+    Err(CliError::failed(format!("this machine already has a gateway of {name}")).hint(format!(
         "`sensorctl cluster start --name {name} --detach` starts it, `sensorctl cluster destroy --name {name}` deletes it"
     )))
 }

@@ -90,7 +90,11 @@ fn group(reasons: &[String], names: &BTreeSet<&str>) -> Vec<String> {
 
     let lines = causes.into_iter().map(|(_, first, mut others)| {
         others.sort_by(|a, b| natural(a, b));
-        if others.is_empty() { first.clone() } else { format!("{first}; likewise {}", first_few(others, LISTED_MAX)) }
+        if others.is_empty() {
+            first.clone()
+        } else {
+            format!("{first}; the same for {}", first_few(others, LISTED_MAX))
+        }
     });
     lines.collect()
 }
@@ -117,7 +121,7 @@ mod tests {
         assert_eq!(
             group(&reasons, &names.iter().map(String::as_str).collect()),
             [
-                "voter gw-1 is dead, last heard 0.5 s ago; likewise gw-2, gw-3, gw-4, gw-5, gw-6, gw-7, gw-8, gw-9 and 3 more",
+                "voter gw-1 is dead, last heard 0.5 s ago; the same for gw-2, gw-3, gw-4, gw-5, gw-6, gw-7, gw-8, gw-9 and 3 more",
                 "gw-3: the disk is full"
             ]
         );

@@ -47,7 +47,7 @@ pub(super) fn make_current(cx: &Context, cluster: &LocalCluster, is_demo: bool) 
         let is_real = contexts.remote.contains_key(&before)
             || cx.home.cluster(&before).is_ok_and(|cluster| cluster.is_part_of_fleet());
         if (is_demo && is_real) || cx.context_option() == Some(name.as_str()) {
-            print_note(&format!("{before} stays the current cluster; add `--context {name}` to ask {name}"));
+            print_note(&format!("{before} stays the current cluster; add `--context {name}` to query {name}"));
             return cx.home.make_current(&before);
         }
         print_note(&format!(

@@ -40,7 +40,7 @@ pub(super) async fn run(
     let is_crowded = cluster.nodes.len() > CROWD;
     if is_crowded {
         eprintln!(
-            "{} gateways share this machine's disk, so they do not wait until a write is on it: a power failure can lose \
+            "{} gateways share this machine's disk, so they do not sync their writes: a power failure can lose \
              the last writes",
             cluster.nodes.len()
         );

@@ -90,7 +90,7 @@ async fn start(cx: &Context, args: &StartArgs) -> Result<(), CliError> {
     // Ctrl-C must not stop gateways that another command has started.
     let detach = args.detach || !is_stopped;
     if down.is_empty() {
-        print_note(&format!("cluster {name} is running already"));
+        print_note(&format!("cluster {name} is already running"));
     }
 
     let report = async |status: &Status| {

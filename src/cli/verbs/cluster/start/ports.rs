@@ -37,7 +37,7 @@ pub(super) fn choose(home: &Home, config: &ClusterConfig, wanted: Option<u16>) -
         return Err(CliError::failed(why).hint(format!("`--base-port {}` is free", free.base_port)));
     }
 
-    print_note(&format!("{why}; {} takes the ports from {} instead", config.name, free.base_port + 1));
+    print_note(&format!("{why}; {} uses ports from {} instead", config.name, free.base_port + 1));
     Ok(free)
 }
 

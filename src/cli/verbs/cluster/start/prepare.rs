@@ -40,7 +40,9 @@ pub(super) async fn prepare(cx: &Context, args: &StartArgs) -> Result<Prepared, 
     };
     let Prepared { cluster, config, down, is_new } = &prepared;
     if let Some(port) = args.base_port.filter(|port| *port != config.base_port) {
-        print_note(&format!("warning: --base-port {port} has no effect: the gateways run, or have fixed addresses"));
+        print_note(&format!(
+            "warning: --base-port {port} has no effect: the gateways are running, or have fixed addresses"
+        ));
     }
 
     write_files(&prepared)?;
@@ -129,7 +131,7 @@ async fn resume(
     let down = down(&cluster).await;
     if down.len() < cluster.nodes.len() {
         if args.in_process && !cluster.in_process {
-            print_note(&format!("warning: --in-process has no effect while gateways of {name} run"));
+            print_note(&format!("warning: --in-process has no effect while gateways of {name} are running"));
         }
         return Ok(Prepared { cluster, config, down, is_new: false });
     }
@@ -156,7 +158,7 @@ fn other_configuration(cluster: &LocalCluster) -> CliError {
     let name = &cluster.name;
     let example = cluster.nodes.first().map(|node| format!(", such as {}", node.config_file().display()));
 
-    CliError::failed(format!("cluster {name} exists and has another configuration")).hint(format!(
+    CliError::failed(format!("cluster {name} already exists with a different configuration")).hint(format!(
         "to change a gateway, edit its node.toml{}, and run `sensorctl reload`. `sensorctl cluster start --name {name}` \
          starts the cluster as it is, and `sensorctl cluster destroy --name {name}` deletes it; or choose another --name",
         example.unwrap_or_default()

@@ -56,7 +56,7 @@ pub(super) async fn run(
 fn first_ended(children: &mut [Child], nodes: &[&LocalNode]) -> Option<String> {
     let mut ended = children.iter_mut().zip(nodes).filter_map(|(child, node)| Some((node, child.try_wait().ok()??)));
     let (node, status) = ended.next()?;
-    Some(format!("{} ended with {status}; its log ends:\n{}", node.id, process::tail(&node.log_file(), 5)))
+    Some(format!("{} ended with {status}; the end of its log:\n{}", node.id, process::tail(&node.log_file(), 5)))
 }
 
 /// Stops the cluster as it is now: another command may have added gateways.
@@ -66,7 +66,7 @@ async fn stop_all(home: &Home, started: &LocalCluster) {
 }
 
 async fn stop(nodes: &[&LocalNode]) {
-    print_note(&format!("stopping {}; Ctrl-C again kills at once", counted(nodes.len() as u64, "gateway")));
+    print_note(&format!("stopping {}; press Ctrl-C again to kill immediately", counted(nodes.len() as u64, "gateway")));
     tokio::select! {
         killed = process::stop(nodes) => {
             if !killed.is_empty() {

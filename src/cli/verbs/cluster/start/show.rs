@@ -44,11 +44,11 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
         )?;
     }
     if let Some(first) = cluster.nodes.first() {
-        writeln!(out, "the page is at \x1b[1mhttp://{}/\x1b[0m", first.api)?;
+        writeln!(out, "the web page is at \x1b[1mhttp://{}/\x1b[0m", first.api)?;
         writeln!(out, "each gateway has a configuration file, such as {}", first.config_file().display())?;
     }
 
-    writeln!(out, "try, in another terminal:")?;
+    writeln!(out, "try these in another terminal:")?;
     // Use the name as invoked: a program started by cargo is not on the PATH.
     let mut program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
     if cx.selected_name()?.as_ref() != Some(name) || cx.context_option().is_some() {
