@@ -199,16 +199,16 @@ impl ScaleSim {
     /// Like [`ScaleSim::new`], at these places and with default timers.
     #[doc(hidden)]
     pub fn at_places(plan: Plan, apart_us: u64, places: Places) -> Self {
-        let member = || Gateway {
+        let members = (0..plan.nodes).map(|_| Gateway {
             node: None,
             links: Vec::new(),
             wake_at: u64::MAX,
             dials_from: 0,
             documents: BTreeMap::new(),
             bodies: BTreeMap::new(),
-        };
+        });
         let mut scale_sim = Self {
-            members: (0..plan.nodes).map(|_| member()).collect(),
+            members: members.collect(),
             conns: Vec::new(),
             queue: Queue::default(),
             rng: Rng::new(plan.seed),
@@ -226,6 +226,7 @@ impl ScaleSim {
             partition: None,
             plan,
         };
+
         for node in 0..scale_sim.plan.nodes {
             scale_sim.queue.at(node as u64 * apart_us, ScaleEvent::Start { node });
         }
@@ -246,11 +247,8 @@ impl ScaleSim {
         }
         scale_sim.run_until(published_us);
 
-        let entry_of = |node: usize| {
-            let key = Key::new(name(node), system::channel(system::NODE));
-            Some(KeyedEntry::new(&key, scale_sim.node(node)?.replica().get(&key)?))
-        };
-        let entries: Vec<KeyedEntry> = (0..scale_sim.plan.nodes).filter_map(entry_of).collect();
+        let entries: Vec<KeyedEntry> =
+            (0..scale_sim.plan.nodes).filter_map(|node| scale_sim.node_entry(node)).collect();
 
         let now = scale_sim.clock();
         for node in 0..scale_sim.plan.nodes {
@@ -261,6 +259,12 @@ impl ScaleSim {
             on_prepared(node + 1);
         }
         scale_sim
+    }
+
+    /// The `@node` entry that a gateway has published.
+    fn node_entry(&self, node: usize) -> Option<KeyedEntry> {
+        let key = Key::new(name(node), system::channel(system::NODE));
+        Some(KeyedEntry::new(&key, self.node(node)?.replica().get(&key)?))
     }
 
     /// Virtual time in µs.
@@ -324,9 +328,9 @@ impl ScaleSim {
 
     /// True if every gateway runs, and all hold the same number of entries, at least as many as there are gateways.
     pub fn is_whole(&self) -> bool {
-        let entries = |member: &Gateway| member.node.as_ref().map(|node| node.replica().len());
-        let first = entries(&self.members[0]);
-        first.is_some_and(|count| count >= self.plan.nodes) && self.members.iter().all(|m| entries(m) == first)
+        let mut counts = (0..self.members.len()).map(|index| self.node(index).map(|node| node.replica().len()));
+        let Some(first) = counts.next().flatten() else { return false };
+        first >= self.plan.nodes && counts.all(|count| count == Some(first))
     }
 
     /// The share of all pairs of gateways in which the first knows the second, roughly.
@@ -423,14 +427,14 @@ impl ScaleSim {
         if self.members[to].node.is_none() {
             return self.step(from, Event::DialFailed { addr: addr(to), refused: true });
         }
+
         let least_us = self.places.delay_us(from, to).unwrap_or_else(|| self.plan.links.draw(&mut self.rng, false));
         let conn = self.conns.len();
-        let mut end = |node: usize, side| {
+        let ends = [(from, 0), (to, 1)].map(|(node, side)| {
             let links = &mut self.members[node].links;
             links.push((conn, side));
             (node, LinkId(links.len() as u64))
-        };
-        let ends = [end(from, 0), end(to, 1)];
+        });
         self.conns.push(Conn { ends, least_us, last: [0; 2], open: true });
         self.queue.after(least_us, ScaleEvent::Accept { conn, dialed: addr(to) });
     }
@@ -442,10 +446,12 @@ impl ScaleSim {
         running.handle(event, now, &mut fx);
         let deadline = running.deadline().as_micros();
         self.steps += 1;
+
         for effect in fx.drain(..) {
             self.perform(node, effect);
         }
         self.fx = fx;
+
         if deadline < self.members[node].wake_at {
             self.members[node].wake_at = deadline;
             self.queue.at(deadline, ScaleEvent::Wake { node });
@@ -470,7 +476,9 @@ impl ScaleSim {
             Effect::Send { link, message, notify } => self.send(node, link, message, notify),
             Effect::Hangup { link } => self.hang_up(node, link),
             Effect::Persist { seq, records } => {
-                records.into_iter().for_each(|record| keep(&mut self.members[node], record));
+                for record in records {
+                    keep(&mut self.members[node], record);
+                }
                 self.queue.after(self.plan.disk_us, ScaleEvent::Persisted { node, seq });
             }
             Effect::Load { content, hash } => {
@@ -503,6 +511,7 @@ impl ScaleSim {
         if !self.conns[conn].open {
             return;
         }
+
         self.notify_observer(node, Activity::Sent(&message));
         self.scratch.clear();
         message.encode(&mut self.scratch);
@@ -511,6 +520,7 @@ impl ScaleSim {
         if self.places.are_apart(node, self.conns[conn].ends[1 - side].0) {
             self.crossings.count(&message, 4 + self.scratch.len());
         }
+
         let delay = self.plan.links.delay(&mut self.rng, self.conns[conn].least_us);
         let last = &mut self.conns[conn].last[side];
         let arrives = (self.queue.now() + delay).max(*last);

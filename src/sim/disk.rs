@@ -204,8 +204,8 @@ impl Disk {
     /// the simulator knows this in advance.
     pub fn is_damaged(&self) -> bool {
         let needed = self.store.needed();
-        let is_corrupted = |hash: &Hash| self.corrupted.contains(hash);
-        self.flipped || needed.iter().any(is_corrupted) || self.store.bodies_of(&needed).iter().any(is_corrupted)
+        let bodies = self.store.bodies_of(&needed);
+        self.flipped || needed.iter().chain(&bodies).any(|hash| self.corrupted.contains(hash))
     }
 
     /// Begins to write a batch. Returns when it will be durable: after `latency`, or later if earlier work is not
@@ -345,6 +345,7 @@ impl Disk {
             }
             self.store.apply(record);
         }
+
         // The oracles see the store only after the whole batch, since a batch is written whole or not at all.
         for record in &batch.records {
             each(&self.store, record);

@@ -67,41 +67,29 @@ impl Flood {
     /// Draws an overlay. Every gateway chooses half of its neighbours, and is chosen by the other half.
     pub fn new(plan: Plan) -> Self {
         let mut rng = Rng::new(plan.seed);
-        let picks = (plan.degree / 2).max(1);
-        let mut pairs = Vec::with_capacity(plan.nodes * picks);
-        if plan.nodes <= plan.degree + 1 {
-            (0..plan.nodes).for_each(|a| (0..a).for_each(|b| pairs.push((a as u32, b as u32))));
-        } else {
-            for a in 0..plan.nodes {
-                let mut picked = Vec::with_capacity(picks);
-                while picked.len() < picks {
-                    let b = rng.below(plan.nodes);
-                    if b != a && !picked.contains(&b) {
-                        picked.push(b);
-                        pairs.push((a as u32, b as u32));
-                    }
-                }
-            }
-        }
+        let pairs = draw_pairs(&plan, &mut rng);
+
+        // Number the ends so that those of a gateway follow each other.
         let mut begins = vec![0u32; plan.nodes + 1];
-        pairs.iter().for_each(|(a, b)| {
+        for (a, b) in &pairs {
             begins[*a as usize + 1] += 1;
             begins[*b as usize + 1] += 1;
-        });
-        (0..plan.nodes).for_each(|node| begins[node + 1] += begins[node]);
+        }
+        for node in 0..plan.nodes {
+            begins[node + 1] += begins[node];
+        }
+
         let mut next = begins.clone();
         let ends = pairs.len() * 2;
         let mut peers = vec![0; ends];
         let mut twins = vec![0; ends];
         let mut least_us = vec![0; ends];
         for (a, b) in pairs {
-            let mut end = |node: u32| {
+            let [near, far] = [a, b].map(|node| {
                 let end = next[node as usize];
                 next[node as usize] += 1;
                 end
-            };
-            let near = end(a);
-            let far = end(b);
+            });
             let least = plan.links.draw(&mut rng, false) as u32;
             peers[near as usize] = b;
             peers[far as usize] = a;
@@ -110,6 +98,7 @@ impl Flood {
             least_us[near as usize] = least;
             least_us[far as usize] = least;
         }
+
         Self { plan, rng, begins, peers, twins, least_us }
     }
 
@@ -125,9 +114,11 @@ impl Flood {
         let mut arrivals = Vec::with_capacity(self.plan.nodes);
         let mut prunes = Vec::new();
         let mut messages = 0;
+
         has_update[tree.origin] = true;
         arrivals.push(0);
         self.forward(tree, tree.origin, NONE, 0, &mut queue, &mut messages);
+
         // Each item of the queue is a time, and the end of a link at which a copy arrives then.
         while let Some(Reverse((at, end))) = queue.pop() {
             let node = self.peers[self.twins[end as usize] as usize] as usize;
@@ -137,18 +128,23 @@ impl Flood {
                 }
                 continue;
             }
+
             arrivals.push(at);
             if tree.parent[node] == NONE {
                 tree.parent[node] = end;
             }
             self.forward(tree, node, end, at, &mut queue, &mut messages);
         }
-        prunes.into_iter().for_each(|end| tree.pruned[end as usize] = true);
-        let by = |share: f64| {
+
+        for end in prunes {
+            tree.pruned[end as usize] = true;
+        }
+
+        let to = [0.5, 0.9, 0.99, 1.0].map(|share| {
             let wanted = (self.plan.nodes as f64 * share).ceil() as usize;
             arrivals[wanted.clamp(1, arrivals.len()) - 1]
-        };
-        Spread { to: [by(0.5), by(0.9), by(0.99), by(1.0)], messages, reached: arrivals.len() }
+        });
+        Spread { to, messages, reached: arrivals.len() }
     }
 
     fn forward(
@@ -169,6 +165,27 @@ impl Flood {
             queue.push(Reverse((at + delay, self.twins[end as usize])));
         }
     }
+}
+
+/// Draws the pairs of gateways that have a link. In a small cluster, all pairs do.
+fn draw_pairs(plan: &Plan, rng: &mut Rng) -> Vec<(u32, u32)> {
+    if plan.nodes <= plan.degree + 1 {
+        return (0..plan.nodes as u32).flat_map(|a| (0..a).map(move |b| (a, b))).collect();
+    }
+
+    let picks = (plan.degree / 2).max(1);
+    let mut pairs = Vec::with_capacity(plan.nodes * picks);
+    for a in 0..plan.nodes {
+        let mut picked = Vec::with_capacity(picks);
+        while picked.len() < picks {
+            let b = rng.below(plan.nodes);
+            if b != a && !picked.contains(&b) {
+                picked.push(b);
+                pairs.push((a as u32, b as u32));
+            }
+        }
+    }
+    pairs
 }
 
 #[cfg(test)]
@@ -210,12 +227,14 @@ mod tests {
             flood.spread(&mut tree).to[3]
         });
         let of_model = median(of_model.collect());
+
         let plan =
             crowd::Plan { nodes, regions: 1, voters: 3, degree: 6, links: LINKS, disk_us: crowd::DISK_US, seed: 3 };
         let mut sim = ScaleSim::new(plan, 1000);
         while !sim.is_whole() {
             sim.run_until(sim.now() + 500_000);
         }
+
         for update in 0..2 * nodes as u64 {
             let due = sim.now() + 30_000;
             sim.write_at(due, update as usize % nodes, Reading::new(update as f64, ScaleSim::wall_at(due)));
@@ -225,6 +244,7 @@ mod tests {
             }
         }
         sim.run_until(sim.now() + 100_000);
+
         let mut last = vec![(u64::MAX, 0u64); 2 * nodes];
         for (update, _, at) in sim.take_held().into_iter().flatten() {
             let seen = &mut last[update as usize];

@@ -14,13 +14,15 @@ const SHORTEST_S: f64 = 0.1;
 /// Looks for the smallest run of a seed that still breaks the same rule. Returns what to leave out for that, and the
 /// report of the small run; `None` if the seed breaks no rule. `tried` is called for every attempt.
 pub fn minimize(scenario: &Scenario, seed: u64, mut tried: impl FnMut(&Cut)) -> Option<(Cut, RunReport)> {
-    let go = |cut: &Cut| run(&Plan::draw(scenario, seed, cut), Trace::default());
     let mut cut = Cut::default();
-    let mut best = go(&cut);
+    let plan = Plan::draw(scenario, seed, &cut);
+    let mut best = run(&plan, Trace::default());
     let broken = best.violation.clone()?.oracle;
+
+    // Keeps a smaller run if it breaks the same rule.
     let mut attempt = |cut: Cut, best: &mut RunReport, retained: &mut Cut| {
         tried(&cut);
-        let report = go(&cut);
+        let report = run(&Plan::draw(scenario, seed, &cut), Trace::default());
         let same = report.violation.as_ref().is_some_and(|violation| violation.oracle == broken);
         if same {
             *best = report;
@@ -28,17 +30,19 @@ pub fn minimize(scenario: &Scenario, seed: u64, mut tried: impl FnMut(&Cut)) -> 
         }
         same
     };
-    let plan = Plan::draw(scenario, seed, &Cut::default());
+
     for fault in Fault::ALL.iter().copied().filter(|fault| plan.rates[*fault] > 0.0) {
         let mut smaller = cut.clone();
         smaller.without.push(fault);
         attempt(smaller, &mut best, &mut cut);
     }
+
     loop {
         let length = cut.duration_s.unwrap_or(scenario.duration_s).min(best.virtual_us as f64 / 1e6);
         if length <= SHORTEST_S {
             return Some((cut, best));
         }
+
         let base = cut.clone();
         let shorter = SHORTER.map(|share| Cut { duration_s: Some(length * share), ..base.clone() });
         if !shorter.into_iter().any(|smaller| attempt(smaller, &mut best, &mut cut)) {

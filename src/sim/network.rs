@@ -199,15 +199,16 @@ impl Network {
     /// Opens a connection and returns its number. Side 0 knows of it at once, side 1 when it accepts.
     pub fn connect(&mut self, queue: &mut Queue, dialer: (usize, u32, LinkId), other: (usize, u32, LinkId)) -> usize {
         let conn = self.conns.len();
-        let end = |(member, incarnation, link): (usize, u32, LinkId), up| End {
+        let ends = [(dialer, true), (other, false)].map(|((member, life, link), up)| End {
             member,
-            life: incarnation,
+            life,
             link,
             up,
             closing: false,
-        };
-        self.conns.push(Conn { ends: [end(dialer, true), end(other, false)], directions: Default::default() });
+        });
+        self.conns.push(Conn { ends, directions: Default::default() });
         self.links[dialer.0].insert(dialer.2, (conn, 0));
+
         let accepted = queue.now() + self.latency(dialer.0, other.0);
         self.conns[conn].directions[0].last_due = accepted;
         queue.at(accepted, SimEvent::Accept { conn });
@@ -243,6 +244,7 @@ impl Network {
         let now = queue.now();
         let latency = self.latency(member, to) + self.retransmission();
         let mangle = self.mangle(&message);
+
         let direction = &mut self.conns[conn].directions[side];
         if notify {
             let full = direction.flights.len() > WINDOW || direction.stalled_until > now;
@@ -255,6 +257,7 @@ impl Network {
         if direction.void {
             return;
         }
+
         match mangle {
             Mangle::Lose => return,
             Mangle::Delay(extra) => {
@@ -278,6 +281,7 @@ impl Network {
         let stalled = self.conns[conn].directions[side].stalled_until;
         let direction = &mut self.conns[conn].directions[side];
         direction.scheduled = false;
+
         let Some(&(due, _)) = direction.flights.front() else { return Arrival::Nothing };
         if blocked {
             self.watch(queue, conn, side);
@@ -288,6 +292,7 @@ impl Network {
             queue.at(due.max(stalled), SimEvent::Deliver { conn, side });
             return Arrival::Nothing;
         }
+
         let (_, flight) = direction.flights.pop_front().expect("checked above");
         direction.moved += 1;
         if let Some(&(due, _)) = direction.flights.front() {
@@ -299,6 +304,7 @@ impl Network {
             direction.ready_due = now + 10;
             queue.at(direction.ready_due, SimEvent::Ready { conn, side });
         }
+
         let end = &self.conns[conn].ends[1 - side];
         match flight.land() {
             None => Arrival::Closed,

@@ -281,6 +281,7 @@ impl Scenario {
             ("top.checkpoint_ms", self.top.checkpoint_ms as f64, 10.0, 3.6e6, "10 to 3600000"),
             ("timing.bodies_kept", self.timing.bodies_kept as f64, 1.0, 1e6, "1 to 1000000"),
         ];
+
         let is_fleet = self.regions > 1 && self.voters > 1 && self.closed && self.founded && self.history;
         if self.week && !is_fleet {
             let range = "false without several regions and voters, closed, founded and history";
@@ -290,14 +291,18 @@ impl Scenario {
             let range = "false without history, and with week, regions or faults";
             return Err(ScenarioError::Range { field: "year", value: 1.0, range });
         }
+
         for (field, value, lo, hi, range) in ranges {
             if !(lo..=hi).contains(&value) {
                 return Err(ScenarioError::Range { field, value, range });
             }
         }
         for (fault, value) in &self.faults {
-            let hi = if fault.is_rate() || matches!(fault, Fault::Skew) { 1000.0 } else { 1.0 };
-            let hi = if *fault == Fault::Drift { 100_000.0 } else { hi };
+            let hi = match fault {
+                Fault::Drift => 100_000.0,
+                _ if fault.is_rate() || *fault == Fault::Skew => 1000.0,
+                _ => 1.0,
+            };
             if !(0.0..=hi).contains(value) {
                 let range = "0 to 1000 as a rate, 0 to 1 as a probability, 0 to 100000 as a drift";
                 return Err(ScenarioError::Range { field: fault.as_str(), value: *value, range });

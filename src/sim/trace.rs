@@ -9,7 +9,7 @@ use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Event;
 use sensorctl_core::hard_state::Record;
 use sensorctl_core::message::{AgreementMessage, GossipMessage, Message, SessionMessage};
-use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
 use sensorctl_core::work::Work;
 
 /// Receives each line of the trace as text.
@@ -52,6 +52,7 @@ impl Trace {
     pub fn event(&mut self, at: u64, who: &str, event: &Event) {
         self.number(at);
         self.bytes(who.as_bytes());
+
         match event {
             Event::Wake => self.number(0),
             Event::LinkUp { link, dialed, key } => {
@@ -77,6 +78,7 @@ impl Trace {
             Event::Computed { .. } => self.number(7),
             other => self.debug(other),
         }
+
         self.seal();
         if self.text.is_some() {
             self.line(at, who, "<-", format_args!("{event:?}"));
@@ -92,12 +94,15 @@ impl Trace {
             }
             Effect::Persist { seq, records } => {
                 self.numbers(&[2, seq.get()]);
-                records.iter().for_each(|record| self.record(record));
+                for record in records {
+                    self.record(record);
+                }
             }
             Effect::Changed { key, entry } => self.entry(&KeyedEntry::new(key, entry)),
             Effect::Compute { work } => self.work(work),
             other => self.debug(other),
         }
+
         self.seal();
         if self.text.is_some() {
             self.line(at, who, "->", format_args!("{effect:?}"));
@@ -108,7 +113,7 @@ impl Trace {
         match work {
             Work::Checkpoint(readings) => {
                 self.numbers(&[3, readings.index.get(), readings.taken_at.bits()]);
-                readings.entries.iter().for_each(|(key, entry)| self.entry(&KeyedEntry::new(key, entry)));
+                self.entries(&readings.entries);
             }
             Work::Body { hash, .. } => {
                 self.number(4);
@@ -116,11 +121,13 @@ impl Trace {
             }
             Work::Look(observations) => {
                 self.numbers(&[8, observations.at.as_millis(), observations.rules.len() as u64]);
-                observations.entries.iter().for_each(|(key, entry)| self.entry(&KeyedEntry::new(key, entry)));
+                self.entries(&observations.entries);
             }
             Work::Seal { pieces } | Work::SealRetained { pieces, .. } => {
                 self.number(6);
-                pieces.iter().for_each(|segment| self.bytes(&segment.samples));
+                for segment in pieces {
+                    self.bytes(&segment.samples);
+                }
             }
             Work::Find { body, .. } | Work::Compare { body, .. } => {
                 self.number(5);
@@ -133,7 +140,9 @@ impl Trace {
         match message {
             Message::Session(SessionMessage::Keepalive(_)) => self.number(1),
             Message::Gossip(GossipMessage::SensorUpdate(update)) => {
-                update.entries.iter().for_each(|entry| self.entry(entry))
+                for entry in &update.entries {
+                    self.entry(entry);
+                }
             }
             Message::Agreement(AgreementMessage::Heartbeat(beat)) => {
                 self.numbers(&[3, beat.term.get(), beat.round.get()]);
@@ -157,6 +166,12 @@ impl Trace {
         }
     }
 
+    fn entries(&mut self, entries: &[(Key, Entry)]) {
+        for (key, entry) in entries {
+            self.entry(&KeyedEntry::new(key, entry));
+        }
+    }
+
     fn entry(&mut self, entry: &KeyedEntry) {
         self.bytes(entry.origin.as_str().as_bytes());
         self.bytes(entry.channel.as_str().as_bytes());
@@ -169,7 +184,9 @@ impl Trace {
     }
 
     fn numbers(&mut self, numbers: &[u64]) {
-        numbers.iter().for_each(|number| self.number(*number));
+        for number in numbers {
+            self.number(*number);
+        }
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
@@ -210,7 +227,9 @@ mod tests {
     fn a_trace_depends_on_everything_in_its_order() {
         let trace = |events: &[Event]| {
             let mut trace = Trace::default();
-            events.iter().enumerate().for_each(|(at, event)| trace.event(at as u64, "gw-1", event));
+            for (at, event) in (0..).zip(events) {
+                trace.event(at, "gw-1", event);
+            }
             trace.hash()
         };
         let (up, down) =

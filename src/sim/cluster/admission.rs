@@ -24,26 +24,38 @@ impl Cluster {
         if !self.plan.scenario.closed || self.plan.scenario.begins_open {
             return;
         }
-        let line = |m: &super::state::Gateway| {
+
+        let mut roster: Vec<Change> = Vec::new();
+        for member in &self.members {
             // The tokens of a fleet's sites name their regions.
-            let assignment =
-                Assignment { node: m.id.clone(), region: self.plan.scenario.week.then(|| m.params.region.clone()) };
-            (m.key, Line::new(Grant::Gateway(assignment), &m.id, Wall::default()))
-        };
-        let roster: Vec<Change> = self.members.iter().map(line).collect();
-        self.members.iter_mut().for_each(|member| member.disk.enroll(roster.clone()));
+            let region = self.plan.scenario.week.then(|| member.params.region.clone());
+            let grant = Grant::Gateway(Assignment { node: member.id.clone(), region });
+            roster.push((member.key, Line::new(grant, &member.id, Wall::default())));
+        }
+
+        for member in &mut self.members {
+            member.disk.enroll(roster.clone());
+        }
     }
 
     /// True if the others know no key of this gateway, so that it must join first. Starts the join.
     pub(super) fn must_join(&mut self, m: usize) -> bool {
         let is_joining = self.entries.values().any(|entry| entry.member == m && entry.key == self.members[m].key);
-        let outside = self.plan.scenario.closed
-            && !self.members[m].disk.store().roster.is_closed()
-            && (!self.plan.scenario.begins_open || is_joining || self.is_shut_out(m));
-        if outside {
+        let is_enrolled = !self.plan.scenario.closed || self.roster_of(m).is_closed();
+        if is_enrolled {
+            return false;
+        }
+
+        let needs_token = !self.plan.scenario.begins_open || is_joining || self.is_shut_out(m);
+        if needs_token {
             self.ask_for_token(m);
         }
-        outside
+        needs_token
+    }
+
+    /// The roster on a gateway's disk.
+    fn roster_of(&self, m: usize) -> &Roster {
+        &self.members[m].disk.store().roster
     }
 
     /// True if the others have closed the cluster, and none of them knows the key of this gateway.
@@ -67,16 +79,12 @@ impl Cluster {
 
     /// An operator makes a token at a gateway that runs.
     fn ask_for_token(&mut self, m: usize) {
-        let within = |other: &usize| {
-            let target = &self.members[*other];
-            let roster = &target.disk.store().roster;
-            let may_issue = !self.plan.scenario.week || self.group_of(*other) == self.group_of(0);
-            may_issue && *other != m && target.node.is_some() && roster.gateway(&target.key).is_some()
-        };
-        let issuers: Vec<usize> = (0..self.members.len()).filter(within).collect();
+        let issuers: Vec<usize> =
+            (0..self.members.len()).filter(|other| *other != m && self.can_issue(*other)).collect();
         let Some(issuer) = self.rng.pick(&issuers).copied() else {
             return self.queue.after(TRY_AGAIN_US, SimEvent::Start { member: m });
         };
+
         let token = Hash::of(&self.rng.bits().to_le_bytes());
         let at = self.queue.now();
         let until = self.members[issuer].clock.now(at).wall + std::time::Duration::from_secs(86_400);
@@ -84,9 +92,24 @@ impl Cluster {
         let issuing = self.members[issuer].key;
         let outpost = self.is_outpost(m);
         let grant = Grant::Newcomers { issuer: issuing, uses: 1, until, node, region: None, outpost };
+
         let entry = Entry { member: m, issuer, token, key: self.members[m].key };
         self.request_join(entry, Command::Grant { token, grant });
         self.queue.after(TRY_AGAIN_US, SimEvent::Start { member: m });
+    }
+
+    /// Whether a gateway can make a token. In a fleet, only the hub's gateways do.
+    fn can_issue(&self, m: usize) -> bool {
+        let member = &self.members[m];
+        let may_issue = !self.plan.scenario.week || self.group_of(m) == self.group_of(0);
+        may_issue && member.node.is_some() && self.roster_of(m).gateway(&member.key).is_some()
+    }
+
+    /// Presents an entry's token and key to the gateway that made the token.
+    fn request_admission(&mut self, entry: Entry) {
+        let newcomer = Newcomer { key: entry.key, token: entry.token, node: None, region: None };
+        let command = Command::Admit { newcomer, me: self.members[entry.issuer].key };
+        self.request_join(entry, command);
     }
 
     fn request_join(&mut self, entry: Entry, command: Command) {
@@ -101,20 +124,12 @@ impl Cluster {
     /// Handles the reply to a join request. Returns the reply if it belongs to another request.
     pub(super) fn on_join_reply(&mut self, id: u64, reply: Reply) -> Option<Reply> {
         let Some(entry) = self.entries.remove(&id) else { return Some(reply) };
-        let admit = |key: Hash| Command::Admit {
-            newcomer: Newcomer { key, token: entry.token, node: None, region: None },
-            me: self.members[entry.issuer].key,
-        };
         let member = entry.member;
-        let own = entry.key;
-        let is_own = self.members[member].key == own;
+
         match reply {
-            Reply::Done => {
-                let command = admit(own);
-                self.request_join(entry, command);
-            }
-            Reply::Admitted(welcome) if is_own => self.on_welcome(entry, &welcome),
-            Reply::Admitted(_) if own == attacker_key() => {
+            Reply::Done => self.request_admission(entry),
+            Reply::Admitted(welcome) if entry.key == self.members[member].key => self.on_welcome(entry, &welcome),
+            Reply::Admitted(_) if entry.key == attacker_key() => {
                 let twice = Err(format!("a token for {} admitted a second key", self.members[member].id));
                 self.check("tokens", twice);
             }
@@ -129,17 +144,14 @@ impl Cluster {
     /// Handles a gateway's admission. Some responses are lost, and some tokens are reused.
     fn on_welcome(&mut self, entry: Entry, welcome: &Welcome) {
         let m = entry.member;
-        let lost = self.phase == Phase::Faults && self.rng.chance(0.3);
-        if lost {
-            let newcomer = Newcomer { key: entry.key, token: entry.token, node: None, region: None };
-            let command = Command::Admit { newcomer, me: self.members[entry.issuer].key };
-            return self.request_join(entry, command);
+        let is_response_lost = self.phase == Phase::Faults && self.rng.chance(0.3);
+        if is_response_lost {
+            return self.request_admission(entry);
         }
+
         self.members[m].disk.enroll(welcome.roster.clone());
         self.start(m);
-        let newcomer = Newcomer { key: attacker_key(), token: entry.token, node: None, region: None };
-        let command = Command::Admit { newcomer, me: self.members[entry.issuer].key };
-        self.request_join(Entry { key: attacker_key(), ..entry }, command);
+        self.request_admission(Entry { key: attacker_key(), ..entry });
     }
 
     /// An operator removes a gateway, which keeps running until its machine is reinstalled.
@@ -150,6 +162,7 @@ impl Cluster {
             return false;
         }
         let Some(at) = rng.pick(&others).copied() else { return false };
+
         self.lost.insert(self.members[m].voter.clone());
         self.expelled.insert(m);
         let about = vec![self.members[m].key];
@@ -177,34 +190,47 @@ impl Cluster {
         if !self.plan.scenario.closed {
             return;
         }
-        let roster = |m: usize| &self.members[m].disk.store().roster;
-        let entered = |m: &usize| self.plan.scenario.begins_open || roster(*m).is_closed();
-        let inside: Vec<usize> = (0..self.members.len()).filter(entered).collect();
-        let knows = |a: usize, b: usize| !roster(a).is_closed() || roster(a).gateway(&self.members[b].key).is_some();
-        let newest = |m: &usize| {
-            let committed = self.members[*m].disk.store().hard(&self.group_of(*m)).and_then(|hard| hard.committed);
-            committed.map(|at| at.index)
-        };
-        // Gateways accept no roster lines from an outpost, so a chain cannot lead through one.
-        let relays_keys = |m: &usize| !roster(*m).is_outpost(&self.members[*m].key);
-        let connected_to = |first: usize| {
-            let mut met = BTreeSet::from([first]);
-            let mut next = vec![first];
-            while let Some(a) = next.pop() {
-                let reached = inside.iter().copied().filter(|b| knows(a, *b) && knows(*b, a) && met.insert(*b));
-                next.extend(reached.filter(relays_keys));
-            }
-            met
-        };
+
+        let has_entered = |m: &usize| self.plan.scenario.begins_open || self.roster_of(*m).is_closed();
+        let inside: Vec<usize> = (0..self.members.len()).filter(has_entered).collect();
+
         // A stranded gateway may have the newest checkpoint too. The operator keeps the larger part.
-        let parts = inside.iter().copied().filter(relays_keys).map(|m| (newest(&m), connected_to(m)));
+        let parts = inside.iter().filter(|m| self.relays_keys(**m)).map(|&m| {
+            let committed = self.members[m].disk.store().hard(&self.group_of(m)).and_then(|hard| hard.committed);
+            (committed.map(|at| at.index), self.connected_by_keys(m, &inside))
+        });
         let Some((_, met)) = parts.max_by_key(|(index, met)| (*index, met.len())) else { return };
+
         for m in inside.into_iter().filter(|m| !met.contains(m)) {
             self.crash(m, true);
             self.members[m].key = key_of(self.new_store());
             self.members[m].disk.forget_roster();
             self.start(m);
         }
+    }
+
+    /// The gateways among `inside` that a chain of mutually accepted keys connects to `first`.
+    fn connected_by_keys(&self, first: usize, inside: &[usize]) -> BTreeSet<usize> {
+        let mut met = BTreeSet::from([first]);
+        let mut next = vec![first];
+        while let Some(a) = next.pop() {
+            for &b in inside {
+                if self.accepts_key(a, b) && self.accepts_key(b, a) && met.insert(b) && self.relays_keys(b) {
+                    next.push(b);
+                }
+            }
+        }
+        met
+    }
+
+    fn accepts_key(&self, m: usize, other: usize) -> bool {
+        let roster = self.roster_of(m);
+        !roster.is_closed() || roster.gateway(&self.members[other].key).is_some()
+    }
+
+    /// Gateways accept no roster lines from an outpost, so a chain of keys cannot lead through one.
+    fn relays_keys(&self, m: usize) -> bool {
+        !self.roster_of(m).is_outpost(&self.members[m].key)
     }
 
     /// Every second gateway that joins later is an outpost.
@@ -218,12 +244,14 @@ impl Cluster {
         let outposts = self.members.iter().enumerate().filter(|(m, _)| self.is_outpost(*m));
         let outposts: Vec<_> = outposts.filter_map(|(m, member)| Some((m, member.node.as_ref()?))).collect();
         let Some((m, node)) = rng.pick(&outposts).copied() else { return false };
+
         let by = &self.members[m].id;
         let now = self.members[m].clock.now(self.queue.now()).wall;
         let victim = self.members[rng.below(self.members.len())].key;
         let mut lines = node.roster().removing([victim], by, now);
         lines.push((attacker_key(), Line::new(Grant::Gateway(Assignment { node: by.clone(), region: None }), by, now)));
         let message = AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint: None, lines });
+
         for link in self.net.links_of(m) {
             self.send(m, link, message.clone().into(), false);
         }
@@ -236,6 +264,7 @@ impl Cluster {
         if !self.plan.scenario.closed || self.members[m].node.is_none() {
             return false;
         }
+
         let claimed = &self.members[rng.below(self.members.len())];
         let now = claimed.clock.now(self.queue.now());
         let hello = Hello {
@@ -252,6 +281,7 @@ impl Cluster {
             software: "stranger".to_owned(),
             wall: now.wall,
         };
+
         self.members[m].next_link += 1;
         let link = LinkId(self.members[m].next_link);
         self.strangers.insert((m, link));
@@ -267,6 +297,7 @@ impl Cluster {
             return;
         }
         let Some(node) = self.members[m].node.as_ref() else { return };
+
         if let Some(peer) = node.uninvited().first() {
             let used = Err(format!("{} uses a link to {peer}, whose key is not on its roster", self.members[m].id));
             return self.check("access", used);
@@ -301,6 +332,7 @@ impl Cluster {
             let mut keys = outpost.lines().filter(|(_, line)| line.place().is_some_and(|place| place.node == *node));
             keys.any(|(key, _)| self.members.iter().all(|member| member.key != *key))
         };
+
         let mut merged = expected.clone();
         let additions = merged.merge(outpost.clone().into_lines());
         let is_lost = |line: &Line| was_replaced(&line.by) || line.removed.iter().any(|(_, by)| was_replaced(by));

@@ -61,9 +61,11 @@ impl Cluster {
         if !self.plan.scenario.alarms || channel.as_str() != WATCHED {
             return None;
         }
+
         let now = self.queue.now();
         let is_warm = (now + m as u64 * HALF_PERIOD_US / 3) / HALF_PERIOD_US % 2 == 1;
         let value = if is_warm { 30.0 } else { 20.0 } + now as f64 / 1e12;
+
         let member = &self.members[m];
         let sensor = format!("{}:{WATCHED}", member.id);
         // The rule applies from when this process first lists it. A leader that steps down may not list it for a while.
@@ -94,14 +96,39 @@ impl Cluster {
         if self.plan.seed % 2 == 1 && self.members[m].id.as_str().ends_with("gw-1") {
             return self.step(m, Event::Told { letter: notification, outcome: Err("no route".to_owned()) });
         }
+
+        self.check_evidence(m, &notification);
+        let region = notification.region.as_ref().unwrap_or(&self.members[m].params.region);
+        self.oracles.alarms.on_received(&notification, region);
+        if self.rng.chance(CHANGE_CHANCE) {
+            self.change_rules();
+        }
+
+        if notification.unconfirmed {
+            // After healing, a leader is elected soon.
+            let has_leader = self.phase == Phase::Healed && self.queue.now() > self.goal.begun + LED_WITHIN_US;
+            if has_leader {
+                self.check("W7 unconfirmed", Err(format!("{notification:?} is unconfirmed")));
+            }
+        } else {
+            self.check_sent_once(m, incarnation, &notification);
+        }
+
+        let wait = exponential(&mut self.rng, SENDING_US);
+        self.queue.after(wait, SimEvent::Told { member: m, life: incarnation, letter: notification });
+    }
+
+    /// Checks that a notification agrees with what has really happened (W2).
+    fn check_evidence(&mut self, m: usize, notification: &Notification) {
+        let now = self.queue.now();
         let subject =
             self.members.iter().find(|member| notification.alarm.about.gateway.as_deref() == Some(member.id.as_str()));
-        let now = self.queue.now();
         let dead_for =
             subject.filter(|member| member.node.is_none()).map(|member| Duration::from_micros(now - member.died));
         let dead_since = dead_for.map(|time| self.members[m].clock.now(now).wall - time);
-        let answer = self.oracles.alarms.truth.on_received(&notification, dead_since);
+        let answer = self.oracles.alarms.truth.on_received(notification, dead_since);
         self.check("W2 evidence", answer);
+
         // Pauses, slow disks and broken links may hide any gateway, until the faults end.
         let faults_until = if self.phase == Phase::Healed { self.goal.begun } else { now };
         self.oracles.alarms.truth.on_apart(m, m, truth(faults_until));
@@ -113,32 +140,20 @@ impl Cluster {
             pause_min: Duration::from_millis(self.members[m].params.fusion.params().ttl_ms),
         };
         self.check("W2 cause", self.oracles.alarms.truth.check_cause(&notification.alarm, &absence));
-        self.oracles
-            .alarms
-            .on_received(&notification, notification.region.as_ref().unwrap_or(&self.members[m].params.region));
-        if self.rng.chance(CHANGE_CHANCE) {
-            self.change_rules();
-        }
-        if notification.unconfirmed {
-            // After healing, a leader is elected soon.
-            let is_led = self.phase == Phase::Healed && self.queue.now() > self.goal.begun + LED_WITHIN_US;
-            let answer = if is_led { Err(format!("{notification:?} is unconfirmed")) } else { Ok(()) };
-            self.check("W7 unconfirmed", answer);
-            let wait = exponential(&mut self.rng, SENDING_US);
-            return self.queue.after(wait, SimEvent::Told { member: m, life: incarnation, letter: notification });
-        }
-        let harmless = [Fault::Crash, Fault::CrashMidStep, Fault::PowerLoss];
-        let is_cut = Fault::ALL.iter().any(|fault| !harmless.contains(fault) && self.injected[*fault] > 0);
-        let members = &self.members;
-        let is_gone =
-            |(first, incarnation): (usize, u32)| members[first].life != incarnation || members[first].node.is_none();
-        let region = notification.region.as_ref().unwrap_or(&members[m].params.region);
-        let was_cut_off = |first: usize| is_cut || self.cut_from_quorum.contains(&first);
-        let is_excused = |first: (usize, u32)| is_gone(first) || (was_cut_off(first.0) && first.0 != m);
-        let answer = self.oracles.alarms.sent(&notification, region, (m, incarnation), is_excused);
+    }
+
+    /// Checks that a notification is sent again only if its first sender has died or may have been cut off (W4).
+    fn check_sent_once(&mut self, m: usize, incarnation: u32, notification: &Notification) {
+        let crashes = [Fault::Crash, Fault::CrashMidStep, Fault::PowerLoss];
+        let had_other_faults = Fault::ALL.iter().any(|fault| !crashes.contains(fault) && self.injected[*fault] > 0);
+
+        let region = notification.region.as_ref().unwrap_or(&self.members[m].params.region);
+        let answer = self.oracles.alarms.sent(notification, region, (m, incarnation), |(first, life)| {
+            let has_died = self.members[first].life != life || self.members[first].node.is_none();
+            let was_cut_off = had_other_faults || self.cut_from_quorum.contains(&first);
+            has_died || (was_cut_off && first != m)
+        });
         self.check("W4 alarms", answer);
-        let wait = exponential(&mut self.rng, SENDING_US);
-        self.queue.after(wait, SimEvent::Told { member: m, life: incarnation, letter: notification });
     }
 
     /// The operator sends some gateway a unique rule change, based on the newest rules it knows.
@@ -146,6 +161,7 @@ impl Cluster {
         let m = self.rng.below(self.members.len());
         let id = self.request();
         let Some(node) = &self.members[m].node else { return };
+
         let keys =
             [("sensors".to_owned(), "**".into()), ("sigma".to_owned(), (id as f64).into())].into_iter().collect();
         let table = Table { kind: SENSOR.to_owned(), regions: Default::default(), keys, saved: None };
@@ -153,6 +169,7 @@ impl Cluster {
         // With every third seed, most sets are named by hash, as large ones are.
         let is_by_hash = self.plan.seed.is_multiple_of(3) && !set.number.is_multiple_of(4);
         let set = if is_by_hash { set.with_body() } else { set }.into();
+
         self.queue.after(1_000, SimEvent::Operate { at: Some(m), command: Command::ApplyRules { set } });
     }
 
@@ -177,15 +194,15 @@ impl Cluster {
         if !self.plan.scenario.alarms {
             return None;
         }
-        let wrong = self
-            .oracles
-            .alarms
+
+        let alarms = &self.oracles.alarms;
+        alarms
             .untold()
             .or_else(|| self.wrong_alarm_state())
             .or_else(|| self.missed())
-            .or_else(|| self.behind());
-        let nothing = || (self.oracles.alarms.rang() == 0).then(|| "no alarm has ever fired".to_owned());
-        wrong.or_else(nothing).map(|why| ("alarms", why))
+            .or_else(|| self.behind())
+            .or_else(|| (alarms.rang() == 0).then(|| "no alarm has ever fired".to_owned()))
+            .map(|why| ("alarms", why))
     }
 
     /// An excursion of which the receiver on duty was not notified.
@@ -217,17 +234,24 @@ impl Cluster {
         if let Some(lost) = agreed.alarms.iter().find(|alarm| alarm.is_on() && alarm.about.gateway.is_some()) {
             return Some(format!("{} runs, and counts as lost in {region}", lost.about));
         }
+
         self.members.iter().filter(|member| member.params.region == *region).find_map(|member| {
             let key = Key::new(member.id.clone(), Channel::new(WATCHED).ok()?);
             let reading = leader.replica().get(&key)?.value.reading()?;
             let value = reading.value?;
+            let sensor = key.to_string();
+
             // A crash may have lost a newer reading above the limit. The older one does not resolve the alarm.
-            if value <= ABOVE && self.oracles.alarms.truth.last_beyond_limit(&key.to_string()) > Some(reading.time) {
+            let last_excursion = self.oracles.alarms.truth.last_beyond_limit(&sensor);
+            if value <= ABOVE && last_excursion.is_some_and(|time| time > reading.time) {
                 return None;
             }
-            let about = |sensor: &Option<String>| sensor.as_deref() == Some(&*key.to_string());
-            let rings = agreed.alarms.iter().any(|alarm| alarm.state == State::Ringing && about(&alarm.about.sensor));
-            (rings != (value > ABOVE)).then(|| format!("{key} is {value}, and firing: {rings}"))
+
+            let is_firing = agreed
+                .alarms
+                .iter()
+                .any(|alarm| alarm.state == State::Ringing && alarm.about.sensor.as_ref() == Some(&sensor));
+            (is_firing != (value > ABOVE)).then(|| format!("{key} is {value}, and firing: {is_firing}"))
         })
     }
 }

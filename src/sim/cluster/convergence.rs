@@ -6,7 +6,7 @@ use crate::cluster::state::{Cluster, Phase};
 use crate::oracles::memory;
 use sensorctl_core::consensus::Group;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{GroupId, RegionId};
+use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::replica::{Replica, Share};
 use sensorctl_core::signature::SIGNED;
@@ -36,6 +36,7 @@ impl Cluster {
         if !self.has_committed(COMMITS_AFTER) {
             return Some("commits do not go on".to_owned());
         }
+
         let nodes: Vec<(usize, &Node)> =
             self.members.iter().enumerate().filter_map(|(m, member)| Some((m, member.node.as_ref()?))).collect();
         if let Some(why) = self.differing(&nodes) {
@@ -52,77 +53,96 @@ impl Cluster {
             let gone = &self.members[other].id;
             return Some(format!("{stored_by} keeps a link to {gone}, and {gone} has lost its end"));
         }
-        for (key, stamp, level) in self.oracles.acks.lasting() {
-            let home = self.member_by_name(&key.origin).map(|m| self.group_of(m));
-            let wanted = |m: usize| {
-                let gets_all = self.plan.scenario.scope == Scope::Global && !self.members[m].params.uplink.metered;
-                gets_all || Some(self.group_of(m)) == home
-            };
-            let lacks = |node: &Node| node.replica().get(key).is_none_or(|stored| stored.stamp < stamp);
-            let lacking = nodes.iter().find(|(m, node)| wanted(*m) && lacks(node));
-            if let Some((m, _)) = lacking {
-                return Some(format!("{} lacks {key} at {stamp}, acknowledged as {level}", self.members[*m].id));
-            }
+
+        if let Some(why) = self.lacking_acknowledged_entry(&nodes) {
+            return Some(why);
         }
         for group in self.groups() {
             let newest = self.newest_index(&group)?;
-            let leads = |node: &Node| match group {
-                GroupId::Top => node.top().is_some_and(Group::is_leader),
-                GroupId::Region(_) => node.is_leader(),
-            };
-            let leaders = nodes.iter().filter(|(m, node)| self.belongs(*m, &group) && leads(node)).count();
-            if leaders != 1 {
-                return Some(format!("{leaders} nodes lead {group}"));
-            }
-            // Metered gateways, and observers in a cluster of many regions, store only part of the top's ledger (H16).
-            let follows = |(m, node): &&(usize, &Node)| group != GroupId::Top || self.follows_top(*m, node);
-            let trails = nodes.iter().filter(follows).find(|(m, node)| {
-                let of = if group == GroupId::Top { node.top() } else { node.group() };
-                let stored = of.and_then(|of| of.hard().committed);
-                self.belongs(*m, &group)
-                    && stored.is_none_or(|stored| stored.index.get() + COMMITS_AFTER < newest.get())
-            });
-            if let Some((m, _)) = trails {
-                return Some(format!("{} does not follow the ledger of {group}", self.members[*m].id));
-            }
-            let lacks = |m: usize| self.members[m].disk.store().lacks_of_ledger(&group);
-            if let Some((m, index)) = nodes.iter().filter(follows).find_map(|(m, _)| Some((m, lacks(*m)?))) {
-                return Some(format!("{} lacks {index} in the ledger of {group}", self.members[*m].id));
+            if let Some(why) = self.group_violation(&nodes, &group, newest) {
+                return Some(why);
             }
         }
         self.metering_violation(&nodes)
     }
 
+    /// A gateway that lacks an acknowledged entry whose scope includes it.
+    fn lacking_acknowledged_entry(&self, nodes: &[(usize, &Node)]) -> Option<String> {
+        for (key, stamp, level) in self.oracles.acks.lasting() {
+            let home = self.member_by_name(&key.origin).map(|m| self.group_of(m));
+            for &(m, node) in nodes {
+                let gets_all = self.plan.scenario.scope == Scope::Global && !self.is_metered(m);
+                let is_in_scope = gets_all || Some(self.group_of(m)) == home;
+                if is_in_scope && node.replica().get(key).is_none_or(|stored| stored.stamp < stamp) {
+                    return Some(format!("{} lacks {key} at {stamp}, acknowledged as {level}", self.members[m].id));
+                }
+            }
+        }
+        None
+    }
+
+    /// Why a group does not have one leader, and its whole ledger up to about `newest` on every gateway.
+    fn group_violation(&self, nodes: &[(usize, &Node)], group: &GroupId, newest: Index) -> Option<String> {
+        let leads = |node: &Node| match group {
+            GroupId::Top => node.top().is_some_and(Group::is_leader),
+            GroupId::Region(_) => node.is_leader(),
+        };
+        let leaders = nodes.iter().filter(|(m, node)| self.belongs(*m, group) && leads(node)).count();
+        if leaders != 1 {
+            return Some(format!("{leaders} nodes lead {group}"));
+        }
+
+        // Metered gateways, and observers in a cluster of many regions, store only part of the top's ledger (H16).
+        let is_top = *group == GroupId::Top;
+        let mut followers = nodes.iter().filter(|(m, node)| !is_top || self.follows_top(*m, node));
+        for &(m, node) in followers.clone() {
+            let consensus = if is_top { node.top() } else { node.group() };
+            let committed = consensus.and_then(|consensus| consensus.hard().committed);
+            if self.belongs(m, group) && committed.is_none_or(|at| at.index.get() + COMMITS_AFTER < newest.get()) {
+                return Some(format!("{} does not follow the ledger of {group}", self.members[m].id));
+            }
+        }
+
+        followers.find_map(|&(m, _)| {
+            let index = self.members[m].disk.store().lacks_of_ledger(group)?;
+            Some(format!("{} lacks {index} in the ledger of {group}", self.members[m].id))
+        })
+    }
+
+    fn is_metered(&self, m: usize) -> bool {
+        self.members[m].params.uplink.metered
+    }
+
     fn follows_top(&self, m: usize, node: &Node) -> bool {
         let votes = node.group().is_some_and(Group::is_voter);
-        !self.members[m].params.uplink.metered && (votes || self.plan.scenario.regions <= FEW_REGIONS)
+        !self.is_metered(m) && (votes || self.plan.scenario.regions <= FEW_REGIONS)
     }
 
     /// Finds a metered region that votes at the top, has any link besides one to a hub, or shares too little with the
     /// others.
     fn metering_violation(&self, nodes: &[(usize, &Node)]) -> Option<String> {
-        let (sites, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|(m, _)| self.members[*m].params.uplink.metered);
+        let (sites, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|(m, _)| self.is_metered(*m));
         let (_, hub): &(usize, &Node) = others.first()?;
         let global = hub.top()?.committed()?.header();
+
         let mut uplinks = VecMap::new();
         for (m, node) in sites {
             let id = &self.members[m].id;
             let region = &self.members[m].params.region;
-            if !global.metered.contains_key(region) || global.regions.get(region).is_none_or(|at| at.stale_ms.is_some())
-            {
+            let is_named = global.regions.get(region).is_some_and(|at| at.stale_ms.is_none());
+            if !global.metered.contains_key(region) || !is_named {
                 return Some(format!("the region of {id} is not metered, or its checkpoints are not named"));
             }
+
             let peers = self.net.links_of(m).into_iter().filter_map(|link| self.net.peer(m, link));
             *uplinks.entry(region).or_insert(0) +=
                 peers.filter(|peer| self.members[*peer].params.region != *region).count();
-            let up =
-                node.replica().of_origin(id).filter(|(_, entry)| entry.scope == Scope::Global).map(|it| (it, *hub));
-            let is_about_members = |channel: &str| [system::NODE, system::LEADER].contains(&channel);
-            let down = hub
-                .replica()
-                .iter()
-                .filter(|(key, at)| at.scope == Scope::Global && is_about_members(key.channel.as_str()));
-            let mut shared = up.chain(down.map(|it| (it, node)));
+
+            let up = node.replica().of_origin(id).filter(|(_, entry)| entry.scope == Scope::Global);
+            let down = hub.replica().iter().filter(|(key, entry)| {
+                entry.scope == Scope::Global && [system::NODE, system::LEADER].contains(&key.channel.as_str())
+            });
+            let mut shared = up.map(|entry| (entry, *hub)).chain(down.map(|entry| (entry, node)));
             if let Some(((key, _), other)) =
                 shared.find(|((key, entry), other)| other.replica().held(&key.to_key()) != Some(entry))
             {
@@ -132,6 +152,7 @@ impl Cluster {
                 return Some(format!("the hub considers {id} {:?}", hub.liveness_of(id)));
             }
         }
+
         let (region, links) = uplinks.into_iter().find(|(_, links)| *links != 1)?;
         Some(format!("{region} has {links} links to other regions"))
     }
@@ -140,22 +161,23 @@ impl Cluster {
     /// cluster the same global ones, unless they are metered.
     fn differing(&self, nodes: &[(usize, &Node)]) -> Option<String> {
         let mut firsts: VecMap<GroupId, usize> = VecMap::new();
-        let is_metered = |m: usize| self.members[m].params.uplink.metered;
-        let unmetered = nodes.iter().position(|(m, _)| !is_metered(*m)).unwrap_or(0);
+        let unmetered = nodes.iter().position(|(m, _)| !self.is_metered(*m)).unwrap_or(0);
         for (i, (m, node)) in nodes.iter().enumerate() {
             let of_region = *firsts.entry(self.group_of(*m)).or_insert(i);
-            for (other, share) in [(of_region, Share::All), (if is_metered(*m) { i } else { unmetered }, Share::Global)]
-            {
+            let of_cluster = if self.is_metered(*m) { i } else { unmetered };
+            for (other, share) in [(of_region, Share::All), (of_cluster, Share::Global)] {
                 let first = nodes[other].1.replica();
                 let this = node.replica();
                 if first.summary_of(share) == this.summary_of(share) {
                     continue;
                 }
+
                 let differ = this.fingerprints(share).find(|(_, key, entry)| self.differs(first, &key.to_key(), entry));
                 let lacks = first.fingerprints(share).find(|(_, key, entry)| self.differs(this, &key.to_key(), entry));
                 if differ.is_none() && lacks.is_none() {
                     continue;
                 }
+
                 let id = &self.members[*m].id;
                 let other = &self.members[nodes[other].0].id;
                 return Some(format!("{id} differs from {other}: it has {differ:?}, the other {lacks:?}"));
@@ -167,12 +189,13 @@ impl Cluster {
     /// True if a replica lacks an entry that another gateway holds, and the entry has had the time to arrive.
     fn differs(&self, replica: &Replica, key: &Key, entry: &Entry) -> bool {
         let stored = replica.held(key);
-        stored != Some(entry) && {
-            let now = self.queue.now();
-            let stored = stored.map(|stored| stored.stamp);
-            // If the stamps differ, the older entry is the one that may still be replaced.
-            !self.goal.written.may_lag(now, key, stored.min(Some(entry.stamp)))
+        if stored == Some(entry) {
+            return false;
         }
+
+        // If the stamps differ, the older entry is the one that may still be replaced.
+        let older = stored.map(|stored| stored.stamp.min(entry.stamp));
+        !self.goal.written.may_lag(self.queue.now(), key, older)
     }
 
     /// Records that an origin has written an entry. Other gateways get some time to receive it.
@@ -187,9 +210,12 @@ impl Cluster {
         let scenario = &self.plan.scenario;
         let channels = scenario.load.channels + CLIENT_CHANNELS;
         let mut by_region: VecMap<&RegionId, usize> = VecMap::new();
-        self.members.iter().for_each(|member| *by_region.entry(&member.params.region).or_default() += 1);
+        for member in &self.members {
+            *by_region.entry(&member.params.region).or_default() += 1;
+        }
         let region = by_region.into_values().max().unwrap_or(0);
         let size = memory::ClusterSize { nodes: self.members.len(), channels, regions: scenario.regions, region };
+
         self.members.iter().find_map(|member| {
             let node = member.node.as_ref()?;
             let mut stored = node.footprint();
@@ -236,20 +262,22 @@ impl Cluster {
 
     /// State of the first gateways, for the report of a broken rule.
     pub(super) fn describe(&self) -> String {
-        let one = |m: usize| {
-            let member = &self.members[m];
-            let Some(node) = &member.node else { return format!("{} down", member.id) };
-            let view = node.view(member.clock.now(self.queue.now()));
-            let at = view.group.checkpoint.map(|checkpoint| checkpoint.position.index.get());
-            let top = node.top().map(|top| {
-                let role = top.role().as_str();
-                let hard = top.hard();
-                format!(", top {role} term {} checkpoint {:?}", hard.term, hard.committed.map(|at| at.index.get()))
-            });
-            let top = top.unwrap_or_default();
-            format!("{} {} term {} checkpoint {at:?}{top}", member.id, view.group.role.as_str(), view.group.term)
-        };
-        let all: Vec<String> = (0..self.members.len().min(DESCRIBED_GATEWAYS_MAX)).map(one).collect();
-        all.join(", ")
+        let count = self.members.len().min(DESCRIBED_GATEWAYS_MAX);
+        (0..count).map(|m| self.describe_gateway(m)).collect::<Vec<_>>().join(", ")
+    }
+
+    fn describe_gateway(&self, m: usize) -> String {
+        let member = &self.members[m];
+        let Some(node) = &member.node else { return format!("{} down", member.id) };
+
+        let view = node.view(member.clock.now(self.queue.now()));
+        let at = view.group.checkpoint.map(|checkpoint| checkpoint.position.index.get());
+        let top = node.top().map(|top| {
+            let role = top.role().as_str();
+            let hard = top.hard();
+            format!(", top {role} term {} checkpoint {:?}", hard.term, hard.committed.map(|at| at.index.get()))
+        });
+        let top = top.unwrap_or_default();
+        format!("{} {} term {} checkpoint {at:?}{top}", member.id, view.group.role.as_str(), view.group.term)
     }
 }

@@ -52,8 +52,8 @@ impl Cluster {
     /// cannot if it does not know the victim, or has not yet learned of its return from an earlier death.
     fn must_detect_death(&self, other: usize, victim: usize) -> bool {
         let name = &self.members[victim].id;
-        let knows = |node: &Node| matches!(node.liveness_of(name), Some(Liveness::Alive | Liveness::Suspect));
-        other != victim && self.members[other].node.as_ref().is_some_and(knows)
+        let liveness = self.members[other].node.as_ref().and_then(|node| node.liveness_of(name));
+        other != victim && matches!(liveness, Some(Liveness::Alive | Liveness::Suspect))
     }
 
     /// Notes which gateways must notice that this process has died. The dead process itself need not notice earlier
@@ -64,6 +64,7 @@ impl Cluster {
                 self.excuse_death(victim, Some(m));
             }
         }
+
         self.members[m].unseen.clear();
         if self.counts_death_at(self.queue.now()) {
             let others: BTreeSet<usize> =
@@ -103,10 +104,12 @@ impl Cluster {
         if key.origin != self.members[m].id {
             return self.oracles.arrivals.held(now, m, key, entry);
         }
-        let member = &self.members[m];
-        if member.node.as_ref().is_some_and(|node| node.start() >= Some(entry.stamp)) {
+
+        let start = self.members[m].node.as_ref().and_then(Node::start);
+        if start.is_some_and(|start| start >= entry.stamp) {
             return; // Not new: other gateways held this entry while its origin restarted, and give it back.
         }
+
         self.oracles.spread.updated(&key.origin);
         if self.oracles.arrivals.is_due(now) {
             self.settle_arrivals();
@@ -116,11 +119,14 @@ impl Cluster {
 
     /// Counts the arrivals of updates that have been tracked for long enough.
     pub(super) fn settle_arrivals(&mut self) {
-        let location =
-            |member: &'_ Gateway| (member.params.region.clone(), member.node.is_some().then_some(member.born));
-        let locations: Vec<_> = self.members.iter().map(location).collect();
-        let locations: Vec<Origin<'_>> =
-            locations.iter().map(|(region, born)| Origin { region: region.as_str(), born: *born }).collect();
+        let locations: Vec<Origin<'_>> = self
+            .members
+            .iter()
+            .map(|member| Origin {
+                region: member.params.region.as_str(),
+                born: member.node.is_some().then_some(member.born),
+            })
+            .collect();
         self.oracles.arrivals.settle(self.queue.now(), &locations);
     }
 
@@ -128,14 +134,13 @@ impl Cluster {
         let member = &self.members[m];
         let actor = Actor { voter: &member.voter, store: member.disk.store() };
         let answer = self.oracles.told(actor, notice);
+
         match notice {
             Notice::BecameLeader { .. } => self.elections += 1,
             Notice::Committed { group, position, .. } => {
-                let newest = self.oracles.ledger.newest(group).map(|newest| newest.index);
-                if self.phase == Phase::Faults
-                    && newest == Some(position.index)
-                    && self.newest.get(group) < Some(&position.index)
-                {
+                let is_newest = self.newest_index(group) == Some(position.index);
+                let is_counted = self.newest.get(group).is_some_and(|counted| *counted >= position.index);
+                if self.phase == Phase::Faults && is_newest && !is_counted {
                     self.newest.insert(group.clone(), position.index);
                     self.oracles.spread.committed(self.queue.now(), self.warm_at, group);
                 }
@@ -157,11 +162,11 @@ impl Cluster {
     /// Gateway `by` declares another one dead.
     fn on_death_reported(&mut self, by: usize, node: &NodeId) {
         let now = self.queue.now();
-        let counting = self.phase == Phase::Faults;
-        if !counting {
+        if self.phase != Phase::Faults {
             return;
         }
         let Some(m) = self.member_by_name(node) else { return };
+
         let victim = &self.members[m];
         if victim.node.is_none() {
             if self.members[by].born > victim.died || !self.counts_death_at(victim.died) {

@@ -23,20 +23,26 @@ impl Cluster {
         if victim.id == forger.id {
             return;
         }
+
         let now = forger.clock.now(self.queue.now()).wall;
         let scope = Scope::Global;
-        let key = |channel: &str| Key::new(victim.id.clone(), Channel::new(channel).expect("a valid name"));
+        let [reading_key, batch_key] =
+            [READING, BATCH].map(|name| Key::new(victim.id.clone(), Channel::new(name).expect("a valid name")));
         let reading = Entry { value: Value::of(&Reading::new(99.0, now)), stamp: Hlc::new(now, 0), scope };
-        let digests = [digest(key(READING).borrowed(), reading.stamp, scope, &reading.value)];
+
+        let digests = [digest(reading_key.borrowed(), reading.stamp, scope, &reading.value)];
         let stamp = reading.stamp.next();
-        let signed = |by, stamp| Batch::sign(&SimulatedSigner(by), key(BATCH).borrowed(), stamp, scope, &digests);
-        let batch = match rng.below(3) {
+        let signature = match rng.below(3) {
             0 => None,
-            1 => Some(signed(forger.key, stamp)),
-            _ => Some(signed(victim.key, reading.stamp)),
+            1 => Some((forger.key, stamp)),
+            _ => Some((victim.key, reading.stamp)),
         };
-        let batch = batch.map(|batch| KeyedEntry::new(&key(BATCH), &Entry { value: Value::of(&batch), stamp, scope }));
-        let entries = batch.into_iter().chain([KeyedEntry::new(&key(READING), &reading)]).collect();
+        let batch = signature.map(|(signer, signed_stamp)| {
+            let batch = Batch::sign(&SimulatedSigner(signer), batch_key.borrowed(), signed_stamp, scope, &digests);
+            KeyedEntry::new(&batch_key, &Entry { value: Value::of(&batch), stamp, scope })
+        });
+
+        let entries = batch.into_iter().chain([KeyedEntry::new(&reading_key, &reading)]).collect();
         let message = if rng.chance(0.5) {
             GossipMessage::SensorUpdate(SensorUpdate { entries })
         } else {

@@ -6,8 +6,10 @@ use crate::history_store::HistoryStore;
 use crate::network::Mangling;
 use crate::oracles::is_quorum;
 use crate::queue::SimEvent;
+use sensorctl_core::consensus::Group;
 use sensorctl_core::event::{Command, Event};
-use sensorctl_core::id::{GroupId, Index, Voter};
+use sensorctl_core::id::{GroupId, Voter};
+use sensorctl_core::node::Node;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::system::Addr;
 
@@ -44,6 +46,7 @@ impl Cluster {
         if self.phase != Phase::Faults {
             return;
         }
+
         let mut rng = std::mem::replace(&mut self.fault_rng[fault as usize], Rng::new(0));
         let has_struck =
             if self.plan.scenario.week { self.strike_for_days(fault, &mut rng) } else { self.strike(fault, &mut rng) };
@@ -53,6 +56,7 @@ impl Cluster {
             self.oracles.history.disturbed(at);
             self.trace.remark(at, "sim", format_args!("{}", fault.as_str()));
         }
+
         self.fault_rng[fault as usize] = rng;
         self.schedule_fault(fault);
     }
@@ -62,14 +66,11 @@ impl Cluster {
         let n = self.members.len();
         let m = rng.below(n);
         let now = self.queue.now();
-        let seconds = |rng: &mut Rng, lo: f64, hi: f64| ((lo + (hi - lo) * rng.unit()) * 1e6) as u64;
+
         match fault {
             Fault::Crash => self.crash_for_a_while(m, true),
             Fault::PowerLoss => self.crash_for_a_while(m, false),
-            Fault::Pause => {
-                self.members[m].paused_until = now + seconds(rng, 0.05, 3.0);
-                self.members[m].node.is_some()
-            }
+            Fault::Pause => self.pause(m, seconds(rng, 0.05, 3.0)),
             Fault::Reset => self.net.reset_one(&mut self.queue, rng),
             Fault::HalfOpen => self.net.half_open_one(&mut self.queue, rng),
             Fault::OneWay => {
@@ -87,15 +88,7 @@ impl Cluster {
                 let span = seconds(rng, 0.3, 6.0);
                 self.block(pairs(n, |a, b| side[a] != side[b]), span)
             }
-            Fault::Ring => {
-                let mut order: Vec<usize> = (0..n).collect();
-                rng.shuffle(&mut order);
-                let mut sides = vec![0; n];
-                order.iter().enumerate().for_each(|(i, member)| sides[*member] = i);
-                let next = |a: usize, b: usize| (sides[a] + 1) % n == sides[b] || (sides[b] + 1) % n == sides[a];
-                let span = seconds(rng, 0.5, 6.0);
-                self.block(pairs(n, |a, b| !next(a, b)), span)
-            }
+            Fault::Ring => self.block_all_but_a_ring(rng),
             Fault::Bridge => {
                 let side: Vec<bool> = (0..n).map(|_| rng.chance(0.5)).collect();
                 let span = seconds(rng, 0.5, 6.0);
@@ -178,7 +171,9 @@ impl Cluster {
                 up
             }
             Fault::StopAll => {
-                (0..n).for_each(|i| self.step(i, Event::Leave));
+                for member in 0..n {
+                    self.step(member, Event::Leave);
+                }
                 true
             }
             Fault::FullHistory => {
@@ -198,29 +193,14 @@ impl Cluster {
             Fault::Forget => self.forget_one(m, rng),
             Fault::Move => self.move_one(m),
             Fault::LoseThird => self.lose_third(rng),
-            Fault::Hiccup => {
-                self.members[m].paused_until = now + seconds(rng, 0.05, 1.0);
-                self.members[m].node.is_some()
-            }
+            Fault::Hiccup => self.pause(m, seconds(rng, 0.05, 1.0)),
             Fault::RegionCut => {
                 let region = self.group_of(m);
                 let inside: Vec<bool> = (0..n).map(|i| self.group_of(i) == region).collect();
                 let span = seconds(rng, 0.5, 8.0);
                 self.block(pairs(n, |a, b| inside[a] != inside[b]), span)
             }
-            Fault::RegionSplit => {
-                let region = self.group_of(m);
-                let side = (0..n).map(|_| rng.chance(0.5)).collect::<Vec<_>>();
-                let outside = rng.chance(0.5);
-                let sides: Vec<u8> =
-                    (0..n).map(|i| if self.group_of(i) != region { 2 } else { u8::from(side[i]) }).collect();
-                // The halves (0 and 1) never reach each other. In some runs half 0 does not reach the other regions (2)
-                // either.
-                let cut =
-                    |a: u8, b: u8| (a.min(b) == 0 && a.max(b) == 1) || (outside && a.min(b) == 0 && a.max(b) == 2);
-                let span = seconds(rng, 0.5, 8.0);
-                self.block(pairs(n, |a, b| cut(sides[a], sides[b])), span)
-            }
+            Fault::RegionSplit => self.split_region(m, rng),
             Fault::RegionLoss => {
                 let region = self.group_of(m);
                 let in_region: Vec<usize> = (0..n).filter(|i| self.group_of(*i) == region).collect();
@@ -230,17 +210,7 @@ impl Cluster {
                 }
                 any
             }
-            Fault::LeaderCrash => {
-                let top = rng.chance(0.3);
-                let leads = |i: &usize| {
-                    let node = self.members[*i].node.as_ref();
-                    node.is_some_and(
-                        |node| if top { node.top().is_some_and(|t| t.is_leader()) } else { node.is_leader() },
-                    )
-                };
-                let leaders: Vec<usize> = (0..n).filter(leads).collect();
-                rng.pick(&leaders).copied().is_some_and(|leader| self.crash_for_a_while(leader, true))
-            }
+            Fault::LeaderCrash => self.crash_leader(rng),
             Fault::CrashMidStep
             | Fault::Linger
             | Fault::Loss
@@ -250,6 +220,51 @@ impl Cluster {
             | Fault::Skew
             | Fault::Drift => false,
         }
+    }
+
+    /// Pauses a process. Returns false if it does not run.
+    fn pause(&mut self, m: usize, span: u64) -> bool {
+        self.members[m].paused_until = self.queue.now() + span;
+        self.members[m].node.is_some()
+    }
+
+    /// Puts the gateways into a random ring, in which each reaches only its two neighbours.
+    fn block_all_but_a_ring(&mut self, rng: &mut Rng) -> bool {
+        let n = self.members.len();
+        let mut order: Vec<usize> = (0..n).collect();
+        rng.shuffle(&mut order);
+        let mut positions = vec![0; n];
+        for (position, member) in order.into_iter().enumerate() {
+            positions[member] = position;
+        }
+
+        let follows = |a: usize, b: usize| (positions[a] + 1) % n == positions[b];
+        self.block(pairs(n, |a, b| !follows(a, b) && !follows(b, a)), seconds(rng, 0.5, 6.0))
+    }
+
+    /// Cuts a random part of a gateway's region off from the rest of it, and in some runs from the other regions too.
+    fn split_region(&mut self, m: usize, rng: &mut Rng) -> bool {
+        let n = self.members.len();
+        let region = self.group_of(m);
+        let inside: Vec<bool> = (0..n).map(|i| self.group_of(i) == region).collect();
+        let stays: Vec<bool> = (0..n).map(|_| rng.chance(0.5)).collect();
+        let cuts_other_regions = rng.chance(0.5);
+
+        let is_cut_off = |i: usize| inside[i] && !stays[i];
+        let paths = pairs(n, |a, b| {
+            let is_affected = cuts_other_regions || (inside[a] && inside[b]);
+            is_affected && is_cut_off(a) != is_cut_off(b)
+        });
+        self.block(paths, seconds(rng, 0.5, 8.0))
+    }
+
+    /// Kills a random leader of a region, or of the top.
+    fn crash_leader(&mut self, rng: &mut Rng) -> bool {
+        let at_top = rng.chance(0.3);
+        let leads = |node: &Node| if at_top { node.top().is_some_and(Group::is_leader) } else { node.is_leader() };
+        let leaders: Vec<usize> =
+            (0..self.members.len()).filter(|m| self.members[*m].node.as_ref().is_some_and(leads)).collect();
+        rng.pick(&leaders).copied().is_some_and(|leader| self.crash_for_a_while(leader, true))
     }
 
     /// Closes these paths for a while. Returns false if there are none.
@@ -273,6 +288,7 @@ impl Cluster {
         self.oracles.history.disturbed(self.queue.now());
         self.note_change();
         self.week.disturbed = self.queue.now();
+
         match self.episodes[episode].take() {
             None | Some(Undo::Nothing) => {}
             Some(Undo::Open(paths)) => {
@@ -284,7 +300,10 @@ impl Cluster {
                 for (from, to) in [(a, b), (b, a)] {
                     if blocked { self.net.unblock(&mut self.queue, from, to) } else { self.net.block(from, to) }
                 }
-                if turns > 0 && self.phase == Phase::Faults || !blocked {
+
+                let goes_on = turns > 0 && self.phase == Phase::Faults;
+                // A path that was blocked just now must open again.
+                if goes_on || !blocked {
                     let span = 50_000 + self.rng.below(400_000) as u64;
                     self.lasting(Undo::Flap { pair: (a, b), turns: turns.saturating_sub(1), blocked: !blocked }, span);
                 }
@@ -393,32 +412,34 @@ impl Cluster {
     /// True if a majority of the voters keeps its disks when this one is lost. Without a majority the cluster promises
     /// nothing, so there would be nothing to check.
     pub(super) fn may_lose(&self, m: usize) -> bool {
-        let group = self.group_of(m);
-        let from = self.oracles.ledger.newest(&group).map_or(Index(0), |at| at.index);
-        let departing = &self.members[m].voter;
-        let mut known = self.oracles.quorums.documents_from(&group, from).peekable();
-        // The same holds for the top, which needs a majority of the regions, each with a majority of its voters.
-        let from = self.oracles.ledger.newest(&GroupId::Top).map_or(Index(0), |at| at.index);
-        let mut global = self.oracles.quorums.documents_from(&GroupId::Top, from);
-        let top_stays = self.plan.scenario.regions == 1
-            || global.all(|document| {
-                let stays = |voter: &Voter| voter != departing && !self.lost.contains(voter);
-                document.voters_in(&GroupId::Top).is_none_or(|voters| {
-                    voters.regions().values().all(|all| 2 * all.iter().filter(|v| stays(v)).count() > all.len())
-                })
-            });
-        // One loss at a time: the replacement for the last lost voter may not vote yet.
-        top_stays
-            && known.peek().is_some()
-            && known.all(|document| {
-                document.voters_in(&group).is_none_or(|voters| {
-                    !voters.iter().any(|voter| self.lost.contains(voter))
-                        && is_quorum(&voters, |voter| voter != departing)
-                        && voters.len() > 2
-                })
-            })
+        let keeps_top = self.plan.scenario.regions == 1 || self.top_survives_without(m);
+        keeps_top
+            && self.region_survives_without(m)
             && !self.members.iter().any(|member| member.disk.is_damaged())
             && !self.holds_last_copy(m)
+    }
+
+    /// Whether a gateway's region keeps a quorum without it, whichever of the known documents is in force.
+    fn region_survives_without(&self, m: usize) -> bool {
+        let group = self.group_of(m);
+        let departing = &self.members[m].voter;
+        let mut known = self.current_documents(&group).peekable();
+        if known.peek().is_none() {
+            return false;
+        }
+
+        known.filter_map(|document| document.voters_in(&group)).all(|voters| {
+            // One loss at a time: the replacement for the last lost voter may not vote yet.
+            let has_lost_voter = voters.iter().any(|voter| self.lost.contains(voter));
+            !has_lost_voter && is_quorum(&voters, |voter| voter != departing) && voters.len() > 2
+        })
+    }
+
+    /// Whether each region keeps a majority of its voters at the top without this gateway.
+    fn top_survives_without(&self, m: usize) -> bool {
+        let stays = |voter: &&Voter| **voter != self.members[m].voter && !self.lost.contains(*voter);
+        let mut known = self.current_documents(&GroupId::Top).filter_map(|document| document.voters_in(&GroupId::Top));
+        known.all(|voters| voters.regions().values().all(|all| 2 * all.iter().filter(stays).count() > all.len()))
     }
 
     /// Whether this gateway has the only intact copy of a document that is corrupted on another disk.
@@ -434,6 +455,7 @@ impl Cluster {
         if self.members.len() >= begun + JOINERS_MAX {
             return false;
         }
+
         let region = self.members[rng.below(begun)].params.region.clone();
         let initial = self.initial_voters();
         let name = format!("new-{}", self.members.len() - begun + 1);
@@ -446,9 +468,9 @@ impl Cluster {
     /// An operator removes a voter, if more than three vote.
     fn remove_one(&mut self, m: usize) -> bool {
         let group = self.group_of(m);
-        let from = self.oracles.ledger.newest(&group).map_or(Index(0), |at| at.index);
-        let mut known = self.oracles.quorums.documents_from(&group, from);
-        let enough = known.all(|d| d.voters_in(&group).is_none_or(|voters| voters.len() > 3));
+        let enough = self
+            .current_documents(&group)
+            .all(|document| document.voters_in(&group).is_none_or(|voters| voters.len() > 3));
         if enough {
             let command = Command::RemoveVoter { node: self.members[m].id.clone() };
             self.queue.after(0, SimEvent::Operate { at: None, command });
@@ -466,6 +488,11 @@ impl Cluster {
         self.queue.after(0, SimEvent::Operate { at: Some(at), command: Command::Forget { node } });
         true
     }
+}
+
+/// Draws a time between `lo` and `hi` seconds, in microseconds.
+fn seconds(rng: &mut Rng, lo: f64, hi: f64) -> u64 {
+    ((lo + (hi - lo) * rng.unit()) * 1e6) as u64
 }
 
 /// A random number below `n`, except `not`.

@@ -16,12 +16,14 @@ impl Cluster {
         let Some(to) = self.by_addr.get(&addr).copied() else {
             return self.queue.after(300, SimEvent::DialFailed { member: m, life: incarnation, addr, refused: true });
         };
+
         if self.net.is_blocked(m, to) || self.net.is_blocked(to, m) || self.members[to].dials_fail_until > now {
             let timeout = 1_000_000 + self.rng.below(2_000_000) as u64;
             return self
                 .queue
                 .after(timeout, SimEvent::DialFailed { member: m, life: incarnation, addr, refused: false });
         }
+
         let round_trip = self.net.latency(m, to) + self.net.latency(to, m);
         if self.is_refusing(to) {
             return self
@@ -45,6 +47,7 @@ impl Cluster {
         if refused || self.net.is_blocked(from, to) || self.net.is_blocked(to, from) {
             return self.step(from, Event::DialFailed { addr, refused });
         }
+
         let [dialer, other] = [from, to].map(|m| (m, self.members[m].life, self.next_link(m)));
         let conn = self.net.connect(&mut self.queue, dialer, other);
         let member = &self.members[from];
@@ -90,11 +93,13 @@ impl Cluster {
             let violation = Err(format!("{} sends {} to a non-member", self.members[m].id, message.type_name()));
             return self.check("access", violation);
         }
+
         self.check_recipient(m, link, &message);
         let member = &self.members[m];
         let actor = Actor { voter: &member.voter, store: member.disk.store() };
         let answer = self.oracles.sent(actor, &message);
         self.end_on(answer);
+
         if self.is_counting() {
             self.frame.clear();
             message.encode(&mut self.frame);
@@ -103,6 +108,7 @@ impl Cluster {
                 self.oracles.spread.traffic.add(self.members[m].party(), self.members[to].party(), self.frame.len());
             }
         }
+
         let message = if self.plan.codec { self.codec_round_trip(message) } else { message };
         self.net.send(&mut self.queue, m, link, message, notify);
     }

@@ -21,6 +21,13 @@ const CHECKPOINTS_READ: usize = 3;
 const LATE: f64 = 0.1;
 const LATE_MS_MAX: usize = 40 * 24 * 3_600_000;
 
+impl Checkpointed {
+    /// Whether the checkpoints have a key with this stamp or a newer one.
+    fn has(&self, key: &Key, stamp: Hlc) -> bool {
+        self.stamps.get(key).is_some_and(|newest| *newest >= stamp)
+    }
+}
+
 impl Cluster {
     pub(super) fn start_load(&mut self) {
         for member in 0..self.members.len() {
@@ -54,13 +61,16 @@ impl Cluster {
         if self.phase == Phase::Healed {
             return;
         }
+
         let waiting = self.members[m].node.as_ref().map_or(0, |node| node.waiting() as u64);
         self.oracles.spread.waiting_max = self.oracles.spread.waiting_max.max(waiting);
+
         let at = self.queue.now();
         let is_babbling = self.members[m].babbles_until > at;
         let period = self.plan.scenario.load.period_ms as f64 * if is_babbling { 20.0 } else { 1000.0 };
         let wait = exponential(&mut self.rng, period);
         self.queue.after(wait, SimEvent::Sense { member: m });
+
         let wall = self.members[m].clock.now(at).wall;
         let mut readings = Vec::new();
         for channel in self.members[m].channels.clone() {
@@ -77,6 +87,7 @@ impl Cluster {
                 reading.time = Wall::from_millis(reading.time.as_millis().saturating_sub(age));
             }
         }
+
         if !readings.is_empty() {
             self.step(m, Event::Sensed { readings });
         }
@@ -89,6 +100,7 @@ impl Cluster {
             return;
         }
         self.schedule_put();
+
         let m = self.rng.below(self.members.len());
         self.recover_last_region();
         let first = self.rng.below(CLIENT_CHANNELS);
@@ -103,6 +115,7 @@ impl Cluster {
             2 => Ack::Peers(1 + self.rng.below(2) as u32),
             _ => Ack::Checkpoint,
         };
+
         if self.members[m].node.is_none() {
             return;
         }
@@ -162,24 +175,9 @@ impl Cluster {
         self.answered += 1;
         let Some(reply) = self.on_join_reply(id, reply) else { return };
         let operation = self.operations.remove(&id);
+
         match reply {
-            Reply::Put { stamps } => {
-                self.on_acknowledged(m, id);
-                let answer = self.oracles.stamps.answered(id, &stamps);
-                self.check("stamps", answer);
-                if let Some(write) = self.oracles.acks.open(id).filter(|write| write.ack == Ack::Checkpoint).cloned() {
-                    self.read_checkpoints(m, CHECKPOINTS_READ);
-                    // The reply also waits for the history replicas, so its checkpoint may be an older one.
-                    let keys = write.channels.into_iter().map(|channel| Key::new(write.node.clone(), channel));
-                    if keys.zip(&stamps).any(|(key, stamp)| self.checkpointed.stamps.get(&key) < Some(stamp)) {
-                        self.read_checkpoints(m, usize::MAX);
-                    }
-                }
-                let current = |key: &Key, stamp: Hlc| self.checkpointed.stamps.get(key).is_some_and(|at| *at >= stamp);
-                let store = self.members[m].disk.store();
-                let answer = self.oracles.acks.answered(id, &stamps, store, &self.oracles.merges, current);
-                self.check("acknowledged", answer);
-            }
+            Reply::Put { stamps } => self.check_acknowledgement(m, id, &stamps),
             Reply::Latest { latest } => {
                 let answer = self.oracles.reads.answered(id, latest);
                 self.check("C10 reads", answer);
@@ -202,6 +200,29 @@ impl Cluster {
         }
     }
 
+    /// Checks the stamps of an acknowledged write, and that it is as safe as the client has asked for.
+    fn check_acknowledgement(&mut self, m: usize, id: u64, stamps: &[Hlc]) {
+        self.on_acknowledged(m, id);
+        let answer = self.oracles.stamps.answered(id, stamps);
+        self.check("stamps", answer);
+
+        if let Some(write) = self.oracles.acks.open(id).filter(|write| write.ack == Ack::Checkpoint).cloned() {
+            self.read_checkpoints(m, CHECKPOINTS_READ);
+            // The reply also waits for the history replicas, so its checkpoint may be an older one.
+            let keys = write.channels.into_iter().map(|channel| Key::new(write.node.clone(), channel));
+            if keys.zip(stamps).any(|(key, stamp)| !self.checkpointed.has(&key, *stamp)) {
+                self.read_checkpoints(m, usize::MAX);
+            }
+        }
+
+        let store = self.members[m].disk.store();
+        let answer = self
+            .oracles
+            .acks
+            .answered(id, stamps, store, &self.oracles.merges, |key, stamp| self.checkpointed.has(key, stamp));
+        self.check("acknowledged", answer);
+    }
+
     /// Reads the newest committed checkpoints from any disk that has them. It reads more than one, since the gateway
     /// that acknowledges a write may not know the newest one yet.
     fn read_checkpoints(&mut self, m: usize, count: usize) {
@@ -209,6 +230,7 @@ impl Cluster {
         if self.checkpointed.documents == few {
             return;
         }
+
         let mut stamps: BTreeMap<Key, Hlc> = BTreeMap::new();
         for document in few.iter().filter_map(|hash| self.oracles.quorums.known(hash)) {
             let Some(hash) = document.header().body else { continue };

@@ -46,6 +46,7 @@ impl Cluster {
         if scenario.nodes() > LARGE {
             self.oracles.merges.limit(WATCHED_GATEWAYS);
         }
+
         let names = initial_names(&scenario);
         let initial = self.initial_voters();
         for (name, region, _) in &names {
@@ -53,6 +54,7 @@ impl Cluster {
             let start = self.rng.below(1_000_000) as u64;
             self.queue.at(start, SimEvent::Start { member });
         }
+
         self.enroll_all();
         if scenario.founded {
             self.found(&initial);
@@ -71,33 +73,43 @@ impl Cluster {
 
     /// Writes the cluster's first document to the disks of its voters, and gives each of them a few addresses.
     fn found(&mut self, initial: &BTreeMap<RegionId, Vec<NodeId>>) {
-        let voters =
-            |nodes: &Vec<NodeId>| nodes.iter().map(|node| self.members[self.by_name[node]].voter.clone()).collect();
-        let voters = initial.iter().map(|(region, nodes)| (region.clone(), voters(nodes))).collect();
+        let voters_of =
+            |nodes: &[NodeId]| nodes.iter().map(|node| self.members[self.by_name[node]].voter.clone()).collect();
+        let voters = initial.iter().map(|(region, nodes)| (region.clone(), voters_of(nodes))).collect();
         let genesis = Document::genesis(CLUSTER, voters).expect("the names of a scenario differ");
+
         let first: Vec<&NodeId> = initial.values().take(FIRST_REGIONS).flatten().collect();
-        for (region, node) in initial.iter().flat_map(|(region, nodes)| nodes.iter().map(move |node| (region, node))) {
-            let m = self.by_name[node];
-            let known = initial[region].iter().chain(self.rng.pick(&first).copied()).filter(|other| *other != node);
-            self.members[m].params.bootstrap = known.map(|other| format!("{other}:7400").into()).collect();
-            if self.plan.scenario.week {
-                let hub = initial.values().take(1).flatten().filter(|other| *other != node);
-                self.members[m].params.bootstrap = hub.map(|other| format!("{other}:7400").into()).collect();
+        for (region, nodes) in initial {
+            for node in nodes {
+                let m = self.by_name[node];
+                let known = nodes.iter().chain(self.rng.pick(&first).copied());
+                self.members[m].params.bootstrap = if self.plan.scenario.week {
+                    addresses_except(node, initial.values().take(1).flatten())
+                } else {
+                    addresses_except(node, known)
+                };
+
+                let groups =
+                    [GroupId::Region(region.clone())].into_iter().chain((initial.len() > 1).then_some(GroupId::Top));
+                self.write_genesis(m, &genesis, groups);
             }
-            let groups =
-                [GroupId::Region(region.clone())].into_iter().chain((initial.len() > 1).then_some(GroupId::Top));
-            let hard = groups.map(|group| Record::Hard(group, HardState::new(genesis.hash())));
-            let records = [Record::Document(genesis.clone()), Record::Cluster(genesis.hash())].into_iter().chain(hard);
-            let Gateway { disk, voter, .. } = &mut self.members[m];
-            disk.write(PersistSeq(0), records.collect(), 0, 0);
-            let mut answer = Ok(());
-            disk.sync(u64::MAX, |store, record| {
-                if answer.is_ok() {
-                    answer = self.oracles.durable(Actor { voter, store }, record);
-                }
-            });
-            self.end_on(answer);
         }
+    }
+
+    /// Makes the first document of these groups durable on a gateway's disk.
+    fn write_genesis(&mut self, m: usize, genesis: &Document, groups: impl Iterator<Item = GroupId>) {
+        let hard = groups.map(|group| Record::Hard(group, HardState::new(genesis.hash())));
+        let records = [Record::Document(genesis.clone()), Record::Cluster(genesis.hash())].into_iter().chain(hard);
+        let Gateway { disk, voter, .. } = &mut self.members[m];
+        disk.write(PersistSeq(0), records.collect(), 0, 0);
+
+        let mut answer = Ok(());
+        disk.sync(u64::MAX, |store, record| {
+            if answer.is_ok() {
+                answer = self.oracles.durable(Actor { voter, store }, record);
+            }
+        });
+        self.end_on(answer);
     }
 
     /// Adds a gateway that does not run yet. Returns its number.
@@ -106,6 +118,7 @@ impl Cluster {
         let region = region_id(region);
         let addr: Addr = format!("{name}:7400").into();
         let number = self.members.len();
+
         let mut params = self.params(&id, &region, &addr, initial);
         if self.plan.scenario.week {
             week::configure(&mut params, number);
@@ -116,11 +129,13 @@ impl Cluster {
             size_max = year::size_max(self.plan.seed);
         }
         params.bootstrap = self.bootstrap(initial, &id, &params.region);
+
         self.by_addr.insert(addr.clone(), number);
         self.by_name.insert(id.clone(), number);
         // New gateways join regions of the scenario only.
         let home = initial.keys().position(|listed| *listed == region).expect("a region of the scenario");
         self.net.add(home, self.plan.scenario.distance);
+
         let store = self.new_store();
         let drift = self.plan.rates[Fault::Drift];
         let skew = self.plan.rates[Fault::Skew];
@@ -128,6 +143,7 @@ impl Cluster {
         let skew_ms = ((2.0 * self.rng.unit() - 1.0) * skew * 1000.0) as i64;
         self.injected[Fault::Drift] += u64::from(drift_ppm != 0);
         self.injected[Fault::Skew] += u64::from(skew_ms != 0);
+
         let channels = (0..self.plan.scenario.load.channels).map(channel_id).collect();
         let voter = Voter { node: id.clone(), store };
         self.members.push(Gateway {
@@ -160,32 +176,34 @@ impl Cluster {
 
     fn params(&self, id: &NodeId, region: &RegionId, addr: &Addr, initial: &BTreeMap<RegionId, Vec<NodeId>>) -> Params {
         let ms = std::time::Duration::from_millis;
-        let timing = &self.plan.scenario.timing;
-        let mut params = Params::new(CLUSTER, id.clone(), region.clone(), addr.clone());
         let scenario = &self.plan.scenario;
+        let Scenario { timing, top, .. } = scenario;
+
+        let mut params = Params::new(CLUSTER, id.clone(), region.clone(), addr.clone());
         let listed = initial.iter().take(if scenario.founded { FIRST_REGIONS } else { usize::MAX });
         params.initial_voters = listed.map(|(region, nodes)| (region.clone(), nodes.clone())).collect();
         params.uplink.metered = initial.keys().rev().take(scenario.metered).any(|metered| metered == region);
-        params.uplink.idle_factor = scenario.top.idle_factor;
-        params.scope = self.plan.scenario.scope;
+        params.uplink.idle_factor = top.idle_factor;
+        params.scope = scenario.scope;
         params.gossip.redial_max = ms(2_000);
+
         params.consensus.heartbeat_interval = ms(timing.heartbeat_ms);
         params.consensus.election_timeout = ms(timing.election_timeout_ms);
         params.consensus.checkpoint_interval = ms(timing.checkpoint_ms);
         params.consensus.voter_replace_after = ms(timing.voter_replace_after_ms);
         params.consensus.voters_max = timing.voters_max;
         params.consensus.bodies_kept = timing.bodies_kept;
-        let top = &self.plan.scenario.top;
+        params.top.heartbeat_interval = ms(top.heartbeat_ms);
+        params.top.election_timeout = ms(top.election_timeout_ms);
+        params.top.checkpoint_interval = ms(top.checkpoint_ms);
+
         // Uplink traffic is measured with one block per hour, as in production.
         if scenario.history && scenario.expect.uplink_mb_per_day_max.is_none() {
             params.history = past::params();
         }
-        if self.plan.scenario.alarms {
+        if scenario.alarms {
             params.alarms = alarms::params(id);
         }
-        params.top.heartbeat_interval = ms(top.heartbeat_ms);
-        params.top.election_timeout = ms(top.election_timeout_ms);
-        params.top.checkpoint_interval = ms(top.checkpoint_ms);
         params
     }
 
@@ -193,14 +211,16 @@ impl Cluster {
     /// Where there are many observers, each contacts two gateways of its region instead.
     fn bootstrap(&mut self, initial: &BTreeMap<RegionId, Vec<NodeId>>, own: &NodeId, home: &RegionId) -> Vec<Addr> {
         let votes = initial[home].contains(own);
-        if self.plan.scenario.founded && (votes || self.plan.scenario.observers <= MANY_OBSERVERS) {
-            return initial[home].iter().filter(|id| *id != own).map(|id| format!("{id}:7400").into()).collect();
-        }
-        if !votes && self.plan.scenario.observers > MANY_OBSERVERS {
+        let has_many_observers = self.plan.scenario.observers > MANY_OBSERVERS;
+        if !votes && has_many_observers {
             let in_region: Vec<&Gateway> = self.members.iter().filter(|member| member.params.region == *home).collect();
             return (0..2).map(|_| in_region[self.rng.below(in_region.len())].addr.clone()).collect();
         }
-        initial.values().flatten().filter(|id| *id != own).map(|id| format!("{id}:7400").into()).collect()
+
+        if self.plan.scenario.founded {
+            return addresses_except(own, initial[home].iter());
+        }
+        addresses_except(own, initial.values().flatten())
     }
 
     /// Restarts unjoined gateways with a valid bootstrap address, as an operator would, if all of theirs are stale.
@@ -210,8 +230,8 @@ impl Cluster {
         for m in 0..self.members.len() {
             let member = &self.members[m];
             let known = &member.params.bootstrap;
-            let exists = |at: &Addr| self.by_addr.contains_key(at);
-            if member.disk.store().cluster.is_none() && !known.is_empty() && !known.iter().any(exists) {
+            let is_stranded = !known.is_empty() && !known.iter().any(|addr| self.by_addr.contains_key(addr));
+            if member.disk.store().cluster.is_none() && is_stranded {
                 self.crash(m, true);
                 self.members[m].params.bootstrap = vec![good.clone()];
             }
@@ -236,11 +256,13 @@ impl Cluster {
         if self.must_join(m) {
             return;
         }
+
         let origin = self.rng.below(1 << 40) as u64;
         let seed = self.rng.bits();
         let at = self.queue.now();
         self.excuse_short_death(m);
         self.oracles.spread.began(&self.members[m].id);
+
         let member = &mut self.members[m];
         member.clock.reboot(at, origin);
         member.life += 1;
@@ -256,6 +278,7 @@ impl Cluster {
         member.wake_at = u64::MAX;
         member.lateness = Lateness::default();
         member.paused_until = 0;
+
         let (identity, mut recovered) = member.disk.recover();
         recovered.history = self.plan.scenario.history.then(|| member.store.reopen(&member.voter));
         let acknowledged = self.oracles.acks.recovered(&member.id, member.disk.store());
@@ -269,6 +292,7 @@ impl Cluster {
         if self.plan.scenario.year {
             member.store.history.follow(LiveRules::new(node.fusion_rules().clone()), member.params.region.clone());
         }
+
         self.oracles.history.disturbed(at);
         self.oracles.merges.reborn(m);
         let restored = self.restored(m, agreed);
@@ -276,6 +300,7 @@ impl Cluster {
         self.trace.remark(at, self.members[m].id.as_str(), format_args!("starts"));
         self.check("acknowledged", acknowledged);
         self.check("merge", restored);
+
         self.note_start(m);
         if self.plan.scenario.history && !self.plan.scenario.year {
             self.start_delivery(m);
@@ -302,11 +327,13 @@ impl Cluster {
         if self.members[m].node.is_none() {
             return;
         }
+
         self.note_change();
         let at_risk = self.at_risk_with(m);
         self.members[m].node = None;
         let at = self.queue.now();
         self.trace.remark(at, self.members[m].id.as_str(), format_args!("dies"));
+
         let keep = self.rng.below(self.members[m].disk.unsynced() + 1);
         let Gateway { disk, voter, .. } = &mut self.members[m];
         let oracles = &mut self.oracles;
@@ -316,6 +343,7 @@ impl Cluster {
                 answer = oracles.durable(Actor { voter, store }, record);
             }
         });
+
         self.members[m].wake_at = u64::MAX;
         self.members[m].died = at;
         self.members[m].lingers_until = if fin { self.draw_linger() } else { at };
@@ -354,6 +382,11 @@ fn initial_names(scenario: &Scenario) -> Vec<(String, String, bool)> {
         }
     }
     names
+}
+
+/// The addresses of these gateways, without that of `own`.
+fn addresses_except<'a>(own: &NodeId, nodes: impl Iterator<Item = &'a NodeId>) -> Vec<Addr> {
+    nodes.filter(|node| *node != own).map(|node| format!("{node}:7400").into()).collect()
 }
 
 fn node_id(name: &str) -> NodeId {

@@ -41,6 +41,7 @@ use crate::trace::Trace;
 use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::GroupId;
+use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::work::Work;
 
 /// Result of a run.
@@ -79,6 +80,7 @@ pub fn run_watched(plan: &Plan, trace: Trace, on_progress: &mut dyn FnMut(Progre
     let mut cluster = Cluster::new(plan, trace);
     cluster.populate();
     cluster.start_faults();
+
     if plan.scenario.week {
         cluster.start_week();
     } else if plan.scenario.year {
@@ -87,6 +89,7 @@ pub fn run_watched(plan: &Plan, trace: Trace, on_progress: &mut dyn FnMut(Progre
         cluster.start_load();
         cluster.start_phases();
     }
+
     cluster.run(on_progress);
     cluster.report()
 }
@@ -191,12 +194,14 @@ impl Cluster {
 
     fn handle_event(&mut self, event: SimEvent) {
         let Some(event) = self.wait_for_processor(event) else { return };
+
         if let Some(member) = self.target(&event)
             && self.members[member].paused_until > self.queue.now()
         {
             let until = self.members[member].paused_until;
             return self.queue.at(until, event);
         }
+
         match event {
             SimEvent::Served(event) => self.handle_event(*event),
             SimEvent::Start { member } => self.start(member),
@@ -287,6 +292,7 @@ impl Cluster {
         let counting = self.is_counting();
         let member = &mut self.members[m];
         let Some(node) = member.node.as_mut() else { return };
+
         self.trace.event(at, member.id.as_str(), &event);
         if let Event::Received { message, .. } = &event
             && counting
@@ -296,9 +302,11 @@ impl Cluster {
         if self.plan.scenario.history {
             self.oracles.history.told(at, &member.id, &event);
         }
+
         let mut fx = mem::take(&mut self.fx);
         node.handle(event, member.clock.now(at), &mut fx);
         self.steps += 1;
+
         let cut = self.mid_step_crash(fx.len());
         for (i, effect) in fx.drain(..).enumerate() {
             if self.violation.is_some() || self.members[m].node.is_none() {
@@ -311,6 +319,7 @@ impl Cluster {
             }
         }
         self.fx = fx;
+
         self.check_access(m);
         self.check_rules(m);
         if cut.is_some() {
@@ -324,6 +333,7 @@ impl Cluster {
         let at = self.queue.now();
         self.trace.effect(at, self.members[m].id.as_str(), &effect);
         self.check_confirmation(m, &effect);
+
         match effect {
             Effect::Dial { addr } => self.dial(m, addr),
             Effect::Send { link, message, notify } => self.send(m, link, message, notify),
@@ -368,25 +378,31 @@ impl Cluster {
             Effect::Query { message } => self.on_query(m, *message),
             Effect::Tell { letter } => self.send_notification(m, letter),
             Effect::Reply { request, reply } => self.on_reply(m, request, reply),
-            Effect::Changed { key, entry } => {
-                self.check_origin(m, &key);
-                if key.origin == self.members[m].id {
-                    self.oracles.spread.wrote(&key.origin, &key.channel);
-                    self.note_written(&key, entry.stamp);
-                }
-                if self.is_counting() {
-                    if key.origin != self.members[m].id {
-                        self.oracles.spread.held(&key.origin, entry.stamp, truth(at));
-                    }
-                    self.follow(m, &key, &entry);
-                }
-                let answer = self.oracles.merges.changed(m, &key, &entry);
-                self.check("merge", answer);
-            }
+            Effect::Changed { key, entry } => self.on_changed(m, &key, &entry),
             Effect::Roster { changes: _ } => {}
             Effect::Notice(notice) => self.on_notice(m, &notice),
             Effect::Stop { why } => self.on_stop(m, why),
         }
+    }
+
+    /// Shows the oracles an entry that has changed in a gateway's replica.
+    fn on_changed(&mut self, m: usize, key: &Key, entry: &Entry) {
+        self.check_origin(m, key);
+
+        let is_own = key.origin == self.members[m].id;
+        if is_own {
+            self.oracles.spread.wrote(&key.origin, &key.channel);
+            self.note_written(key, entry.stamp);
+        }
+        if self.is_counting() {
+            if !is_own {
+                self.oracles.spread.held(&key.origin, entry.stamp, truth(self.queue.now()));
+            }
+            self.follow(m, key, entry);
+        }
+
+        let answer = self.oracles.merges.changed(m, key, entry);
+        self.check("merge", answer);
     }
 
     fn on_wake(&mut self, m: usize, incarnation: u32, at: u64) {
@@ -397,12 +413,14 @@ impl Cluster {
         }
         member.wake_at = u64::MAX;
         self.note_lateness(m, at);
+
         let member = &mut self.members[m];
         let Some(node) = &member.node else { return };
         // The deadline may be later by now than when this wake was scheduled.
         if member.clock.when(node.deadline()) > now {
             return self.schedule_wake(m);
         }
+
         member.spins = if member.spins.0 == now { (now, member.spins.1 + 1) } else { (now, 0) };
         if member.spins.1 > SPINS_MAX {
             let spins = Err(format!("{} repeatedly asks to be woken at the same instant", member.id));
@@ -428,6 +446,7 @@ impl Cluster {
         if self.members[m].life != incarnation {
             return;
         }
+
         let Gateway { disk, voter, .. } = &mut self.members[m];
         let oracles = &mut self.oracles;
         let mut answer = Ok(());
@@ -440,6 +459,7 @@ impl Cluster {
             self.queue.at(due, SimEvent::Disk { member: m, life: incarnation });
         }
         self.end_on(answer);
+
         let Some(seq) = synced else { return };
         if self.members[m].paused_until > at {
             let until = self.members[m].paused_until;

@@ -9,7 +9,7 @@ use crate::oracles::history::Times;
 use crate::queue::SimEvent;
 use sensorctl_core::delivery::{ChainQueue, ChainTask, Delivery, Lane, PLAN_INTERVAL, Selection, channel};
 use sensorctl_core::event::Event;
-use sensorctl_core::id::{Index, NodeId};
+use sensorctl_core::id::Index;
 use sensorctl_core::series::{Dated, Series, Source};
 use sensorctl_core::system::{ChainProgress, OutputSettings};
 use sensorctl_core::time::Wall;
@@ -68,6 +68,7 @@ impl Cluster {
         let requests = if self.is_after_week_faults() { WEEK_FINAL_REQUESTS } else { REQUESTS };
         let Target { has, arrivals, estimates, deliveries, .. } = &mut self.target;
         let (Some(node), Some(delivery)) = (member.node.as_ref(), deliveries.get_mut(&m)) else { return };
+
         let now = node.believed(member.clock.now(at));
         let plan = delivery.plan(node, now);
         let mut repeated = Vec::new();
@@ -77,15 +78,18 @@ impl Cluster {
                 delivery.on_down(now.mono + RETRY);
                 break;
             }
+
             // Check only readings of the sender's region for duplicates: a hub may resend the last hour of a metered
             // site.
-            let is_local = |node: &NodeId| self.members[self.by_name[node]].params.region == member.params.region;
-            for reading in sent.iter().filter(|((origin, _), _)| is_local(origin)) {
-                repeated.extend(arrivals.insert(reading.clone(), at).map(|first| (first, Some(reading.clone()))));
+            for reading @ ((origin, _), _) in &sent {
+                if self.members[self.by_name[origin]].params.region == member.params.region {
+                    repeated.extend(arrivals.insert(reading.clone(), at).map(|first| (first, Some(reading.clone()))));
+                }
             }
             has.extend(sent);
             delivery.on_progress(&task.progress);
         }
+
         // Only `week` sends estimates. Other scenarios end when all replicas are equal, and the entry with the progress
         // of estimates changes with every checkpoint.
         if let Some(after) = plan.estimates_after
@@ -105,14 +109,16 @@ impl Cluster {
                 next = index.next();
             }
         }
-        let is_excused = |(first, reading): &(u64, Option<_>)| {
-            self.may_repeat(*first) || reading.as_ref().is_some_and(|reading| self.may_be_adopted(reading))
-        };
-        if let Some((first, reading)) = repeated.iter().find(|it| !is_excused(it)) {
+
+        let unexcused = repeated.iter().find(|(first, reading)| {
+            !self.may_repeat(*first) && !reading.as_ref().is_some_and(|reading| self.may_be_adopted(reading))
+        });
+        if let Some((first, reading)) = unexcused {
             let seconds = first / 1_000_000;
             let why = format!("{} sends again what the database got at {seconds} s: {reading:?}", member.id);
             self.check("delivered once", Err(why));
         }
+
         for (channel, output_progress) in plan.publish {
             self.step(m, Event::Serving { channel, serving: output_progress });
         }
@@ -132,13 +138,11 @@ impl Dated for Row {
 fn send(task: &mut ChainTask, store: &HistoryStore, now: Wall, request_size: usize, requests: usize) -> Times {
     let selection = Selection { sensors: &|_, _| true, times: ChainProgress::ALL_TIMES };
     let live_from = Wall::from_millis(now.as_millis().saturating_sub(LIVE_AGE_MS));
-    let rows = |series: Series| {
-        series.iter().flat_map(|(source, all)| all.iter().map(|sample| Row(source.clone(), sample.time))).collect()
-    };
+
     let mut queue = ChainQueue::default();
     let mut sent = Times::new();
     for _ in 0..requests {
-        queue.fill(task, store, &selection, (live_from, request_size), rows);
+        queue.fill(task, store, &selection, (live_from, request_size), rows_of);
         for lane in [Lane::Live, Lane::Backlog] {
             let waiting = queue.waiting(lane);
             let Some(last) = waiting.iter().take(request_size).next_back() else { continue };
@@ -151,4 +155,8 @@ fn send(task: &mut ChainTask, store: &HistoryStore, now: Wall, request_size: usi
         }
     }
     sent
+}
+
+fn rows_of(series: Series) -> Vec<Row> {
+    series.iter().flat_map(|(source, all)| all.iter().map(|sample| Row(source.clone(), sample.time))).collect()
 }

@@ -31,6 +31,7 @@ impl Cluster {
                 self.step(m, Event::Kept { seq, outcome: Err("the disk is full".to_owned()) });
             }
         }
+
         while let Some(seq) = self.keep_next(m, up_to) {
             let Gateway { node, store, .. } = &mut self.members[m];
             if let (Some(node), true) = (node, store.history.needs_rollup()) {
@@ -85,8 +86,9 @@ impl Cluster {
         if !self.keeps_all_readings() {
             return Times::new();
         }
-        let others = || (0..self.members.len()).filter(|other| *other != m);
-        let elsewhere: VecSet<_> = others().flat_map(|other| self.payloads_of(other)).collect();
+
+        let others = (0..self.members.len()).filter(|other| *other != m);
+        let elsewhere: VecSet<_> = others.flat_map(|other| self.payloads_of(other)).collect();
         let uncopied = self.payloads_of(m).into_iter().filter(|payload| !elsewhere.contains(payload));
         uncopied.flat_map(|payload| times(&payload).collect::<Vec<_>>()).chain(self.unpacked_of(m)).collect()
     }
@@ -135,14 +137,14 @@ impl Cluster {
         if self.keeps_all_readings() {
             let all = 0..self.members.len();
             let payloads: VecSet<_> = all.clone().flat_map(|other| self.payloads_of(other)).collect();
-            for reading in
-                payloads.iter().flat_map(|payload| times(payload)).chain(all.flat_map(|other| self.unpacked_of(other)))
-            {
+            let packed = payloads.iter().flat_map(|payload| times(payload));
+            for reading in packed.chain(all.flat_map(|other| self.unpacked_of(other))) {
                 if lost.is_empty() {
                     break;
                 }
                 lost.remove(&reading);
             }
+
             let answer = self.oracles.history.lost(now, &self.members[m].id, &lost);
             self.check("history", answer);
         }
@@ -154,24 +156,30 @@ impl Cluster {
         if !self.plan.scenario.history {
             return None;
         }
-        let duplicate = |Gateway { voter, store, .. }: &Gateway| {
+
+        for Gateway { voter, store, .. } in &self.members {
             let [tail, _] = store.history.stored_segments();
-            self.oracles.history.duplicate(voter, &store.history.all_blocks().collect::<Vec<_>>(), &tail)
-        };
-        if let Some(why) = self.members.iter().find_map(duplicate) {
-            return Some(("stored once", why));
+            if let Some(why) =
+                self.oracles.history.duplicate(voter, &store.history.all_blocks().collect::<Vec<_>>(), &tail)
+            {
+                return Some(("stored once", why));
+            }
         }
+
+        let oracle = &self.oracles.history;
         let stored: Vec<Times> = (0..self.members.len()).map(|m| self.stored_by(m)).collect();
-        let is_flat = !self.is_hierarchical();
-        let lacking = self.oracles.history.lacking(&stored, HOLDERS.min(self.region_size_min()));
-        let lacking = lacking.or_else(|| self.unreplicated_metered_reading(&stored));
-        let at_home = |(member, stored): (&Gateway, &Times)| self.oracles.history.lacking_at(&member.id, stored);
-        let lacking = lacking.or_else(|| self.members.iter().zip(&stored).find_map(at_home));
-        let undelivered = || self.oracles.history.undelivered(&self.target.has).map(|why| ("delivered", why));
-        lacking
-            .or_else(|| if is_flat { self.diverging_chain() } else { None })
-            .map(|why| ("history", why))
-            .or_else(undelivered)
+        let lacking = oracle
+            .lacking(&stored, HOLDERS.min(self.region_size_min()))
+            .or_else(|| self.unreplicated_metered_reading(&stored))
+            .or_else(|| {
+                self.members.iter().zip(&stored).find_map(|(member, stored)| oracle.lacking_at(&member.id, stored))
+            })
+            .or_else(|| if self.is_hierarchical() { None } else { self.diverging_chain() });
+        if let Some(why) = lacking {
+            return Some(("history", why));
+        }
+
+        Some(("delivered", oracle.undelivered(&self.target.has)?))
     }
 
     fn region_size_min(&self) -> usize {
@@ -181,11 +189,14 @@ impl Cluster {
 
     /// A reading of a metered region's only gateway that no gateway of another region keeps (M6).
     fn unreplicated_metered_reading(&self, stored: &[Times]) -> Option<String> {
-        let all = || self.members.iter().zip(stored);
-        let hub: Times =
-            all().filter(|(member, _)| !member.params.uplink.metered).flat_map(|(_, stored)| stored.clone()).collect();
-        let mut sites = all().filter(|(member, _)| member.params.uplink.metered && self.region_size_min() == 1);
-        sites.find_map(|(member, stored)| {
+        if self.region_size_min() != 1 {
+            return None;
+        }
+
+        let (sites, others): (Vec<_>, Vec<_>) =
+            self.members.iter().zip(stored).partition(|(member, _)| member.params.uplink.metered);
+        let hub: Times = others.into_iter().flat_map(|(_, stored)| stored.clone()).collect();
+        sites.into_iter().find_map(|(member, stored)| {
             Some(format!("the hub lacks {:?} of {}", stored.difference(&hub).next()?, member.id))
         })
     }
@@ -197,6 +208,7 @@ impl Cluster {
                 chains.entry(chain).or_default().push((head.number, m));
             }
         }
+
         chains.into_iter().find_map(|(chain, stored)| {
             let newest = stored.iter().map(|(number, _)| *number).max()?;
             let up_to_date: Vec<usize> =

@@ -8,6 +8,7 @@ use crate::oracles::is_quorum;
 use crate::oracles::written::Written;
 use crate::queue::SimEvent;
 use sensorctl_core::id::{GroupId, Index, Voter};
+use sensorctl_core::ledger::document::Document;
 
 /// A quorum that works again must commit within this many election timeouts. That leaves time for elections, for new
 /// links, for clocks to be trusted again, and for fetching what a replaced leader left unfinished.
@@ -33,47 +34,56 @@ impl Cluster {
             self.rekey_stranded();
             self.recover_last_region();
         }
+
         match self.phase {
             Phase::Faults => {
                 self.end_counting();
-                return if self.plan.scenario.broken_rest { self.begin_quorum() } else { self.begin_healed() };
+                if self.plan.scenario.broken_rest { self.begin_quorum() } else { self.begin_healed() }
             }
-            Phase::Quorum => {
-                if self.is_outvoted() {
-                    // The newest voters are among the broken gateways: draw another quorum.
-                    self.open_all();
-                    return self.begin_quorum();
-                }
-                if self.has_committed(1) {
-                    self.begin_healed();
-                } else if self.is_late() {
-                    let stuck = Err(format!("a quorum works and does not commit; {}", self.describe()));
-                    return self.check("liveness", stuck);
-                }
-            }
-            Phase::Healed => match self
-                .divergence()
-                .map(|why| ("equal", why))
-                .or_else(|| self.unlike_rosters().map(|why| ("access", why)))
-                .or_else(|| self.history_violation())
-                .or_else(|| self.notification_violation())
-                .or_else(|| self.too_much_memory())
-                .or_else(|| self.unanswered_queries())
-            {
-                None => {
-                    self.oracles.spread.equal_us = Some(self.queue.now() - self.goal.begun);
-                    return self.phase = Phase::Done;
-                }
-                Some((oracle, why)) if self.is_late() => {
-                    let late = Err(format!("{why}; {}", self.describe()));
-                    return self.check(oracle, late);
-                }
-                Some(_) if self.plan.scenario.history => return self.queue.after(HISTORY_POLL_US, SimEvent::Look),
-                Some(_) => {}
-            },
-            Phase::Done => return,
+            Phase::Quorum => self.check_quorum_goal(),
+            Phase::Healed => self.check_healed_goal(),
+            Phase::Done => {}
+        }
+    }
+
+    /// Ends the phase once every group with a healthy quorum has committed.
+    fn check_quorum_goal(&mut self) {
+        if self.is_outvoted() {
+            // The newest voters are among the broken gateways: draw another quorum.
+            self.open_all();
+            return self.begin_quorum();
+        }
+
+        if self.has_committed(1) {
+            self.begin_healed();
+        } else if self.is_late() {
+            let stuck = Err(format!("a quorum works and does not commit; {}", self.describe()));
+            return self.check("liveness", stuck);
         }
         self.queue.after(POLL_US, SimEvent::Look);
+    }
+
+    /// Ends the run once all final checks pass.
+    fn check_healed_goal(&mut self) {
+        let unmet = self
+            .divergence()
+            .map(|why| ("equal", why))
+            .or_else(|| self.unlike_rosters().map(|why| ("access", why)))
+            .or_else(|| self.history_violation())
+            .or_else(|| self.notification_violation())
+            .or_else(|| self.too_much_memory())
+            .or_else(|| self.unanswered_queries());
+        let Some((oracle, why)) = unmet else {
+            self.oracles.spread.equal_us = Some(self.queue.now() - self.goal.begun);
+            self.phase = Phase::Done;
+            return;
+        };
+
+        if self.is_late() {
+            let late = Err(format!("{why}; {}", self.describe()));
+            return self.check(oracle, late);
+        }
+        self.queue.after(if self.plan.scenario.history { HISTORY_POLL_US } else { POLL_US }, SimEvent::Look);
     }
 
     /// The faults are over: checks what was measured against the expectations of the scenario.
@@ -81,12 +91,14 @@ impl Cluster {
         let expect = self.plan.scenario.expect.clone();
         let now = self.queue.now();
         self.settle_arrivals();
+
         let warm_at = (expect.warm_up_s * 1e6) as u64;
         // A run that was cut short ends before anything is measured.
         let Some(counted_us) = now.checked_sub(warm_at).filter(|us| *us > 0) else { return };
         for group in self.groups() {
             self.oracles.spread.committed(now, warm_at, &group);
         }
+
         let spread = &mut self.oracles.spread;
         spread.near = self.oracles.arrivals.near.clone();
         spread.far = self.oracles.arrivals.far.clone();
@@ -119,6 +131,11 @@ impl Cluster {
         self.oracles.ledger.newest(group).map(|at| at.index)
     }
 
+    /// The documents of a group that may be in force: its newest committed one, and all later ones.
+    pub(super) fn current_documents(&self, group: &GroupId) -> impl Iterator<Item = &Document> {
+        self.oracles.quorums.documents_from(group, self.newest_index(group).unwrap_or(Index(0)))
+    }
+
     fn is_late(&self) -> bool {
         self.queue.now() > self.goal.deadline
     }
@@ -134,14 +151,17 @@ impl Cluster {
 
     fn begin_quorum(&mut self) {
         let scenario = &self.plan.scenario;
-        let within = QUORUM_TIMEOUTS * scenario.timing.election_timeout_ms;
-        let within =
-            if self.is_hierarchical() { within + TOP_TIMEOUTS * scenario.top.election_timeout_ms } else { within };
-        self.set_goal(Phase::Quorum, within * 1000);
+        let mut within_ms = QUORUM_TIMEOUTS * scenario.timing.election_timeout_ms;
+        if self.is_hierarchical() {
+            within_ms += TOP_TIMEOUTS * scenario.top.election_timeout_ms;
+        }
+        self.set_goal(Phase::Quorum, within_ms * 1000);
+
         self.undo_all();
         self.net.calm(&mut self.queue);
-        let at = self.queue.now();
-        (0..self.members.len()).for_each(|m| self.set_up(m));
+        for m in 0..self.members.len() {
+            self.set_up(m);
+        }
         for m in 0..self.members.len() {
             // Replace a damaged store before the quorum is drawn. Otherwise the next start would replace it, and the
             // gateway would lose its vote.
@@ -149,22 +169,9 @@ impl Cluster {
                 self.lose_disk(m);
             }
         }
-        let mut healthy = BTreeSet::new();
-        let mut groups: Vec<GroupId> = self.groups().into_iter().filter(|group| *group != GroupId::Top).collect();
-        let founded = !self.is_hierarchical() || self.is_founded();
-        if self.is_hierarchical() && founded {
-            // H5: a minority of the regions may be lost. Only the others, and the top, must commit.
-            self.rng.shuffle(&mut groups);
-            groups.truncate(groups.len() / 2 + 1);
-            self.goal.committed_before.retain(|(group, _)| *group == GroupId::Top || groups.contains(group));
-        }
-        for group in groups {
-            if founded {
-                healthy.extend(self.draw_quorum(&group))
-            } else {
-                healthy.extend((0..self.members.len()).filter(|m| self.group_of(*m) == group))
-            }
-        }
+
+        let healthy = self.draw_healthy();
+        let at = self.queue.now();
         for m in 0..self.members.len() {
             self.members[m].paused_until = 0;
             self.members[m].dials_fail_until = 0;
@@ -179,8 +186,26 @@ impl Cluster {
                 self.leave_broken(m, &healthy);
             }
         }
+
         self.goal.healthy = healthy;
         self.queue.after(POLL_US, SimEvent::Look);
+    }
+
+    /// Draws the gateways that work in the quorum phase, and limits the goal to their groups.
+    fn draw_healthy(&mut self) -> BTreeSet<usize> {
+        let mut groups: Vec<GroupId> = self.groups().into_iter().filter(|group| *group != GroupId::Top).collect();
+        if self.is_hierarchical() {
+            if !self.is_founded() {
+                return (0..self.members.len()).collect();
+            }
+
+            // H5: a minority of the regions may be lost. Only the others, and the top, must commit.
+            self.rng.shuffle(&mut groups);
+            groups.truncate(groups.len() / 2 + 1);
+            self.goal.committed_before.retain(|(group, _)| *group == GroupId::Top || groups.contains(group));
+        }
+
+        groups.iter().flat_map(|group| self.draw_quorum(group)).collect()
     }
 
     /// True if a majority of the voters of each region takes part in the top. Before that every gateway is needed: the
@@ -188,6 +213,7 @@ impl Cluster {
     fn is_founded(&self) -> bool {
         let known = self.oracles.quorums.documents_from(&GroupId::Top, Index(0));
         let Some(newest) = known.max_by_key(|document| document.index_in(&GroupId::Top)) else { return false };
+
         let takes_part = |voter: &Voter| {
             let here = self.members.iter().find(|member| member.voter == *voter);
             here.is_some_and(|member| member.disk.store().hard(&GroupId::Top).is_some())
@@ -203,9 +229,7 @@ impl Cluster {
         let healthy = |voter: &Voter| self.goal.healthy.iter().any(|m| self.members[*m].voter == *voter);
         let present = |voter: &Voter| self.members.iter().any(|member| member.voter == *voter);
         self.goal.committed_before.iter().map(|(group, _)| group).any(|group| {
-            let from = self.newest_index(group).unwrap_or(Index(0));
-            let known = self.oracles.quorums.documents_from(group, from);
-            let mut voters = known.filter_map(|document| document.voters_in(group));
+            let mut voters = self.current_documents(group).filter_map(|document| document.voters_in(group));
             voters.any(|voters| !is_quorum(&voters, healthy) && is_quorum(&voters, present))
         })
     }
@@ -223,23 +247,21 @@ impl Cluster {
     /// a document, that is all members.
     fn draw_quorum(&mut self, group: &GroupId) -> Vec<usize> {
         let mut present: Vec<usize> = (0..self.members.len()).filter(|m| self.group_of(*m) == *group).collect();
-        let from = self.newest_index(group).unwrap_or(Index(0));
         let mut voters: Vec<_> =
-            self.oracles.quorums.documents_from(group, from).filter_map(|document| document.voters_in(group)).collect();
+            self.current_documents(group).filter_map(|document| document.voters_in(group)).collect();
         if self.is_hierarchical() {
             // The members must also be a quorum of the voters that this region has at the top.
-            let from = self.newest_index(&GroupId::Top).unwrap_or(Index(0));
-            let global = self.oracles.quorums.documents_from(&GroupId::Top, from);
-            voters.extend(global.filter_map(|document| document.voters_in(group)));
+            voters.extend(self.current_documents(&GroupId::Top).filter_map(|document| document.voters_in(group)));
         }
         if voters.is_empty() {
             return present;
         }
+
         self.rng.shuffle(&mut present);
         let mut quorum: Vec<usize> = Vec::new();
         for m in present {
-            let has = |voter: &Voter| quorum.iter().any(|q| self.members[*q].voter == *voter);
-            if voters.iter().all(|voters| is_quorum(voters, has)) {
+            let is_drawn = |voter: &Voter| quorum.iter().any(|q| self.members[*q].voter == *voter);
+            if voters.iter().all(|voters| is_quorum(voters, is_drawn)) {
                 break;
             }
             if voters.iter().any(|voters| voters.contains(&self.members[m].voter)) {
@@ -276,6 +298,7 @@ impl Cluster {
         let within_us = self.plan.scenario.expect.equal_within_ms.map_or(EQUAL_WITHIN_US, |ms| (ms * 1e3) as u64);
         let from_faults = self.phase == Phase::Faults;
         self.set_goal(Phase::Healed, within_us);
+
         self.undo_all();
         self.open_all();
         self.net.calm(&mut self.queue);
@@ -285,6 +308,7 @@ impl Cluster {
             self.members[m].dials_fail_until = 0;
             self.start(m);
         }
+
         if from_faults {
             self.queue.after(POLL_US, SimEvent::Look);
         }

@@ -62,6 +62,7 @@ impl Cluster {
                 let answer = QueryAnswer { id: query.id, by: me.clone(), route: query.route, outcome };
                 self.queue
                     .after(0, SimEvent::Query { member: m, message: Box::new(QueryMessage::QueryAnswer(answer)) });
+
                 let is_right = self.members[to].params.node == me && query.role <= role;
                 is_right.then_some(()).ok_or_else(|| format!("{me} got query {} for another gateway or role", query.id))
             }
@@ -85,19 +86,26 @@ impl Cluster {
         if !self.plan.scenario.queries {
             return None;
         }
+
         let healed_from = *self.queries.healed_from.get_or_insert(self.queries.sent.len() as u64);
         let pair_of = |id: u64| (self.queries.sent[id as usize].0, self.queries.sent[id as usize].1);
-        let outcomes = || self.queries.outcomes.range(healed_from..);
-        let answered: VecSet<_> = outcomes().filter(|(_, it)| it.is_ok()).map(|(id, _)| pair_of(*id)).collect();
-        let running: Vec<usize> = (0..self.members.len()).filter(|m| self.members[*m].node.is_some()).collect();
-        let knows = |(from, to): &(usize, usize)| {
-            let node = self.members[*from].node.as_ref();
-            node.is_some_and(|node| node.liveness_of(&self.members[*to].params.node) == Some(Liveness::Alive))
-        };
-        let pairs = running.iter().flat_map(|from| running.iter().map(move |to| (*from, *to)));
-        let missing: Vec<_> = pairs.filter(|pair| !answered.contains(pair)).filter(knows).collect();
+        let mut outcomes = self.queries.outcomes.range(healed_from..);
+        let answered: VecSet<_> =
+            outcomes.clone().filter(|(_, outcome)| outcome.is_ok()).map(|(id, _)| pair_of(*id)).collect();
+
+        let mut missing = Vec::new();
+        for (from, asker) in self.members.iter().enumerate() {
+            let Some(node) = &asker.node else { continue };
+            for (to, target) in self.members.iter().enumerate() {
+                let is_alive = target.node.is_some() && node.liveness_of(&target.id) == Some(Liveness::Alive);
+                if is_alive && !answered.contains(&(from, to)) {
+                    missing.push((from, to));
+                }
+            }
+        }
+
         let first = *missing.first()?;
-        let failed = outcomes().rfind(|(id, _)| pair_of(**id) == first).map(|(id, _)| *id);
+        let failed = outcomes.rfind(|(id, _)| pair_of(**id) == first).map(|(id, _)| *id);
         let asked: Vec<u64> = missing.into_iter().map(|(from, to)| self.query(from, to, Role::Read)).collect();
         Some(("queries", self.check_answered(failed.unwrap_or(asked[0])).err()?))
     }

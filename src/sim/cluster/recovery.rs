@@ -4,7 +4,7 @@ use crate::cluster::state::Cluster;
 use crate::oracles::is_quorum;
 use sensorctl_core::consensus::Group;
 use sensorctl_core::event::Command;
-use sensorctl_core::id::{GroupId, Index, NodeId};
+use sensorctl_core::id::{GroupId, NodeId};
 use sensorctl_core::rng::Rng;
 
 impl Cluster {
@@ -13,6 +13,7 @@ impl Cluster {
         if self.members.iter().any(|member| member.disk.store().cluster.is_none()) {
             return false;
         }
+
         let group = self.group_of(self.plan.scenario.nodes() - 1);
         let mut members: Vec<usize> = (0..self.members.len()).filter(|m| self.group_of(*m) == group).collect();
         rng.shuffle(&mut members);
@@ -22,6 +23,7 @@ impl Cluster {
             self.crash_for_a_while(m, true);
             self.lose_disk(m);
         }
+
         // The disk of a spared gateway that is down may have any entry.
         if spared.iter().all(|m| self.members[*m].node.is_some()) {
             self.oracles.acks.majority_wiped(|key, stamp| {
@@ -43,11 +45,8 @@ impl Cluster {
     pub(super) fn recover_region_of(&mut self, m: usize) {
         let region = self.members[m].params.region.clone();
         let group = GroupId::Region(region.clone());
-        let newest = self.newest_index(&group).unwrap_or(Index(0));
         let is_lost = self
-            .oracles
-            .quorums
-            .documents_from(&group, newest)
+            .current_documents(&group)
             .filter_map(|document| document.voters_in(&group))
             .any(|voters| !is_quorum(&voters, |voter| !self.lost.contains(voter)));
         let leader = self

@@ -215,6 +215,7 @@ impl Cluster {
         let (least, most) = plan.scenario.wan_ms;
         net.wan_us = (least * 500, most * 500);
         let fault_rng = Fault::ALL.iter().map(|_| rng.fork()).collect();
+
         Self {
             plan: plan.clone(),
             queue: Queue::default(),

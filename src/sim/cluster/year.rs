@@ -85,9 +85,12 @@ impl Cluster {
             self.phase = Phase::Done;
             return;
         }
+
         self.queue.after(ROUND / 2, SimEvent::Look);
         if now.is_multiple_of(ROUND) {
-            (0..self.members.len()).for_each(|m| self.report_round(m));
+            for m in 0..self.members.len() {
+                self.report_round(m);
+            }
         } else if now >= self.week.changed + SETTLED_AFTER {
             let mut rng = self.rng_for(0);
             if now >= self.year.queried + QUERY_INTERVAL {
@@ -104,6 +107,7 @@ impl Cluster {
         if self.members[m].node.as_ref().is_none_or(|node| node.group().is_none()) {
             return;
         }
+
         let now = self.queue.now();
         let mut rng = self.rng_for(1 + m as u64);
         self.year.reported.insert(m, now);
@@ -131,6 +135,7 @@ impl Cluster {
         if is_whole {
             self.year.without_power = None;
         }
+
         let fault = match rng.below(400) {
             0..8 => return self.strike_out(m, rng),
             8..18 => Fault::Restart,
@@ -141,6 +146,7 @@ impl Cluster {
             _ => return,
         };
         let days = 5 + rng.below(85) as u64;
+
         self.injected[fault] += 1;
         self.trace.remark(self.queue.now(), self.members[m].id.as_str(), format_args!("{}", fault.as_str()));
         self.note_change();
@@ -197,6 +203,7 @@ impl Cluster {
         let Some((node, reported)) = self.members[asker].node.as_ref().zip(self.year.reported.get(&origin)) else {
             return Ok(());
         };
+
         let now = truth(self.queue.now());
         let name = &self.members[origin].id;
         let pattern = Pattern::parse(&format!("{name}:**")).expect("a valid pattern");
@@ -206,6 +213,7 @@ impl Cluster {
         // A gateway without power may be measuring behind a broken link.
         let is_silent = self.members[origin].node.is_none() && self.year.without_power == Some(origin);
         check_claim(name, complete_until, if is_silent { truth(*reported) } else { now })?;
+
         let mut readings = Series::new();
         let mut hours = Table::new();
         let ago = |days: u64| Span::Hour.start(now - Duration::from_micros(days * DAY));
@@ -214,6 +222,7 @@ impl Cluster {
             series::merge(&mut readings, own_readings);
             series::fuller(&mut hours, own_hours);
         }
+
         let measured = &self.year.measured;
         for (channel, days) in [(SENSOR, READINGS_DAYS), (KEPT_SENSOR, KEPT_DAYS - 1)] {
             let times = ago(days).min(complete_until)..complete_until;

@@ -133,6 +133,7 @@ impl ModelNode {
         let params = ConsensusParams { election_timeout: TIMEOUT, voters_max: 7, ..ConsensusParams::default() };
         let accepted = registry.document(&durable.accepted.hash).clone();
         let committed = durable.committed.map(|at| registry.document(&at.hash).clone());
+
         let mut rng = Rng::new(1);
         let mut fx = Vec::new();
         let now = at(Mono::ZERO);
@@ -140,6 +141,7 @@ impl ModelNode {
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
         let me = registry.voters[index as usize].clone();
         let group = Group::recover(&mut cx, registry.group.clone(), me, params, durable.clone(), accepted, committed);
+
         let machine = match registry.group {
             GroupId::Region(_) => Machine::Region(Box::new(group)),
             GroupId::Top => {
@@ -186,7 +188,9 @@ impl ModelNode {
         let mut encoder = registry.encoder();
         self.group().encode_state(&self.writes, &mut encoder);
         encoder.hard(&self.durable);
-        self.unsynced.iter().for_each(|(_, hard)| encoder.hard(hard));
+        for (_, hard) in &self.unsynced {
+            encoder.hard(hard);
+        }
         registry.fingerprints(&encoder.tokens, &encoder.unordered)
     }
 
@@ -235,18 +239,7 @@ impl ModelNode {
                 let message = message.clone();
                 self.receive_relayed(registry, asker, message)
             }
-            Payload::Answer { via, message } => {
-                let via = registry.voters[*via as usize].clone();
-                let asker = self.group().me().node.clone();
-                let answer = answer_of(registry, self.node_index, asker, vec![message.clone().into()]);
-                self.act(registry, None, |machine, cx, known| {
-                    let Machine::Top { hierarchy, lead } = machine else { return };
-                    let answers = hierarchy.on_relay_answer(cx.now.mono, &via, answer);
-                    for message in answers.iter().filter_map(Carried::in_agreement) {
-                        hierarchy.group_mut(cx, *lead).on_message(cx, known, message);
-                    }
-                })
-            }
+            Payload::Answer { via, message } => self.receive_answer(registry, *via, message.clone()),
             Payload::Content { from, hash } => {
                 let from = registry.voters[*from as usize].node.clone();
                 let hash = *hash;
@@ -257,6 +250,21 @@ impl ModelNode {
         }
     }
 
+    /// Receives a voter's answer, which the relay `via` brings back.
+    fn receive_answer(&self, registry: &mut Registry, via: u8, message: AgreementMessage) -> StepResult {
+        let via = registry.voters[via as usize].clone();
+        let asker = self.group().me().node.clone();
+        let answer = answer_of(registry, self.node_index, asker, vec![message.into()]);
+
+        self.act(registry, None, |machine, cx, known| {
+            let Machine::Top { hierarchy, lead } = machine else { return };
+            let answers = hierarchy.on_relay_answer(cx.now.mono, &via, answer);
+            for message in answers.iter().filter_map(Carried::in_agreement) {
+                hierarchy.group_mut(cx, *lead).on_message(cx, known, message);
+            }
+        })
+    }
+
     /// Receives a request from another region through a relay. The first two gateways of a region relay it themselves;
     /// the others get it through the first. The production relay code decides what to forward.
     fn receive_relayed(&self, registry: &mut Registry, asker: u8, message: AgreementMessage) -> StepResult {
@@ -264,6 +272,7 @@ impl ModelNode {
             registry.neighbours(self.node_index).map(|index| registry.voters[index as usize].node.clone()).collect();
         let asker = registry.voters[asker as usize].clone();
         let question = Relay { asker: asker.node.clone(), seq: SEQ, to: all, message: message.into() };
+
         let via = relay_of(registry, self.node_index);
         let (from, question) = if via == self.node_index {
             (asker, question)
@@ -282,6 +291,7 @@ impl ModelNode {
             };
             (registry.voters[via as usize].clone(), passed)
         };
+
         self.act(registry, None, |machine, cx, known| {
             let Machine::Top { hierarchy, lead } = machine else { return };
             let question = hierarchy.on_relay(cx.now.mono, &from, &question, &|_| true);
@@ -302,6 +312,7 @@ impl ModelNode {
                 cx.now = at(cx.now.mono + STEP);
             }
             group.on_deadline(cx);
+
             let term = group.hard().term.next();
             let me = group.me().clone();
             for voter in group.voters().iter().filter(|voter| **voter != me) {
@@ -356,9 +367,12 @@ impl ModelNode {
         let others = registry.voters.iter().enumerate().filter(|(index, _)| *index != self.node_index as usize);
         let answers: Vec<HeartbeatAck> = others.map(|(_, voter)| self.answer(registry, voter, None)).collect();
         let snapshot = self.snapshot();
+
         self.act(registry, None, |machine, cx, known| {
             let group = machine.group_mut(cx);
-            answers.iter().for_each(|ack| group.on_heartbeat_ack(cx, ack));
+            for ack in &answers {
+                group.on_heartbeat_ack(cx, ack);
+            }
             group.plan_voters(cx, &[], &unwanted);
             group.propose(cx, known, snapshot);
         })
@@ -380,20 +394,23 @@ impl ModelNode {
         newcomer: u8,
         answers: &[(u8, Option<Position>)],
     ) -> (StepResult, bool) {
-        let member = |voter: &Voter| Candidate { voter: voter.clone(), alive: true, since: Duration::from_secs(1) };
         let other = Voter { node: NodeId::new("n9").expect("a good name"), store: StoreId(9) };
         let newcomer = registry.voters[newcomer as usize].clone();
         // Voters are added in pairs. The second one never takes part.
-        let members = [member(&newcomer), member(&other)];
+        let members =
+            [newcomer.clone(), other].map(|voter| Candidate { voter, alive: true, since: Duration::from_secs(1) });
         let answers: Vec<HeartbeatAck> = answers
             .iter()
             .map(|(index, holds)| self.answer(registry, &registry.voters[*index as usize], *holds))
             .collect();
         let snapshot = self.snapshot();
+
         let mut proposed = false;
         let result = self.act(registry, None, |machine, cx, known| {
             let group = machine.group_mut(cx);
-            answers.iter().for_each(|ack| group.on_heartbeat_ack(cx, ack));
+            for ack in &answers {
+                group.on_heartbeat_ack(cx, ack);
+            }
             group.plan_voters(cx, &members, &BTreeSet::new());
             proposed = group.is_changing();
             if proposed { group.propose(cx, known, snapshot) } else { group.on_peer_up(&newcomer.node) }
@@ -439,11 +456,13 @@ impl ModelNode {
         let now = at(next.at + STEP);
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut next.writes, fx: &mut fx };
         let mut known = KnownDocuments { registry, stored: own.into_iter().flatten().collect() };
+
         act(&mut next.machine, &mut cx, &mut known);
         next.at = cx.now.mono;
         let facts = next.machine.take_facts(&mut cx);
         // The wait of the relay is over, so the clock moves on.
         next.at = next.at + RELAY_TIMEOUT * 2;
+
         let mut claims = Vec::new();
         for effect in fx {
             match effect {
@@ -463,6 +482,7 @@ impl ModelNode {
                 _ => {}
             }
         }
+
         let sent = facts.into_iter().flat_map(|fact| route(registry, next.node_index, fact)).collect();
         StepResult { member: next, sent, claims }
     }
@@ -489,12 +509,7 @@ fn route(registry: &mut Registry, index: u8, fact: hierarchy::Fact) -> Vec<u32> 
             ask(registry, index, &relay)
         }
         hierarchy::Fact::Send { to, message: Message::Relay(RelayMessage::RelayAnswer(answer)) } => {
-            let Some(asker) = registry.node_index(&answer.asker) else { return Vec::new() };
-            let answers =
-                if to == answer.asker { answer.answers } else { relayed_answer(registry, index, &to, asker, answer) };
-            let messages = answers.iter().filter_map(|carried| modelled(carried.in_agreement()?.clone()));
-            let via = relay_of(registry, index);
-            messages.map(|message| registry.packet(asker, Payload::Answer { via, message })).collect()
+            pass_back(registry, index, &to, answer)
         }
         hierarchy::Fact::Send {
             message:
@@ -515,6 +530,16 @@ fn route(registry: &mut Registry, index: u8, fact: hierarchy::Fact) -> Vec<u32> 
         }
         hierarchy::Fact::Group(_) => Vec::new(),
     }
+}
+
+/// The ids of the messages that reach the requester when a voter sends its answer to `to`: a relay, or the requester.
+fn pass_back(registry: &mut Registry, index: u8, to: &NodeId, answer: RelayAnswer) -> Vec<u32> {
+    let Some(asker) = registry.node_index(&answer.asker) else { return Vec::new() };
+    let answers = if *to == answer.asker { answer.answers } else { relayed_answer(registry, index, to, asker, answer) };
+
+    let messages = answers.iter().filter_map(|carried| modelled(carried.in_agreement()?.clone()));
+    let via = relay_of(registry, index);
+    messages.map(|message| registry.packet(asker, Payload::Answer { via, message })).collect()
 }
 
 /// A request to another region: one message per addressed voter. The relay is chosen on receipt.
@@ -572,6 +597,7 @@ fn relayed_answer(registry: &Registry, voter: u8, relay: &NodeId, asker: u8, ans
     let asker = &registry.voters[asker as usize];
     let via = registry.node_index(relay).expect("the relay takes part");
     let mut relay = relay_at(registry, via);
+
     let beat = Heartbeat {
         group: registry.group.clone(),
         term: Term(1),
@@ -582,9 +608,11 @@ fn relayed_answer(registry: &Registry, voter: u8, relay: &NodeId, asker: u8, ans
     let message = AgreementMessage::Heartbeat(beat).into();
     let to = registry.neighbours(via).map(|index| registry.voters[index as usize].node.clone()).collect();
     let question = Relay { asker: asker.node.clone(), seq: SEQ, to, message };
+
     relay.on_relay(Mono::ZERO, asker, &question, &|_| true);
     relay.on_relay_answer(Mono::ZERO, voter, answer);
     relay.pass_back_due(Mono::ZERO + RELAY_TIMEOUT);
+
     facts_of(&mut relay)
         .into_iter()
         .filter_map(|fact| match fact {

@@ -59,12 +59,12 @@ impl Registry {
     /// regions can be renamed to each other, and so can the voters within a region. With several regions, the first
     /// voter of each keeps its place, since it leads the region at the start.
     pub(super) fn new(regions: usize, voters: usize, others: usize) -> Self {
-        let id =
-            |i: usize| Voter { node: NodeId::new(&format!("n{i}")).expect("a good name"), store: StoreId(i as u128) };
+        let ids = (0..regions * voters + others)
+            .map(|i| Voter { node: NodeId::new(&format!("n{i}")).expect("a good name"), store: StoreId(i as u128) });
         let renamings = if regions == 1 { renamings(voters) } else { renamings_of_regions(regions, voters) };
         let group = if regions == 1 { GroupId::Region(region(0)) } else { GroupId::Top };
         Self {
-            voters: (0..regions * voters + others).map(id).collect(),
+            voters: ids.collect(),
             group,
             regions,
             voters_each: voters,
@@ -126,6 +126,7 @@ impl Registry {
         if self.documents.contains_key(&document.hash()) {
             return;
         }
+
         let header = document.header();
         let all = header.voters.iter().filter_map(|voter| self.node_index(&voter.node));
         let voters = all.fold(0, |all, index| all | 1 << index);
@@ -137,6 +138,7 @@ impl Registry {
             parent.map_or(Token::Number(0), Token::Document),
             Token::Nodes(voters),
         ];
+
         let fingerprints = (0..self.renamings()).map(|renaming| self.fingerprint(&tokens, renaming) as u64).collect();
         self.documents.insert(document.hash(), self.contents.len() as u32);
         self.contents.push((document.clone(), fingerprints));
@@ -149,11 +151,11 @@ impl Registry {
 
     /// Fingerprints of a described state under every renaming.
     pub(super) fn fingerprints(&self, tokens: &[Token], unordered: &[Vec<Token>]) -> Fingerprints {
-        let fingerprint = |renaming: usize| {
+        let fingerprints = (0..self.renamings()).map(|renaming| {
             let items = unordered.iter().map(|item| self.fingerprint(item, renaming).rotate_left(64));
             items.fold(self.fingerprint(tokens, renaming), u128::wrapping_add)
-        };
-        (0..self.renamings()).map(fingerprint).collect()
+        });
+        fingerprints.collect()
     }
 
     fn fingerprint(&self, tokens: &[Token], renaming: usize) -> u128 {
@@ -189,6 +191,7 @@ impl Registry {
             }
             Payload::Content { .. } => encoder.number(50),
         }
+
         let mut tokens = std::mem::take(&mut encoder.tokens);
         match &payload {
             Payload::Message(_) => {}
@@ -199,6 +202,7 @@ impl Registry {
             }
         }
         tokens.push(Token::Node(to));
+
         let fingerprints = self.fingerprints(&tokens, &[]);
         *self.packet_numbers.entry(fingerprints[0]).or_insert_with(|| {
             self.packets.push(Packet { to, payload, fingerprints });
@@ -208,9 +212,9 @@ impl Registry {
 
     /// Creates the genesis document, which lists all initial voters.
     pub(super) fn genesis(&mut self) -> Document {
-        let of = |n: usize| (region(n), self.voters[n * self.voters_each..][..self.voters_each].to_vec());
-        let first: BTreeMap<_, _> = (0..self.regions).map(of).collect();
-        let genesis = Document::genesis("model", first).expect("there are voters");
+        let first =
+            (0..self.regions).map(|n| (region(n), self.voters[n * self.voters_each..][..self.voters_each].to_vec()));
+        let genesis = Document::genesis("model", first.collect()).expect("there are voters");
         self.adopt(&genesis);
         genesis
     }
@@ -244,12 +248,14 @@ fn renamed(mask: u64, names: &[u8]) -> u64 {
 fn renamings(voters: usize) -> Vec<Vec<u8>> {
     let mut all = BTreeSet::from([Vec::new()]);
     for _ in 0..voters {
-        let longer = |some: &Vec<u8>| {
-            let free = (0..voters as u8).filter(|name| !some.contains(name)).collect::<Vec<_>>();
-            free.into_iter().map(|name| [some.as_slice(), &[name]].concat()).collect::<Vec<_>>()
-        };
-        all = all.iter().flat_map(longer).collect();
+        let mut longer = BTreeSet::new();
+        for prefix in &all {
+            let free = (0..voters as u8).filter(|name| !prefix.contains(name));
+            longer.extend(free.map(|name| [prefix.as_slice(), &[name]].concat()));
+        }
+        all = longer;
     }
+
     let others: Vec<u8> = (voters as u8..64).collect();
     all.into_iter().map(|some| [some.as_slice(), &others].concat()).collect()
 }
@@ -261,16 +267,17 @@ fn renamings_of_regions(regions: usize, voters: usize) -> Vec<Vec<u8>> {
     // Each item is an order of the regions, and the numbers given so far.
     let mut all: Vec<(Vec<u8>, Vec<u8>)> = renamings(regions).into_iter().map(|order| (order, Vec::new())).collect();
     for index in 0..regions {
-        let longer = |(order, names): &(Vec<u8>, Vec<u8>)| {
+        let mut longer = Vec::new();
+        for (order, names) in &all {
             let first = order[index] * voters as u8;
-            let one = |inner: &Vec<u8>| {
-                let others = inner[..voters - 1].iter().map(|name| first + 1 + name);
-                (order.clone(), names.iter().copied().chain([first]).chain(others).collect())
-            };
-            inner.iter().map(one).collect::<Vec<_>>()
-        };
-        all = all.iter().flat_map(longer).collect();
+            for within_region in &inner {
+                let others = within_region[..voters - 1].iter().map(|name| first + 1 + name);
+                longer.push((order.clone(), names.iter().copied().chain([first]).chain(others).collect()));
+            }
+        }
+        all = longer;
     }
+
     let others = (regions * voters) as u8..64;
     all.into_iter().map(|(_, names)| names.into_iter().chain(others.clone()).collect()).collect()
 }

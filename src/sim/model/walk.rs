@@ -98,7 +98,7 @@ struct Walk<'a> {
     history_numbers: BTreeMap<u128, u32>,
     /// For each state of a gateway, the results of its steps.
     outcomes: Vec<BTreeMap<u32, Rc<[Outcome]>>>,
-    remembered: usize,
+    cached_steps: usize,
     seen: FingerprintSet,
     report: ModelReport,
 }
@@ -115,7 +115,7 @@ impl<'a> Walk<'a> {
             histories: Vec::new(),
             history_numbers: BTreeMap::new(),
             outcomes: Vec::new(),
-            remembered: 0,
+            cached_steps: 0,
             seen: FingerprintSet::new(),
             report: ModelReport { complete: true, ..ModelReport::default() },
         }
@@ -149,18 +149,21 @@ impl<'a> Walk<'a> {
                 self.report.complete = false;
                 continue;
             }
+
             for index in 0..state.members.len() as u8 {
                 for step in self.steps(&state, index) {
-                    if let Err((broken, late)) = self.follow(&state, index, step, |next, late| {
+                    let followed = self.follow(&state, index, step, |next, late| {
                         let link = Link { index, step, late, before: path.clone() };
                         stack.push((next, Some(Rc::new(link)), depth + 1));
-                    }) {
+                    });
+                    if let Err((broken, late)) = followed {
                         let last = Link { index, step, late, before: path.clone() };
                         self.report.violation = Some((broken, self.describe_path(Some(&Rc::new(last)))));
                         return;
                     }
                 }
             }
+
             self.report.depth = self.report.depth.max(depth);
             if self.report.states >= reported_at {
                 reported_at = self.report.states + REPORT_EVERY;
@@ -177,6 +180,7 @@ impl<'a> Walk<'a> {
         let hard = member.group().hard();
         let leads = member.group().is_leader();
         let spent = state.spent;
+
         // Terms and checkpoints are limited in each epoch.
         let in_epoch = |number: u64| number - Index(number).epoch_start().get();
         if self.bounds.recovery && hard.accepted.index.epoch() == 0 {
@@ -188,6 +192,7 @@ impl<'a> Walk<'a> {
         if in_epoch(hard.term.get()) < self.bounds.terms && member.group().is_voter() && member.leads() {
             steps.push(Step::TimeOut);
         }
+
         if leads && member.group().is_settled() && in_epoch(hard.accepted.index.get()) < self.bounds.checkpoints {
             steps.push(Step::Propose);
             let voters = member.group().voters();
@@ -201,22 +206,27 @@ impl<'a> Walk<'a> {
                 steps.push(Step::Add);
             }
         }
+
         if !member.unsynced.is_empty() {
             steps.push(Step::Sync);
         }
         if spent.crashes < self.bounds.crashes {
             steps.push(Step::Crash);
         }
+
         if self.registry.is_top() {
             // An old leader may learn of its successor only much later. Until then two gateways consider themselves the
             // leader of the region.
             let mut others = self.registry.neighbours(index).filter(|other| *other != index);
-            match member.leads() {
-                false if spent.region_leaders < self.bounds.region_leaders => steps.push(Step::LeadRegion),
-                true if others.any(|other| self.member(state, other).leads()) => steps.push(Step::LoseRegion),
-                _ => {}
+            if member.leads() {
+                if others.any(|other| self.member(state, other).leads()) {
+                    steps.push(Step::LoseRegion);
+                }
+            } else if spent.region_leaders < self.bounds.region_leaders {
+                steps.push(Step::LeadRegion);
             }
         }
+
         let received = state.sent.iter().filter(|sent| self.registry.packets[**sent as usize].to == index);
         steps.extend(received.map(|sent| Step::Receive(*sent)));
         steps
@@ -245,14 +255,16 @@ impl<'a> Walk<'a> {
             Step::LeadRegion => spent.region_leaders += 1,
             _ => {}
         }
+
         let outcomes = match step {
             Step::Add => {
                 let (result, proposed) = self.add(state, index);
                 spent.additions += u8::from(proposed);
                 self.outcomes(number, result).into()
             }
-            step => self.remembered(number, step),
+            step => self.cached_outcomes(number, step),
         };
+
         for outcome in outcomes.iter() {
             self.report.steps += 1;
             let begins = outcome.late && self.members[number as usize].0.unsynced.is_empty();
@@ -260,12 +272,14 @@ impl<'a> Walk<'a> {
             if spent.late_writes > self.bounds.late_writes {
                 continue;
             }
+
             let newly_sent = outcome.sent.iter().filter(|sent| state.sent.binary_search(sent).is_err());
             let newly_sent: Vec<u32> = newly_sent.copied().collect();
             let silent = newly_sent.is_empty() && outcome.claims.is_empty();
             if silent && outcome.member == number && spent == state.spent {
                 continue;
             }
+
             let mut next = State { spent, ..state.clone() };
             next.members[index as usize] = outcome.member;
             for sent in newly_sent {
@@ -278,6 +292,7 @@ impl<'a> Walk<'a> {
             for claim in &outcome.claims {
                 self.check_claim(&mut next, index, claim).map_err(|broken| (broken, outcome.late))?;
             }
+
             if self.seen.insert(self.fingerprint(&next)) {
                 self.report.states += 1;
                 self.note(step, &outcome.claims, spent.additions > state.spent.additions);
@@ -318,7 +333,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Results of a step of a gateway. Computed once, then remembered.
-    fn remembered(&mut self, number: u32, step: Step) -> Rc<[Outcome]> {
+    fn cached_outcomes(&mut self, number: u32, step: Step) -> Rc<[Outcome]> {
         let code = match step {
             Step::Receive(packet) => 32 + packet,
             Step::TimeOut => 0,
@@ -334,6 +349,7 @@ impl<'a> Walk<'a> {
         if let Some(known) = self.outcomes[number as usize].get(&code) {
             return known.clone();
         }
+
         let member = &self.members[number as usize].0;
         let registry = &mut self.registry;
         let result = match step {
@@ -352,11 +368,14 @@ impl<'a> Walk<'a> {
             Step::Add => unreachable!("the result depends on other gateways too"),
         };
         let outcomes: Rc<[Outcome]> = self.outcomes(number, result).into();
-        if self.remembered >= CACHED_STEPS_MAX {
-            self.outcomes.iter_mut().for_each(BTreeMap::clear);
-            self.remembered = 0;
+
+        if self.cached_steps >= CACHED_STEPS_MAX {
+            for cached in &mut self.outcomes {
+                cached.clear();
+            }
+            self.cached_steps = 0;
         }
-        self.remembered += 1;
+        self.cached_steps += 1;
         self.outcomes[number as usize].insert(code, outcomes.clone());
         outcomes
     }
@@ -413,13 +432,14 @@ impl<'a> Walk<'a> {
         let spent = state.spent;
         let few = [spent.crashes, spent.late_writes, spent.additions, spent.removals, spent.region_leaders, 0, 0, 0];
         let spent = u128::from(u64::from_le_bytes(few));
-        let fingerprint = |renaming: usize| {
+
+        let fingerprints = (0..self.registry.renamings()).map(|renaming| {
             let members = state.members.iter().map(|number| self.members[*number as usize].1[renaming]);
             let sent = state.sent.iter().map(|sent| self.registry.packets[*sent as usize].fingerprints[renaming]);
             let history = self.histories[state.history as usize].1[renaming];
             members.chain(sent).fold(history, u128::wrapping_add)
-        };
-        let least = (0..self.registry.renamings()).map(fingerprint).min().expect("the identity renaming exists");
+        });
+        let least = fingerprints.min().expect("the identity renaming exists");
         least.wrapping_add(spent.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835))
     }
 
@@ -441,6 +461,7 @@ impl<'a> Walk<'a> {
         if !message.is_said_by(&self.registry.voters[node_index as usize]) {
             return Err(format!("a relay changes an answer of n{node_index} to {message:?}"));
         }
+
         let is_request = matches!(
             message,
             AgreementMessage::Heartbeat(_)
@@ -450,28 +471,10 @@ impl<'a> Walk<'a> {
         if is_request && !self.member(state, node_index).leads() {
             return Err(format!("n{node_index} does not lead its region, and sends {message:?}"));
         }
+
         match message {
-            AgreementMessage::ElectionVote(vote) if vote.granted && !vote.pre => {
-                let candidate = &self.registry.voters[packet.to as usize];
-                let voted = durable.voted_for.as_ref() == Some(candidate) && durable.term == vote.term;
-                if !voted && durable.term <= vote.term {
-                    return Err(format!(
-                        "n{node_index} grants term {} to n{} before it is durable",
-                        vote.term, packet.to
-                    ));
-                }
-                let other = state.sent.iter().map(|sent| &self.registry.packets[*sent as usize]).find(|other| {
-                    let same = |other: &ElectionVote| other.voter == vote.voter && other.term == vote.term;
-                    let grants = |m: &ElectionVote| m.granted && !m.pre && same(m);
-                    matches!(message_in(&other.payload), Some(AgreementMessage::ElectionVote(m)) if grants(m))
-                        && other.to != packet.to
-                });
-                match other {
-                    Some(other) => {
-                        Err(format!("n{node_index} votes for n{} and n{} in term {}", other.to, packet.to, vote.term))
-                    }
-                    None => Ok(()),
-                }
+            AgreementMessage::ElectionVote(vote) if is_binding(vote) => {
+                self.check_vote(state, node_index, packet.to, vote)
             }
             AgreementMessage::CheckpointAck(CheckpointAck { accepted: true, term, index, .. })
                 if durable.accepted.pair() < (*term, *index) =>
@@ -480,6 +483,24 @@ impl<'a> Walk<'a> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Checks that a vote for the gateway `to` is durable, and the only one of its voter in that term.
+    fn check_vote(&self, state: &State, node_index: u8, to: u8, vote: &ElectionVote) -> Result<(), Broken> {
+        let durable = self.durable(state, node_index);
+        let candidate = &self.registry.voters[to as usize];
+        let is_durable = durable.voted_for.as_ref() == Some(candidate) && durable.term == vote.term;
+        if !is_durable && durable.term <= vote.term {
+            return Err(format!("n{node_index} grants term {} to n{to} before it is durable", vote.term));
+        }
+
+        for packet in state.sent.iter().map(|sent| &self.registry.packets[*sent as usize]) {
+            let Some(AgreementMessage::ElectionVote(other)) = message_in(&packet.payload) else { continue };
+            if is_binding(other) && other.voter == vote.voter && other.term == vote.term && packet.to != to {
+                return Err(format!("n{node_index} votes for n{} and n{to} in term {}", packet.to, vote.term));
+            }
+        }
+        Ok(())
     }
 
     /// Checks a new leader. C3, H1, H3: a quorum of the voters in its accepted document has voted for it, durably.
@@ -491,14 +512,18 @@ impl<'a> Walk<'a> {
             let durable = self.durable(state, self.registry.node_index(&voter.node).expect("every voter takes part"));
             durable.term > term || (durable.term == term && durable.voted_for.as_ref() == Some(me))
         };
-        match is_quorum(&voters, voted) {
-            _ if !member.leads() => Err(format!("n{index} leads in term {term} and does not lead its region")),
-            _ if Index(term.get()).epoch() != member.group().hard().accepted.index.epoch() => {
-                Err(format!("n{index} leads in term {term} with the voters of another epoch"))
-            }
-            true => Ok(()),
-            false => Err(format!("n{index} leads in term {term} without the durable votes of a quorum")),
+        let has_quorum = is_quorum(&voters, voted);
+
+        if !member.leads() {
+            return Err(format!("n{index} leads in term {term} and does not lead its region"));
         }
+        if Index(term.get()).epoch() != member.group().hard().accepted.index.epoch() {
+            return Err(format!("n{index} leads in term {term} with the voters of another epoch"));
+        }
+        if !has_quorum {
+            return Err(format!("n{index} leads in term {term} without the durable votes of a quorum"));
+        }
+        Ok(())
     }
 
     /// Checks a claim. There is one leader per term and one document per index, each document follows the one before,
@@ -507,6 +532,7 @@ impl<'a> Walk<'a> {
         if let Claim::Leads(term) = claim {
             self.check_leader(state, node_index, *term)?;
         }
+
         let mut history = self.histories[state.history as usize].0.clone();
         match claim {
             Claim::Raised => return Ok(()),
@@ -522,44 +548,48 @@ impl<'a> Walk<'a> {
             },
             Claim::Committed { position, term } => {
                 if let Some((_, first)) = history.committed.iter().find(|(index, _)| *index == position.index) {
-                    return if *first == position.hash {
-                        Ok(())
-                    } else {
-                        Err(format!(
-                            "{} and {} are committed at {}",
-                            first.short(),
-                            position.hash.short(),
-                            position.index
-                        ))
-                    };
-                }
-                let document = self.registry.document(&position.hash);
-                let parent = document.header().parent;
-                for (index, hash) in &history.committed {
-                    let after = self.registry.document(hash).header().parent;
-                    let follows = *index != Index(position.index.get().wrapping_sub(1)) || parent == Some(*hash);
-                    let leads = *index != position.index.next() || after == Some(position.hash);
-                    if !follows || !leads {
-                        return Err(format!(
-                            "{} and {index} are committed and do not follow each other",
-                            position.index
-                        ));
+                    if *first == position.hash {
+                        return Ok(());
                     }
+                    return Err(format!(
+                        "{} and {} are committed at {}",
+                        first.short(),
+                        position.hash.short(),
+                        position.index
+                    ));
                 }
-                let voters = document.voters_in(&self.registry.group).expect("a document of this group");
-                let holds = |voter: &Voter| {
-                    let node_index = self.registry.node_index(&voter.node).expect("every voter takes part");
-                    self.durable(state, node_index).accepted.pair() >= (*term, position.index)
-                };
-                let is_by_top = position.index.epoch() > 0 && position.index == position.index.epoch_start();
-                if !is_by_top && !is_quorum(&voters, holds) {
-                    return Err(format!("{} is committed in term {term}, and not durable on a quorum", position.index));
-                }
+                self.check_first_commit(state, *position, *term)?;
                 history.committed.push((position.index, position.hash));
                 history.committed.sort_unstable();
             }
         }
+
         state.history = self.number_history(history);
+        Ok(())
+    }
+
+    /// Checks that a newly committed document fits the committed ones beside it, and is durable on a quorum.
+    fn check_first_commit(&self, state: &State, position: Position, term: Term) -> Result<(), Broken> {
+        let document = self.registry.document(&position.hash);
+        for (index, hash) in &self.histories[state.history as usize].0.committed {
+            let is_previous = *index == Index(position.index.get().wrapping_sub(1));
+            let is_wrong_parent = is_previous && document.header().parent != Some(*hash);
+            let is_next = *index == position.index.next();
+            let is_wrong_child = is_next && self.registry.document(hash).header().parent != Some(position.hash);
+            if is_wrong_parent || is_wrong_child {
+                return Err(format!("{} and {index} are committed and do not follow each other", position.index));
+            }
+        }
+
+        let voters = document.voters_in(&self.registry.group).expect("a document of this group");
+        let holds = |voter: &Voter| {
+            let node_index = self.registry.node_index(&voter.node).expect("every voter takes part");
+            self.durable(state, node_index).accepted.pair() >= (term, position.index)
+        };
+        let is_by_top = position.index.epoch() > 0 && position.index == position.index.epoch_start();
+        if !is_by_top && !is_quorum(&voters, holds) {
+            return Err(format!("{} is committed in term {term}, and not durable on a quorum", position.index));
+        }
         Ok(())
     }
 
@@ -591,6 +621,11 @@ impl<'a> Walk<'a> {
         steps.reverse();
         steps
     }
+}
+
+/// Whether a vote is granted, and is no pre-vote.
+fn is_binding(vote: &ElectionVote) -> bool {
+    vote.granted && !vote.pre
 }
 
 /// The message in a payload, whether it was relayed or not.

@@ -71,12 +71,12 @@ impl Acks {
         if stamps.len() != write.channels.len() {
             return Err(format!("{} stamps for {} readings", stamps.len(), write.channels.len()));
         }
+
         for (channel, stamp) in write.channels.iter().zip(stamps) {
             let key = Key::new(write.node.clone(), channel.clone());
-            let on_disk = || store.own.get(channel).is_some_and(|entry| entry.stamp >= *stamp);
             let safe = match write.ack {
                 Ack::Memory => true,
-                Ack::Disk | Ack::Mirrored => on_disk(),
+                Ack::Disk | Ack::Mirrored => store.own.get(channel).is_some_and(|entry| entry.stamp >= *stamp),
                 Ack::Peers(k) => merges.holders(write.member, &key, *stamp) >= k as usize,
                 Ack::Checkpoint => in_checkpoint(&key, *stamp),
             };
@@ -86,12 +86,14 @@ impl Acks {
                     write.ack
                 ));
             }
+
             match write.ack {
                 Ack::Disk | Ack::Mirrored => drop(self.safe.insert(key, *stamp)),
                 Ack::Checkpoint => drop(self.agreed.insert(key, *stamp)),
                 Ack::Memory | Ack::Peers(_) => {}
             }
         }
+
         let level = match write.ack {
             Ack::Memory => "memory",
             Ack::Disk | Ack::Mirrored => "disk",

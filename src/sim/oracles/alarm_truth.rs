@@ -47,6 +47,15 @@ pub(crate) struct Absence<'a> {
     pub pause_min: Duration,
 }
 
+impl Absence<'_> {
+    /// Whether the measurements have a long enough pause that lasted until `from` or later.
+    fn has_pause(&self, measured: &[Measurement], from: Wall) -> bool {
+        let mut times: Vec<Wall> = measured.iter().map(|sample| sample.time).chain([self.now]).collect();
+        times.sort();
+        times.windows(2).any(|pair| from <= pair[1] && pair[0] + self.pause_min <= pair[1])
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct AlarmTruth {
     /// The last time at which one gateway could not reach another, or itself since it was down.
@@ -70,23 +79,27 @@ impl AlarmTruth {
     /// # Errors
     /// If neither a measurement nor a fault explains it.
     pub(crate) fn check_cause(&self, alarm: &Alarm, absence: &Absence<'_>) -> OracleResult {
-        let measured = alarm.about.sensor.as_ref().and_then(|it| self.measured.get(it)).map_or(&[][..], Vec::as_slice);
+        let measured =
+            alarm.about.sensor.as_ref().and_then(|sensor| self.measured.get(sensor)).map_or(&[][..], Vec::as_slice);
         let from = alarm.since - absence.noticed_within;
-        let was_apart = |a: &usize, b: &usize| [(*a, *b), (*b, *a)].iter().any(|it| self.apart.get(it) >= Some(&from));
-        let was_absent = absence.subjects.iter().any(|a| absence.witnesses.iter().any(|b| was_apart(a, b)));
-        let has_paused = || {
-            let mut times: Vec<Wall> = measured.iter().map(|it| it.time).chain([absence.now]).collect();
-            times.sort();
-            times.windows(2).any(|pair| from <= pair[1] && pair[0] + absence.pause_min <= pair[1])
-        };
+        let was_absent =
+            absence.subjects.iter().any(|a| absence.witnesses.iter().any(|b| self.were_apart(*a, *b, from)));
+
         let has_cause = match alarm.sight.cause {
-            Some(Cause::Above) => measured.iter().any(|it| it.is_beyond_limit && Some(it.value) == alarm.sight.value),
+            Some(Cause::Above) => {
+                measured.iter().any(|sample| sample.is_beyond_limit && Some(sample.value) == alarm.sight.value)
+            }
             _ if alarm.state == State::Over && alarm.ended != Some(Ending::Past) => true,
             Some(Cause::Lost) => was_absent,
-            Some(Cause::Silent | Cause::CannotTell) => was_absent || has_paused(),
+            Some(Cause::Silent | Cause::CannotTell) => was_absent || absence.has_pause(measured, from),
             _ => false,
         };
         if has_cause { Ok(()) } else { Err(format!("nothing that happened to {} justifies {alarm:?}", alarm.about)) }
+    }
+
+    /// Whether one of two gateways could not reach the other at `from` or later.
+    fn were_apart(&self, a: usize, b: usize, from: Wall) -> bool {
+        [(a, b), (b, a)].iter().any(|path| self.apart.get(path).is_some_and(|last| *last >= from))
     }
 
     /// The process that took a sensor's newest measurement, if a rule watched it.
@@ -96,7 +109,7 @@ impl AlarmTruth {
 
     /// The newest measurement of a sensor that was beyond the limit.
     pub(crate) fn last_beyond_limit(&self, sensor: &str) -> Option<Wall> {
-        self.measured.get(sensor)?.iter().rfind(|it| it.is_beyond_limit).map(|it| it.time)
+        self.measured.get(sensor)?.iter().rfind(|sample| sample.is_beyond_limit).map(|sample| sample.time)
     }
 
     /// A receiver has got a notification. `dead_since` is when the alarm's subject gateway died, if it is still dead.
@@ -109,16 +122,18 @@ impl AlarmTruth {
         if alarm.state == State::Over && dead_since.is_some_and(|died| died + SKEW_MAX < alarm.since) {
             return Err(format!("{} has been dead since {dead_since:?}, and its alarm ends: {alarm:?}", alarm.about));
         }
+
         let Some(sensor) = &alarm.about.sensor else { return Ok(()) };
         let mut measured = self.measured.get(sensor).into_iter().flatten();
-        let reported = measured.find(|it| Some(it.value) == alarm.sight.value);
+        let reported = measured.find(|sample| Some(sample.value) == alarm.sight.value);
         let alarms = self.notified.entry((sensor.clone(), notification.to.clone())).or_default();
+
         if !is_all_clear {
             let known =
                 alarms.entry(alarm.rang).or_insert(Notified { since: alarm.since, evidence: None, until: None });
-            known.since = reported.map_or(known.since, |it| it.time.min(known.since));
+            known.since = reported.map_or(known.since, |sample| sample.time.min(known.since));
             if !notification.unconfirmed {
-                known.evidence = known.evidence.max(reported.map(|it| it.time));
+                known.evidence = known.evidence.max(reported.map(|sample| sample.time));
             }
             if alarm.ended == Some(Ending::Past) {
                 known.since = known.since.min(alarm.since);
@@ -126,10 +141,13 @@ impl AlarmTruth {
             }
             return Ok(());
         }
+
         let known = alarms.get_mut(&alarm.rang);
         // An unconfirmed notification comes from a minority, which may not know what the majority has sent since.
         let evidence = if notification.unconfirmed { None } else { known.as_ref().and_then(|known| known.evidence) };
-        if reported.is_none_or(|it| it.is_beyond_limit || Some(it.time) < evidence) {
+        let is_justified =
+            reported.is_some_and(|sample| !sample.is_beyond_limit && evidence.is_none_or(|time| time <= sample.time));
+        if !is_justified {
             return Err(format!("{sensor} was beyond its limit at {evidence:?}, and is cleared by {reported:?}"));
         }
         if let Some(known) = known {
@@ -142,16 +160,15 @@ impl AlarmTruth {
     /// process.
     pub(crate) fn missed(&self, sensor: &str, receiver: &str, length: Duration, running: u32) -> Option<String> {
         let alarms = self.notified.get(&(sensor.to_owned(), receiver.to_owned()));
-        for of_process in
-            self.measured.get(sensor)?.chunk_by(|a, b| a.process == b.process).filter(|it| it[0].process.is_some())
-        {
+        let processes = self.measured.get(sensor)?.chunk_by(|a, b| a.process == b.process);
+        for of_process in processes.filter(|samples| samples[0].process.is_some()) {
             let end = of_process.last()?;
             for run in of_process.chunk_by(|a, b| a.is_beyond_limit == b.is_beyond_limit) {
                 let from = run.first()?.time;
                 let to = run.last()?.time;
-                let is_due = run[0].is_beyond_limit
-                    && from + length < to
-                    && (end.process == Some(running) || to + UPTIME_AFTER_EXCURSION < end.time);
+                let had_time = end.process == Some(running) || to + UPTIME_AFTER_EXCURSION < end.time;
+                let is_due = run[0].is_beyond_limit && from + length < to && had_time;
+
                 let covers =
                     |known: &Notified| known.since <= to + SKEW_MAX && known.until.is_none_or(|until| from <= until);
                 if is_due && !alarms.is_some_and(|alarms| alarms.values().any(covers)) {

@@ -56,6 +56,7 @@ impl Alarms {
         if document.header().rules.is_some() || (self.rules.newest() > 0 && index != index.epoch_start()) {
             self.rules.committed(document)?;
         }
+
         let (GroupId::Region(region), Some(alarms)) = (&document.header().group, &document.header().alarms) else {
             return Ok(());
         };
@@ -66,10 +67,13 @@ impl Alarms {
             if *known != identity {
                 return Err(format!("alarm {number:?} was {known:?}, and is {identity:?} in document {index}"));
             }
+
             self.since.insert(number.clone(), alarm.since);
             for (to, delivery) in &alarm.told {
                 let done = self.done.entry((number.clone(), to.clone())).or_insert((index, delivery.news));
-                if (index > done.0 && delivery.news < done.1) || (index < done.0 && delivery.news > done.1) {
+                let is_forgotten = index > done.0 && delivery.news < done.1;
+                let was_forgotten = index < done.0 && delivery.news > done.1;
+                if is_forgotten || was_forgotten {
                     return Err(format!("document {index} has forgotten that {to} was notified of alarm {number:?}"));
                 }
                 if index > done.0 {
@@ -128,7 +132,7 @@ impl Alarms {
         self.summaries.iter().any(|(region, to, summary)| {
             (region, to, &summary.rule, &summary.about) == (&number.0, receiver, rule, about)
                 && summary.since <= since
-                && Some(since) <= summary.over
+                && summary.over.is_some_and(|over| since <= over)
         })
     }
 
@@ -143,8 +147,10 @@ impl Alarms {
 
     /// A receiver that was never notified of an alarm, although a committed document requires it.
     pub fn untold(&self) -> Option<String> {
-        let is_told = |due| self.told.contains(due) || self.is_resumed(due) || self.is_summarized(due);
-        let (number, to) = self.done.keys().find(|due| !is_told(*due))?;
+        let (number, to) = self
+            .done
+            .keys()
+            .find(|due| !self.told.contains(*due) && !self.is_resumed(due) && !self.is_summarized(due))?;
         Some(format!("{to} was never notified of alarm {number:?}"))
     }
 

@@ -30,8 +30,13 @@ impl Measurements {
     /// Checks that an answer has exactly the readings of a channel in this time.
     pub(crate) fn check_readings(&self, source: &Source, times: Range<Wall>, answer: &Series) -> OracleResult {
         let right: Vec<(Wall, f64)> = self.between(source, times.clone()).collect();
-        let samples = answer.get(source).into_iter().flatten().filter(|it| times.contains(&it.time) && !it.is_struck());
-        let found: Vec<(Wall, f64)> = samples.filter_map(|it| Some((it.time, it.value?))).collect();
+        let samples = answer
+            .get(source)
+            .into_iter()
+            .flatten()
+            .filter(|sample| times.contains(&sample.time) && !sample.is_struck());
+        let found: Vec<(Wall, f64)> = samples.filter_map(|sample| Some((sample.time, sample.value?))).collect();
+
         let Some(at) = (0..right.len().max(found.len())).find(|at| right.get(*at) != found.get(*at)) else {
             return Ok(());
         };
@@ -43,16 +48,16 @@ impl Measurements {
     pub(crate) fn check_summaries(&self, node: &NodeId, required: Range<Wall>, answer: &Table) -> OracleResult {
         for source in self.0.keys().filter(|(origin, _)| origin == node) {
             let right = self.summaries(source);
-            let summary = |row: &Row| row.values.as_ref().map(|it| (row.from, (it.count, it.min, it.max, it.last)));
-            let found: BTreeMap<Wall, Summary> = answer.get(source).into_iter().flatten().filter_map(summary).collect();
-            let count = |all: &BTreeMap<Wall, Summary>, hour| all.get(hour).map_or(0, |(count, ..)| *count);
-            let is_wrong = |hour| {
-                count(&found, hour) > count(&right, hour)
-                    || required.contains(hour) && found.get(hour) != right.get(hour)
-            };
-            if let Some(hour) = right.keys().chain(found.keys()).find(|hour| is_wrong(*hour)) {
+            let found: BTreeMap<Wall, Summary> =
+                answer.get(source).into_iter().flatten().filter_map(summary_of).collect();
+
+            for hour in right.keys().chain(found.keys()) {
                 let [found, right] = [&found, &right].map(|all| all.get(hour));
-                return Err(format!("the hour {hour} of {node}/{} is {found:?} instead of {right:?}", source.1));
+                let [found_count, right_count] = [found, right].map(|summary| summary.map_or(0, |(count, ..)| *count));
+                let is_inexact = required.contains(hour) && found != right;
+                if found_count > right_count || is_inexact {
+                    return Err(format!("the hour {hour} of {node}/{} is {found:?} instead of {right:?}", source.1));
+                }
             }
         }
         Ok(())
@@ -74,6 +79,12 @@ impl Measurements {
         }
         hours
     }
+}
+
+/// The hour of a row, and its summary.
+fn summary_of(row: &Row) -> Option<(Wall, Summary)> {
+    let values = row.values.as_ref()?;
+    Some((row.from, (values.count, values.min, values.max, values.last)))
 }
 
 /// Checks that an answer is called complete at least up to the time until which its gateways have all readings.

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::oracles::ledger::Ledger;
 use crate::oracles::votes::Votes;
 use crate::oracles::{Actor, OracleResult, is_quorum};
-use sensorctl_core::id::{GroupId, Hash, Index, RegionId, Term, Voter};
+use sensorctl_core::id::{GroupId, Hash, RegionId, Term, Voter};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::relay::Carried;
 use sensorctl_core::notice::Notice;
@@ -100,8 +100,10 @@ impl Hierarchy {
 
     /// A gateway treats this document as the first of an epoch. A committed global document must contain it.
     pub(super) fn begins_epoch(&self, region: &RegionId, first: Hash, ledger: &Ledger) -> OracleResult {
-        let mut committed =
-            self.documents.values().filter(|it| ledger.is_committed(&GroupId::Top, it.header().index, it.hash()));
+        let mut committed = self
+            .documents
+            .values()
+            .filter(|document| ledger.is_committed(&GroupId::Top, document.header().index, document.hash()));
         if committed.any(|global| global.epoch_document(region).is_some_and(|referenced| referenced.hash() == first)) {
             return Ok(());
         }
@@ -118,6 +120,7 @@ impl Hierarchy {
             return Ok(());
         }
         self.documents.insert(document.hash(), document.clone());
+
         for (region, at) in &header.regions {
             if !ledger.is_committed(&GroupId::Region(region.clone()), at.index, at.hash) {
                 return Err(format!(
@@ -126,17 +129,17 @@ impl Hierarchy {
                 ));
             }
         }
-        let before = header.parent.and_then(|parent| self.documents.get(&parent));
-        let index = |document: &Document, region: &RegionId| -> Option<Index> {
-            document.header().regions.get(region).map(|at| at.index)
-        };
-        let falls = |before: &&Document| before.header().regions.keys().any(|r| index(document, r) < index(before, r));
-        match before.filter(falls) {
-            Some(_) => {
-                Err(format!("global document {} names an older checkpoint of a region than its parent", header.index))
+
+        let Some(parent) = header.parent.and_then(|parent| self.documents.get(&parent)) else { return Ok(()) };
+        for (region, before) in &parent.header().regions {
+            if header.regions.get(region).is_none_or(|at| at.index < before.index) {
+                return Err(format!(
+                    "global document {} names an older checkpoint of a region than its parent",
+                    header.index
+                ));
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 }
 
@@ -151,7 +154,7 @@ mod tests {
     use crate::oracles::samples::{document, main_group, voter, voters};
     use sensorctl_core::hard_state::{HardState, Position};
     use sensorctl_core::hlc::{Hlc, Stamp};
-    use sensorctl_core::id::{NodeId, Round};
+    use sensorctl_core::id::{Index, NodeId, Round};
     use sensorctl_core::ledger::document::{Counts, Header, RegionCheckpoint};
     use sensorctl_core::message::AgreementMessage;
     use sensorctl_core::message::agreement::HeartbeatAck;
@@ -203,6 +206,7 @@ mod tests {
             let at = Position { index: committed.header().index, hash: committed.hash() };
             ledger.committed(&main_group(), at).unwrap();
         }
+
         let global = |index: u64, parent: Option<Hash>, referenced: &Document| {
             let at = RegionCheckpoint {
                 index: referenced.header().index,
@@ -235,6 +239,7 @@ mod tests {
                 metered: Default::default(),
             })
         };
+
         let mut oracle = Hierarchy::default();
         let first = global(1, Some(Hash::of(b"x")), &two);
         assert_eq!(oracle.document(&first, &ledger), Ok(()));

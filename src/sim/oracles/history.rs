@@ -19,7 +19,7 @@ use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
 use sensorctl_core::ledger::document::{Chain, Document};
 use sensorctl_core::message::history::{HistoryConfirm, Medium};
 use sensorctl_core::series;
-use sensorctl_core::series::{Header, Kind, Row, Sealed, Series, Source, Span, Table};
+use sensorctl_core::series::{Header, Kind, Sealed, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 
@@ -95,27 +95,22 @@ impl History {
             Event::Sensed { readings } => (readings, None),
             Event::Asked { command: Command::Put { readings, ack }, request } => (readings, Some((request.0, *ack))),
             Event::Asked { command: Command::Correct { samples }, .. } => {
-                for (channel, sample) in
-                    samples.iter().flat_map(|(channel, all)| all.iter().map(move |it| (channel, it)))
-                {
-                    self.given
-                        .entry(((node.clone(), channel.clone()), sample.time))
-                        .or_default()
-                        .values
-                        .push(sample.value);
+                for (channel, corrections) in samples {
+                    for sample in corrections {
+                        let given = self.given.entry(((node.clone(), channel.clone()), sample.time)).or_default();
+                        given.values.push(sample.value);
+                    }
                 }
                 return;
             }
             _ => return,
         };
+
         for (channel, reading) in readings {
             let reading_of = ((node.clone(), channel.clone()), reading.time);
             if let Some((request, ack)) = request {
-                self.requested
-                    .entry(request)
-                    .or_insert_with(|| Write { ack, ..Write::default() })
-                    .readings
-                    .push(reading_of.clone());
+                let write = self.requested.entry(request).or_insert_with(|| Write { ack, ..Write::default() });
+                write.readings.push(reading_of.clone());
             }
             let given = self.given.entry(reading_of).or_default();
             given.values.push(reading.value);
@@ -148,13 +143,16 @@ impl History {
 
     /// An acknowledged reading of this gateway that is missing from `stored`.
     pub(crate) fn lacking_at(&self, node: &NodeId, stored: &Times) -> Option<String> {
-        let (((_, channel), time), ack) = self.lasting().find(|(it, _)| it.0.0 == *node && !stored.contains(*it))?;
+        let (((_, channel), time), ack) =
+            self.lasting().find(|(reading, _)| reading.0.0 == *node && !stored.contains(*reading))?;
         Some(format!("{node} lacks its {channel} of {time:?}, which it has acknowledged as {ack:?}"))
     }
 
     /// The acknowledged readings that a gateway was given before this virtual time.
     pub(crate) fn acknowledged_before(&self, node: &NodeId, time: u64) -> impl Iterator<Item = &(Source, Wall)> {
-        self.lasting().map(|(reading, _)| reading).filter(move |it| it.0.0 == *node && self.given[*it].at < time)
+        self.lasting()
+            .map(|(reading, _)| reading)
+            .filter(move |reading| reading.0.0 == *node && self.given[*reading].at < time)
     }
 
     /// The virtual time at which a gateway was given a reading.
@@ -193,8 +191,10 @@ impl History {
                     let before = previous.replace(block.header.id());
                     let is_new = !self.sealed.contains_key(&(block.chain(), block.header.number));
                     self.fits(&block.header, before.or_else(|| stored_id(&block.chain(), block.header.number - 1)))?;
+
                     let covered = self.covered.entry(block.chain()).or_default();
                     *covered = block.covers.max(*covered);
+
                     // A copy has no payload if the other holders have deleted it.
                     if !block.payload.as_deref().map_or(!is_new, |payload| block.header.holds(payload)) {
                         return Err("a block has another payload than its header says".to_owned());
@@ -238,28 +238,33 @@ impl History {
         if *medium == Medium::Memory || chain.node == keeper.node {
             return Ok(());
         }
+
         let covered = self.covered.get(chain).copied().unwrap_or_default();
-        let is_durable =
-            |position| position <= covered || self.copied.contains(&(keeper.clone(), chain.clone(), position));
-        match origins.iter().find(|position| !is_durable(**position)) {
-            Some(position) => {
-                Err(format!("{} confirms {position:?} of {}, which is not on its disk", keeper.node, chain.node))
+        for &position in origins {
+            if position > covered && !self.copied.contains(&(keeper.clone(), chain.clone(), position)) {
+                return Err(format!(
+                    "{} confirms {position:?} of {}, which is not on its disk",
+                    keeper.node, chain.node
+                ));
             }
-            None => Ok(()),
         }
+        Ok(())
     }
 
     /// A reading that the chain of `store` has more often than its sensor reported it.
     pub(crate) fn duplicate(&self, store: &Voter, blocks: &[Block], tail: &[Arc<Segment>]) -> Option<String> {
-        let blocks = || blocks.iter().filter(|block| block.chain() == *store && block.header.kind == Kind::Raw);
-        let covered = blocks().map(|block| block.covers).max().unwrap_or_default();
+        let blocks = blocks.iter().filter(|block| block.chain() == *store && block.header.kind == Kind::Raw);
+        let covered = blocks.clone().map(|block| block.covers).max().unwrap_or_default();
         let tail = tail.iter().filter(|segment| segment.place > covered).map(|segment| segment.samples.as_slice());
+
         let mut counts = BTreeMap::<_, usize>::new();
-        for reading in blocks().filter_map(|block| block.payload.as_deref()).chain(tail).flat_map(times) {
+        for reading in blocks.filter_map(|block| block.payload.as_deref()).chain(tail).flat_map(times) {
             *counts.entry(reading).or_default() += 1;
         }
-        let given = |reading: &(Source, Wall)| self.given.get(reading).map_or(0, |said| said.values.len());
-        let (((origin, channel), time), count) = counts.into_iter().find(|(reading, count)| *count > given(reading))?;
+
+        let (((origin, channel), time), count) = counts
+            .into_iter()
+            .find(|(reading, count)| *count > self.given.get(reading).map_or(0, |given| given.values.len()))?;
         Some(format!("the chain of {} has {origin}/{channel} of {time:?} {count} times", store.node))
     }
 
@@ -319,11 +324,13 @@ impl History {
         for write in self.requested.values_mut().chain(&mut self.promised) {
             write.crashed.insert(node.clone());
         }
+
         let readings: VecSet<_> = readings.into_iter().collect();
         if let Some((((origin, channel), time), ack)) = self.lasting().find(|(promised, _)| readings.contains(promised))
         {
             return Err(format!("{origin}/{channel} of {time:?} was acknowledged as {ack:?}, and is lost with {node}"));
         }
+
         for reading in readings {
             let age = self.given.get(reading).map_or(0, |given| now - given.at);
             if is_calm && age > COPIED_WITHIN_US {
@@ -349,29 +356,37 @@ impl History {
 /// Checks a rollup of the store `me` against the samples in the stored blocks: those of its chain, and all of its
 /// gateway's own if a former store has blocks of that time. An hour with adopted samples counts those of all chains.
 pub(crate) fn adds_up(me: &Voter, blocks: &[Block], rollup: &Sealed) -> OracleResult {
-    let overlaps = |block: &&Block| block.header.from <= rollup.to && block.header.to >= rollup.from;
+    let overlapping = blocks.iter().filter(|block| block.header.from <= rollup.to && block.header.to >= rollup.from);
     let others: VecSet<&NodeId> =
-        blocks.iter().filter(overlaps).filter(|block| block.chain() != *me).map(|block| &block.header.node).collect();
-    let raw = blocks.iter().filter(overlaps).filter(|block| block.header.kind == Kind::Raw);
+        overlapping.clone().filter(|block| block.chain() != *me).map(|block| &block.header.node).collect();
+    let raw = overlapping.filter(|block| block.header.kind == Kind::Raw);
     let stored: Vec<(bool, Series)> =
         raw.map(|block| (block.chain() == *me, unpacked(block.payload.as_deref().unwrap_or_default()))).collect();
+
     let own = stored.iter().filter(|(is_own, _)| *is_own).flat_map(|(_, series)| series);
     let own_hours: VecSet<(&Source, Wall)> =
         own.flat_map(|(source, all)| all.iter().map(move |sample| (source, Span::Hour.start(sample.time)))).collect();
     let mut samples = Series::new();
     for (is_own, series) in &stored {
         for (source, all) in series.iter().filter(|((node, _), _)| *is_own || others.contains(node)) {
-            let counts =
-                |it: &&series::Sample| source.0 == me.node || own_hours.contains(&(source, Span::Hour.start(it.time)));
-            samples.entry(source.clone()).or_default().extend(all.iter().filter(counts).cloned());
+            let counted = all
+                .iter()
+                .filter(|sample| source.0 == me.node || own_hours.contains(&(source, Span::Hour.start(sample.time))));
+            samples.entry(source.clone()).or_default().extend(counted.cloned());
         }
     }
-    samples.values_mut().for_each(series::resolve);
+
     let span = if rollup.kind == Kind::Hour { Span::Hour } else { Span::Minute };
-    let is_covered = |row: &Row| (rollup.from..=rollup.to).contains(&row.from);
-    let mut right: Table = samples.into_iter().map(|(source, all)| (source, series::rows(&all, span))).collect();
-    right.values_mut().for_each(|rows| rows.retain(is_covered));
-    right.retain(|_, rows| !rows.is_empty());
+    let mut right = Table::new();
+    for (source, mut all) in samples {
+        series::resolve(&mut all);
+        let mut rows = series::rows(&all, span);
+        rows.retain(|row| (rollup.from..=rollup.to).contains(&row.from));
+        if !rows.is_empty() {
+            right.insert(source, rows);
+        }
+    }
+
     match series::unpack_rows(&rollup.payload, |_, _| true) {
         Ok(found) if found == right => Ok(()),
         found => Err(format!("a rollup of {} should sum up {right:?}, but has {found:?}", me.node)),
@@ -380,10 +395,9 @@ pub(crate) fn adds_up(me: &Voter, blocks: &[Block], rollup: &Sealed) -> OracleRe
 
 /// Channel and time of all samples in these bytes.
 pub fn times(samples: &[u8]) -> impl Iterator<Item = (Source, Wall)> {
-    let each = |(source, samples): (Source, Vec<series::Sample>)| {
-        samples.into_iter().map(move |sample| (source.clone(), sample.time))
-    };
-    unpacked(samples).into_iter().flat_map(each)
+    unpacked(samples)
+        .into_iter()
+        .flat_map(|(source, samples)| samples.into_iter().map(move |sample| (source.clone(), sample.time)))
 }
 
 fn unpacked(samples: &[u8]) -> Series {

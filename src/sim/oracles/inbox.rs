@@ -54,10 +54,12 @@ impl Measured {
     /// and values of its first and last reading.
     pub(crate) fn upload(&mut self, member: usize, now: u64, length: u64) -> Option<[(u64, f64); 2]> {
         let uploads = self.uploads.entry(member).or_default();
-        let good = self.spells.get(&member)?.iter().rfind(|it| !it.is_warm && it.from + 3 * length <= it.to)?;
+        let good =
+            self.spells.get(&member)?.iter().rfind(|spell| !spell.is_warm && spell.from + 3 * length <= spell.to)?;
         if uploads.last().is_some_and(|(_, earlier)| good.from <= earlier.to) {
             return None;
         }
+
         // The offset makes the timestamp unique.
         let from = good.from + length + 7_000_000;
         let to = from + length;
@@ -67,15 +69,20 @@ impl Measured {
 
     /// A gateway was killed, and has lost the late readings that came after this time.
     pub(crate) fn excuse_uploads(&mut self, member: usize, after: u64) {
-        let uploads = self.uploads.get_mut(&member).into_iter().flatten();
-        uploads.filter(|(uploaded, _)| after < *uploaded).for_each(|(_, spell)| spell.is_due = false);
+        for (uploaded, spell) in self.uploads.get_mut(&member).into_iter().flatten() {
+            if after < *uploaded {
+                spell.is_due = false;
+            }
+        }
     }
 
     /// Excuses a missing notification for the sensor's latest excursion, because a silence applies to it.
     pub(crate) fn excuse_last(&mut self, member: usize) {
         // A restart splits an excursion into several spells, which have one alarm.
         let spells = self.spells.get_mut(&member).into_iter().flatten();
-        spells.rev().take_while(|spell| spell.is_warm).for_each(|spell| spell.is_due = false);
+        for spell in spells.rev().take_while(|spell| spell.is_warm) {
+            spell.is_due = false;
+        }
     }
 
     /// Excuses missing notifications of a gateway that has lost its disk, and with it everything that it had not sent.
@@ -90,7 +97,7 @@ impl Measured {
         for spell in self.spells.get_mut(&member).into_iter().flatten().chain(late) {
             let values = value_at(spell.began, true)..=value_at(spell.to, true);
             let began = alarm.rang.map_or(alarm.since, |rang| rang.min(alarm.since));
-            let overlaps = began <= truth(spell.to) && Some(truth(spell.from)) <= alarm.over;
+            let overlaps = began <= truth(spell.to) && alarm.over.is_some_and(|over| truth(spell.from) <= over);
             if overlaps || alarm.sight.value.is_some_and(|value| values.contains(&value)) {
                 spell.is_due = false;
             }
@@ -105,7 +112,11 @@ impl Measured {
 
     /// The start of an excursion of at least this length, of which the receiver was not notified.
     pub(crate) fn missed(&self, member: usize, length: u64) -> Option<u64> {
-        self.spells.get(&member)?.iter().find(|it| it.is_due && it.from + length <= it.to).map(|it| it.from)
+        self.spells
+            .get(&member)?
+            .iter()
+            .find(|spell| spell.is_due && spell.from + length <= spell.to)
+            .map(|spell| spell.from)
     }
 
     /// Like `missed`, for the excursions uploaded before this time.
@@ -143,12 +154,15 @@ impl Inbox {
         if alarm.ended == Some(Ending::Past) {
             return Ok(());
         }
+
         let fired = self.0.remove(&key).map(|(fired, _)| fired).filter(|fired| fired.rang == alarm.rang);
         let fired = fired.and_then(|fired| fired.sight.value);
-        let is_evidence =
-            |value: f64| value < WARM && fired.is_none_or(|fired| fired < WARM || fired - WARM < value - COLD);
         let value = alarm.sight.value;
-        if is_measured && alarm.ended.is_none() && !value.is_some_and(is_evidence) {
+        let has_evidence = value.is_some_and(|value| {
+            let is_newer = fired.is_none_or(|fired| fired < WARM || fired - WARM < value - COLD);
+            value < WARM && is_newer
+        });
+        if is_measured && alarm.ended.is_none() && !has_evidence {
             return Err(format!("{} has fired for {fired:?}, and is cleared by {value:?}", alarm.about));
         }
         Ok(())

@@ -31,6 +31,7 @@ impl Ledger {
         let parent = document.header().parent;
         let taken_at = document.header().taken_at.time;
         self.documents.insert(document.hash(), (parent, taken_at));
+
         let is_set_back = |before: &Hlc| self.skew_max.is_some_and(|skew| taken_at.wall() + skew < before.wall());
         match parent.and_then(|parent| self.documents.get(&parent)) {
             Some((_, before)) if *before >= taken_at && !is_set_back(before) => {
@@ -59,6 +60,7 @@ impl Ledger {
             }
             None => {}
         }
+
         let before = at.index.get().checked_sub(1).and_then(|before| chain.get(&Index(before)));
         let after = chain.get(&at.index.next());
         let parent = |hash: &Hash| self.documents.get(hash).and_then(|(parent, _)| *parent);
@@ -68,6 +70,7 @@ impl Ledger {
         if after.is_some_and(|after| parent(after).is_some_and(|parent| parent != at.hash)) {
             return Err(format!("{} of {group} is not the parent of {}", at.index, at.index.next()));
         }
+
         chain.insert(at.index, at.hash);
         Ok(false)
     }

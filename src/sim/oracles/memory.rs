@@ -46,6 +46,7 @@ pub fn within(size: ClusterSize, footprint: &Footprint) -> OracleResult {
     let entries = nodes * (channels + OWN_SYSTEM_CHANNELS + 2 * nodes);
     let remote = if regions > 1 { regions + REMOTE_LINKS } else { 0 };
     let links = region.min(LINKS_NEAR) + remote + LINKS_WANTED;
+
     let bounds = [
         ("entries", footprint.entries, entries),
         ("keys in outboxes", footprint.outbox, 0),
@@ -68,6 +69,7 @@ pub fn within(size: ClusterSize, footprint: &Footprint) -> OracleResult {
         // For each requester, its newest request of each of four kinds, and the response.
         ("relayed questions", footprint.relayed, 8 * nodes),
     ];
+
     match bounds.iter().find(|(_, is, most)| is > most) {
         Some((what, is, most)) => Err(format!("holds {is} {what}, {most} at most")),
         None => Ok(()),

@@ -39,6 +39,7 @@ impl Merges {
         if self.watched.is_some_and(|watched| member >= watched) && !key.channel.as_str().starts_with("put") {
             return Ok(());
         }
+
         self.grow(member);
         match self.held[member].get_mut(key) {
             Some(stored) if stored.supersedes(entry) => {
@@ -49,6 +50,7 @@ impl Merges {
                 self.held[member].insert(key.clone(), entry.clone());
             }
         }
+
         match self.ever[member].get_mut(key) {
             Some(ever) => *ever = entry.stamp.max(*ever),
             None => {
@@ -65,13 +67,15 @@ impl Merges {
 
     /// Number of gateways, without `except`, that have ever held this stamp of a key or a newer one.
     pub fn holders(&self, except: usize, key: &Key, stamp: Hlc) -> usize {
-        let holds = |ever: &BTreeMap<Key, Hlc>| ever.get(key).is_some_and(|stored| *stored >= stamp);
-        self.ever.iter().enumerate().filter(|(member, ever)| *member != except && holds(ever)).count()
+        let others = self.ever.iter().enumerate().filter(|(member, _)| *member != except);
+        others.filter_map(|(_, ever)| ever.get(key)).filter(|stored| **stored >= stamp).count()
     }
 
     /// An operator had an origin forgotten: older entries of it may follow.
     pub fn forgotten(&mut self, origin: &NodeId) {
-        self.held.iter_mut().for_each(|stored| stored.retain(|key, _| key.origin != *origin));
+        for stored in &mut self.held {
+            stored.retain(|key, _| key.origin != *origin);
+        }
     }
 
     /// One gateway has dropped entries of an origin: older ones may follow.

@@ -106,6 +106,7 @@ impl Oracles {
                 by_oracle("C2 votes", self.votes.durable(store, group, hard))?;
                 by_oracle("C4 accepted", quorums::held(actor.store, hard))?;
                 by_oracle("C9 ledger", self.ledger.durable(store, group, hard.committed))?;
+
                 self.quorums.accepted(group, actor.voter, hard.accepted);
                 if let Some(at) = hard.committed {
                     self.voters.holds(store, group, at);
@@ -141,11 +142,11 @@ impl Oracles {
     /// A gateway sends a message.
     pub fn sent(&mut self, actor: Actor<'_>, message: &Message) -> Result<(), Violation> {
         match message {
-            Message::Agreement(message) => self.said(actor, message),
+            Message::Agreement(message) => self.sent_agreement(actor, message),
             // Relays forward the requests and responses of others. The rules apply to the requester and the responding
             // voter.
             Message::Relay(RelayMessage::Relay(relay)) => match &relay.message {
-                Carried::Agreement(message) if relay.asker == actor.voter.node => self.said(actor, message),
+                Carried::Agreement(message) if relay.asker == actor.voter.node => self.sent_agreement(actor, message),
                 Carried::Agreement(_) | Carried::Content(_) => Ok(()),
             },
             Message::Relay(RelayMessage::RelayAnswer(answer)) => {
@@ -154,8 +155,9 @@ impl Oracles {
                         by_oracle("H3 relays", self.hierarchy.passed_on(actor.voter, carried))?;
                         continue;
                     }
+
                     if let Carried::Agreement(message) = carried {
-                        self.said(actor, message)?;
+                        self.sent_agreement(actor, message)?;
                     }
                     self.hierarchy.said(carried);
                 }
@@ -174,7 +176,7 @@ impl Oracles {
     }
 
     /// A gateway sends a consensus message in its own name.
-    fn said(&mut self, actor: Actor<'_>, message: &AgreementMessage) -> Result<(), Violation> {
+    fn sent_agreement(&mut self, actor: Actor<'_>, message: &AgreementMessage) -> Result<(), Violation> {
         match message {
             AgreementMessage::Heartbeat(beat) => {
                 by_oracle("one leader", self.leaders.speaks(&beat.group, beat.term, actor.voter))?;
@@ -188,6 +190,7 @@ impl Oracles {
                 by_oracle("one leader", self.leaders.speaks(&propose.group, propose.term, actor.voter))?;
                 by_oracle("C1 terms", terms::still_in(actor.store, &propose.group, propose.term))?;
                 by_oracle("H1 region leaders", self.hierarchy.speaks(&propose.group, actor.voter))?;
+
                 let at = Position { index: propose.index, hash: propose.hash };
                 by_oracle("C5 one proposal", self.leaders.proposes(&propose.group, propose.term, at))?;
             }
@@ -232,6 +235,7 @@ impl Oracles {
         if by_oracle("C9 ledger", self.ledger.committed(group, at))? {
             return Ok(());
         }
+
         if let GroupId::Region(region) = group
             && at.index.epoch() > 0
             && at.index == at.index.epoch_start()
@@ -240,6 +244,7 @@ impl Oracles {
         } else {
             by_oracle("C6 quorum", self.quorums.committed(group, at, |term| self.leaders.of(group, term)))?;
         }
+
         self.reads.committed(group, at);
         self.quorums.known(&at.hash).map_or(Ok(()), |document| by_oracle("W3 alarms", self.alarms.committed(document)))
     }

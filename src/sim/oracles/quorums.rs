@@ -62,11 +62,13 @@ impl Quorums {
         let key = (group.clone(), at.hash);
         let voters = self.documents.get(&at.hash).and_then(|document| document.voters_in(group));
         let voters = voters.ok_or_else(|| format!("{at:?} of {group} is committed, and durable nowhere"))?;
+
         let none = BTreeMap::new();
         let nobody = BTreeSet::new();
         let acks = self.acks.get(&key).unwrap_or(&none);
         let accepted = self.accepted.get(&key).unwrap_or(&nobody);
         let ballots: VecSet<Term> = acks.keys().copied().chain(accepted.iter().map(|(ballot, _)| *ballot)).collect();
+
         let counts = |ballot: Term, voter: &Voter| {
             acks.get(&ballot).is_some_and(|acks| acks.contains(voter))
                 || (leader_of(ballot) == Some(voter) && accepted.contains(&(ballot, voter.clone())))

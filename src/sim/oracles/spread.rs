@@ -204,12 +204,6 @@ impl Spread {
     /// # Errors
     /// The first measurement that is beyond its limit.
     pub fn check(&self, expect: &Expect) -> OracleResult {
-        let over = |what: &str, measured: Option<f64>, most: Option<f64>| match (measured, most) {
-            (_, None) => Ok(()),
-            (None, Some(_)) => Err(format!("not measured: {what}")),
-            (Some(measured), Some(most)) if measured > most => Err(format!("{measured:.3} {what}, {most} at most")),
-            _ => Ok(()),
-        };
         over("copies of each update per gateway", self.copies(), expect.copies_max)?;
         if expect.copies_max.is_some() && self.copies().is_none_or(|copies| copies < COPIES_MIN) {
             return Err(format!("only {:.3} copies of each update per gateway", self.copies().unwrap_or(0.0)));
@@ -217,6 +211,7 @@ impl Spread {
         over("messages for each update and gateway", self.messages(), expect.messages_max)?;
         over("late entries", Some(self.late as f64), expect.late_max.map(|most| most as f64))?;
         over("bytes per gateway and second", self.bytes_per_s(), expect.bytes_per_s_max)?;
+
         let traffic = &self.traffic;
         let counted = Duration::from_micros(self.counted_us);
         over("bytes per observer and second", traffic.observer_bytes_per_s(counted), expect.observer_bytes_per_s_max)?;
@@ -226,12 +221,14 @@ impl Spread {
             traffic.top_bytes_per_s(counted),
             expect.top_bytes_per_s_max,
         )?;
+
         // If no gateway died in this run, there is nothing to compare.
         if self.deaths_expected > 0 || !self.deaths_us.is_empty() {
             over("ms until 99 of 100 gateways noticed a death", self.dead_within_ms(0.99), expect.dead_within_ms)?;
         }
         over("ms between two commits of a region", self.gap_ms(false), expect.commit_gap_max_ms)?;
         over("ms between two global commits", self.gap_ms(true), expect.global_gap_max_ms)?;
+
         over(
             "ms until 99 of 100 gateways of a region had an update",
             self.near.clone().within_ms(0.99),
@@ -246,6 +243,15 @@ impl Spread {
             return Err(format!("{} times a gateway was declared dead while it ran", self.false_deaths));
         }
         Ok(())
+    }
+}
+
+/// Fails if a limit is set, and the measurement is above it or missing.
+fn over(what: &str, measured: Option<f64>, most: Option<f64>) -> OracleResult {
+    match (measured, most) {
+        (None, Some(_)) => Err(format!("not measured: {what}")),
+        (Some(measured), Some(most)) if measured > most => Err(format!("{measured:.3} {what}, {most} at most")),
+        _ => Ok(()),
     }
 }
 
@@ -324,6 +330,7 @@ mod tests {
         let copy = |channel: &Channel| {
             Message::Gossip(GossipMessage::SensorUpdate(SensorUpdate { entries: vec![entry(channel)] }))
         };
+
         let mut spread = Spread { nodes: 3, ..Spread::default() };
         let mut write = |channel: &Channel, copies: usize| {
             spread.wrote(&origin, channel);
@@ -331,15 +338,18 @@ mod tests {
             (0..copies).for_each(|_| spread.received(&copy(channel)));
             (spread.learning_copies(), spread.copies())
         };
+
         assert_eq!(write(&node, 10), (Some(5.0), None), "a system channel is flooded with the first reading");
         assert_eq!(write(&channel, 10), (Some(5.0), None));
         assert_eq!(write(&channel, 4), (Some(4.0), None));
         assert_eq!(write(&channel, 2), (Some(4.0), Some(1.0)));
         assert_eq!(write(&node, 3), (Some(4.0), Some(1.25)));
+
         for (ms, late) in [(LATE_MS - 1, 0), (LATE_MS, 1)] {
             spread.held(&origin, Hlc::ZERO, Wall::from_millis(ms as u64));
             assert_eq!(spread.late, late, "{ms} ms after it was written");
         }
+
         spread.began(&origin);
         spread.updated(&origin);
         assert_eq!((spread.updates, spread.learning.0), (2, 4), "a new life is learned anew");

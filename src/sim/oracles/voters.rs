@@ -37,7 +37,7 @@ impl Configurations {
     pub fn adds(&self, group: &GroupId, added: &Voter, committed: Option<Position>) -> OracleResult {
         let stored = self.stored.get(&(added.store, group.clone())).copied();
         let newest = committed.map(|at| at.index);
-        if stored >= newest {
+        if newest.is_none_or(|newest| stored.is_some_and(|stored| stored >= newest)) {
             return Ok(());
         }
         Err(format!("{added:?} becomes a voter of {group} and holds {stored:?}, while {newest:?} is committed"))
@@ -57,6 +57,7 @@ impl Configurations {
         if index.epoch() > 0 && index == index.epoch_start() {
             return Ok(());
         }
+
         let group = document.header().group.clone();
         let Some(parent) = document.header().parent.and_then(|parent| self.documents.get(&parent)) else {
             return Ok(());
@@ -64,7 +65,8 @@ impl Configurations {
         if !self.checked.insert((parent.hash(), document.hash())) {
             return Ok(());
         }
-        let (Some(old), Some(new)) = (voters(parent, &group), voters(document, &group)) else { return Ok(()) };
+
+        let (Some(old), Some(new)) = (parent.voters_in(&group), document.voters_in(&group)) else { return Ok(()) };
         let removed = &document.header().removed;
         if let Some(voter) = new.iter().find(|voter| removed.contains(*voter) && !old.contains(voter)) {
             return Err(format!("{voter:?} was removed by an operator and votes again at {index} of {group}"));
@@ -76,10 +78,6 @@ impl Configurations {
         }
         Ok(())
     }
-}
-
-fn voters(document: &Document, group: &GroupId) -> Option<Voters> {
-    document.voters_in(group)
 }
 
 /// True if every quorum of `a` shares a voter with every quorum of `b`. Tries every set of voters: it must not be a
@@ -110,8 +108,8 @@ fn can_miss(a: &Voters, b: &Voters) -> bool {
 /// True if a majority of `x` things and a majority of `y` things can have none in common, when `common` things belong
 /// to both.
 fn can_share_none(x: usize, y: usize, common: usize) -> bool {
-    let must_take = |all: usize| (all / 2 + 1).saturating_sub(all - common);
-    must_take(x) + must_take(y) <= common
+    let [of_x, of_y] = [x, y].map(|all| (all / 2 + 1).saturating_sub(all - common));
+    of_x + of_y <= common
 }
 
 #[cfg(test)]

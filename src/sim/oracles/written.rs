@@ -29,7 +29,7 @@ impl Written {
     pub(crate) fn may_lag(&self, now: u64, key: &Key, stored: Option<Hlc>) -> bool {
         let Some(writes) = self.0.get(key) else { return false };
         let settled = writes.iter().rev().find(|(_, at)| at + PROPAGATION_US <= now);
-        settled.is_none_or(|(stamp, _)| stored >= Some(*stamp))
+        settled.is_none_or(|(stamp, _)| stored.is_some_and(|stored| stored >= *stamp))
     }
 }
 

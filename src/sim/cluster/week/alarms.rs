@@ -6,7 +6,6 @@ use super::operator::{ACKNOWLEDGED_FOR, ESCALATE_AFTER, REPEAT, SILENT_FOR};
 use super::receivers::{DUTY, MANAGER, OFFICE, RECEIVERS, office_open_for};
 use super::{CHECK_INTERVAL, CLOCK_ERROR_MAX, MINUTE, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
-use crate::cluster::records::ProbeRun;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
 use sensorctl_core::alarm::about::{About, Cause};
@@ -38,6 +37,7 @@ impl Cluster {
         if subjects.iter().any(|subject| self.has_backlog(subject)) {
             return Ok(());
         }
+
         let open = subjects.iter().filter(|subject| self.is_open(DUTY, subject)).count();
         let is_whole = self.is_whole(READERS[0]) && self.is_whole(0);
         match self.week.measured.steady_state(DEVICE_INDEX, 0, SETTLED_AFTER) {
@@ -64,6 +64,7 @@ impl Cluster {
         {
             return Ok(());
         }
+
         if self.is_warm(m) == Some(true) {
             return Err(format!("{subject} is too warm, and the receiver has no open alarm"));
         }
@@ -96,10 +97,11 @@ impl Cluster {
     fn check_office(&self, m: usize) -> OracleResult {
         let subject = self.sensor_subject(m);
         let now = self.queue.now();
-        let is_acknowledged = |at: &u64| now < at + ACKNOWLEDGED_FOR + self.delay_max(m);
-        let is_due = office_open_for(now) >= Some(SETTLED_AFTER)
-            && self.must_fire_for(m, 0)
-            && !self.week.acknowledged.get(&m).is_some_and(is_acknowledged);
+        let is_acknowledged =
+            self.week.acknowledged.get(&m).is_some_and(|at| now < at + ACKNOWLEDGED_FOR + self.delay_max(m));
+        let is_office_open = office_open_for(now).is_some_and(|time| time >= SETTLED_AFTER);
+        let is_due = is_office_open && self.must_fire_for(m, 0) && !is_acknowledged;
+
         if is_due && self.can_notify(m, OFFICE) && !self.is_open(OFFICE, &subject) && !self.has_backlog(&subject) {
             return Err(format!("{subject} is too warm, and the office has no open alarm during its hours"));
         }
@@ -163,15 +165,16 @@ impl Cluster {
         let region = self.region_of(m);
         let hub_reports = self.region_of(0).into_iter().any(|hub| self.can_notify(hub, DUTY) && self.has_majority(hub));
         let is_site_lost = hub_reports && region.iter().all(|other| self.is_dead(*other));
+
         // A replacement that has never reached its cluster is not reported as missing.
         let has_joined = self.members[m].disk.store().cluster.is_some();
         // When a site is lost, the hub reports only its voters. A replacement gateway may have no vote yet.
-        let is_founder = self.lost.iter().all(|voter| voter.node != self.members[m].id);
-        let is_lost = (is_site_lost && is_founder)
-            || (self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY)));
-        for (subject, is_lost) in
-            [(self.gateway_subject(m), is_lost && has_joined), (self.region_subject(m), is_site_lost)]
-        {
+        let is_founder = !self.was_replaced(m);
+        let is_reported_by_hub = is_site_lost && is_founder;
+        let is_reported_by_region = self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY));
+        let is_gateway_lost = has_joined && (is_reported_by_hub || is_reported_by_region);
+
+        for (subject, is_lost) in [(self.gateway_subject(m), is_gateway_lost), (self.region_subject(m), is_site_lost)] {
             if is_lost && !self.is_open(DUTY, &subject) && !self.has_backlog(&subject) {
                 return Err(format!("{subject} is dead, and the receiver has no open alarm"));
             }
@@ -181,14 +184,17 @@ impl Cluster {
 
     /// Fails if a receiver was not notified that an alarm has resolved.
     fn check_resolved(&self, m: usize) -> OracleResult {
-        let is_whole = |m: usize| self.is_whole(m);
-        if !is_whole(m) || !is_whole(0) {
+        if !self.is_whole(m) || !self.is_whole(0) {
             return Ok(());
         }
+
         let sensor = (self.is_warm(m) == Some(false)).then(|| self.sensor_subject(m));
-        let works =
-            |run: &&ProbeRun| run.first + SETTLED_AFTER <= run.last && self.queue.now() < run.last + SETTLED_AFTER;
-        let probe = self.week.probes.get(&m).filter(works).map(|_| self.probe_subject(m));
+        let probe_works =
+            self.week.probes.get(&m).is_some_and(|run| {
+                run.first + SETTLED_AFTER <= run.last && self.queue.now() < run.last + SETTLED_AFTER
+            });
+        let probe = probe_works.then(|| self.probe_subject(m));
+
         for subject in [self.gateway_subject(m), self.region_subject(m)].into_iter().chain(sensor).chain(probe) {
             if self.has_backlog(&subject) {
                 continue;
@@ -196,7 +202,8 @@ impl Cluster {
             let is_catching_up = self.is_office_catching_up();
             for (receiver, _) in RECEIVERS.into_iter().filter(|(name, _)| *name != OFFICE || !is_catching_up) {
                 for (region, ..) in self.inbox(receiver).open(&subject) {
-                    if self.members.iter().position(|member| member.params.region == *region).is_some_and(is_whole) {
+                    let reporter = self.members.iter().position(|member| member.params.region == *region);
+                    if reporter.is_some_and(|reporter| self.is_whole(reporter)) {
                         return Err(format!("{subject} is well, and {receiver} has an open alarm of {region}"));
                     }
                 }
@@ -213,6 +220,7 @@ impl Cluster {
         if !self.region_of(0).contains(&m) {
             return Ok(());
         }
+
         let is_heard = |other| RECEIVERS.iter().any(|(to, _)| self.is_open(to, &self.sensor_subject(other)));
         let mut reached = (0..self.members.len()).filter(|other| self.reaches(m, *other));
         let unheard = reached.find(|other| self.must_fire_for(*other, 0) && !is_heard(*other));
@@ -225,6 +233,7 @@ impl Cluster {
                 member.id, self.members[other].id
             ));
         }
+
         // This scenario lengthens the timers, so a notification in flight may take longer than the heartbeat allows.
         if beats
             || unheard.is_some()
@@ -235,6 +244,7 @@ impl Cluster {
             self.week.without_heartbeat.remove(&m);
             return Ok(());
         }
+
         let since = *self.week.without_heartbeat.entry(m).or_insert(now);
         if since.max(self.week.changed + SETTLED_AFTER) + SETTLED_AFTER <= now {
             return Err(format!("all is well, and {} sends no heartbeat", member.id));

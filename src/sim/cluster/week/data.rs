@@ -44,24 +44,30 @@ impl Cluster {
         let Some(node) = &self.members[m].node else { return Ok(()) };
         let sources = sources(node, &Pattern::parse("**").expect("a valid pattern"));
         let own = self.stored_by(m);
+
         for origin in self.region_of(m).into_iter().filter(|origin| !self.week.removed.contains_key(origin)) {
             let member = &self.members[origin];
             // A gateway that saw the origin stop cannot know that it has restarted behind a partition.
             if member.node.is_some() && !self.reaches(m, origin) && self.week.announced.contains(&origin) {
                 continue;
             }
+
             let source = sources.iter().find(|source| source.origin == member.id);
             let (requested, missing_since) =
                 source.map_or((BTreeSet::from([m]), None), |source| self.inquire(m, origin, source, until));
-            let others: Vec<Times> = requested.iter().filter(|it| **it != m).map(|it| self.stored_by(*it)).collect();
-            let is_shown =
-                |it| (requested.contains(&m) && own.contains(it)) || others.iter().any(|stored| stored.contains(it));
+            let others: Vec<Times> =
+                requested.iter().filter(|other| **other != m).map(|other| self.stored_by(*other)).collect();
+            let answer: Vec<&Times> = others.iter().chain(requested.contains(&m).then_some(&own)).collect();
+
             let last_run = if member.node.is_some() { self.queue.now() } else { member.died };
-            let arrived_before = missing_since.map_or(u64::MAX, |it| it.as_millis().saturating_sub(EPOCH_MS) * 1000);
+            let arrived_before =
+                missing_since.map_or(u64::MAX, |since| since.as_millis().saturating_sub(EPOCH_MS) * 1000);
             let measured_before = missing_since.map_or(until, |since| since.min(until));
             let mut due =
                 self.oracles.history.acknowledged_before(&member.id, arrived_before.min(last_run - COPIED_WITHIN));
-            if let Some(((_, channel), time)) = due.find(|it| it.1 < measured_before && !is_shown(*it)) {
+            let lacking = due
+                .find(|reading| reading.1 < measured_before && !answer.iter().any(|stored| stored.contains(*reading)));
+            if let Some(((_, channel), time)) = lacking {
                 return Err(format!(
                     "{} lacks {}/{channel} of {time} in an answer that misses it since {missing_since:?}",
                     node.params().node,
@@ -87,12 +93,13 @@ impl Cluster {
             let Some(other) = self.member_by_name(name).filter(|other| self.reaches(m, *other)) else { continue };
             let history = self.members[other].node.as_ref().and_then(|node| node.history());
             inquiry.on_watermarks(&history.map(History::watermarks).unwrap_or_default());
-            inquiry.on_answer(name, history.and_then(|it| it.synced().get(&source.origin).copied()), true);
+            inquiry.on_answer(name, history.and_then(|history| history.synced().get(&source.origin).copied()), true);
             requested.insert(other);
         }
         if !inquiry.is_copy_superseded() {
             requested.insert(m);
         }
+
         let is_refusing =
             source.info.is_some() && self.members[origin].node.is_none() && !self.net.is_blocked(m, origin);
         let missing_since = match inquiry.coverage() {
@@ -111,11 +118,11 @@ impl Cluster {
         {
             self.check("queries", self.check_answered(id));
         }
+
         let count = self.members.len();
-        let reaches_hub = |m: usize| self.region_of(0).into_iter().any(|hub| self.reaches(m, hub));
-        let is_hub_connected = pairs(count, |a, b| self.region_of(0).contains(&a) && self.region_of(0).contains(&b))
-            .into_iter()
-            .all(|(a, b)| !self.net.is_blocked(a, b));
+        let hub = self.region_of(0);
+        let reaches_hub = |m: usize| hub.iter().any(|gateway| self.reaches(m, *gateway));
+        let is_hub_connected = pairs(hub.len(), |a, b| self.net.is_blocked(hub[a], hub[b])).is_empty();
         let possible = pairs(count, |a, b| !self.region_of(a).contains(&b) && reaches_hub(a) && reaches_hub(b));
         if let Some(&(from, to)) = self.rng_for(0).pick(&possible)
             && is_hub_connected
@@ -152,10 +159,11 @@ impl Cluster {
 
     /// The final checks, after hours without faults.
     pub(super) fn check_end(&mut self) {
-        let access = || self.unlike_rosters().map(|why| ("access", why));
-        let estimates =
-            || self.groups().iter().find_map(|group| self.undelivered_estimate(group)).map(|why| ("estimates", why));
-        if let Some((oracle, why)) = self.history_violation().or_else(access).or_else(estimates) {
+        let violation = self
+            .history_violation()
+            .or_else(|| Some(("access", self.unlike_rosters()?)))
+            .or_else(|| Some(("estimates", self.groups().iter().find_map(|group| self.undelivered_estimate(group))?)));
+        if let Some((oracle, why)) = violation {
             self.check(oracle, Err(why));
         }
     }

@@ -31,12 +31,14 @@ impl Cluster {
         if !self.may_strike(fault, m) {
             return false;
         }
+
         let region = self.region_of(m);
         self.trace.remark(now, self.members[m].id.as_str(), format_args!("{} for {} s", fault.as_str(), span / SECOND));
         self.note_change();
         if fault != Fault::Restart {
             self.week.disturbed = now;
         }
+
         match fault {
             Fault::Crash => self.kill_for(m, true, span),
             Fault::PowerLoss => self.cut_power(&[m], span),
@@ -53,7 +55,9 @@ impl Cluster {
             Fault::RegionLoss => self.cut_power(&region, span),
             // Kill all gateways of the region but one, and restart that one halfway through the outage.
             Fault::RegionSplit => {
-                region.into_iter().filter(|other| *other != m).for_each(|m| self.kill_for(m, false, span));
+                for other in region.into_iter().filter(|other| *other != m) {
+                    self.kill_for(other, false, span);
+                }
                 self.queue.after(span / 2, SimEvent::Leave { member: m, life: self.members[m].life });
             }
             Fault::RegionCut => {
@@ -98,9 +102,12 @@ impl Cluster {
         let now = self.queue.now();
         let region = self.region_of(m);
         let is_removal_spreading = self.week.removed.values().any(|at| now < at + SETTLED_AFTER);
-        let is_whole = || region.iter().chain(&self.region_of(0)).all(|other| self.reaches(*other, 0));
+
         let is_allowed = match fault {
-            Fault::Wipe => self.is_settled() && is_whole() && (region.len() == 1 || self.may_lose(m)),
+            Fault::Wipe => {
+                let is_whole = region.iter().chain(&self.region_of(0)).all(|other| self.reaches(*other, 0));
+                self.is_settled() && is_whole && (region.len() == 1 || self.may_lose(m))
+            }
             Fault::Expel => {
                 now + 2 * CALM_MARGIN < self.week_end()
                     && self.is_settled()
@@ -124,11 +131,13 @@ impl Cluster {
             1 => Some(truth(now + span).as_millis()),
             _ => Some(span / 1000 + rng.below(3_600_000) as u64),
         };
+
         for &m in machines {
             if self.members[m].node.is_none() {
                 continue;
             }
             self.kill_for(m, false, span);
+
             let clock = &mut self.members[m].clock;
             if let Some(behind_ms) = behind_ms
                 && clock.error(now).as_micros() < u128::from(MINUTE)

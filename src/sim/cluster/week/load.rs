@@ -54,12 +54,14 @@ impl Cluster {
         if !now.is_multiple_of(period) || now + LAST_READING > self.week_end() || now < CALM_MARGIN / 2 {
             return;
         }
+
         for m in 0..self.members.len() {
             let mut rng = self.rng_for(1 + m as u64);
             let is_warm = !self.week.is_cold.entry(m).or_default().is_on_at(now, &mut rng, COLD_MEAN, WARM_MEAN);
             let has_probe = WITH_PROBE.contains(&m)
                 && self.week.probe_works.entry(m).or_default().is_on_at(now, &mut rng, PROBE_MEAN, PROBE_MEAN);
             let is_silenced = self.may_be_silenced(m);
+
             let member = &self.members[m];
             let Some(node) = member.node.as_ref().filter(|node| takes_readings(node)) else { continue };
             let time = node.believed(member.clock.now(now)).wall;
@@ -70,6 +72,7 @@ impl Cluster {
             if is_silenced {
                 self.week.measured.excuse_last(m);
             }
+
             self.pass_on(m, Reading::new(value, time), is_warm);
             if has_probe {
                 self.week.probes.entry(m).or_default().on_reading(now, period);
@@ -77,6 +80,7 @@ impl Cluster {
                 self.write(m, PROBE, [Reading::new(now as f64, time)]);
             }
         }
+
         self.measure_device(period);
     }
 
@@ -101,12 +105,15 @@ impl Cluster {
         let mut rng = self.rng_for(1 + DEVICE_INDEX as u64);
         let is_warm = !self.week.is_cold.entry(DEVICE_INDEX).or_default().is_on_at(now, &mut rng, COLD_MEAN, WARM_MEAN);
         let value = self.week.measured.measure(DEVICE_INDEX, 0, now, period, is_warm);
+
         for m in READERS {
             let member = &self.members[m];
             let Some(node) = member.node.as_ref().filter(|node| takes_readings(node)) else { continue };
             let time = node.believed(member.clock.now(now)).wall;
             // The device's alarm may have the name of either reader.
-            READERS.into_iter().for_each(|reader| self.note_measured(reader, DEVICE, now, value, is_warm));
+            for reader in READERS {
+                self.note_measured(reader, DEVICE, now, value, is_warm);
+            }
             self.write(m, DEVICE, [Reading { device: Some(DEVICE.into()), ..Reading::new(value, time) }]);
         }
     }
@@ -143,7 +150,9 @@ impl Cluster {
             && !CHANGES_ONLY.contains(&m)
             && let Some(readings) = self.week.measured.upload(m, self.queue.now(), LATE_EXCURSION)
         {
-            readings.iter().for_each(|(time, value)| self.note_measured(m, SENSOR, *time, *value, true));
+            for (time, value) in readings {
+                self.note_measured(m, SENSOR, time, value, true);
+            }
             self.write(m, SENSOR, readings.map(|(time, value)| Reading::new(value, truth(time))));
         }
     }

@@ -58,7 +58,9 @@ impl Week {
 /// Stretches the short timers, and makes the first region the hub.
 pub(super) fn configure(params: &mut Params, member: usize) {
     let seconds = Duration::from_secs;
+
     params.initial_voters.retain(|region, _| region.as_str() == HUB);
+
     params.liveness.keepalive_interval = seconds(190);
     params.liveness.silence_max = seconds(410);
     // Longer than `silence_max`, as by default: a leader notices that it is cut off before it declares anybody dead.
@@ -68,6 +70,7 @@ pub(super) fn configure(params: &mut Params, member: usize) {
     params.gossip.repair_interval = seconds(1200);
     params.gossip.redial_max = seconds(10);
     params.consensus.checkpoint_wait = params.consensus.checkpoint_interval;
+
     params.history = HistoryParams::default();
     params.fusion = Rules::new(FusionParams { ttl_ms: 3_000_000, ..FusionParams::default() }).expect("valid rules");
     let own = RECEIVERS.into_iter().filter(|(_, senders)| senders.contains(&member));
@@ -82,6 +85,7 @@ impl Cluster {
         for member in &mut self.members {
             member.disk.enroll(vec![(token, line.clone())]);
         }
+
         self.week.inboxes = RECEIVERS.map(|(name, _)| (name, Inbox::default())).into();
         self.queue.at(ROUND, SimEvent::Look);
     }
@@ -116,7 +120,9 @@ impl Cluster {
             self.note_absences();
             // Copies of readings wait for the next round.
             self.oracles.history.disturbed(self.queue.now());
-            (0..self.members.len()).for_each(|m| self.schedule_wake(m));
+            for m in 0..self.members.len() {
+                self.schedule_wake(m);
+            }
         }
     }
 
@@ -128,14 +134,19 @@ impl Cluster {
             return;
         }
         self.queue.after(ROUND, SimEvent::Look);
+
         self.note_absences();
-        let is_back = |m: &usize| self.region_of(*m).into_iter().all(|other| self.reaches(*m, other));
-        self.week.announced =
-            self.week.announced.iter().copied().filter(|m| !(is_back(m) && self.is_settled())).collect();
+        if self.is_settled() {
+            let still_away = self.week.announced.iter().copied().filter(|m| !self.reaches_own_region(*m));
+            self.week.announced = still_away.collect();
+        }
         if !self.is_connected() {
             self.week.disturbed = now;
         }
-        (0..self.members.len()).for_each(|m| self.report_hours(m));
+        for m in 0..self.members.len() {
+            self.report_hours(m);
+        }
+
         if now.is_multiple_of(CHECK_INTERVAL) {
             if now >= CALM_MARGIN && self.is_settled() {
                 self.check_alarms();
@@ -177,6 +188,11 @@ impl Cluster {
         runs(from) && runs(to) && !self.net.is_blocked(from, to)
     }
 
+    /// Whether a gateway reaches all gateways of its region.
+    fn reaches_own_region(&self, m: usize) -> bool {
+        self.region_of(m).into_iter().all(|other| self.reaches(m, other))
+    }
+
     /// The gateways of a gateway's region, itself included.
     fn region_of(&self, m: usize) -> Vec<usize> {
         let region = &self.members[m].params.region;
@@ -190,8 +206,8 @@ impl Cluster {
     fn has_majority(&self, m: usize) -> bool {
         let region = self.region_of(m);
         let group = self.group_of(m);
-        let newest = self.oracles.quorums.documents_from(&group, self.newest_index(&group).unwrap_or_default()).next();
-        let voters = newest.and_then(|document| document.voters_in(&group));
+        let voters = self.current_documents(&group).next().and_then(|document| document.voters_in(&group));
+
         // A gateway with a replaced disk has no vote until a majority grants it one, unless it is alone in its site.
         let votes = |other: usize| {
             region.len() == 1 || voters.as_ref().is_none_or(|all| all.contains(&self.members[other].voter))

@@ -34,13 +34,17 @@ impl Cluster {
                 self.recover_region_of(m);
             }
         }
+
         if self.is_connected() && self.is_settled() {
-            for requested in self.week.silences.iter_mut().filter(|it| it.times.start + SETTLED_AFTER <= now) {
+            for requested in
+                self.week.silences.iter_mut().filter(|requested| requested.times.start + SETTLED_AFTER <= now)
+            {
                 if self.oracles.alarms.rules.has_silence(&requested.silence) {
                     requested.known_since.get_or_insert(now);
                 }
             }
         }
+
         let mut rng = self.rng_for(0);
         if rng.chance(CHANCE) || self.oracles.alarms.rules.newest() == 0 {
             self.apply_rules();
@@ -84,13 +88,14 @@ impl Cluster {
             json!({ "name": "gateway lost", "gateway": "*", "when": "lost", "send": [DUTY] }),
             json!({ "name": "site lost", "region": "*", "when": "lost", "send": [DUTY] }),
         ];
-        let table = |keys: &serde_json::Map<_, _>| Table {
+
+        let tables = rules.iter().filter_map(|rule| rule.as_object()).map(|keys| Table {
             kind: ALARM.to_owned(),
             regions: [].into(),
             keys: keys.clone(),
             saved: None,
-        };
-        self.change_rule_set(|set| set.tables = rules.iter().filter_map(|rule| rule.as_object()).map(table).collect());
+        });
+        self.change_rule_set(|set| set.tables = tables.collect());
     }
 
     /// Asks for a silence of one gateway's temperature.
@@ -130,7 +135,7 @@ impl Cluster {
     /// When the last silence of a gateway's temperature ends by the slowest clock that its region may have.
     pub(super) fn last_silence(&self, m: usize) -> Option<u64> {
         let margin = if self.has_had_wrong_clock(m) { CLOCK_ERROR_MAX } else { 0 };
-        self.week.silences.iter().filter(|it| it.member == m).map(|it| it.times.end + margin).max()
+        self.week.silences.iter().filter(|silence| silence.member == m).map(|silence| silence.times.end + margin).max()
     }
 
     /// Acknowledges the alarm about a gateway's temperature, if the receiver on duty knows one.

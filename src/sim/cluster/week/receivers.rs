@@ -52,8 +52,8 @@ impl Cluster {
     /// behind gets only a few.
     pub(super) fn has_backlog(&self, subject: &About) -> bool {
         let now = self.queue.now();
-        let is_arriving = |times: &Range<u64>| now < (times.end + 4 * ROUND).min(times.start + 2 * BACKLOG_MAX * ROUND);
-        self.week.backlog.get(subject).is_some_and(is_arriving)
+        let Some(times) = self.week.backlog.get(subject) else { return false };
+        now < (times.end + 4 * ROUND).min(times.start + 2 * BACKLOG_MAX * ROUND)
     }
 
     fn is_down(&self, receiver: &str) -> bool {
@@ -79,6 +79,7 @@ impl Cluster {
         if self.is_down(to) {
             return self.step(m, Event::Told { letter: notification, outcome: Err("no route".to_owned()) });
         }
+
         let region = notification.region.clone().unwrap_or_else(|| self.members[m].params.region.clone());
         let Alarm { about, state, sight, ended, number, .. } = alarm;
         let kind = if notification.unconfirmed { "unconfirmed" } else { "agreed" };
@@ -90,6 +91,7 @@ impl Cluster {
                 sight.cause, sight.value
             ),
         );
+
         let sensor = (0..self.members.len()).find(|m| self.sensor_subject(*m) == *about);
         if let Some(sensor) = sensor {
             self.check("hours", self.check_hours(to, alarm));
@@ -98,10 +100,12 @@ impl Cluster {
                 self.week.measured.on_notified(sensor, alarm);
             }
         }
+
         if alarm.news_at.is_some_and(|due| due < truth(now.saturating_sub(SETTLED_AFTER))) {
             let times = self.week.backlog.entry(about.clone()).or_insert(now..now);
             *times = if now < times.end + 4 * ROUND { times.start..now } else { now..now };
         }
+
         let is_measured = sensor.is_some() || READERS.into_iter().any(|m| self.device_subject(m) == *about);
         let inbox = self.week.inboxes.get_mut(to.as_str()).expect("rules name only the receivers of the week");
         let evidence = inbox.on_received(now, &region, alarm, is_measured);
@@ -112,24 +116,23 @@ impl Cluster {
         if region == self.members[m].params.region {
             self.check("all-clear", self.check_is_back(alarm));
         }
+
         self.queue.after(SECOND / 100, SimEvent::Told { member: m, life: self.members[m].life, letter: notification });
     }
 
     /// Fails if a gateway sends an alarm about something that has not happened.
     fn check_cause(&self, sender: usize, alarm: &Alarm) -> OracleResult {
-        let is_subject = |m: &usize| {
-            [
-                Self::sensor_subject,
-                Self::probe_subject,
-                Self::device_subject,
-                Self::gateway_subject,
-                Self::region_subject,
-            ]
-            .iter()
-            .any(|subject| subject(self, *m) == alarm.about)
-        };
-        let subjects: Vec<usize> = (0..self.members.len()).filter(is_subject).collect();
+        let kinds = [
+            Self::sensor_subject,
+            Self::probe_subject,
+            Self::device_subject,
+            Self::gateway_subject,
+            Self::region_subject,
+        ];
+        let subjects: Vec<usize> =
+            (0..self.members.len()).filter(|m| kinds.iter().any(|subject| subject(self, *m) == alarm.about)).collect();
         let witnesses: Vec<usize> = subjects.iter().flat_map(|m| self.region_of(*m)).chain([sender]).collect();
+
         let ttl = Duration::from_millis(self.members[sender].params.fusion.params().ttl_ms);
         let pause_min = if alarm.sight.cause == Some(Cause::Silent) {
             Duration::from_micros(SILENT_FOR)
@@ -138,6 +141,7 @@ impl Cluster {
         } else {
             ttl
         };
+
         let absence = Absence {
             now: truth(self.queue.now()),
             subjects: &subjects,
@@ -153,7 +157,8 @@ impl Cluster {
     fn check_hours(&self, receiver: &str, alarm: &Alarm) -> OracleResult {
         let now = self.queue.now();
         let is_closed = [now, now - ROUND].into_iter().all(|time| office_open_for(time).is_none());
-        if receiver == OFFICE && is_closed && (alarm.state == State::Ringing || alarm.ended == Some(Ending::Past)) {
+        let wakes_somebody = alarm.state == State::Ringing || alarm.ended == Some(Ending::Past);
+        if receiver == OFFICE && is_closed && wakes_somebody {
             return Err(format!("the office gets an alarm about {} outside its hours", alarm.about));
         }
         Ok(())
@@ -163,11 +168,14 @@ impl Cluster {
     /// the silence.
     fn check_silence(&self, m: usize, alarm: &Alarm) -> OracleResult {
         let now = self.queue.now();
-        let mut silences = self.week.silences.iter().filter(|it| it.member == m && now < it.times.end);
-        let is_silenced = silences.any(|it| {
-            it.known_since.is_some_and(|known| alarm.rang > Some(truth(known)))
-                && self.oracles.alarms.rules.has_silence(&it.silence)
+        let mut silences =
+            self.week.silences.iter().filter(|requested| requested.member == m && now < requested.times.end);
+        let is_silenced = silences.any(|requested| {
+            let has_fired_since =
+                requested.known_since.zip(alarm.rang).is_some_and(|(known, fired)| fired > truth(known));
+            has_fired_since && self.oracles.alarms.rules.has_silence(&requested.silence)
         });
+
         if is_silenced && alarm.state == State::Ringing && !self.has_had_wrong_clock(m) {
             return Err(format!("{} is silenced, and its alarm is sent", alarm.about));
         }
@@ -179,11 +187,17 @@ impl Cluster {
     fn check_ending(&self, alarm: &Alarm) -> OracleResult {
         let Alarm { about, ended, .. } = alarm;
         let owner = (0..self.members.len()).find(|m| [self.sensor_subject(*m), self.probe_subject(*m)].contains(about));
-        let was_replaced = |m: usize| self.lost.iter().any(|voter| voter.node == self.members[m].id);
-        let is_unexplained = |m: usize| !was_replaced(m) && !self.week.acknowledged.contains_key(&m);
-        if *ended == Some(Ending::RuleRemoved) || (*ended == Some(Ending::Gone) && owner.is_some_and(is_unexplained)) {
+        let is_unexplained = match ended {
+            Some(Ending::RuleRemoved) => true,
+            Some(Ending::Gone) => {
+                owner.is_some_and(|m| !self.was_replaced(m) && !self.week.acknowledged.contains_key(&m))
+            }
+            _ => false,
+        };
+        if is_unexplained {
             return Err(format!("the alarm about {about} ends as {ended:?}, and nothing was removed"));
         }
+
         let probe = owner.filter(|m| self.probe_subject(*m) == *about).and_then(|m| self.week.probes.get(&m));
         let is_still_silent = probe.is_some_and(|run| truth(run.last.saturating_sub(CLOCK_ERROR_MAX)) < alarm.since);
         if alarm.state == State::Over && ended.is_none() && is_still_silent {
@@ -192,12 +206,18 @@ impl Cluster {
         Ok(())
     }
 
+    /// Whether a gateway has lost a disk, or was removed.
+    pub(super) fn was_replaced(&self, m: usize) -> bool {
+        self.lost.iter().any(|voter| voter.node == self.members[m].id)
+    }
+
     /// Fails if the hub, whose clocks are right, clears a subject that has been dead since its alarm began.
     fn check_is_back(&self, alarm: &Alarm) -> OracleResult {
-        let is_subject = |m: &usize| [self.gateway_subject(*m), self.region_subject(*m)].contains(&alarm.about);
-        let subjects: Vec<usize> = (0..self.members.len()).filter(is_subject).collect();
-        let is_still_dead = |m: &usize| self.is_dead(*m) && truth(self.members[*m].died) < alarm.since;
-        if alarm.state == State::Over && !subjects.is_empty() && subjects.iter().all(is_still_dead) {
+        let subjects: Vec<usize> = (0..self.members.len())
+            .filter(|m| [self.gateway_subject(*m), self.region_subject(*m)].contains(&alarm.about))
+            .collect();
+        let are_still_dead = subjects.iter().all(|m| self.is_dead(*m) && truth(self.members[*m].died) < alarm.since);
+        if alarm.state == State::Over && !subjects.is_empty() && are_still_dead {
             return Err(format!("{} is dead, and its alarm ends", alarm.about));
         }
         Ok(())
