@@ -22,48 +22,83 @@ pub fn write(rows: &[PageRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
     let mut csv = csv::WriterBuilder::new().has_headers(false).from_writer(into);
     let mut digits = Vec::new();
     let mut times = TimeTexts::default();
-    for PageRow { time, value, template: row } in rows {
-        let time = times.of(*time);
-        let mut write = || {
-            let mut number = |csv: &mut csv::Writer<_>, number: Option<f64>| {
-                digits.clear();
-                number.iter().for_each(|number| serde_json::to_writer(&mut digits, number).expect("a number is JSON"));
-                csv.write_field(&digits)
-            };
-            let text = |csv: &mut csv::Writer<_>, text: Option<&str>| {
-                csv.write_field(cell(text.unwrap_or_default()).as_bytes())
-            };
-            [time, &row.node, &row.region, &row.channel].into_iter().try_for_each(|it| text(&mut csv, Some(it)))?;
-            number(&mut csv, *value)?;
-            text(&mut csv, row.unit.as_deref())?;
-            number(&mut csv, row.sigma)?;
-            [Some(&*row.quality), row.note.as_deref()].into_iter().try_for_each(|it| text(&mut csv, it))?;
-            [row.min, row.max, row.last].into_iter().try_for_each(|it| number(&mut csv, it))?;
-            let count = |count: Option<u64>| count.map(|count| count.to_string()).unwrap_or_default();
-            csv.write_field(count(row.count))?;
-            let Some(zone) = zone else { return csv.serialize((row.interval_s, row.kind_by_rule.or(row.kind))) };
-            text(&mut csv, row.summary.as_deref())?;
-            [row.excluded, row.marked].into_iter().try_for_each(|it| csv.write_field(count(it)))?;
-            number(&mut csv, row.coverage)?;
-            let local = |time: Timestamp| zone.to_datetime(time).strftime("%Y-%m-%d %H:%M:%S").to_string();
-            csv.write_record([time.parse().map(local).unwrap_or_default()])
-        };
-        write().expect("writing to a Vec cannot fail");
+    for row in rows {
+        write_row(&mut csv, row, times.of(row.time), zone, &mut digits).expect("writing to a Vec cannot fail");
     }
+}
+
+type Writer<'a> = csv::Writer<&'a mut Vec<u8>>;
+
+/// Writes one line. `digits` is a buffer that all numbers share.
+fn write_row(
+    csv: &mut Writer<'_>,
+    PageRow { value, template: row, .. }: &PageRow,
+    time: &str,
+    zone: Option<&TimeZone>,
+    digits: &mut Vec<u8>,
+) -> csv::Result<()> {
+    for text in [time, &row.node, &row.region, &row.channel] {
+        write_text(csv, Some(text))?;
+    }
+    write_number(csv, *value, digits)?;
+    write_text(csv, row.unit.as_deref())?;
+    write_number(csv, row.sigma, digits)?;
+    write_text(csv, Some(&row.quality))?;
+    write_text(csv, row.note.as_deref())?;
+    for number in [row.min, row.max, row.last] {
+        write_number(csv, number, digits)?;
+    }
+    write_count(csv, row.count)?;
+
+    let Some(zone) = zone else { return csv.serialize((row.interval_s, row.kind_by_rule.or(row.kind))) };
+
+    write_text(csv, row.summary.as_deref())?;
+    write_count(csv, row.excluded)?;
+    write_count(csv, row.marked)?;
+    write_number(csv, row.coverage, digits)?;
+    let local_time =
+        time.parse().map(|time: Timestamp| zone.to_datetime(time).strftime("%Y-%m-%d %H:%M:%S").to_string());
+    csv.write_record([local_time.unwrap_or_default()])
+}
+
+fn write_text(csv: &mut Writer<'_>, text: Option<&str>) -> csv::Result<()> {
+    csv.write_field(cell(text.unwrap_or_default()).as_bytes())
+}
+
+fn write_number(csv: &mut Writer<'_>, number: Option<f64>, digits: &mut Vec<u8>) -> csv::Result<()> {
+    digits.clear();
+    if let Some(number) = number {
+        serde_json::to_writer(&mut *digits, &number).expect("a number is JSON");
+    }
+    csv.write_field(digits)
+}
+
+fn write_count(csv: &mut Writer<'_>, count: Option<u64>) -> csv::Result<()> {
+    csv.write_field(count.map(|count| count.to_string()).unwrap_or_default())
 }
 
 /// Escapes text for a cell. Control characters are spelled out, and formula-like text gets a leading apostrophe.
 fn cell(text: &str) -> Cow<'_, str> {
     // Most cells are empty, or a name or a time that needs no further look.
-    let is_printable = |byte: &u8| (b' '..=b'~').contains(byte);
-    if text.as_bytes().first().is_none_or(u8::is_ascii_alphanumeric) && text.as_bytes().iter().all(is_printable) {
+    if text.as_bytes().first().is_none_or(u8::is_ascii_alphanumeric)
+        && text.bytes().all(|byte| (b' '..=b'~').contains(&byte))
+    {
         return text.into();
     }
-    let is_control = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}');
-    let written = |c: char| if is_control(c) { c.escape_default().to_string() } else { c.to_string() };
-    let text: Cow<'_, str> = if text.contains(is_control) { text.chars().map(written).collect() } else { text.into() };
+
+    let text: Cow<'_, str> = if text.contains(is_control) {
+        text.chars().map(|c| if is_control(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
+    } else {
+        text.into()
+    };
+
     let is_formula = text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
     if is_formula && text.parse::<f64>().is_err() { format!("'{text}").into() } else { text }
+}
+
+/// Includes Unicode's line separators and the characters that change the direction of text.
+fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

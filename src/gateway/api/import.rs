@@ -145,14 +145,18 @@ impl ImportBatch {
         if count.max(templates.len()) > BATCH_MAX {
             return Err(BatchError::TooLarge);
         }
+
         let mut templates: Readings = templates
             .into_iter()
-            .map(|it| it.check(now).map_err(BatchError::InvalidTemplate))
+            .map(|template| template.check(now).map_err(BatchError::InvalidTemplate))
             .collect::<Result<_, _>>()?;
         if count == 0 {
             return Ok(ImportRequest::FindRules(templates.into_iter().map(|(channel, _)| channel).collect()));
         }
-        templates.iter_mut().zip(declared).for_each(|((_, template), declared)| declared.apply(template));
+        for ((_, template), declared) in templates.iter_mut().zip(declared) {
+            declared.apply(template);
+        }
+
         let latest = now + FAST_MAX;
         let listed =
             readings.into_iter().map(|(template, ms, value)| Entry { template, time: Wall::from_millis(ms), value });

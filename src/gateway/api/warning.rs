@@ -17,7 +17,9 @@ pub enum Warning {
 
 impl Warning {
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::FragileTop, Self::SingleSender, Self::LostStore].into_iter().find(|it| text.starts_with(it.as_str()))
+        [Self::FragileTop, Self::SingleSender, Self::LostStore]
+            .into_iter()
+            .find(|warning| text.starts_with(warning.as_str()))
     }
 
     const fn as_str(self) -> &'static str {

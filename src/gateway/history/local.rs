@@ -93,18 +93,22 @@ impl Reader<'_> {
             let (samples, to) = self.store.read_some(from, to, self.wanted, self.unsealed, count);
             return (Part { samples, ..Part::default() }, to);
         };
+
         let to = later(Span::Hour.start(from), HOUR).min(end).min(until);
         let (recent, _) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, usize::MAX);
         let rows = |kind| {
             // Exclude rows that begin before the range.
             let mut rows =
                 self.store.rows(Due { kind, from, to }, &SummaryQuery { wanted: self.wanted, recent: &recent });
-            rows.values_mut().for_each(|rows| rows.retain(|row| row.from >= from));
+            for rollups in rows.values_mut() {
+                rollups.retain(|row| row.from >= from);
+            }
             rows
         };
         let mut minutes = rows(Kind::Minute);
         let mut hours =
             if minutes.is_empty() || self.store.lacks_minutes(from, to) { rows(Kind::Hour) } else { Table::new() };
+
         // Retained channels, and those that were imported later, still have all their samples.
         let (mut samples, complete) = self.store.read_some(from, to, self.wanted, self.unsealed, RETAINED_SAMPLES);
         let to = if complete < to {
@@ -112,6 +116,8 @@ impl Reader<'_> {
         } else {
             to
         };
+
+        // Each channel keeps only its finest complete data: samples, else minutes, else hours.
         let first = Span::Minute.start(later(from, MINUTE - 1));
         let whole = Due { kind: Kind::Minute, from: first, to: Span::Minute.start(to).max(first) };
         samples.retain(|source, of_source| {
@@ -124,6 +130,7 @@ impl Reader<'_> {
             rows.retain(|row| row.from < to);
             !samples.contains_key(source)
         });
+
         (Part { samples, rows: vec![(minutes, Kind::Minute), (hours, Kind::Hour)], is_pruned: true }, to)
     }
 
@@ -137,12 +144,14 @@ impl Reader<'_> {
         let floor = |time: Wall| Wall::from_millis(time.as_millis() / row * row);
         let to = later(from, rows.max(1).saturating_mul(row).min(8 * slot)).min(until);
         let (recent, to) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, PART_RECORDS);
-        let pruned = || self.store.first_thinned(from, to).is_some();
+
+        let has_whole_rollup = floor(from) == from && floor(to) != from;
         // Where minute rollups are pruned too, hour rollups remain.
-        if floor(from) != from || floor(to) == from || (kind == Kind::Minute && pruned()) {
+        if !has_whole_rollup || (kind == Kind::Minute && self.store.first_thinned(from, to).is_some()) {
             let end = if floor(from) == from && floor(to) > from { floor(to) } else { later(floor(from), row) };
             return self.finest(from, end.min(until), PART_RECORDS);
         }
+
         let time = Due { kind, from, to: floor(to) };
         let mut rows = self.store.rows(time, &SummaryQuery { wanted: self.wanted, recent: &recent });
         if kind == Kind::Hour {
@@ -157,11 +166,12 @@ impl Reader<'_> {
         for (source, rows) in hours.iter() {
             let profile = self.store.profile(source, unit_of(rows));
             for row in rows {
-                if row.detail.is_some_and(|it| it.differs_with_ttl(profile.with(it.declared).ttl_ms)) {
+                if row.detail.is_some_and(|detail| detail.differs_with_ttl(profile.with(detail.declared).ttl_ms)) {
                     outdated.entry(row.from).or_default().insert(source.clone(), profile);
                 }
             }
         }
+
         let all: Vec<_> = outdated.into_iter().collect();
         // The minutes of an imported day are in one block, which is then read once.
         for day in all.chunk_by(|a, b| a.0.as_millis() / DAY == b.0.as_millis() / DAY) {
@@ -209,13 +219,19 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
         let Some(lacking) = request.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
         let part;
         (part, at) = reader.finest(from, request.until, lacking.min(PART_RECORDS));
+
+        // One reading beyond the limit shows that the page is full. Readings of the same time stay together.
         let mut found = in_order_of_time(&part.samples);
         if found.len() > lacking + 1 {
             at = later(found[lacking].0, 1);
         }
         found.truncate(found.partition_point(|(time, ..)| *time < at));
-        let rows_of = |source| ReadingRows::new(source, region(&source.0), reader.store.profile(source, None));
-        let mut sources: Vec<_> = part.samples.keys().map(rows_of).collect();
+
+        let mut sources: Vec<_> = part
+            .samples
+            .keys()
+            .map(|source| ReadingRows::new(source, region(&source.0), reader.store.profile(source, None)))
+            .collect();
         rows.reserve(found.len());
         for (_, index, sample) in found {
             let mut row = sources[index].of(sample);
@@ -224,6 +240,7 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
             }
             rows.push(row);
         }
+
         for (table, kind) in part.rows {
             for (source, stored) in table {
                 let region = region(&source.0);

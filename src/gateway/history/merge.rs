@@ -28,6 +28,7 @@ pub(crate) fn merge(
 ) -> Result<(Rows, Option<Wall>), PageTooShort> {
     let mut next = pages.iter().filter_map(|(_, next)| *next).min();
     if request.every.is_none() {
+        // End the page before a mean whose finer rows may continue on the next one.
         while let Some(start) = next.and_then(|next| mean_across(&pages, next)) {
             if start > request.since {
                 next = Some(start);
@@ -38,12 +39,14 @@ pub(crate) fn merge(
             }
         }
     }
+
     let end = next.unwrap_or(request.until);
     let mut rows = Rows::new();
     for (mut page, _) in pages {
         rows.append(&mut page);
     }
     rows.retain(|row| next.is_none_or(|next| row.time < next));
+
     if request.every.is_some() {
         keep_best(&mut rows, |_| ());
     } else {
@@ -56,14 +59,14 @@ pub(crate) fn merge(
 
 /// The beginning of the earliest mean whose span has this time inside, and of which another page may lack a part.
 fn mean_across(pages: &[(Rows, Option<Wall>)], time: Wall) -> Option<Wall> {
-    let of_page = |(index, (rows, _)): (usize, &(Rows, Option<Wall>))| {
-        let others = pages.iter().enumerate().filter(|(other, (rows, _))| *other != index && !rows.is_empty());
-        if others.count() == 0 {
+    let starts = pages.iter().enumerate().filter_map(|(index, (rows, _))| {
+        let is_alone = pages.iter().enumerate().all(|(other, (rows, _))| other == index || rows.is_empty());
+        if is_alone {
             return None;
         }
         rows.iter().filter_map(span).filter(|span| span.start < time && time < span.end).map(|span| span.start).min()
-    };
-    pages.iter().enumerate().filter_map(of_page).min()
+    });
+    starts.min()
 }
 
 fn span(row: &PageRow) -> Option<Range<Wall>> {
@@ -85,6 +88,7 @@ fn keep_best<T: Ord>(rows: &mut Rows, class: impl Fn(&HistoryRow) -> T) {
         // Released gateways answer without the quantity.
         (summed_up, row.quantity.is_some())
     }
+
     rows.sort_by(|a, b| {
         let by_rank = |a, b| (class(a), Reverse(knowledge(a))).cmp(&(class(b), Reverse(knowledge(b))));
         a.key().cmp(&b.key()).then_with(|| by_rank(&a.template, &b.template))
@@ -98,14 +102,16 @@ fn drop_covered_means(rows: &mut Rows, end: Wall) {
     let mut lengths: Vec<_> = rows.iter().filter_map(|row| stored_length(&row.template)).collect();
     lengths.sort_unstable();
     lengths.dedup();
+
     for length in lengths {
         let mut finer = BTreeMap::<(u64, &str, &str), u64>::new();
         let slot = |time: Wall| time.as_millis() / length.as_millis() as u64;
-        for PageRow { time, template: row, .. } in rows.iter().filter(|row| stored_length(&row.template) < Some(length))
-        {
+        let finer_rows = rows.iter().filter(|row| stored_length(&row.template).is_none_or(|own| own < length));
+        for PageRow { time, template: row, .. } in finer_rows {
             let sum = finer.entry((slot(*time), &row.node, &row.channel)).or_default();
             *sum = sum.saturating_add(readings_in(row));
         }
+
         let is_covered = |PageRow { time, template: row, .. }: &PageRow| {
             let found = finer.get(&(slot(*time), row.node.as_str(), row.channel.as_str()));
             let counted = row.count.unwrap_or(0).saturating_add(row.excluded.unwrap_or(0));

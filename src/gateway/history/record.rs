@@ -34,6 +34,7 @@ impl Record {
         if !row.has_readings() {
             return None;
         }
+
         // A summary covers only usable readings, unless an older gateway made it. It is marked if most readings are.
         let is_marked = row.marked.zip(row.count).is_some_and(|(marked, count)| marked > count / 2);
         let spikes = spikes_in_mean(row);
@@ -43,8 +44,10 @@ impl Record {
             Some(Quality::Uncertain) if is_marked || row.excluded.is_none() => Quality::Uncertain,
             _ => Quality::Good,
         };
+
         let value = if matches!(row.summary.as_deref(), Some("increase" | "sum")) { row.last } else { *value };
         let note = if quality == Quality::Good { None } else { spikes.or_else(|| row.note.clone()) };
+
         Some(Self {
             region: RegionId::new(&row.region).ok()?,
             sensor: Sensor { node: NodeId::new(&row.node).ok()?, channel: Channel::new(&row.channel).ok()? },

@@ -48,6 +48,7 @@ impl Replay {
         while let Some(record) = self.pending.pop_front_if(|record| record.reading.time < end) {
             self.current.insert(record.sensor.clone(), record);
         }
+
         // As in summaries, an earlier value stands for a span only if it holds for a tenth of it.
         let held_until = start + Duration::from_millis(end.millis_after(start).unsigned_abs() / 10);
         let at = Wall::from_millis(end.as_millis().saturating_sub(1));
@@ -74,7 +75,9 @@ impl Replay {
     pub(crate) fn extremes<'a>(&'a self, groups: &'a Groups, start: Wall, last: Wall) -> Extremes<'a> {
         let mut members = BTreeMap::<_, Vec<_>>::new();
         for record in self.current.values().filter(|record| record.reading.time >= start) {
-            groups.of(&record.sensor).iter().for_each(|(key, _)| members.entry(key).or_default().push(record));
+            for (key, _) in groups.of(&record.sensor) {
+                members.entry(key).or_default().push(record);
+            }
         }
         Extremes { rules: &self.rules, members, ends: [start, last] }
     }
@@ -96,6 +99,7 @@ impl Extremes<'_> {
         if !is_direct || !matches!(estimate.kind, Kind::Amount | Kind::Alarm) {
             return None;
         }
+
         let subject = &estimate.subject;
         let corrected = |Record { region, sensor, reading, .. }: &Record, value: Option<f64>, time: Wall| {
             let raw = Reading { value, time, ..reading.clone() };
@@ -106,6 +110,7 @@ impl Extremes<'_> {
             let conversion = Conversion::between(raw.unit.as_deref(), subject.unit.as_deref()?).ok()?;
             Some(conversion.for_differences(estimate.is_difference()).value(value))
         };
+
         let records = self.members.get(key)?.iter();
         let records = records.filter(|record| subject.region.as_ref().is_none_or(|region| *region == record.region));
         let values = records

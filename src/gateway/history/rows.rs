@@ -54,9 +54,11 @@ impl<'a> ReadingRows<'a> {
             last.sigma.map(f64::to_bits) != sigma.map(f64::to_bits)
                 || (&last.unit, &last.quality, &last.note, &last.declared) != (unit, quality, note, declared)
         });
-        let template =
-            || HistoryRow { kind_by_rule: self.kind_by_rule, ..reading_template(self.source, &self.region, sample) };
-        let (_, template) = self.last.get_or_insert_with(|| (sample, Arc::new(template())));
+
+        let (_, template) = self.last.get_or_insert_with(|| {
+            let template = reading_template(self.source, &self.region, sample);
+            (sample, Arc::new(HistoryRow { kind_by_rule: self.kind_by_rule, ..template }))
+        });
         PageRow { time: *time, value: *value, template: Arc::clone(template) }
     }
 }
@@ -86,8 +88,9 @@ pub(super) fn stored_row(source: &Source, region: &str, row: &Row, length: Kind)
 
 /// The length of a [`stored_row`], also of a released version. `None` for a reading.
 pub(crate) fn stored_length(row: &HistoryRow) -> Option<Duration> {
-    let is_hour = || matches!(row.note.as_deref().map(Note::parse), Some(Note::Mean { is_hour: true, .. }));
-    row.count.map(|_| Duration::from_secs(if is_hour() { 3600 } else { 60 }))
+    row.count?;
+    let is_hour = matches!(row.note.as_deref().map(Note::parse), Some(Note::Mean { is_hour: true, .. }));
+    Some(Duration::from_secs(if is_hour { 3600 } else { 60 }))
 }
 
 /// The row of a span, of which the summarizer has the part from its own beginning to `until`. `pruned_ms` is the
@@ -105,6 +108,7 @@ pub(super) fn span_row(
     let row = summarizer.row(Some(end));
     let length_ms = end.millis_after(row.from).unsigned_abs().max(1);
     let profile = summarizer.profile();
+
     let is_total = matches!(profile.kind, Quantity::Counter | Quantity::Sum);
     let mut notes = Notes { has_other_ttl: summarizer.has_other_ttl(), ..Notes::default() };
     if let Some(since) = gap_before(summarizer, &row, span.end.millis_after(span.start).unsigned_abs(), length_ms) {
@@ -112,11 +116,13 @@ pub(super) fn span_row(
     } else if is_total && row.from > span.start {
         notes.texts.push(format!("only from {} on", rfc3339(row.from)));
     }
-    let is_cut = |time: Wall| !time.as_millis().is_multiple_of(pruned_ms);
-    if pruned_ms > length_ms / CUT_ONE_IN && (is_cut(row.from) || is_cut(end)) {
+
+    let cuts_rollup = [row.from, end].iter().any(|time| !time.as_millis().is_multiple_of(pruned_ms));
+    if pruned_ms > length_ms / CUT_ONE_IN && cuts_rollup {
         let length = if pruned_ms > 60_000 { "hours" } else { "minutes" };
         notes.warn(&format!("only whole {length} are left, and the span begins or ends within one"));
     }
+
     let held_ms = row.detail.unwrap_or_default().held_ms.max(spacing.covered_ms(end));
     let history_row = HistoryRow {
         coverage: Some((held_ms as f64 / length_ms as f64 * 1e4).round().min(1e4) / 1e4),
@@ -153,6 +159,7 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
         quantity: detail.declared.quantity,
         ..blank(source, region)
     };
+
     if let Some(values) = &row.values {
         // The mark comes first, as in the note of a reading.
         if let Some((count, mark)) = tally.marked() {
@@ -161,6 +168,7 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
             notes.texts.insert(0, Note::Diagnosed(mark, &share).to_string());
             notes.is_uncertain |= count > values.count / 2;
         }
+
         let (summary, value) = summarize(row, values, profile, &mut notes);
         if notes.has_other_ttl && matches!(summary, "mean" | "direction") {
             notes.warn("summed up with another ttl, and only hours are left");
@@ -177,6 +185,7 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
             ..history_row
         };
     }
+
     if row.missing > 0 {
         notes.texts.push(format!("{} left out: not good, or in a unit that does not convert", row.missing));
     }
@@ -192,6 +201,7 @@ fn summary_row(source: &Source, region: &str, row: &Row, profile: Profile, mut n
     if detail.is_approximate {
         notes.warn("summed up by an older version, which counted all readings alike");
     }
+
     let quality = match history_row.value {
         None => Quality::Bad,
         Some(_) if notes.is_uncertain => Quality::Uncertain,
@@ -221,18 +231,17 @@ fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -
     const SET_KIND: &str = "set kind = \"counter\", or \"sum\" if each value is the amount of its interval";
     let detail = row.detail.unwrap_or_default();
     let tally = detail.tally.unwrap_or_default();
-    // Sums and differences of decimal fractions have floating-point noise in their last digits.
-    let clean = |number: f64| format!("{number:.9}").parse().ok();
     let is_switch = values.unit.is_none()
         && profile.kind_origin != KindOrigin::Declared
         && Quantity::by_values([values.min, values.max]) == Quantity::State
         && (0.0..=1.0).contains(&values.mean);
+
     match profile.kind {
         Quantity::Sum => {
             if tally.sum.is_none() {
                 notes.warn("estimated from means that were stored before the channel was a sum");
             }
-            ("sum", clean(tally.sum.unwrap_or(values.mean * values.count as f64)))
+            ("sum", without_noise(tally.sum.unwrap_or(values.mean * values.count as f64)))
         }
         Quantity::Counter => {
             if tally.falls > 0 && profile.kind_origin == KindOrigin::Guessed {
@@ -240,7 +249,7 @@ fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -
             } else if tally.falls > 0 {
                 notes.texts.push(format!("resets: {}", tally.falls));
             }
-            ("increase", row.increase().and_then(clean))
+            ("increase", row.increase().and_then(without_noise))
         }
         _ if profile.turn(values.unit.as_deref()).is_some() => {
             if detail.resultant < RESULTANT_MIN {
@@ -252,4 +261,9 @@ fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -
         kind if is_switch || kind == Quantity::State => ("share", Some(values.mean)),
         _ => ("mean", Some(values.mean)),
     }
+}
+
+/// Sums and differences of decimal fractions have floating-point noise in their last digits.
+fn without_noise(number: f64) -> Option<f64> {
+    format!("{number:.9}").parse().ok()
 }

@@ -64,17 +64,19 @@ impl Sensors {
         };
 
         let Some(region) = region else { return chosen };
-        let narrow = |pattern: Pattern| Pattern::parse(&pattern.for_region(region.as_str())).unwrap_or(pattern);
-        chosen.into_iter().map(narrow).collect()
+        chosen
+            .into_iter()
+            .map(|pattern| Pattern::parse(&pattern.for_region(region.as_str())).unwrap_or(pattern))
+            .collect()
     }
 
     /// The number of sensors that match one of the patterns.
     fn count(&self, patterns: &[Pattern]) -> usize {
-        let is_matched = |sensor: &&Sensor| {
+        let matched = self.latest.keys().filter(|sensor| {
             let channel = sensor.channel.written();
             patterns.iter().any(|pattern| pattern.matches_in_any_region(sensor.node.as_str(), &channel))
-        };
-        self.latest.keys().filter(is_matched).count()
+        });
+        matched.count()
     }
 }
 

@@ -51,20 +51,27 @@ impl Spacing {
         let (Some(detail), Some(pauses)) = (row.detail, row.samples().checked_sub(1)) else { return };
         let [first, last] = [detail.first_ms, detail.last_ms].map(|ms| row.from.as_millis().saturating_add(ms));
         let mean = last.saturating_sub(first) / pauses.max(1);
+
         let is_stated = detail.declared.interval_s.is_some() || profile.interval_ttl_min_ms != Some(profile.ttl_ms);
-        if is_stated || (pauses >= IN_A_ROW as u64 && mean < profile.ttl_ms / 2) {
+        let is_frequent = pauses >= IN_A_ROW as u64 && mean < profile.ttl_ms / 2;
+        if is_stated || is_frequent {
             self.covered_ms = self.covered_ms(Wall::from_millis(first));
             *self = Self { from: self.from, covered_ms: self.covered_ms, is_settled: true, ..Self::default() };
             return;
         }
         self.unusable += row.missing;
+
         // A rollup only has its longest pause, rounded up to minutes. The others are taken to share the rest.
         let longest = detail.gap_minutes.saturating_mul(60_000);
         let is_even = pauses < 2 || longest <= mean + mean / 10 + 60_000;
         let step = if is_even { mean } else { (mean * pauses).saturating_sub(longest) / (pauses - 1) };
         let is_plausible = is_even || self.interval_ms.is_some_and(|interval| step < 2 * interval);
         let known = if is_plausible { pauses } else { 1 };
-        (0..known).map(|index| first + index * step).chain([last]).for_each(|at| self.add_time(at, profile.ttl_ms));
+
+        for index in 0..known {
+            self.add_time(first + index * step, profile.ttl_ms);
+        }
+        self.add_time(last, profile.ttl_ms);
     }
 
     fn add_time(&mut self, at: u64, ttl_ms: u64) {
@@ -72,20 +79,23 @@ impl Spacing {
         if at <= last {
             return;
         }
+
         self.last = Some(at);
         self.recent.push_back(last..at);
         if self.recent.len() < IN_A_ROW {
             return;
         }
+
         self.is_settled = true;
         let count_like = |length| self.recent.iter().filter(|pause| is_about(pause, length)).count();
         let mean = (at - self.recent[0].start) / IN_A_ROW as u64;
         if count_like(mean) == IN_A_ROW {
-            let longest = self.recent.iter().map(|pause| pause.end - pause.start).max();
-            self.interval_ms = (longest > Some(ttl_ms) && mean <= INTERVAL_MAX_MS).then_some(mean);
+            let exceeds_ttl = self.recent.iter().any(|pause| pause.end - pause.start > ttl_ms);
+            self.interval_ms = (exceeds_ttl && mean <= INTERVAL_MAX_MS).then_some(mean);
         } else if self.interval_ms.is_some_and(|interval| count_like(interval) == 0) {
             self.interval_ms = None;
         }
+
         self.covered_ms += self.recent.pop_front().map_or(0, |oldest| self.covered_of(&oldest));
     }
 

@@ -39,6 +39,7 @@ pub(super) async fn bytes_of(
         Some(Role::Write) => BYTES_MAX,
         Some(Role::Read) | None => SHORT_BYTES_MAX,
     };
+
     let announced = body.size_hint().lower();
     let mut parts = body.into_data_stream();
     let outcome = {
@@ -49,6 +50,7 @@ pub(super) async fn bytes_of(
             None => tokio::time::timeout(TIMEOUT, reading).await,
         }
     };
+
     let Ok(outcome) = outcome else {
         let why = format!("the request body did not arrive within {} s", TIMEOUT.as_secs());
         return Err(Failure::new(StatusCode::REQUEST_TIMEOUT, "timeout", why));
@@ -66,6 +68,7 @@ async fn read(budget: &Budget, bytes_max: usize, announced: u64, parts: &mut Bod
     if announced > SHORT_BYTES_MAX {
         all.reserve(announced)?;
     }
+
     // A short body comes in one part, which needs no copy.
     let mut first = Bytes::new();
     while let Some(part) = parts.next().await {

@@ -50,13 +50,18 @@ impl Buffer {
             let more = u32::try_from(capacity - reserved)
                 .ok()
                 .and_then(|more| self.budget.0.clone().try_acquire_many_owned(more).ok());
-            let why =
-                || format!("other requests fill this gateway's {} MiB buffer for request bodies", BYTES_MAX >> 20);
-            let mut more =
-                more.ok_or_else(|| Failure::busy(why()).hint("send it again in a second, or in smaller parts"))?;
-            self.permit.take().into_iter().for_each(|reserved| more.merge(reserved));
+            let mut more = more.ok_or_else(|| {
+                let why =
+                    format!("other requests fill this gateway's {} MiB buffer for request bodies", BYTES_MAX >> 20);
+                Failure::busy(why).hint("send it again in a second, or in smaller parts")
+            })?;
+
+            if let Some(reserved) = self.permit.take() {
+                more.merge(reserved);
+            }
             self.permit = Some(more);
         }
+
         self.bytes.reserve_exact(capacity.saturating_sub(self.bytes.len()));
         Ok(())
     }

@@ -23,6 +23,7 @@ const QUICK_BYTES_MAX: usize = 128 << 10;
 pub(super) async fn json(request: Request, next: Next) -> Response {
     let is_wanted = request.method() == Method::GET && takes_gzip(request.headers());
     let answer = next.run(request).await;
+
     let (mut head, body) = answer.into_parts();
     let is_json = head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
     let is_plain = !head.headers.contains_key(CONTENT_ENCODING) && !head.headers.contains_key(ETAG);
@@ -33,6 +34,7 @@ pub(super) async fn json(request: Request, next: Next) -> Response {
     if !is_wanted {
         return Response::from_parts(head, body);
     }
+
     let bytes = to_bytes(body, length as usize).await.expect("the body is already in memory");
     let packed = match bytes.len() {
         0..=QUICK_BYTES_MAX => gzip(&bytes, Compression::fast()),
@@ -41,6 +43,7 @@ pub(super) async fn json(request: Request, next: Next) -> Response {
             work.await.expect("compressing does not panic")
         }
     };
+
     head.headers.remove(CONTENT_LENGTH);
     head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     Response::from_parts(head, Body::from(packed))

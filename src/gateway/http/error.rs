@@ -153,6 +153,7 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::TooFewPeers { .. }
             | RefusedCommand::Deposed => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
         };
+
         let mut failure = Self::new(status, kind, why.to_string());
         failure.error.hint = remedy(&why);
         failure

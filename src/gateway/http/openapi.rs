@@ -28,10 +28,11 @@ pub(super) struct Route {
 
 /// The description of these routes.
 pub(super) fn describe(routes: &[Route]) -> Value {
-    let settings = || SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = SCHEMAS.into());
-    let mut request_schemas = SchemaGenerator::new(settings().for_deserialize());
-    let mut response_schemas = SchemaGenerator::new(settings().for_serialize());
+    let settings = SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = SCHEMAS.into());
+    let mut request_schemas = SchemaGenerator::new(settings.clone().for_deserialize());
+    let mut response_schemas = SchemaGenerator::new(settings.for_serialize());
     let error = response_schemas.subschema_for::<ApiErrorBody>();
+
     let mut paths: VecMap<String, Map<String, Value>> = VecMap::new();
     for route in routes {
         let mut operation = Operation {
@@ -42,43 +43,13 @@ pub(super) fn describe(routes: &[Route]) -> Value {
             answer: None,
         };
         (route.describe)(&mut operation);
-        let Operation { query, body, answer, .. } = operation;
+
         let path = route.path.replace("{*", "{");
-        let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
-        let of_path = names
-            .map(|(name, _)| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
         let error = influx_error(&route.path).unwrap_or_else(|| json!(error));
-        let mut operation = json!({
-            "operationId": name(&route.method, &path),
-            "summary": route.summary,
-            "parameters": of_path.chain(query).collect::<Vec<_>>(),
-            "responses": {
-                "2XX": answer.unwrap_or_else(|| json!({ "description": "done" })),
-                "default": {
-                    "description": "why not, and what to do",
-                    "content": { "application/json": { "schema": error } },
-                },
-            },
-            "security": route.role.map_or_else(|| json!([{}]), |_| json!([{}, { "token": [] }])),
-        });
-        if let Some(media_type) = raw_media_type(&route.path) {
-            let schema = if media_type == "application/json" { json!({}) } else { json!({ "type": "string" }) };
-            // A page reports its errors as a page too.
-            if media_type == "text/html" {
-                operation["responses"]["default"]["content"][media_type] = json!({ "schema": schema });
-            }
-            operation["responses"]["2XX"]["content"][media_type] = json!({ "schema": schema });
-        }
-        if let Some(role) = route.role {
-            operation["description"] = json!(format!("Needs the role {}.", json!(role)));
-        }
-        if route.method != Method::GET
-            && let Some(body) = body
-        {
-            operation["requestBody"] = body;
-        }
+        let operation = operation_object(route, &path, operation, &error);
         paths.entry(path).or_default().insert(route.method.as_str().to_lowercase(), operation);
     }
+
     let mut schemas = request_schemas.take_definitions(true);
     schemas.extend(response_schemas.take_definitions(true));
     json!({
@@ -92,6 +63,50 @@ pub(super) fn describe(routes: &[Route]) -> Value {
             } },
         },
     })
+}
+
+/// The Operation Object of a route. `error` is the schema of its error responses.
+fn operation_object(
+    route: &Route,
+    path: &str,
+    Operation { query, body, answer, .. }: Operation<'_>,
+    error: &Value,
+) -> Value {
+    let names = path.split('{').skip(1).filter_map(|rest| rest.split_once('}'));
+    let of_path =
+        names.map(|(name, _)| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
+    let mut operation = json!({
+        "operationId": name(&route.method, path),
+        "summary": route.summary,
+        "parameters": of_path.chain(query).collect::<Vec<_>>(),
+        "responses": {
+            "2XX": answer.unwrap_or_else(|| json!({ "description": "done" })),
+            "default": {
+                "description": "why not, and what to do",
+                "content": { "application/json": { "schema": error } },
+            },
+        },
+        "security": route.role.map_or_else(|| json!([{}]), |_| json!([{}, { "token": [] }])),
+    });
+
+    if let Some(media_type) = raw_media_type(&route.path) {
+        let schema = if media_type == "application/json" { json!({}) } else { json!({ "type": "string" }) };
+        // A page reports its errors as a page too.
+        if media_type == "text/html" {
+            operation["responses"]["default"]["content"][media_type] = json!({ "schema": schema });
+        }
+        operation["responses"]["2XX"]["content"][media_type] = json!({ "schema": schema });
+    }
+
+    if let Some(role) = route.role {
+        operation["description"] = json!(format!("Needs the role {}.", json!(role)));
+    }
+    if route.method != Method::GET
+        && let Some(body) = body
+    {
+        operation["requestBody"] = body;
+    }
+    operation
 }
 
 /// The media type of a route whose handler writes its answer itself.
@@ -131,6 +146,7 @@ mod tests {
     #[test]
     fn every_endpoint_has_a_route_and_a_summary_and_every_schema_is_defined() {
         let described = describe(&crate::http::routes::all().into_listed());
+
         let operations = described["paths"].as_object().unwrap().iter().flat_map(|(path, of_path)| {
             of_path.as_object().unwrap().iter().map(move |(method, operation)| (format!("{method} {path}"), operation))
         });
@@ -141,10 +157,12 @@ mod tests {
         }
         let ids: Vec<_> = operations.values().map(|operation| operation["operationId"].as_str().unwrap()).collect();
         assert_eq!(ids.iter().collect::<std::collections::BTreeSet<_>>().len(), ids.len(), "{ids:?}");
+
         let text = described.to_string();
         for reference in text.split("\"$ref\":\"#").skip(1).filter_map(|rest| rest.split('"').next()) {
             assert!(described.pointer(reference).is_some(), "{reference}");
         }
+
         let readings = operations["get /v1/readings"];
         assert_eq!(
             readings["responses"]["2XX"]["content"]["application/json"]["schema"]["$ref"],
@@ -157,6 +175,7 @@ mod tests {
                 .iter()
                 .any(|one| one["name"] == "pattern" && one["required"] == false)
         );
+
         for (name, status, media_type) in [
             ("get /metrics", "2XX", "application/openmetrics-text"),
             ("get /v1/checkpoints/{index}", "2XX", "application/json"),
@@ -166,6 +185,7 @@ mod tests {
         ] {
             assert!(operations[name]["responses"][status]["content"][media_type].is_object(), "{name}");
         }
+
         let written = &operations["post /v1/readings"]["requestBody"]["content"]["application/json"]["schema"];
         assert_eq!(written["$ref"], "#/components/schemas/Written");
         assert!(described["components"]["schemas"]["Written"].to_string().contains("PushReading"));

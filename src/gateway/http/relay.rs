@@ -46,6 +46,7 @@ pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<
         return Ok(());
     };
     let wrong = || Failure::bad_request(format!("write {PREFIX}GATEWAY/v1/…, with at most {NAMES_MAX} gateways"));
+
     let mut via = None;
     let mut names = 0;
     while let Some(rest) = path.strip_prefix(PREFIX) {
@@ -58,6 +59,7 @@ pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<
         via = via.or_else(|| (node != *me).then(|| Via { node, path: rest.to_owned() }));
         path = rest;
     }
+
     *request.uri_mut() = path.parse().map_err(|_| wrong())?;
     if let Some(via) = via {
         request.extensions_mut().insert(via);

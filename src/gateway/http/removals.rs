@@ -29,7 +29,8 @@ pub(super) async fn complete_removals(api: Api) {
 }
 
 fn next_commands(node: &Node) -> Vec<Command> {
-    let (Some(restore), Some(group)) = (node.roster().last_restore(), node.group().filter(|it| it.is_leader())) else {
+    let (Some(restore), Some(group)) = (node.roster().last_restore(), node.group().filter(|group| group.is_leader()))
+    else {
         return Vec::new();
     };
     let params = node.params();

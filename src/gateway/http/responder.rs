@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::Request;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, RETRY_AFTER};
+use axum::response::Response;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -43,6 +44,7 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
     while let Some(query) = incoming.recv().await {
         while tasks.try_join_next().is_some() {}
         open.retain(|_, parts| !parts.is_closed());
+
         let key = (query.route.first().cloned(), query.id);
         let why = match (&query.ask, open.get(&key)) {
             (_, Some(parts)) => {
@@ -69,32 +71,46 @@ async fn respond(
     mut query: Query,
     mut requests: mpsc::Receiver<Query>,
 ) {
+    // A long body comes first, in parts.
     let mut uploaded = uploads.buffer();
     while let Ask::Start { method, body, .. } = &query.ask
         && method == UPLOAD
     {
-        let fits = |part: &Bytes| query.role == Role::Admin && uploaded.len() + part.len() <= ADMIN_BYTES_MAX;
-        if decompress(body).ok().filter(fits).is_none_or(|part| uploaded.push(&part).is_err()) {
+        let part = decompress(body)
+            .ok()
+            .filter(|part| query.role == Role::Admin && uploaded.len() + part.len() <= ADMIN_BYTES_MAX);
+        if part.is_none_or(|part| uploaded.push(&part).is_err()) {
             return node.answer_query(&query, Outcome::Failed("the request is too long".to_owned())).await;
         }
         node.answer_query(&query, Outcome::Part(Part::default())).await;
         let Ok(Some(next)) = timeout(REQUESTER_TIMEOUT, requests.recv()).await else { return };
         query = next;
     }
+
     let Ask::Start { method, path, body } = std::mem::replace(&mut query.ask, Ask::Part(0)) else { return };
     let body = if uploaded.len() > 0 { Bytes::from(uploaded) } else { body.into() };
-    let request = Request::builder().method(method.as_str()).uri(path).header(CONTENT_TYPE, "application/json");
-    let request =
-        query.route.first().into_iter().fold(request, |request, requester| request.extension(requester.clone()));
+    let mut request = Request::builder().method(method.as_str()).uri(path).header(CONTENT_TYPE, "application/json");
+    if let Some(requester) = query.route.first() {
+        request = request.extension(requester.clone());
+    }
     let request = match request.body(Body::from(body)) {
         Ok(request) => request,
         Err(error) => return node.answer_query(&query, Outcome::Failed(error.to_string())).await,
     };
+
     let connection = Connection { forwarded: Some(query.role), ..Connection::default() };
     let Ok(response) = service.answer(connection, request).await;
+    send_response(&node, query, requests, response).await;
+}
+
+/// Sends a response in parts, each as the answer to one query.
+async fn send_response(node: &NodeHandle, mut query: Query, mut requests: mpsc::Receiver<Query>, response: Response) {
     let (head, body) = response.into_parts();
-    let header = |name: &HeaderName| Some((name.to_string(), head.headers.get(name)?.to_str().ok()?.to_owned()));
-    let mut headers: Vec<_> = HEADERS.iter().filter_map(header).collect();
+    let mut headers: Vec<_> = HEADERS
+        .iter()
+        .filter_map(|name| Some((name.to_string(), head.headers.get(name)?.to_str().ok()?.to_owned())))
+        .collect();
+
     let mut parts = Parts { body: Some(body.into_data_stream()), rest: Bytes::new() };
     for number in 0.. {
         // The head of a stream goes out at once.
@@ -109,6 +125,7 @@ async fn respond(
         if !more {
             return;
         }
+
         // The next query may arrive by another route.
         query = loop {
             match timeout(REQUESTER_TIMEOUT, requests.recv()).await {

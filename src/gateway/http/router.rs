@@ -87,9 +87,11 @@ impl Routes {
                 guard,
             )
         };
-        let router = self.0.into_iter().fold(Router::new(), |router, (route, streaming, handler)| {
-            router.route(&route.path, handler.route_layer(guard(route.role, streaming, &route.path)))
-        });
+
+        let mut router = Router::new();
+        for (route, streaming, handler) in self.0 {
+            router = router.route(&route.path, handler.route_layer(guard(route.role, streaming, &route.path)));
+        }
         router
             .fallback(page::or_no_such_path.layer(guard(None, Streaming::Neither, "")))
             .method_not_allowed_fallback(error::no_such_method.layer(guard(None, Streaming::Neither, "")))
@@ -124,6 +126,7 @@ async fn guard(
     if is_for_own_gateway && via.is_none() {
         head.extensions.insert(OwnGatewayOnly);
     }
+
     // Forwarding requires at least the read role.
     let role = if via.is_some() { role.or(Some(Role::Read)) } else { role };
     let is_permitted =
@@ -134,6 +137,8 @@ async fn guard(
         Err(refusal) => return *refusal,
     };
     caller.requester = head.extensions.remove();
+
+    // A stream ends when its caller loses the role.
     let admitted = if streaming != Streaming::Neither {
         role.map(|role| Admitted {
             caller: caller.clone(),
@@ -148,6 +153,7 @@ async fn guard(
         Some(admitted) => admitted.guard(body),
         None => body,
     };
+
     // The leader records who has acknowledged, and the gateway of a channel who has corrected it.
     let actor = acknowledges.then(|| encode(&caller.actor()));
     if let Some(via) = &mut via
@@ -157,12 +163,14 @@ async fn guard(
         via.set_query(&format!("by={}", encode(&caller.actor())));
     }
     head.extensions.insert(caller);
+
     if streaming == Streaming::Request && via.is_none() {
         let body = guarded(body);
         return unbuffered(
             stream_limit::hold(&streams, Request::from_parts(head, body), |request| next.run(request).boxed()).await,
         );
     }
+
     let body = match body::bytes_of(&api.budget, role, &head.headers, body).await {
         Ok(bytes) => bytes,
         Err(failure) => return failure.into_response(),
@@ -173,10 +181,12 @@ async fn guard(
             if let Some(via) = via {
                 return relay::via(&api, via, &request.into_parts().0, body, role).await;
             }
+
             let method = request.method().clone();
             let with_actor = actor.map(|actor| format!("{}?by={actor}", request.uri().path()));
             let path = with_actor.or_else(|| request.uri().path_and_query().map(ToString::to_string));
             let response = next.run(request).await;
+
             // Only the gateway that the client contacted follows redirects to the leader.
             if connection.forwarded.is_none()
                 && let Some(path) = path
@@ -188,6 +198,7 @@ async fn guard(
         }
         .boxed()
     };
+
     match streaming {
         Streaming::Neither => answer(request).await,
         Streaming::Response | Streaming::Request => {

@@ -46,19 +46,22 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// Serves until `stop` is cancelled; open connections end with it. If the API shuts down before that, it takes no new
 /// connections, and returns when those that it has are done.
 pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let shutdown = api.door.clone();
+
     task::spawn(stop.clone().run_until_cancelled_owned(api.clone().keep_records()).map(drop));
     task::spawn(stop.clone().run_until_cancelled_owned(super::history::withdraw_own_losses(api.clone())).map(drop));
     task::spawn(stop.clone().run_until_cancelled_owned(super::removals::complete_removals(api.clone())).map(drop));
+
     let tls = api.tls.clone();
     let node = api.node.clone();
     let api_service = Arc::new(ApiService::new(api));
     // The task outlives this function: the response to a forwarded restart request is sent after the shutdown.
     task::spawn(stop.clone().run_until_cancelled_owned(responder::run(node, api_service.clone())).map(drop));
+
     loop {
         let permit = tokio::select! {
-            permit = room.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
+            permit = slots.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
             () = stop.cancelled() => return,
         };
         let accepted = tokio::select! {
@@ -76,22 +79,25 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
             }
         };
         let _ = stream.set_nodelay(true);
+
         let tls = tls.clone();
         let api_service = api_service.clone();
-        let room = room.clone();
+        let slots = slots.clone();
         let stop = stop.clone();
         let shutdown = shutdown.clone();
         task::spawn(async move {
             tokio::select! {
                 biased;
-                () = serve_connection(stream, peer, &tls, api_service, room, &shutdown) => {}
+                () = serve_connection(stream, peer, &tls, api_service, slots, &shutdown) => {}
                 () = PollOnWake::new(stop.cancelled()) => {}
             }
             drop(permit);
         });
     }
+
+    // All slots are free once the last connection has ended.
     tokio::select! {
-        _ = room.acquire_many(CONNECTIONS_MAX as u32) => {}
+        _ = slots.acquire_many(CONNECTIONS_MAX as u32) => {}
         () = stop.cancelled() => {}
     }
 }
@@ -111,6 +117,7 @@ async fn serve_connection(
         Ok(Err(error)) => return debug!(%peer, err = %error, "a connection to the API did not open"),
         Err(_) => return,
     };
+
     // Cancelled by the first request.
     let first_request = CancellationToken::new();
     let on_request = first_request.clone();
@@ -128,6 +135,7 @@ async fn serve_connection(
             Ok::<_, Infallible>(answer)
         }
     });
+
     // A client that connects just before the shutdown is still answered.
     let closes = async {
         let has_request = tokio::time::timeout(HEAD_TIMEOUT, first_request.cancelled()).await.is_ok();
@@ -136,6 +144,7 @@ async fn serve_connection(
         }
         has_request
     };
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_TIMEOUT)
@@ -148,6 +157,7 @@ async fn serve_connection(
         _ = &mut connection => return,
         has_request = PollOnWake::new(closes) => if !has_request { return },
     }
+
     // The request at hand is answered, and no other follows it.
     connection.connection.as_mut().graceful_shutdown();
     let _ = connection.await;
@@ -180,6 +190,7 @@ impl<F: Future> Future for Eager<F> {
         let this = &mut *self;
         this.flag.task.register(cx.waker());
         this.flag.running.store(true, Ordering::SeqCst);
+
         for _ in 0..POLLS_MAX {
             this.flag.woken.store(false, Ordering::SeqCst);
             if let Poll::Ready(output) = this.connection.as_mut().poll(&mut Context::from_waker(&this.waker)) {
@@ -189,6 +200,7 @@ impl<F: Future> Future for Eager<F> {
                 break;
             }
         }
+
         this.flag.running.store(false, Ordering::SeqCst);
         // Reschedule if the connection was woken after the last check, or reached the limit of consecutive polls.
         if this.flag.woken.load(Ordering::SeqCst) {

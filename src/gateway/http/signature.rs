@@ -30,7 +30,7 @@ pub(super) trait Extractor {
     type Body;
 
     /// Describes what clients send for this extractor; nothing if they do not supply it.
-    fn describe(_told: &mut Operation<'_>) {}
+    fn describe(_operation: &mut Operation<'_>) {}
 }
 
 /// An answer.
@@ -219,10 +219,9 @@ impl<A: JsonSchema> Responder for JsonOrCsv<A> {
 
     fn describe(operation: &mut Operation<'_>) {
         <Json<A> as Responder>::describe(operation);
-        operation
-            .answer
-            .iter_mut()
-            .for_each(|answer| answer["content"]["text/csv"] = json!({ "schema": { "type": "string" } }));
+        if let Some(answer) = &mut operation.answer {
+            answer["content"]["text/csv"] = json!({ "schema": { "type": "string" } });
+        }
     }
 }
 

@@ -100,10 +100,12 @@ impl Api {
         events: Events,
     ) -> Self {
         let AuthConfig { gate, keyring, access, door } = auth_config;
+
         let known = keyring.clone();
         let http = by_key::client(move |key| known.roster().gateway(key).is_some(), Some(&keyring));
         let http = http.connect_timeout(Duration::from_secs(2)).read_timeout(Duration::from_secs(30)).build();
         let http = http.expect("TLS is set up already");
+
         let name = node.params().node.clone();
         let certificate = access.certificate.clone().map(CertificateFile::new);
         let tls = Arc::new(Tls::new(keyring.clone(), name.as_str(), gate.own(), certificate));
@@ -111,6 +113,7 @@ impl Api {
         let file_with_secrets = access.file_with_secrets.clone();
         let access =
             Arc::new(Access::new(name, &node.params().cluster, keyring.clone(), &access, node.storage().dir()));
+
         Self(Arc::new(Parts {
             node,
             sources,
@@ -182,6 +185,7 @@ impl Api {
             if !self.keyring.is_closed() {
                 continue;
             }
+
             let api = self.clone();
             let roster = api.keyring.roster();
             let before = std::mem::replace(&mut known, roster.clone());

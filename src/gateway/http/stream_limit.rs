@@ -39,9 +39,11 @@ pub(super) async fn hold(
     answer: impl FnOnce(Request) -> BoxFuture<'static, Response>,
 ) -> Response {
     let slot = slots.free.clone().try_acquire_owned();
-    if slots.full.swap(slot.is_err(), Ordering::Relaxed) != slot.is_err() && slot.is_err() {
+    let was_full = slots.full.swap(slot.is_err(), Ordering::Relaxed);
+    if slot.is_err() && !was_full {
         warn!(places = STREAMS_MAX, "no more watches and streams of readings are accepted");
     }
+
     let Ok(slot) = slot else {
         let waits = request.headers().contains_key(header::EXPECT);
         discard(waits, request.into_body());
@@ -51,9 +53,11 @@ pub(super) async fn hold(
         refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         return refusal;
     };
+
+    // The body owns the slot, which is free again when the body is dropped.
     answer(request).await.map(|body| {
         let parts = body.into_data_stream().map(move |part| {
-            let _place = &slot;
+            let _slot = &slot;
             part
         });
         Body::from_stream(parts)

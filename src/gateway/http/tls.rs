@@ -105,10 +105,12 @@ fn config(
     let own = certificate::own(keyring.identity(), node, names, &addrs);
     let provider = provider();
     let clients = AnyClient { schemes: provider.signature_verification_algorithms, hints: hints() };
+
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.expect("the provider has suites for each version");
     let config = config.with_client_cert_verifier(Arc::new(clients));
     let mut config = config.with_cert_resolver(Arc::new(CertificateResolver { own, certificate }));
+
     // A resumed session would outlive the removal of its key.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

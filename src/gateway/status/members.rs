@@ -25,9 +25,10 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
 
     if is_cut_off(params, &view) {
         // The last known state of other regions is stale.
-        for member in view.members.iter_mut().filter(|it| it.region != params.region && it.liveness == Liveness::Alive)
-        {
-            member.liveness = Liveness::Suspect;
+        for member in &mut view.members {
+            if member.region != params.region && member.liveness == Liveness::Alive {
+                member.liveness = Liveness::Suspect;
+            }
         }
         for region in view.regions.iter_mut().filter(|region| region.id != params.region) {
             region.leader = None;
@@ -41,18 +42,20 @@ fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> 
     let home = &node.params().region;
     let region = node.region_of(name);
     let voter = view.regions.iter().flat_map(|region| &region.voters).find(|voter| voter.node == *name);
+
     // Observers of a region that keeps its entries to itself are known only there.
-    let bound = node.roster().last_region_of(name);
-    let supersedes = |other: &MemberView| {
+    let last_region = node.roster().last_region_of(name);
+    let shows_regional_scope = |other: &MemberView| {
         other.regional
             && other.region != *home
             && other.liveness == Liveness::Alive
-            && bound.is_none_or(|it| *it == other.region)
+            && last_region.is_none_or(|region| *region == other.region)
     };
     let is_forgotten = node.replica().of_channel(system::forget_channel(name).as_str()).next().is_some();
-    if voter.is_none() && (is_forgotten || view.members.iter().any(supersedes)) {
+    if voter.is_none() && (is_forgotten || view.members.iter().any(shows_regional_scope)) {
         return None;
     }
+
     Some(MemberView {
         node: name.clone(),
         store: voter.map_or(StoreId(0), |voter| voter.store),
@@ -82,16 +85,21 @@ pub(super) fn is_cut_off(params: &Params, view: &View) -> bool {
         return view.regions.iter().any(|region| region.id == params.region && region.uplink.is_none());
     }
     let Some(top) = &view.top else { return false };
+
     let is_remote =
         |region: &RegionId| *region != params.region && view.regions.iter().any(|known| known.id == *region);
     let remote = || view.members.iter().filter(|member| is_remote(&member.region) && member.liveness != Liveness::Left);
-    let is_alive = |member: &MemberView| member.liveness == Liveness::Alive;
     let has_top = view.members.iter().any(|member| Some(&member.node) == top.leader.as_ref() && is_alive(member));
     if has_top || remote().any(|member| is_alive(member) && member.last_heard.is_some()) {
         return false;
     }
+
     // A gateway without a link from here may still count as alive. A site has links to its hub only.
     let is_site = !params.initial_voters.contains_key(&params.region);
     let lost = remote().filter(|member| !is_alive(member)).count();
     remote().any(|member| member.liveness == Liveness::Dead) && (is_site || 2 * lost > remote().count())
+}
+
+fn is_alive(member: &MemberView) -> bool {
+    member.liveness == Liveness::Alive
 }

@@ -35,12 +35,14 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
     if let Some(why) = &view.refused {
         return format!("refused by its peers: {why}");
     }
+
     let names: Vec<&str> = view.waiting_for.iter().map(|other| other.as_str()).collect();
     let waiting = if names.is_empty() {
         "not yet a member of a cluster".to_owned()
     } else {
         format!("waiting for: {}", names.join(", "))
     };
+
     let params = node.params();
     let failed = params.bootstrap.iter().filter_map(|addr| Some((addr, node.dials().why(addr)?)));
     let failed: Vec<String> = failed.map(|(addr, why)| format!("{addr}: {why}")).collect();
@@ -63,13 +65,16 @@ pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &Vi
     } else {
         outside_cluster(node, view).map_or_else(|| of_cluster(node, view, now), |text| vec![own(text)])
     };
+
     // Links that keep breaking are the likely cause of the rest, so they come first.
     let at = if view.condition.breaking.is_empty() { problems.len() } else { 0 };
     problems.splice(at..at, health.reasons(&view.condition, now).into_iter().map(own));
+
     for member in view.members.iter().filter(|member| member.node != *me && member.liveness != Liveness::Left) {
         problems
             .extend(member.ails.iter().map(|text| of_member(member, warning::of_gateway(member.node.as_str(), text))));
     }
+
     problems.extend(Reports::of(view).findings().reasons);
     problems.extend(roster.duplicate_names().into_iter().map(|name| {
         let text = format!(
@@ -98,7 +103,8 @@ fn is_former_hub(node: &NodeHandle, roster: &Roster, view: &View) -> bool {
 /// The view without the other regions that are closed for a season. One that still votes stays: the top depends on it.
 fn without_closed(node: &NodeHandle, roster: &Roster, view: &View) -> View {
     let mut view = view.clone();
-    let voting: Vec<_> = view.regions.iter().filter(|it| !it.top_voters.is_empty()).map(|it| it.id.clone()).collect();
+    let voting: Vec<_> =
+        view.regions.iter().filter(|region| !region.top_voters.is_empty()).map(|region| region.id.clone()).collect();
     let is_closed = |id: &RegionId| *id != node.params().region && !voting.contains(id) && roster.is_region_closed(id);
     view.regions.retain(|region| !is_closed(&region.id));
     // After a restore of the hub, a closed site has members and is no region yet.
@@ -128,13 +134,15 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
     let params = node.params();
     let region = &params.region;
     let mut problems = Vec::new();
-    let own_region = view.regions.iter().find(|it| it.id == *region);
+
+    let own_region = view.regions.iter().find(|known| known.id == *region);
     if let Some(why) = own_region.and_then(|region| lost_majority(&params.node, view, region)) {
         problems.push(Problem::of_region(region, why));
     } else if view.group.leader.is_none() {
         problems.push(Problem::of_region(region, format!("region {region} has no leader; a new one is being elected")));
     }
     problems.extend(of_members(node, view));
+
     if !view.in_region {
         let text = if view.top.is_some() && own_region.is_some() {
             format!(
@@ -152,6 +160,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
         problems.push(Problem::of_gateway(&params.node, text));
         return problems;
     }
+
     problems.extend(of_regions(node, view, now));
     match view.group.checkpoint.as_ref().map(|checkpoint| age_of(checkpoint, now)) {
         None => problems.push("no checkpoint has been committed yet".to_owned().into()),
@@ -167,11 +176,15 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
 fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
     let params = node.params();
     let mut problems = Vec::new();
+
     if view.group.leader.is_none() {
-        let unlinked =
-            view.members.iter().filter(|it| it.region == params.region && it.voter && it.last_heard.is_none());
+        let unlinked = view
+            .members
+            .iter()
+            .filter(|member| member.region == params.region && member.voter && member.last_heard.is_none());
         problems.extend(unlinked.filter_map(|voter| Some(of_member(voter, unanswered_address(node, view, voter)?))));
     }
+
     let is_cut_off = is_cut_off(params, view);
     for member in view.members.iter().filter(|member| !is_cut_off || member.region == params.region) {
         let name = &member.node;
@@ -190,6 +203,7 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
             Liveness::Left | Liveness::Alive => continue,
         });
     }
+
     for Voter { node: name, store } in &view.group.voters {
         let text = match view.members.iter().find(|member| member.node == *name) {
             None => format!("voter {name} has not been seen"),
@@ -200,9 +214,10 @@ fn of_members(node: &NodeHandle, view: &View) -> Vec<Problem> {
         };
         problems.push(Problem::of_gateway(name, text));
     }
-    let is_region = |member: &MemberView| view.regions.iter().any(|region| region.id == member.region);
-    for member in view.members.iter().filter(|member| member.node != params.node && !is_region(member)) {
-        if member.liveness == Liveness::Alive && view.in_region {
+
+    for member in view.members.iter().filter(|member| member.node != params.node) {
+        let has_region = view.regions.iter().any(|region| region.id == member.region);
+        if !has_region && member.liveness == Liveness::Alive && view.in_region {
             let MemberView { node, region, .. } = member;
             let text = format!(
                 "{node} is in region {region}, which is not a region of this cluster: correct `region` in the configuration of \
@@ -221,8 +236,8 @@ fn absence(me: &NodeId, view: &View, member: &MemberView) -> String {
     }
 
     // A site may be behind NAT, where no connection is refused either.
-    let is_at_site =
-        view.top.is_some() && view.regions.iter().any(|it| it.id == member.region && it.top_voters.is_empty());
+    let is_at_site = view.top.is_some()
+        && view.regions.iter().any(|region| region.id == member.region && region.top_voters.is_empty());
     if is_at_site { format!("dead or unreachable from {me}") } else { format!("unreachable from {me}") }
 }
 
@@ -260,17 +275,14 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
             node.params().region
         ).into()];
     }
-    let mut problems = Vec::new();
 
+    let mut problems = Vec::new();
     if let Some(why) = top_is_down(&node.params().node, view) {
         problems.push(why.into());
     } else if top.leader.is_none() {
         problems.push("the regions have no common leader; a new one is being elected".to_owned().into());
     }
-    let stale = |checkpoint: &CheckpointView, interval: Duration| {
-        let age = age_of(checkpoint, now);
-        (age > stale_after(interval)).then(|| duration(age))
-    };
+
     let params = node.params();
     let idle = params.top.checkpoint_interval * if view.quiet { params.uplink.idle_factor } else { 1 };
     let interval = idle + if view.metered { METERED_DELAY } else { Duration::ZERO };
@@ -278,34 +290,43 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<Problem> {
         None => problems.push("no global checkpoint has been committed yet".to_owned().into()),
         Some(checkpoint) => {
             problems.extend(
-                stale(checkpoint, interval)
+                stale_age(checkpoint, interval, now)
                     .map(|age| format!("no global checkpoint has been committed for {age}{}", caveat(view)).into()),
             );
         }
     }
+
     for region in view.regions.iter().filter(|region| region.id != params.region) {
         let id = &region.id;
         if let Some(why) = lost_majority(&params.node, view, region) {
             problems.push(Problem::of_region(id, why));
             continue;
         }
-        let silent = |age| {
-            Problem::of_region(id, format!("region {id} has committed nothing new for {age}, as far as is known here"))
-        };
+
         match &region.checkpoint {
             // Only the top-level leader receives the region reports, so rely on its verdict of whether a region is
             // stale.
             _ if view.quiet && !region.stale => {}
             None => problems.push(Problem::of_region(id, format!("nothing recent has been heard from region {id}"))),
             Some(checkpoint) => {
-                problems.extend(stale(checkpoint, params.consensus.checkpoint_interval_min()).map(silent))
+                if let Some(age) = stale_age(checkpoint, params.consensus.checkpoint_interval_min(), now) {
+                    let text = format!("region {id} has committed nothing new for {age}, as far as is known here");
+                    problems.push(Problem::of_region(id, text));
+                }
             }
         }
     }
+
     problems.extend(
         view.regions.iter().filter_map(|region| Some(Problem::of_region(&region.id, not_metered(view, region)?))),
     );
     problems
+}
+
+/// The age of a checkpoint in words, if it is too old for one that is taken at this interval.
+fn stale_age(checkpoint: &CheckpointView, interval: Duration, now: Now) -> Option<String> {
+    let age = age_of(checkpoint, now);
+    (age > stale_after(interval)).then(|| duration(age))
 }
 
 /// Reports that half or more of the voting regions lack a majority of their top voters, with the remedy.
@@ -344,8 +365,11 @@ fn lost_majority(me: &NodeId, view: &View, region: &RegionView) -> Option<String
     let id = &region.id;
     let all = region.voters.len();
     let members = || view.members.iter().filter(|member| member.region == *id);
-    let runs = |voter: &&Voter| members().any(|member| member.node == voter.node) && !is_gone(view, voter);
-    let running = region.voters.iter().filter(runs).count();
+    let running = region
+        .voters
+        .iter()
+        .filter(|voter| members().any(|member| member.node == voter.node) && !is_gone(view, voter))
+        .count();
     if all == 0 || 2 * running > all {
         return None;
     }
@@ -390,16 +414,19 @@ fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<S
              `sensorctl cluster recover` on the other"
         ));
     }
+
     let voting: Vec<&RegionView> = view.regions.iter().filter(|region| !region.top_voters.is_empty()).collect();
     let working: Vec<&RegionView> = voting.iter().copied().filter(|region| !has_lost_majority(view, region)).collect();
     if view.regions.len() < 2 || working.len() != voting.len() / 2 + 1 {
         return None;
     }
+
     if let [hub] = voting[..] {
         let id = &hub.id;
         let has_spare = voters_alive(view, hub) > hub.voters.len() as u64 / 2 + 1;
         return (!has_spare).then(|| format!("{warning}: only region {id} votes; keep three gateways running there"));
     }
+
     let names: Vec<&str> = working.iter().map(|region| region.id.as_str()).collect();
     let site = voting
         .iter()
@@ -420,12 +447,17 @@ fn not_metered(view: &View, region: &RegionView) -> Option<String> {
         .iter()
         .filter(|member| member.region == region.id && member.liveness != Liveness::Left && member.entries > 0);
     let (with, without): (Vec<&MemberView>, Vec<&MemberView>) = members.partition(|member| member.wants_metered);
-    let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
-    let why = match () {
-        () if with.is_empty() || (region.metered && without.is_empty()) => return None,
-        () if !names.is_empty() => format!("set node.uplink = \"metered\" on {} as well", names.join(", ")),
-        () if !view.quiet => "upgrade the gateways that run an older version".to_owned(),
-        () => "a metered region cannot vote at the top level, and at least one region must".to_owned(),
+    if with.is_empty() || (region.metered && without.is_empty()) {
+        return None;
+    }
+
+    let why = if !without.is_empty() {
+        let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
+        format!("set node.uplink = \"metered\" on {} as well", names.join(", "))
+    } else if !view.quiet {
+        "upgrade the gateways that run an older version".to_owned()
+    } else {
+        "a metered region cannot vote at the top level, and at least one region must".to_owned()
     };
     Some(format!("region {} is not metered, although node.uplink of {} says so: {why}", region.id, with[0].node))
 }
@@ -433,11 +465,15 @@ fn not_metered(view: &View, region: &RegionView) -> Option<String> {
 /// Why a region gets all readings, although the settings of some of its gateways say that it is filtered (M8).
 fn not_filtered(view: &View, region: &RegionView) -> Option<String> {
     let id = &region.id;
-    let members = view.members.iter().filter(|it| it.region == *id && it.liveness != Liveness::Left && it.entries > 0);
+    let members = view
+        .members
+        .iter()
+        .filter(|member| member.region == *id && member.liveness != Liveness::Left && member.entries > 0);
     let (with, without): (Vec<&MemberView>, Vec<&MemberView>) = members.partition(|member| member.wants_filtered);
     if with.is_empty() || region.metered || view.top.is_none() {
         return None;
     }
+
     let why = if !without.is_empty() {
         let names: Vec<&str> = without.iter().map(|member| member.node.as_str()).collect();
         format!("set node.uplink = \"filtered\" on {} as well", names.join(", "))
@@ -476,9 +512,9 @@ pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
     let alive: Vec<&str> =
         voters.iter().filter(|voter| !is_gone(view, voter)).map(|voter| voter.node.as_str()).collect();
     let is_last = voters.len() > 1 && alive.len() == voters.len() / 2 + 1;
-    let note = || format!("checkpoints stop if one more voter fails: {}", alive.join(", "));
+
     is_last
-        .then(note)
+        .then(|| format!("checkpoints stop if one more voter fails: {}", alive.join(", ")))
         .into_iter()
         .chain(fragile_top(view, &node.params().initial_voters))
         .chain(view.regions.iter().filter_map(|region| not_filtered(view, region)))

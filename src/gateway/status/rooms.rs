@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use crate::fusion::{EstimateView, Fuser};
-use sensorctl_core::fusion::estimate::{Contribution, Subject};
+use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::fusion::groups::{GroupKey, Groups};
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::partial::Sensor;
@@ -46,16 +46,18 @@ pub fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
     let (derived, fused): (Vec<_>, Vec<_>) = fused.into_iter().partition(|fused| fused.estimate.derived.is_some());
     let derived = derived.into_iter().map(|fused| EstimateView { contributions: Vec::new(), ..fused });
     let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = fused.into_iter().partition(is_automatic);
-    let covered: VecSet<&Sensor> = by_rule.iter().flat_map(|fused| &fused.contributions).map(|c| &c.sensor).collect();
+
+    let covered: VecSet<&Sensor> =
+        by_rule.iter().flat_map(|fused| &fused.contributions).map(|part| &part.sensor).collect();
     let covered_by_rule: VecSet<Option<&RegionId>> =
-        by_rule.iter().map(|s| s.estimate.subject.region.as_ref()).collect();
-    let is_covered = |parts: &[Contribution]| !parts.is_empty() && parts.iter().all(|it| covered.contains(&it.sensor));
-    let is_informative = |fused: &EstimateView| match size(fused) {
-        0 | 1 if !single => {
-            !covered_by_rule.contains(&fused.estimate.subject.region.as_ref()) && adds_information(fused)
+        by_rule.iter().map(|fused| fused.estimate.subject.region.as_ref()).collect();
+    let is_informative = |fused: &EstimateView| {
+        if size(fused) <= 1 && !single {
+            return !covered_by_rule.contains(&fused.estimate.subject.region.as_ref()) && adds_information(fused);
         }
-        _ => !is_covered(&fused.contributions),
+        fused.contributions.is_empty() || fused.contributions.iter().any(|part| !covered.contains(&part.sensor))
     };
+
     let automatic: Vec<EstimateView> = automatic.into_iter().filter(is_informative).collect();
     by_location(by_rule).into_iter().chain(derived).chain(automatic).collect()
 }
@@ -79,12 +81,23 @@ fn adds_information(fused: &EstimateView) -> bool {
 
 /// Keeps either the estimates of a rule's regions, or that of all of them together.
 fn by_location(fused: Vec<EstimateView>) -> Vec<EstimateView> {
-    let name = |fused: &EstimateView| Subject { region: None, ..fused.estimate.subject.clone() };
-    let is_regional = |fused: &EstimateView| fused.estimate.subject.region.is_some();
-    let apart: VecSet<Subject> = fused.iter().filter(|it| is_regional(it) && size(it) > 1).map(name).collect();
-    let together: VecSet<Subject> =
-        fused.iter().filter(|it| !is_regional(it)).map(name).filter(|name| !apart.contains(name)).collect();
-    fused.into_iter().filter(|it| is_regional(it) != together.contains(&name(it))).collect()
+    let apart: VecSet<Subject> =
+        fused.iter().filter(|view| is_regional(view) && size(view) > 1).map(without_region).collect();
+    let together: VecSet<Subject> = fused
+        .iter()
+        .filter(|view| !is_regional(view))
+        .map(without_region)
+        .filter(|subject| !apart.contains(subject))
+        .collect();
+    fused.into_iter().filter(|view| is_regional(view) != together.contains(&without_region(view))).collect()
+}
+
+fn is_regional(fused: &EstimateView) -> bool {
+    fused.estimate.subject.region.is_some()
+}
+
+fn without_region(fused: &EstimateView) -> Subject {
+    Subject { region: None, ..fused.estimate.subject.clone() }
 }
 
 /// Rounds a number to the precision that its uncertainty supports.

@@ -42,23 +42,27 @@ impl Reports {
         let read = |node: &NodeId| view.rules_reports.get(node).and_then(|value| value.read().ok()).unwrap_or_default();
         // Rule reports and queries were introduced in the same release, so support for queries implies reports.
         let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive);
-        let gateway = alive.map(|it| Gateway {
-            node: it.node.clone(),
-            region: it.region.clone(),
-            report: it.queries.then(|| read(&it.node)),
+        let gateways = alive.map(|member| Gateway {
+            node: member.node.clone(),
+            region: member.region.clone(),
+            report: member.queries.then(|| read(&member.node)),
         });
-        let gateways: Vec<Gateway> = gateway.collect();
-        let of = |leader: &NodeId| gateways.iter().find(|gateway| gateway.node == *leader)?.report.clone();
+        let gateways: Vec<Gateway> = gateways.collect();
+
+        let report_of = |leader: &NodeId| gateways.iter().find(|gateway| gateway.node == *leader)?.report.clone();
         let leaders =
-            view.regions.iter().map(|region| (region.id.clone(), region.leader.as_ref().and_then(of))).collect();
+            view.regions.iter().map(|region| (region.id.clone(), region.leader.as_ref().and_then(report_of))).collect();
         let numbers = gateways.iter().filter_map(|gateway| Some(gateway.report.as_ref()?.number));
         Self { newest: numbers.fold(view.rules, u64::max), gateways, leaders }
     }
 
     /// The running gateways that do not use the newest agreed rules.
     pub(crate) fn behind(&self) -> Vec<&NodeId> {
-        let number = |gateway: &Gateway| gateway.report.as_ref().map_or(0, |report| report.number);
-        self.gateways.iter().filter(|gateway| number(gateway) < self.newest).map(|gateway| &gateway.node).collect()
+        let behind = self
+            .gateways
+            .iter()
+            .filter(|gateway| gateway.report.as_ref().map_or(0, |report| report.number) < self.newest);
+        behind.map(|gateway| &gateway.node).collect()
     }
 
     /// The number of firing alarms per rule, and whether all regions have reported.
@@ -68,8 +72,9 @@ impl Reports {
             // Without a leader, each gateway evaluates the rules by itself.
             let of_members =
                 self.reporting().filter(|(gateway, _)| gateway.region == *region).map(|(_, report)| report);
-            let report = report.as_ref().or_else(|| of_members.max_by_key(|it| it.ringing.values().sum::<u64>()));
-            for (rule, count) in report.into_iter().flat_map(|it| &it.ringing) {
+            let report =
+                report.as_ref().or_else(|| of_members.max_by_key(|report| report.ringing.values().sum::<u64>()));
+            for (rule, count) in report.into_iter().flat_map(|report| &report.ringing) {
                 *firing.entry(rule.as_str()).or_default() += count;
             }
         }
@@ -89,6 +94,7 @@ impl Reports {
             );
             found.reasons.push(Problem { gateways: behind.iter().map(ToString::to_string).collect(), ..text.into() });
         }
+
         for (Gateway { node, .. }, report) in self.reporting() {
             let refused =
                 report.refused.iter().map(|why| format!("{node} cannot use the agreed rules; upgrade it: {why}"));
@@ -100,6 +106,7 @@ impl Reports {
             });
             found.reasons.extend(refused.chain(failing).map(|text| Problem::of_gateway(node, text)));
         }
+
         self.add_warnings(&mut found);
         self.add_differences(&mut found);
         found
@@ -110,22 +117,28 @@ impl Reports {
     }
 
     fn add_warnings(&self, found: &mut Findings) {
+        const CHECK: &str = "check its names, and whether such a sensor has ever sent a reading";
+
         let warnings: Vec<(&RegionId, Option<&RuleWarnings>)> = self
             .leaders
             .iter()
-            .map(|(region, report)| (region, report.as_ref().and_then(|it| it.flaws.as_ref())))
+            .map(|(region, report)| (region, report.as_ref().and_then(|report| report.flaws.as_ref())))
             .collect();
         let known = || warnings.iter().filter_map(|(region, warnings)| Some((*region, (*warnings)?)));
-        const CHECK: &str = "check its names, and whether such a sensor has ever sent a reading";
-        let is_nowhere = |rule: &&String| {
-            warnings.iter().all(|(_, it)| it.is_some_and(|warnings| warnings.unmatched.contains(*rule)))
-        };
-        let nowhere = known().take(1).flat_map(|(_, warnings)| &warnings.unmatched).filter(is_nowhere);
-        for rule in nowhere {
+
+        // An alarm matches nothing at all only if every region says so.
+        for rule in known().take(1).flat_map(|(_, warnings)| &warnings.unmatched) {
+            let matches_nowhere = warnings
+                .iter()
+                .all(|(_, of_region)| of_region.is_some_and(|warnings| warnings.unmatched.contains(rule)));
+            if !matches_nowhere {
+                continue;
+            }
             let is_overdue = known().all(|(_, warnings)| warnings.overdue.contains(rule));
             let list = if is_overdue { &mut found.reasons } else { &mut found.notes };
             list.push(format!("the alarm {rule:?} matches nothing: {CHECK}").into());
         }
+
         for (region, warnings) in known() {
             for rule in &warnings.unmatched_here {
                 let list = if warnings.overdue.contains(rule) { &mut found.reasons } else { &mut found.notes };
@@ -135,6 +148,7 @@ impl Reports {
                 format!("the alarm {rule:?} rings in {region} and has not reached {receiver:?}: see `sensorctl alarms -o wide`").into()
             }));
         }
+
         let mut by_receiver: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for (rule, receiver) in known().flat_map(|(_, warnings)| &warnings.unreachable) {
             by_receiver.entry(receiver).or_default().insert(format!("{rule:?}"));
@@ -159,6 +173,7 @@ impl Reports {
         let names: VecSet<&String> = self.reporting().flat_map(|(_, report)| report.file.keys()).collect();
         let mut reasons = Vec::new();
         let mut notes = Vec::new();
+
         for name in names {
             let is_alarm = name.starts_with(ALARM);
             let mut scopes: BTreeMap<Option<&RegionId>, BTreeMap<Option<&String>, Vec<&NodeId>>> = BTreeMap::new();
@@ -171,21 +186,24 @@ impl Reports {
                     versions.entry(digest).or_default().push(&gateway.node);
                 }
             }
+
             for versions in scopes.values().filter(|versions| versions.len() > 1) {
-                let side = |(digest, nodes): (&Option<&String>, &Vec<&NodeId>)| {
-                    format!("{}{}", if digest.is_some() { "" } else { "not on " }, list_names(nodes))
-                };
-                let sides: Vec<String> = versions.iter().take(LISTED_MAX).map(side).collect();
-                let list = if is_alarm || [GROUP, DERIVED].iter().any(|kind| name.starts_with(kind)) {
-                    &mut reasons
-                } else {
-                    &mut notes
-                };
+                let sides: Vec<String> = versions
+                    .iter()
+                    .take(LISTED_MAX)
+                    .map(|(digest, nodes)| {
+                        format!("{}{}", if digest.is_some() { "" } else { "not on " }, list_names(nodes))
+                    })
+                    .collect();
                 let text = format!("the files of gateways differ in the rule `{name}` ({})", sides.join(" | "));
                 let gateways = versions.values().flatten().take(LISTED_MAX * LISTED_MAX).map(ToString::to_string);
+
+                let must_be_equal = is_alarm || [GROUP, DERIVED].iter().any(|kind| name.starts_with(kind));
+                let list = if must_be_equal { &mut reasons } else { &mut notes };
                 list.push(Problem { gateways: gateways.collect(), ..text.into() });
             }
         }
+
         for (mut list, to) in [(reasons, &mut found.reasons), (notes, &mut found.notes)] {
             if let Some(more) = list.len().checked_sub(LISTED_MAX).filter(|more| *more > 0) {
                 list.splice(LISTED_MAX.., [format!("the files of gateways differ in {more} more rules").into()]);

@@ -104,6 +104,7 @@ impl Page<'_> {
             (false, true) => Kind::Minute,
             (false, false) => Kind::Raw,
         };
+
         if self.needs_earlier_values() {
             self.open_held();
         }
@@ -122,9 +123,11 @@ impl Page<'_> {
             Kind::Minute => MINUTE,
             Kind::Raw => 1,
         };
+
         let mut at = time.start;
         while let Some(from) = self.reader.next(at, time.end, kind) {
             self.advance(from)?;
+
             let lacking = self.request.limit.saturating_sub(self.rows.len());
             let needed = ((lacking / channels) as u64 + 1).saturating_mul(self.spans.millis() / row_ms);
             let mut part;
@@ -147,6 +150,7 @@ impl Page<'_> {
             if split == start {
                 continue;
             }
+
             let mut before = Table::new();
             let mut has_rows = false;
             for (source, rows) in hours.iter_mut() {
@@ -159,6 +163,7 @@ impl Page<'_> {
                     has_rows = true;
                 }
             }
+
             self.add(Part { rows: vec![(before, Kind::Hour)], ..Part::default() })?;
             if has_rows {
                 self.read(Kind::Minute, split..later(split, HOUR), hours.len())?;
@@ -174,14 +179,15 @@ impl Page<'_> {
             let found: VecSet<Source> = self
                 .all
                 .iter()
-                .filter(|(_, it)| it.summarizer.has_value() && it.spacing.is_settled())
+                .filter(|(_, progress)| progress.summarizer.has_value() && progress.spacing.is_settled())
                 .map(|(source, _)| source.clone())
                 .collect();
-            let is_lacking = |node: &NodeId, channel: &Channel| {
-                wanted(node, channel) && !found.contains(&(node.clone(), channel.clone()))
-            };
-            self.look_back(&is_lacking, millis);
+            self.look_back(
+                &|node, channel| wanted(node, channel) && !found.contains(&(node.clone(), channel.clone())),
+                millis,
+            );
         }
+
         for (source, progress) in &mut self.all {
             progress.restart(self.request.since);
             progress.is_open = holds(&progress.summarizer, self.request, self.spans);
@@ -197,6 +203,7 @@ impl Page<'_> {
         let reader = Reader { wanted, ..self.reader };
         let (kind, span) = if millis > HOUR { (Kind::Hour, Span::Hour) } else { (Kind::Minute, Span::Minute) };
         let mut at = span.start(Wall::from_millis(since.as_millis().saturating_sub(millis)));
+
         let mut found = BTreeMap::new();
         let mut channels = CHANNELS_ASSUMED;
         while let Some(from) = reader.next(at, since, kind) {
@@ -204,7 +211,9 @@ impl Page<'_> {
             (part, at) = reader.coarsest(kind, from, since, (PART_RECORDS / channels) as u64);
             for (source, rows) in part.into_rows() {
                 let progress = self.progress(&mut found, source, &rows);
-                rows.iter().for_each(|row| progress.add(row));
+                for row in &rows {
+                    progress.add(row);
+                }
             }
             channels = found.len().max(channels / 8).max(1);
         }
@@ -214,14 +223,13 @@ impl Page<'_> {
     /// The entry of a channel, with the profile for the unit of these rows.
     fn progress<'a>(&self, all: &'a mut BTreeMap<Source, Progress>, source: Source, rows: &[Row]) -> &'a mut Progress {
         let profile = self.reader.store.profile(&source, unit_of(rows));
-        let new = || Progress {
+        let progress = all.entry(source).or_insert_with(|| Progress {
             summarizer: Summarizer::new(profile, Wall::default()),
             spacing: Spacing::default(),
             is_open: false,
             is_seen: false,
             pruned_ms: 0,
-        };
-        let progress = all.entry(source).or_insert_with(new);
+        });
         if rows.iter().any(|row| row.values.is_some()) {
             progress.summarizer.set_profile(profile);
         }
@@ -231,12 +239,16 @@ impl Page<'_> {
     /// Adds the next part. Returns the number of its channels.
     fn add(&mut self, part: Part) -> Result<usize, Full> {
         let mut pruned_ms = BTreeMap::new();
-        for (rows, kind) in part.rows.iter().filter(|_| part.is_pruned) {
-            pruned_ms
-                .extend(rows.keys().map(|source| (source.clone(), if *kind == Kind::Hour { HOUR } else { MINUTE })));
+        if part.is_pruned {
+            for (rows, kind) in &part.rows {
+                let length_ms = if *kind == Kind::Hour { HOUR } else { MINUTE };
+                pruned_ms.extend(rows.keys().map(|source| (source.clone(), length_ms)));
+            }
         }
+
         let table: Table = part.into_rows().collect();
         self.prepare(&table);
+
         let mut rows: Vec<_> =
             table.iter().flat_map(|(source, rows)| rows.iter().map(move |row| (source, row))).collect();
         rows.sort_by_key(|(_, row)| row.from);
@@ -263,15 +275,18 @@ impl Page<'_> {
             if *is_seen || summarizer.has_value() {
                 continue;
             }
+
             let declared = rows.iter().find(|row| row.values.is_some()).and_then(|row| row.detail);
             let profile = summarizer.profile().with(declared.unwrap_or_default().declared);
-            let extremes = rows.iter().filter_map(|row| row.values.as_ref()).flat_map(|it| [it.min, it.max]);
+            let extremes =
+                rows.iter().filter_map(|row| row.values.as_ref()).flat_map(|values| [values.min, values.max]);
             let is_switch = profile.may_be_switch && Quantity::by_values(extremes) == Quantity::State;
             if is_switch || profile.kind == Quantity::Counter || profile.ttl_ms > HELD_MAX {
                 lacking.insert(source.clone());
             }
         }
         self.all = all;
+
         if !lacking.is_empty() && self.needs_earlier_values() {
             self.look_back(&|node, channel| lacking.contains(&(node.clone(), channel.clone())), LOOKBACK_MAX);
         }
@@ -307,6 +322,7 @@ impl Page<'_> {
             {
                 progress.summarizer.look_ahead(&next);
             }
+
             let pruned_ms = std::mem::take(&mut progress.pruned_ms);
             let region = (self.region)(&source.0);
             let row = span_row(
@@ -319,6 +335,7 @@ impl Page<'_> {
                 pruned_ms,
             );
             self.rows.push(row);
+
             progress.restart(end);
             progress.is_open = holds(&progress.summarizer, self.request, self.spans);
             progress.is_open

@@ -112,9 +112,12 @@ impl Access {
         let AccessConfig { local, anyone, .. } = config.clone();
         let dir = dir.and_then(|dir| dir.canonicalize().ok());
         // Write the secret now, since the disk may be full when the owner needs it.
-        if keyring.is_closed() {
-            dir.iter().for_each(|dir| prepare_owner(dir));
+        if keyring.is_closed()
+            && let Some(dir) = &dir
+        {
+            prepare_owner(dir);
         }
+
         Self {
             node,
             keyring,
@@ -229,29 +232,24 @@ impl Caller {
         if let Some(has) = self.forwarded {
             return if has >= needs { Ok(Proof::None) } else { Err(Refusal::TooSmall { has, needs }) };
         }
+
         if let Some(text) = token_of(headers) {
-            // A local proxy forwards requests in plaintext, however it received them.
-            if self.secured.is_none() && !self.is_from_here() {
-                return Err(Refusal::Unencrypted);
-            }
-            let token: Token = text.parse().map_err(Refusal::Unreadable)?;
-            let id = token.id();
-            return match roster.role(&id, now) {
-                Some(has) if has >= needs => Ok(Proof::Token(id)),
-                Some(has) => Err(Refusal::TooSmall { has, needs }),
-                None if token.kind == Kind::Gateway => Err(Refusal::ForGateways),
-                None => Err(Refusal::Unknown),
-            };
+            return self.authenticate_token(roster, text, needs, now);
         }
+
         // Without TLS, anyone on the path could have sent the cookie. An expired one does not count as a guess.
         let session = self.secured.and_then(|_| session_of(headers, &self.access.cookie)).map(|token| token.id());
-        if let Some(id) = session.filter(|id| roster.role(id, now) >= Some(needs)) {
+        if let Some(id) = session
+            && roster.role(&id, now).is_some_and(|has| has >= needs)
+        {
             return Ok(Proof::Token(id));
         }
+
         let key = self.secured.and_then(|secured| secured.key);
         if needs == Role::Read && key.is_some_and(|key| roster.gateway(&key).is_some()) {
             return Ok(Proof::None);
         }
+
         if needs == Role::Admin && roster.is_outpost(&self.access.keyring.key()) {
             return self.authenticate_at_outpost(headers);
         }
@@ -269,6 +267,23 @@ impl Caller {
             Ok(Proof::None)
         } else {
             Err(Refusal::NoToken(needs))
+        }
+    }
+
+    /// Checks that a token came safely, is on the roster, and has the role.
+    fn authenticate_token(&self, roster: &Roster, text: &str, needs: Role, now: Wall) -> Result<Proof, Refusal> {
+        // A local proxy forwards requests in plaintext, however it received them.
+        if self.secured.is_none() && !self.is_from_here() {
+            return Err(Refusal::Unencrypted);
+        }
+
+        let token: Token = text.parse().map_err(Refusal::Unreadable)?;
+        let id = token.id();
+        match roster.role(&id, now) {
+            Some(has) if has >= needs => Ok(Proof::Token(id)),
+            Some(has) => Err(Refusal::TooSmall { has, needs }),
+            None if token.kind == Kind::Gateway => Err(Refusal::ForGateways),
+            None => Err(Refusal::Unknown),
         }
     }
 
@@ -296,6 +311,7 @@ impl Caller {
         let is_wrong = matches!(refusal, Refusal::Unreadable(_) | Refusal::ForGateways | Refusal::Unknown);
         let refusal = if is_wrong && !self.may_try_again() { Refusal::TooMany } else { refusal };
         let mut answer = refusal.answer(&self.access.node);
+
         let may_be_owner = self.is_local() && matches!(refusal, Refusal::NoToken(_) | Refusal::NotOwner);
         if may_be_owner && let Some(dir) = self.access.dir.as_ref() {
             prepare_owner(dir);

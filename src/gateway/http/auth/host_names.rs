@@ -6,9 +6,10 @@ use sensorctl_core::vec_map::VecSet;
 
 /// The host name, alone and with each search domain, and its aliases in `/etc/hosts`.
 pub fn names() -> Vec<String> {
-    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let name = System::host_name().unwrap_or_default();
-    names_of(&name, &read("/etc/hosts"), &read("/etc/resolv.conf"))
+    let [hosts, resolv] =
+        ["/etc/hosts", "/etc/resolv.conf"].map(|path| std::fs::read_to_string(path).unwrap_or_default());
+    names_of(&name, &hosts, &resolv)
 }
 
 fn names_of(name: &str, hosts: &str, resolv: &str) -> Vec<String> {
@@ -17,21 +18,26 @@ fn names_of(name: &str, hosts: &str, resolv: &str) -> Vec<String> {
     }
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     let short = name.split('.').next().unwrap_or_default().to_owned();
-    let words = |line: &str| -> Vec<String> {
-        let line = line.split(['#', ';']).next().unwrap_or_default();
-        line.split_whitespace().map(str::to_ascii_lowercase).collect()
-    };
+
     let searched = resolv
         .lines()
         .map(words)
         .filter(|words| ["search", "domain"].iter().any(|key| words.first().is_some_and(|word| word == key)));
     let in_domains = searched.flat_map(|words| words.into_iter().skip(1)).map(|domain| format!("{short}.{domain}"));
+
     // Blocklist entries have their own lines; use only lines that contain this machine's name.
     let lines =
         hosts.lines().map(words).filter(|words| words.iter().skip(1).any(|word| *word == name || *word == short));
     let aliases = lines.flat_map(|words| words.into_iter().skip(1));
+
     let all: VecSet<String> = in_domains.chain(aliases).chain([name.clone()]).collect();
     all.into_iter().collect()
+}
+
+/// The words of a line before its comment, in lower case.
+fn words(line: &str) -> Vec<String> {
+    let line = line.split(['#', ';']).next().unwrap_or_default();
+    line.split_whitespace().map(str::to_ascii_lowercase).collect()
 }
 
 #[cfg(test)]

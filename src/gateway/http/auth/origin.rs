@@ -105,6 +105,7 @@ impl OriginCheck {
         // Following a link neither changes anything nor shows the answer to the page that has the link.
         let is_link =
             matches!(head.method, Method::GET | Method::HEAD) && text(SEC_FETCH_MODE).as_deref() == Some("navigate");
+
         match (text(SEC_FETCH_SITE).as_deref(), origin.as_deref()) {
             (Some("same-origin" | "none"), _) => Ok(()),
             (Some(site @ ("cross-site" | "same-site")), _) if !is_listed && !is_link => {
@@ -119,20 +120,17 @@ impl OriginCheck {
     /// Whether a host is an IP address, one of this machine's names, or a name that no outsider can own.
     fn knows(&self, host: &str) -> bool {
         // Fast path for what programs usually send: a name without a domain, or an IP address.
-        let is_plain = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'.' | b':');
-        if host.bytes().all(|byte| byte != b'.') || host.bytes().all(is_plain) {
+        if !host.contains('.') || host.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'.' | b':')) {
             return true;
         }
+
         // A host that does not parse is compared as it stands, and so matches no name.
         let host = host.parse::<Authority>().map_or_else(|_| host.to_owned(), |authority| name_of(&authority));
         let last = host.rsplit('.').next().unwrap_or_default();
         let is_address = host.starts_with('[') || last.starts_with(|c: char| c.is_ascii_digit());
-        let is_local = |domain: &str| host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
-        is_address
-            || !host.contains('.')
-            || LOCAL_DOMAINS.iter().any(|domain| is_local(domain))
-            || self.own.contains(&host)
-            || self.lists(&host)
+        let is_local =
+            LOCAL_DOMAINS.iter().any(|domain| host.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.')));
+        is_address || !host.contains('.') || is_local || self.own.contains(&host) || self.lists(&host)
     }
 
     fn lists(&self, host: &str) -> bool {
@@ -183,13 +181,9 @@ fn hosts(head: &Parts) -> impl Iterator<Item = String> {
 fn is_of_host(origin: &str, head: &Parts) -> bool {
     let Some((host, port)) = authority_of(origin) else { return false };
     let default = if origin.starts_with("https:") { 443 } else { 80 };
-    let is_same = |stated: String| {
-        let stated = stated.parse::<Authority>();
-        stated.is_ok_and(|stated| {
-            name_of(&stated) == host && stated.port_u16().unwrap_or(default) == port.unwrap_or(default)
-        })
-    };
-    hosts(head).any(is_same)
+    hosts(head)
+        .filter_map(|stated| stated.parse::<Authority>().ok())
+        .any(|stated| name_of(&stated) == host && stated.port_u16().unwrap_or(default) == port.unwrap_or(default))
 }
 
 /// Host and port of an origin; `null`, which is that of a page without an address, has none.

@@ -38,6 +38,7 @@ impl Refusal {
         let unauthorized = StatusCode::UNAUTHORIZED;
         let forbidden = StatusCode::FORBIDDEN;
         let another = "on any gateway, `sensorctl token` makes another";
+
         let (status, message, hint) = match self {
             Self::NoToken(needs) => (
                 unauthorized,
@@ -77,12 +78,14 @@ impl Refusal {
                 (forbidden, format!("this token may {}; this needs {}", may(has), name(needs)), another)
             }
         };
+
         let kind = match status {
             StatusCode::UNAUTHORIZED => "unauthorized",
             StatusCode::FORBIDDEN => "forbidden",
             _ => "too_many",
         };
         let mut answer = Failure::new(status, kind, message).hint(hint).into_response();
+
         if status == StatusCode::UNAUTHORIZED {
             answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"sensorctl\""));
         }

@@ -31,22 +31,27 @@ pub(super) async fn matching(api: &Api, request: &HistoryRequest, here: bool) ->
         recovered.filter(|until| *until < lost.end).unwrap_or(lost.start)..lost.end
     }));
     let mut losses: Vec<(NodeId, Range<Wall>)> = own.map(|period| (params.node.clone(), period)).collect();
+
     if !here && api.keyring.roster().losses().next().is_some() {
-        let of_region = |node: &Node, _| {
-            let is_near = |loss: &Loss| node.region_of(&loss.node).is_none_or(|region| region == node.params().region);
-            node.roster().losses().filter(is_near).map(|loss| (loss.node, loss.period)).collect::<Vec<_>>()
-        };
-        losses.extend(api.node.inspect(of_region).await?);
+        let of_region = api.node.inspect(|node, _| {
+            let near = node
+                .roster()
+                .losses()
+                .filter(|loss: &Loss| node.region_of(&loss.node).is_none_or(|region| region == node.params().region));
+            near.map(|loss| (loss.node, loss.period)).collect::<Vec<_>>()
+        });
+        losses.extend(of_region.await?);
     }
+
     losses.retain(|(node, period)| {
         period.start < request.until
             && request.since < period.end
             && request.pattern.matches_node(params.region.as_str(), node.as_str())
     });
-    let name = |(node, period): (NodeId, Range<Wall>)| {
-        (Gap::LostDisk(node.as_str()).to_string(), period.start.max(request.since))
-    };
-    Ok(losses.into_iter().map(name).collect())
+    Ok(losses
+        .into_iter()
+        .map(|(node, period)| (Gap::LostDisk(node.as_str()).to_string(), period.start.max(request.since)))
+        .collect())
 }
 
 /// Removes this gateway's losses from the roster if its disk is older than the restored backup. Runs until the node
@@ -60,6 +65,7 @@ pub(crate) async fn withdraw_own_losses(api: Api) {
         if own.is_empty() || own == checked {
             continue;
         }
+
         let Ok(first_run) = first_run(&api).await else { return };
         let kept = own.iter().filter(|loss| first_run.is_some_and(|start| start <= loss.backed_up));
         let about: Vec<_> = kept.map(|loss| loss.id).collect();
@@ -73,12 +79,13 @@ pub(crate) async fn withdraw_own_losses(api: Api) {
 }
 
 async fn first_run(api: &Api) -> Result<Option<Wall>, Failure> {
-    let stored = |node: &Node, _| {
+    let stored = api.node.inspect(|node: &Node, _| {
         let history = node.history()?;
         let tail = history.pieces_after(node.identity(), TailPosition::default()).first().map(|segment| segment.place);
         Some((history.heads().keys().cloned().collect::<Vec<_>>(), tail))
-    };
-    let (chains, tail) = api.node.inspect(stored).await?.unwrap_or_default();
+    });
+    let (chains, tail) = stored.await?.unwrap_or_default();
+
     let history = api.node.history().clone();
     Ok(task::spawn_blocking(move || history.first_run(&chains, tail)).await.ok().flatten())
 }

@@ -52,46 +52,56 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         .map_err(|_| Failure::busy("too many history queries are queued").hint("ask again in a second"))?;
     // Hold the permit only for the local read, not while querying other gateways: they may be waiting for this one.
     let reading = READERS.acquire().await.expect("the semaphore is never closed");
-    let text = request.pattern.clone();
-    let (tails, regions, removed, sources) = api
+
+    let pattern = request.pattern.clone();
+    let (local, regions, removed, sources) = api
         .node
         .inspect(move |node, _| {
             let regions = Regions::known_to(node);
             let removed = Removed::known_to(node);
-            let mut sources = if here { Vec::new() } else { coverage::sources(node, &text) };
-            sources
-                .retain(|it| removed.region_of(&it.origin).is_none_or(|region| text.matches_region(region.as_str())));
-            let local = node.history().map(|it| (it.tails(), it.synced().clone(), it.watermarks()));
+            let mut sources = if here { Vec::new() } else { coverage::sources(node, &pattern) };
+            sources.retain(|source| {
+                removed.region_of(&source.origin).is_none_or(|region| pattern.matches_region(region.as_str()))
+            });
+            let local = node.history().map(|history| (history.tails(), history.synced().clone(), history.watermarks()));
             (local, regions, removed, sources)
         })
         .await?;
-    let Some((tails, synced, stored_watermarks)) = tails else {
+    let Some((tails, synced, stored_watermarks)) = local else {
         return Err(Failure::not_found("this gateway keeps no history").hint("set history.keep = true"));
     };
+
+    // Read this gateway's own store.
     let store = api.node.history().clone();
     let own = request.clone();
     let home = api.node.params().region.clone();
     let former = removed.clone();
     let region = move |node: &NodeId| regions.get(node).or(former.region_of(node)).unwrap_or(&home).to_string();
-    let read = move || {
+    let local_read = task::spawn_blocking(move || {
         let _reading = reading;
         let mut deleted = store.unsummarized(own.since..own.until);
         deleted.retain(|node, _| own.pattern.matches_node(&region(node), node.as_str()));
         (read(&own, &region, &store, tails), deleted)
-    };
-    let ((mut rows, next), deleted) = task::spawn_blocking(read).await?;
+    });
+    let ((mut rows, next), deleted) = local_read.await?;
+
     let damaged = damaged(api, &request);
     // Only minute means remain of a damaged block. Drop them, since other gateways have the raw readings.
     rows.retain(|PageRow { template: row, .. }| {
-        request.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
+        request.every.is_some() || row.count.is_none() || !damaged.iter().any(|node| node.as_str() == row.node)
     });
+
+    // Either say how complete the own copy is, or ask the other gateways for the rest.
     let mut covered_until = BTreeMap::new();
     let mut watermarks = BTreeMap::new();
     let mut answers = Answers::default();
     if here {
         covered_until.extend(synced.iter().map(|(node, until)| (node.to_string(), rfc3339(*until))));
-        watermarks.extend(stored_watermarks.into_iter().map(|(node, it)| {
-            (node.to_string(), CopyWatermark { time: rfc3339(it.time), stopped_start: it.stopped_start.map(rfc3339) })
+        watermarks.extend(stored_watermarks.into_iter().map(|(node, mark)| {
+            (
+                node.to_string(),
+                CopyWatermark { time: rfc3339(mark.time), stopped_start: mark.stopped_start.map(rfc3339) },
+            )
         }));
         answers.missing.extend(damaged.iter().map(|node| (node.to_string(), request.since)));
         answers.missing.extend(deleted.iter().map(|(node, period)| deleted::describe(node, period)));
@@ -102,6 +112,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
     for (name, since) in losses::matching(api, &request, here).await? {
         answers.missing.entry(name).and_modify(|known| *known = since.min(*known)).or_insert(since);
     }
+
     rows.retain(|row| !answers.superseded.contains(&row.template.node));
     answers.pages.insert(0, (rows, next));
     let (rows, next) = match merge(&request, answers.pages) {
@@ -110,6 +121,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
             return Box::pin(page_by_present_regions(api, HistoryRequest { limit, ..request }, here)).await;
         }
     };
+
     let head = HistoryPage {
         schema: HistoryPage::SCHEMA.to_owned(),
         answered_by: api.node.params().node.to_string(),
@@ -132,8 +144,12 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
 /// The gateways whose locally lost blocks may belong in the response.
 fn damaged(api: &Api, request: &HistoryRequest) -> BTreeSet<NodeId> {
     let region = api.node.params().region.as_str();
-    let overlapping =
-        api.node.history().damage().into_iter().filter(|it| it.from < request.until && it.to >= request.since);
+    let overlapping = api
+        .node
+        .history()
+        .damage()
+        .into_iter()
+        .filter(|damage| damage.from < request.until && damage.to >= request.since);
     overlapping
         .map(|damage| damage.chain.node)
         .filter(|node| request.pattern.matches_node(region, node.as_str()))

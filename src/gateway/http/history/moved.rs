@@ -38,14 +38,18 @@ pub(super) fn request(requested: &HistoryRequest, former: &FormerRegion) -> Resu
 
 /// Merges the current region's response into the page. API times sort lexicographically.
 pub(super) fn merge(Page { head, rows }: &mut Page, mut other: Page, former: &FormerRegion) {
-    other.rows.iter_mut().for_each(|row| label(row, former));
+    for row in &mut other.rows {
+        label(row, former);
+    }
     rows.splice(..0, other.rows);
+
     head.next = head.next.take().into_iter().chain(other.head.next).min();
     if let Some(next) = head.next.as_deref().and_then(parse_time) {
         rows.retain(|row| row.time < next);
     }
     rows.sort_by(|a, b| a.key().cmp(&b.key()));
     rows.dedup_by(|a, b| a.key() == b.key());
+
     for (name, since) in other.head.missing_since {
         if head.missing_since.get(&name).is_none_or(|known| since < *known) {
             head.missing_since.insert(name, since);

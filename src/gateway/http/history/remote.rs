@@ -72,11 +72,14 @@ pub(super) async fn query_peers(
         .filter(|(region, guest)| request.pattern.matches_node(region.as_str(), guest.as_str()))
         .collect();
     let (near, far) = tokio::join!(near, regions::ask(api, others, request.since, REGION_TIMEOUT, of_region));
-    let has_answered = |region: &RegionId| far.answers.iter().any(|(id, ..)| id == region);
-    let mut hosted: Vec<_> = hosted.into_iter().map(|(region, guest)| (has_answered(&region), guest)).collect();
+
+    // What the hub is asked about a site depends on whether the site itself has answered.
+    let mut hosted: Vec<_> =
+        hosted.into_iter().map(|(region, guest)| (far.answers.iter().any(|(id, ..)| *id == region), guest)).collect();
     hosted.extend(former_guests.into_iter().map(|guest| (false, guest)));
     let hosted = stream::iter(hosted).map(|(has_answered, guest)| query_hosts(api, request, guest, has_answered));
     let near: Vec<Answers> = near.into_iter().chain(hosted.buffered(AT_ONCE).collect::<Vec<_>>().await).collect();
+
     let Answers { mut pages, mut missing, mut notes, mut superseded } = Answers::default();
     for answers in near {
         pages.extend(answers.pages);
@@ -84,6 +87,7 @@ pub(super) async fn query_peers(
         notes.extend(answers.notes);
         superseded.extend(answers.superseded);
     }
+
     for (_, _, mut page) in far.answers {
         for name in std::mem::take(&mut page.silent) {
             let since = page.missing_since.get(&name).and_then(|time| parse_time(time));
@@ -112,6 +116,7 @@ async fn query_source(
     if deletion.is_some() {
         inquiry.on_deleted(&api.node.params().node);
     }
+
     while let Some((node, until)) = inquiry.next_request() {
         let call = page_call(request, &pattern, until).with("here", true);
         let Ok(mut page) = remote::json(api, node, &call, TIMEOUT).await else { continue };
@@ -126,6 +131,7 @@ async fn query_source(
         inquiry.on_answer(node, synced, page.silent.is_empty());
         answers.pages.push(rows(page));
     }
+
     let missing = match inquiry.coverage() {
         Coverage::Complete => None,
         Coverage::MissingIfRunning(_) if is_refusing(source.info.as_ref()).await => None,
@@ -141,6 +147,7 @@ async fn query_source(
         )),
         None => {}
     }
+
     if inquiry.lacks_deleted() {
         answers.missing.extend(deletion);
     }
@@ -166,6 +173,7 @@ async fn query_hosts(api: &Api, request: &HistoryRequest, guest: NodeId, has_ans
     let answering = if has_answered { info } else { None };
     let until = answering.map_or(request.until, |info| info.start.wall().min(request.until));
     let call = page_call(request, &request.pattern.for_node(guest.as_str()), until).with("here", true);
+
     let mut answers = Answers::default();
     // This gateway's own part has been read already.
     for host in hosts.iter().filter(|host| request.since < until && **host != api.node.params().node) {
@@ -186,9 +194,9 @@ fn page_call(request: &HistoryRequest, pattern: &str, until: Wall) -> Call<Histo
 }
 
 fn watermarks(page: &HistoryPage) -> BTreeMap<NodeId, Watermark> {
-    let parsed = page.watermarks.iter().filter_map(|(node, it)| {
-        let stopped_start = it.stopped_start.as_deref().and_then(parse_time);
-        Some((NodeId::new(node).ok()?, Watermark { time: parse_time(&it.time)?, stopped_start }))
+    let parsed = page.watermarks.iter().filter_map(|(node, mark)| {
+        let stopped_start = mark.stopped_start.as_deref().and_then(parse_time);
+        Some((NodeId::new(node).ok()?, Watermark { time: parse_time(&mark.time)?, stopped_start }))
     });
     parsed.collect()
 }

@@ -45,7 +45,7 @@ impl Removed {
         for (id, last) in top.into_iter().flat_map(|top| &top.regions).filter(|(id, _)| is_removed(id)) {
             regions.entry(id.clone()).or_default().at = last.taken_at.wall();
         }
-        for (name, gateway) in gateways.iter().filter(|(_, it)| top.is_some() || it.is_bound) {
+        for (name, gateway) in gateways.iter().filter(|(_, gateway)| top.is_some() || gateway.is_bound) {
             // A site that has just started knows no other region yet, but its hub has not gone.
             if is_removed(&gateway.region) && (top.is_some() || !params.initial_voters.contains_key(&gateway.region)) {
                 let region = regions.entry(gateway.region.clone()).or_default();

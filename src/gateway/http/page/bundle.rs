@@ -21,6 +21,7 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
         return;
     }
     let (_, text) = modules.iter().find(|(other, _)| *other == name).unwrap_or_else(|| panic!("there is no {name}"));
+
     let mut lines = Vec::new();
     let mut exports = Vec::new();
     let mut in_comment = false;
@@ -41,6 +42,7 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
             lines.push(without_spaces(code));
         }
     }
+
     let variable = variable(name);
     let mut code = lines.join("\n");
     // JavaScript inserts no semicolon at these line breaks.
@@ -53,7 +55,6 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
 /// A line of code without the spaces beside punctuation. Strings keep theirs. So does all from a backtick or a slash on,
 /// since only a parser finds the end of a template or a regular expression.
 fn without_spaces(code: &str) -> String {
-    let is_punctuation = |c: char| "=,:;?(){}[]&|<>*!".contains(c);
     let mut stripped = String::new();
     let mut open_quote = None;
     let mut is_escaped = false;
@@ -69,6 +70,10 @@ fn without_spaces(code: &str) -> String {
         stripped.push(c);
     }
     stripped
+}
+
+fn is_punctuation(c: char) -> bool {
+    "=,:;?(){}[]&|<>*!".contains(c)
 }
 
 /// What a module is called in the script.

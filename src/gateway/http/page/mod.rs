@@ -115,11 +115,13 @@ pub fn file(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response
     if file.kind == HTML && !wants_html(headers) {
         return None;
     }
+
     // Browsers ask each time whether a file is still the same, so that they never mix those of two versions.
     let packed = takes_gzip(headers).then(|| PACKED[file.path].clone());
     let coding = if packed.is_some() { "-gzip" } else { "" };
     let tag = format!("\"{}{coding}\"", Hash::of(file.text.as_bytes()).short());
     let is_known = headers.get_all(IF_NONE_MATCH).iter().any(|known| known.as_bytes() == tag.as_bytes());
+
     let common_headers = [
         (CONTENT_TYPE, file.kind),
         (CONTENT_SECURITY_POLICY, POLICY.as_str()),

@@ -55,6 +55,7 @@ pub(super) async fn get_over_http(
         Ok(api.get(&format!("{addr}{path}")).send().await?)
     };
     let answer = tokio::time::timeout(timeout, exchange).await.map_err(|_| HttpQueryError::Timeout)??;
+
     let mut head = Response::builder().status(answer.status());
     if let Some(kind) = answer.headers().get(CONTENT_TYPE) {
         head = head.header(CONTENT_TYPE, kind);

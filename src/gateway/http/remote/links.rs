@@ -32,21 +32,27 @@ pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Dur
     let role = request.role.unwrap_or(Role::Read);
     let attempt = || async move {
         let id = entropy::seed();
-        let is_long = request.body.len() > PART_BYTES_MAX;
-        for part in request.body.chunks(PART_BYTES_MAX).filter(|_| is_long) {
-            let ask = Ask::Start { method: UPLOAD.to_owned(), path: String::new(), body: compress(part) };
-            api.node.query(id, to, role, ask, PART_TIMEOUT).await?;
-        }
-        let body = if is_long { Vec::new() } else { request.body.to_vec() };
+        let body = if request.body.len() > PART_BYTES_MAX {
+            for part in request.body.chunks(PART_BYTES_MAX) {
+                let ask = Ask::Start { method: UPLOAD.to_owned(), path: String::new(), body: compress(part) };
+                api.node.query(id, to, role, ask, PART_TIMEOUT).await?;
+            }
+            Vec::new()
+        } else {
+            request.body.to_vec()
+        };
+
         let ask = Ask::Start { method: request.method.to_string(), path: request.path.to_string(), body };
         api.node.query(id, to, role, ask, timeout).await.map(|part| (id, part))
     };
     let (id, first) =
         if request.method == Method::GET { hedge(attempt(), RETRY_DELAY, attempt()).await? } else { attempt().await? };
-    let head = first
-        .headers
-        .iter()
-        .fold(Response::builder().status(first.status), |head, (name, value)| head.header(name, value));
+
+    let mut head = Response::builder().status(first.status);
+    for (name, value) in &first.headers {
+        head = head.header(name, value);
+    }
+
     let start = (api.node.clone(), to.clone(), first.more.then_some(1));
     let rest = stream::try_unfold(start, move |(node, to, number)| async move {
         let Some(number) = number else { return Ok(None) };

@@ -70,12 +70,14 @@ pub(super) async fn send(
     let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, own.liveness_of(&wanted)))).await;
     let (info, liveness) =
         known.ok().flatten().ok_or_else(|| RemoteError::new(node, "no gateway of this name is known here"))?;
+
     if matches!(liveness, Some(Liveness::Dead | Liveness::Left)) {
         return Err(RemoteError::new(node, "it is offline"));
     }
     if request.body.len() > PART_BYTES_MAX && !info.supports(Feature::RulesByHash) {
         return Err(RemoteError::new(node, "it runs an older version, which takes no request this long; upgrade it"));
     }
+
     let why = if info.supports(Feature::Queries) {
         match links::send(api, node, request, timeout).await {
             Ok(response) => return Ok(response),
@@ -87,6 +89,7 @@ pub(super) async fn send(
     } else {
         "it runs an older version, which accepts only read requests, and only over HTTP".to_owned()
     };
+
     if request.method == Method::GET
         && let Some(addr) = info.api
     {

@@ -20,7 +20,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system;
 use sensorctl_core::time::Now;
-use sensorctl_core::view::{RegionView, View};
+use sensorctl_core::view::View;
 
 /// A site sends these at once. They change when an alarm fires, ends or is acknowledged, also without a leader.
 const CHANNELS: [&str; 4] = [system::NODE, system::LEADER, system::TELL, rules_report::CHANNEL];
@@ -48,11 +48,11 @@ impl<T: Clone + DeserializeOwned> Poll<'_, T> {
 
         let revisions = api.node.inspect(revisions).await.unwrap_or_default();
         let revisions = &revisions;
-        let one = |region: Region| async move {
+        let outcomes = stream::iter(others).map(|region: Region| async move {
             let outcome = self.ask_one(api, &region, revisions.get(&region.id).copied()).await;
             (region.id, outcome)
-        };
-        let mut outcomes = stream::iter(others).map(one).buffered(AT_ONCE);
+        });
+        let mut outcomes = outcomes.buffered(AT_ONCE);
 
         while let Some((region, outcome)) = outcomes.next().await {
             match outcome {
@@ -75,8 +75,9 @@ impl<T: Clone + DeserializeOwned> Poll<'_, T> {
 
         self.cache.set(key.clone(), None, now);
         let asked = tokio::time::timeout(self.timeout + SECOND_TRY, region.json(api, &self.call, self.timeout));
-        let late = || RemoteError { why: format!("no gateway of {} answers in time", region.id), status: None };
-        let (gateway, answer) = asked.await.map_err(|_| late())??;
+        let (gateway, answer) = asked
+            .await
+            .map_err(|_| RemoteError { why: format!("no gateway of {} answers in time", region.id), status: None })??;
 
         if let Some(revision) = revision {
             let expires = now + (self.lifetime)(region, &answer);
@@ -104,9 +105,9 @@ fn revisions(node: &Node, now: Now) -> BTreeMap<RegionId, u64> {
     let params = node.params();
     // A site knows only its own uplink.
     let has_own_uplink = view.regions.iter().any(|region| region.id == params.region && region.uplink.is_some());
-    let is_linked = |region: &&RegionView| region.metered && (region.uplink.is_some() || has_own_uplink);
+    let linked = view.regions.iter().filter(|region| region.metered && (region.uplink.is_some() || has_own_uplink));
     let mut digests: BTreeMap<RegionId, DefaultHasher> =
-        view.regions.iter().filter(is_linked).map(|region| (region.id.clone(), DefaultHasher::new())).collect();
+        linked.map(|region| (region.id.clone(), DefaultHasher::new())).collect();
 
     for member in &view.members {
         if member.last_heard.is_some_and(|silence| silence > SILENCE_MAX) {

@@ -74,8 +74,9 @@ impl Region {
     fn of(api: &Api, view: &View, region: &RegionView) -> Self {
         let params = api.node.params();
         let mut in_region: Vec<&MemberView> = view.members.iter().filter(|member| member.region == region.id).collect();
-        let keeps = |member: &&MemberView| compat::is_regional(member, params.scope);
-        let is_regional = in_region.is_empty() || in_region.iter().any(keeps);
+        let is_regional =
+            in_region.is_empty() || in_region.iter().any(|member| compat::is_regional(member, params.scope));
+
         let staying: Vec<_> = in_region.iter().filter(|member| member.liveness != Liveness::Left).collect();
         let only = if staying.len() == 1 {
             staying.first().copied()
@@ -85,7 +86,7 @@ impl Region {
             None
         };
         let has_copy = api.keyring.roster().has_copy_at_hub(&region.id, region.pays_for_traffic());
-        let hosted = only.filter(|_| has_copy).map(|member| member.node.clone());
+        let hosted = if has_copy { only.map(|member| member.node.clone()) } else { None };
 
         // Voters come before observers, since they have the bodies of all checkpoints.
         in_region.retain(|member| member.node != params.node);
@@ -158,7 +159,8 @@ impl Region {
 
         loop {
             if let Some(gateway) = untried.next() {
-                let (name, answer) = (gateway.clone(), ask(gateway));
+                let name = gateway.clone();
+                let answer = ask(gateway);
                 attempts.push(async move { (name, answer.await) });
             }
 
@@ -190,11 +192,12 @@ pub(crate) async fn others(api: &Api) -> Result<Vec<Region>, Failure> {
 
 /// The other regions in which `pattern` can match.
 pub(crate) async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region>, Failure> {
-    let inspect = |node: &Node, now| {
+    let known = api.node.inspect(|node: &Node, now| {
         let absent = node.absent_regions();
         (node.top().is_some() || !absent.is_empty()).then(|| (node.view(now), absent))
-    };
-    let Some((view, absent)) = api.node.inspect(inspect).await? else { return Ok(Vec::new()) };
+    });
+    let Some((view, absent)) = known.await? else { return Ok(Vec::new()) };
+
     let only = pattern.and_then(Pattern::only_node);
     let home = view.members.iter().find(|member| Some(member.node.as_str()) == only).map(|member| &member.region);
     let is_wanted = |id: &RegionId| {
@@ -202,6 +205,7 @@ pub(crate) async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec
             && home.is_none_or(|home| home == id)
             && pattern.is_none_or(|pattern| pattern.matches_region(id.as_str()))
     };
+
     let present =
         view.regions.iter().filter(|region| is_wanted(&region.id)).map(|region| Region::of(api, &view, region));
     let absent = absent.into_keys().filter(is_wanted).map(|id| Region::of_roster(&view, id));
@@ -223,8 +227,10 @@ pub(crate) async fn ask<T: DeserializeOwned>(
     call: impl Fn(&RegionId) -> Call<T>,
 ) -> Survey<T> {
     let calls: Vec<_> = regions.into_iter().map(|region| (call(&region.id), region)).collect();
-    let one = |(call, region): (Call<T>, Region)| async move { (region.json(api, &call, timeout).await, region.id) };
-    let mut outcomes = stream::iter(calls).map(one).buffered(AT_ONCE);
+    let mut outcomes = stream::iter(calls)
+        .map(|(call, region)| async move { (region.json(api, &call, timeout).await, region.id) })
+        .buffered(AT_ONCE);
+
     let mut survey = Survey { answers: Vec::new(), silent: Vec::new() };
     while let Some((outcome, region)) = outcomes.next().await {
         match outcome {
@@ -265,6 +271,7 @@ pub(crate) fn follow(
                 _ = poll_timer.tick() => {}
                 () = out.closed() => return,
             }
+
             let Ok(regions) = with_own_readings(&api, pattern.as_ref()).await else { return };
             for Region { id, .. } in regions {
                 if !followed.contains(&id)
@@ -288,6 +295,7 @@ async fn follow_one(api: Api, id: RegionId, (mut call, again): (Call<Raw>, Call<
             let Ok(body) = remote::stream(&api, gateway, &call.request, TIMEOUT).await else { continue };
             backoff.reset();
             is_reported = false;
+
             let mut parts = body.into_data_stream();
             let mut buffer = Vec::new();
             while let (true, Some(Ok(part))) = (buffer.len() < EVENT_BYTES_MAX, parts.next().await) {
@@ -299,7 +307,9 @@ async fn follow_one(api: Api, id: RegionId, (mut call, again): (Call<Raw>, Call<
             }
             break;
         }
-        if !std::mem::replace(&mut is_reported, true) {
+
+        if !is_reported {
+            is_reported = true;
             let _ = out.send(format!("event: unreachable\ndata: {id}\n\n").into()).await;
         }
         call.clone_from(&again);

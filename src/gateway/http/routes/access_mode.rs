@@ -25,6 +25,7 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
     let (view, now) = api.node.inspect(|node, now| (node.view(now), now)).await?;
     let roster = api.keyring.roster();
     let Closed { links, api: is_api_closed } = roster.closed();
+
     let files = api.node.storage().dir().into_iter().chain(api.file_with_secrets.as_deref());
     let public = files.filter(|path| file::is_public(path)).filter_map(|path| path.canonicalize().ok());
     let remaining = view.members.iter().filter(|member| member.liveness != Liveness::Left);
@@ -34,17 +35,18 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
         liveness: member.liveness.as_str().to_owned(),
         key: member.key,
     });
-    let caller = |(addr, since, requests): (std::net::IpAddr, Duration, u64)| CallerRow {
+    let callers = api.access.callers(now.mono).into_iter().map(|(addr, since, requests)| CallerRow {
         addr: addr.to_string(),
         last_ms: since.as_millis() as u64,
         requests,
-    };
+    });
+
     Ok(Json(AccessState {
         schema: AccessState::SCHEMA.into(),
         links_closed: links,
         api_closed: is_api_closed,
         gateways: gateways.collect(),
-        callers: api.access.callers(now.mono).into_iter().map(caller).collect(),
+        callers: callers.collect(),
         admin_closed: roster.is_admin_for_owner(),
         local_admin: is_api_closed && api.access.is_admin_for_all_local(&roster),
         public_files: public.map(|path| path.display().to_string()).collect(),

@@ -53,6 +53,7 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
         return forward_to_signer(api, caller, method, gateway, token).await.unwrap_or_else(invalid);
     }
     let Some(linked) = LinkSigner::new(api.keyring.identity()).verify(token) else { return invalid() };
+
     let rows = match alarms::of_lost_region(api, &linked.region).await {
         Some((rows, _)) => rows,
         None => match alarms::of_region(api, &linked.region).await {
@@ -60,16 +61,18 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
             None => return unavailable(),
         },
     };
+
     let ringing = rows.into_iter().filter(|row| row.state == AlarmState::Ringing);
     let mut ringing = ringing.map(|row| (alarm_of(&row), row));
     let fired = rfc3339(linked.fired);
     // An unconfirmed alarm fires at another time on each gateway, and again when it gets a number.
     let Some((alarm, row)) = ringing.find(|(alarm, row)| {
-        (row.number == Some(linked.number) && row.rang.as_ref() == Some(&fired))
-            || (alarm.handle() == linked.number && row.since <= fired)
+        let is_same_firing = row.number == Some(linked.number) && row.rang.as_ref() == Some(&fired);
+        is_same_firing || (alarm.handle() == linked.number && row.since <= fired)
     }) else {
         return page(StatusCode::GONE, "This alarm no longer rings", "There is nothing to acknowledge.", "");
     };
+
     let names = Names::of(api.node.params()).with_rules(api.node.rules().get());
     let text = sentence(&row.id.unwrap_or_default(), &row.region, &alarm, &names);
     if row.seen.is_none() {
@@ -104,6 +107,7 @@ async fn forward_to_signer(api: &Api, caller: &Caller, method: Method, gateway: 
     if caller.requester.is_some() || !caller.may_try_again() {
         return Some(unavailable());
     }
+
     let link = if method == Method::GET { endpoints::SHOW_LINK } else { endpoints::CONFIRM_LINK };
     let response = remote::send(api, &signer, &link.at(&signer).at(token).request, TIMEOUT).await.ok()?;
     let status = response.status();

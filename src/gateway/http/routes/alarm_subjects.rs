@@ -43,6 +43,7 @@ impl Subjects {
     ) -> Vec<String> {
         let names = Names::new(groups, &self.readings);
         let is_group = |name: &str| names.may_be_room(name) || self.estimates.iter().any(|row| row.group == name);
+
         let mut notes = Vec::new();
         for table in tables.filter(|table| table.kind == ALARM) {
             let alarm = table.name().to_owned();
@@ -53,6 +54,7 @@ impl Subjects {
                     "group" if !is_group(text) => names.room(text),
                     _ => None,
                 };
+
                 if let Some(meant) = meant {
                     notes.push(format!("in the alarm {alarm:?}, {key} = {text:?} stands for {meant:?}"));
                     *value = meant.into();
@@ -76,36 +78,42 @@ impl Subjects {
         let rule = serde_json::from_value::<Rule>(known.map(|(key, value)| (key.clone(), value.clone())).collect());
         let Some(rule) = rule.ok().and_then(|rule| rule.check().ok()) else { return Watched::default() };
         let regions = keys.get("regions").and_then(Value::as_array).filter(|regions| !regions.is_empty());
-        let applies_in = |region: &str| regions.is_none_or(|regions| regions.iter().any(|it| it == region));
+        let applies_in = |region: &str| regions.is_none_or(|regions| regions.iter().any(|listed| listed == region));
+
         let mut found: Vec<String> = Vec::new();
         if let Some(pattern) = rule.rule().sensor.as_deref().and_then(|text| Pattern::parse(text).ok()) {
             let rows = self.readings.iter().filter(|row| pattern.matches(&row.region, &row.node, &row.channel));
             found.extend(rows.filter(|row| applies_in(&row.region)).map(|row| format!("{}:{}", row.node, row.channel)));
         } else if rule.watches_groups() {
-            let is_watched = |row: &&EstimateRow| {
+            let watched = self.estimates.iter().filter(|row| {
                 let region = row.region.as_deref();
                 region.is_some_and(applies_in)
                     && rule.watches_group(&row.group, region != Some(&row.group), &row.quantity)
-            };
-            let name = |row: &EstimateRow| match &row.region {
-                Some(region) if self.view.regions.len() > 1 && *region != row.group => {
-                    format!("{} of {} in {region}", row.quantity, row.group)
-                }
-                _ => format!("{} of {}", row.quantity, row.group),
-            };
-            found.extend(self.estimates.iter().filter(is_watched).map(name));
+            });
+            found.extend(watched.map(|row| self.name_of(row)));
         } else {
             let gateways = self.view.members.iter().filter(|member| applies_in(member.region.as_str()));
-            let gateways =
-                gateways.map(|it| (&it.region, About { gateway: Some(it.node.to_string()), ..About::default() }));
+            let gateways = gateways
+                .map(|member| (&member.region, About { gateway: Some(member.node.to_string()), ..About::default() }));
             let regions = self.view.regions.iter();
-            let regions =
-                regions.map(|it| (&it.id, About { other_region: Some(it.id.to_string()), ..About::default() }));
+            let regions = regions
+                .map(|region| (&region.id, About { other_region: Some(region.id.to_string()), ..About::default() }));
             let watched = gateways.chain(regions).filter(|(region, about)| rule.matches(region, about));
             found.extend(watched.filter_map(|(_, about)| about.gateway.or(about.other_region)));
         }
+
         let count = found.len() as u64;
         found.truncate(NAMED_MAX);
         Watched { count, first: found }
+    }
+
+    /// An estimate's name, with its region where that could be ambiguous.
+    fn name_of(&self, row: &EstimateRow) -> String {
+        match &row.region {
+            Some(region) if self.view.regions.len() > 1 && *region != row.group => {
+                format!("{} of {} in {region}", row.quantity, row.group)
+            }
+            _ => format!("{} of {}", row.quantity, row.group),
+        }
     }
 }

@@ -23,7 +23,7 @@ use crate::http::routes::commands;
 use crate::http::routes::rule_changes::ActorQuery;
 use crate::http::state::Api;
 use sensorctl_core::alarm::silence::Silence;
-use sensorctl_core::alarm::state::{Alarm, Delivery, HANDLE_BIT, State as Ring};
+use sensorctl_core::alarm::state::{Alarm, HANDLE_BIT, State as Ring};
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::message::uplink::BATCH_INTERVAL;
@@ -87,7 +87,7 @@ struct OtherRegions {
 async fn as_known_here(api: &Api, view: &View) -> Result<AlarmList, Failure> {
     let region = api.node.params().region.clone();
     let is_alone = view.regions.len() < 2;
-    let known = |node: &Node, now: Now| {
+    let known = api.node.inspect(|node: &Node, now: Now| {
         let silences = node.rules_in_use().silences.iter().filter(|silence| now.wall < silence.until).map(silence_row);
         (
             node.alarms().cloned().unwrap_or_default(),
@@ -95,8 +95,9 @@ async fn as_known_here(api: &Api, view: &View) -> Result<AlarmList, Failure> {
             silences.collect(),
             node.are_alarms_unconfirmed(),
         )
-    };
-    let (known, rules, silences, unconfirmed) = api.node.inspect(known).await?;
+    });
+    let (known, rules, silences, unconfirmed) = known.await?;
+
     Ok(AlarmList {
         schema: AlarmList::SCHEMA.into(),
         answered_by: api.node.params().node.to_string(),
@@ -186,6 +187,7 @@ pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<AlarmList>
     {
         return Some(list);
     }
+
     if *region == me.region {
         return as_known_here(api, &view).await.ok();
     }
@@ -211,15 +213,15 @@ fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
 
 fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> AlarmRow {
     let number = alarm.number.or_else(|| (alarm.state == Ring::Ringing).then(|| alarm.handle()));
-    let id = |number: u64| if is_alone { id_of(number) } else { format!("{region}:{}", id_of(number)) };
-    let delivery = |(to, delivery): (&String, &Delivery)| ToldRow {
+    let deliveries = alarm.told.iter().map(|(to, delivery)| ToldRow {
         to: to.clone(),
         by: delivery.by.as_ref().map(ToString::to_string),
         at: delivery.at.map(rfc3339),
         failed: delivery.failed.clone(),
-    };
+    });
+
     AlarmRow {
-        id: number.map(id),
+        id: number.map(|number| if is_alone { id_of(number) } else { format!("{region}:{}", id_of(number)) }),
         number: alarm.number.filter(|number| number & HANDLE_BIT == 0),
         name: alarm.rule.clone(),
         state: alarm.state,
@@ -230,7 +232,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         rang: alarm.rang.map(rfc3339),
         over: alarm.over.map(rfc3339),
         seen: alarm.seen.map(rfc3339),
-        told: alarm.told.iter().map(delivery).collect(),
+        told: deliveries.collect(),
         severity: alarm.severity.unwrap_or_default(),
         silenced: alarm.silenced,
         unconfirmed,
@@ -257,19 +259,23 @@ pub(super) async fn seen(
 
 /// Acknowledges the alarm `NUMBER` of this region, or `REGION:NUMBER`.
 pub(super) async fn acknowledge(api: &Api, id: &str, by: String) -> Result<Json<Value>, Failure> {
-    let command = |lost_region, number| Command::AcknowledgeAlarm { lost_region, number, by: Some(by) };
     let (region, number) = id.rsplit_once(':').map_or((None, id), |(region, number)| (Some(region), number));
-    let wrong = || Failure::bad_request(format!("{id:?} is not an alarm; write its number, as in `sensorctl alarms`"));
-    let number = number_of(number).ok_or_else(wrong)?;
+    let number = number_of(number).ok_or_else(|| {
+        Failure::bad_request(format!("{id:?} is not an alarm; write its number, as in `sensorctl alarms`"))
+    })?;
+    let command = |lost_region| Command::AcknowledgeAlarm { lost_region, number, by: Some(by) };
+
     if let Some(region) = region.filter(|region| *region != api.node.params().region.as_str()) {
         let region = commands::parse_region(region)?;
         if of_lost_region(api, &region).await.is_some() {
-            return commands::run(api, command(Some(region), number), TIMEOUT).await;
+            return commands::run(api, command(Some(region)), TIMEOUT).await;
         }
+
         let gateway = of_region(api, &region).await.and_then(|list| NodeId::new(&list.answered_by).ok());
         let gateway = gateway.or(leader_of(&api.node.view().await?, &region));
         let gateway = gateway.ok_or_else(|| Failure::not_found(format!("no leader is known for region {region}")))?;
         return Err(api.redirect(&gateway).await);
     }
-    commands::run(api, command(None, number), TIMEOUT).await
+
+    commands::run(api, command(None), TIMEOUT).await
 }

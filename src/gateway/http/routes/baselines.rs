@@ -42,13 +42,15 @@ pub(super) async fn list(
         let call = endpoints::BASELINES.with_some("channel", query.channel);
         return Ok(Json(remote::json(&api, &other, &call, TIMEOUT).await?));
     }
-    let latest = move |node: &Node, _| {
+
+    let latest = api.node.inspect(move |node: &Node, _| {
         let own = node.replica().of_origin(&node.params().node).filter(|(key, _)| !key.channel.is_system());
         let own = own.filter(|(key, _)| wanted.as_ref().is_none_or(|wanted| wanted == key.channel));
         own.map(|(key, entry)| (key.channel.clone(), entry.value.clone())).collect::<Vec<_>>()
-    };
+    });
+
     let mut sensors = Vec::new();
-    for (channel, value) in api.node.inspect(latest).await? {
+    for (channel, value) in latest.await? {
         let Some(reading) = value.reading() else { continue };
         let baseline = api.intake.diagnoser().baseline(&channel).map(row);
         let mark = if reading.quality.is_good() { None } else { reading.note };

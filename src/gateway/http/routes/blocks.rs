@@ -45,14 +45,14 @@ pub(super) async fn chains(State(api): State<Api>) -> Result<Json<BlockChains>, 
         }
     }
     chains.sort_by(|a, b| (&a.node, a.store).cmp(&(&b.node, b.store)));
+
     let answered_by = api.node.params().node.to_string();
-    let describe = |Damage { chain, number, .. }| DamagedBlock {
+    let damaged = api.node.history().damage().into_iter().map(|Damage { chain, number, .. }| DamagedBlock {
         node: chain.node.to_string(),
         store: chain.store.to_string(),
         number,
-    };
-    let damaged = api.node.history().damage().into_iter().map(describe).collect();
-    Ok(Json(BlockChains { schema: BlockChains::SCHEMA.into(), answered_by, chains, damaged }))
+    });
+    Ok(Json(BlockChains { schema: BlockChains::SCHEMA.into(), answered_by, chains, damaged: damaged.collect() }))
 }
 
 /// `GET /v1/history/tails`: this gateway's own tail, and its copies of others.
@@ -81,6 +81,7 @@ pub(super) async fn headers(
 ) -> Result<Json<BlockHeaders>, Failure> {
     let chain = chain(&node, &store)?;
     let limit = limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+
     let mut holders = holders(&api, &chain, here).await?;
     // First the gateway with the most blocks; this gateway, if it has as many.
     holders.sort_by_key(|holder| std::cmp::Reverse((holder.number, holder.other.is_none())));
@@ -93,6 +94,7 @@ pub(super) async fn headers(
             let schema = BlockHeaders::SCHEMA.into();
             return Ok(Json(BlockHeaders { schema, blocks, next: (to < newest).then_some(to) }));
         };
+
         let call = endpoints::BLOCK_HEADERS.at(&chain.node).at(chain.store).with("after", after).with("limit", limit);
         if let Ok(answer) = remote::json(&api, &other, &call.with("here", true), TIMEOUT).await {
             return Ok(Json(answer));
@@ -116,11 +118,14 @@ pub(super) async fn payload(
 ) -> Result<Response, Failure> {
     let chain = chain(&node, &store)?;
     let number: u64 = number.parse().map_err(|_| Failure::bad_request(format!("{number:?} is not a block number")))?;
+
     let mut holders = holders(&api, &chain, here).await?;
     holders.retain(|holder| holder.number >= number);
     if holders.is_empty() || number == 0 {
         return Err(Failure::not_found(format!("no gateway stores block {number} of {node}/{store}")));
     }
+
+    // This gateway's own disk comes first.
     holders.sort_by_key(|holder| holder.other.is_some());
     let call = endpoints::BLOCK.at(&chain.node).at(chain.store).at(number).with("here", true);
     let mut is_gone = false;
@@ -145,6 +150,7 @@ pub(super) async fn payload(
             return Ok(([(header::CONTENT_TYPE, "application/octet-stream")], bytes).into_response());
         }
     }
+
     if is_gone {
         Err(Failure::gone(format!("the readings of block {number} of {node} are no longer kept")))
     } else {
@@ -163,7 +169,7 @@ struct Holder {
 async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Failure> {
     let wanted = chain.clone();
     let me = api.node.params().node.clone();
-    let inspect = move |node: &Node| {
+    let holders = api.node.inspect(move |node: &Node, _| {
         let holders =
             held(node).into_iter().filter(|(_, chain)| (&chain.node, chain.store) == (&wanted.node, wanted.store));
         let holders = holders.filter_map(|(holder, Chain { number, .. })| {
@@ -174,8 +180,9 @@ async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Fa
             }
         });
         holders.collect::<Vec<_>>()
-    };
-    let holders = api.node.inspect(move |node, _| inspect(node)).await?;
+    });
+    let holders = holders.await?;
+
     if holders.is_empty() {
         let message = format!("no gateway is known to store the chain {}/{}", chain.node, chain.store);
         return Err(Failure::not_found(message).hint("GET /v1/history/blocks lists all chains"));

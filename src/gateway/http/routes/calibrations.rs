@@ -53,29 +53,36 @@ pub(super) async fn of_sensor(
     let key = parse_sensor(&sensor)?;
     let node = &key.origin;
     let channel = &key.channel;
+
     // The sensor's gateway may have records in its file. If it does not respond, use the local rules.
     if *node != api.node.params().node
         && let Ok(theirs) = remote::json(&api, node, &endpoints::SENSOR_RECORDS.at(&sensor), TIMEOUT).await
     {
         return Ok(Json(theirs));
     }
+
     let wanted = node.clone();
     let (info, now) = api.node.inspect(move |own, now| (remote::info_of(own, &wanted), now.wall)).await?;
     let region = info.map_or_else(|| api.node.params().region.clone(), |info| info.region);
     let rules = api.node.rules().get();
     let naming = rules.naming(&region, node, channel);
+
     let changes: VecSet<Wall> = naming.iter().map(|rule| rule.holds_from().unwrap_or_default()).collect();
     let mut records: Vec<_> =
         changes.into_iter().filter_map(|at| rules.calibration(&region, node, channel, at)).collect();
     records.dedup();
+
     let settings = naming.iter().filter(|rule| keys(rule).any(|(key, _)| key != "sensors" && !KEYS.contains(&&*key)));
     let settings = settings.map(|rule| format!("{SENSOR} {:?}", rule.sensors));
     let groups = rules.groups_of(node, channel).map(|(_, rule)| format!("{GROUP} {:?}", rule.name));
-    let record = |rule: &SensorRule| keys(rule).filter(|(key, _)| KEYS.contains(&key.as_str())).collect();
+
     Ok(Json(SensorRecords {
         schema: SensorRecords::SCHEMA.into(),
         time: rfc3339(now),
-        records: records.into_iter().map(record).collect(),
+        records: records
+            .into_iter()
+            .map(|rule| keys(rule).filter(|(key, _)| KEYS.contains(&key.as_str())).collect())
+            .collect(),
         rules: groups.chain(settings).collect(),
     }))
 }
@@ -96,6 +103,7 @@ async fn matching(api: &Api, pattern: Option<&str>, here: bool) -> Result<Vec<Ca
     if !rules.params().sensors.iter().any(SensorRule::has_record) {
         return Ok(Vec::new());
     }
+
     let latest = readings::latest(api, pattern, here).await?;
     let now = api.node.inspect(|_, now| now.wall).await?;
     let contradicting = contradicting(api, &rules).await?;
@@ -108,15 +116,17 @@ async fn contradicting(api: &Api, rules: &Rules) -> Result<BTreeMap<Sensor, Stri
     if !rules.params().sensors.iter().any(|rule| rule.reference == Some(true)) {
         return Ok(found);
     }
+
     for view in api.fuser.estimates(&EstimateFilter::default(), true).await? {
         let estimate = &view.estimate;
         let (true, Some(truth), Some(region)) = (estimate.reference, estimate.value, &estimate.subject.region) else {
             continue;
         };
+        if !estimate.kind.is_amount() {
+            continue;
+        }
+
         for part in view.contributions.iter().filter(|part| part.reason.is_none() && part.weight == 0.0) {
-            if !estimate.kind.is_amount() {
-                continue;
-            }
             let Some((value, sigma)) = part.value.zip(part.sigma) else {
                 continue;
             };
@@ -144,6 +154,7 @@ fn row(
     if rule.origin.as_deref() == Some(REPLACED) && rule.offset == Some(0.0) && rule.gain.is_none() {
         return None;
     }
+
     let latest = reading.value.map(|value| Reading { unit: reading.unit.clone(), ..Reading::new(value, now) });
     let record = Record::of(rule);
     let broken =
@@ -151,6 +162,7 @@ fn row(
     let outside = reading.value.filter(|value| record.is_extrapolated(*value)).and(record.range);
     let outside =
         outside.map(|[low, high]| format!("the value is far outside the calibrated range of {low} to {high}"));
+
     Some(CalibrationRow {
         node: reading.node,
         channel: reading.channel,

@@ -59,8 +59,9 @@ impl Api {
 
     fn row(&self, group: &GroupId, position: Position) -> Result<CheckpointRow, Failure> {
         let storage = self.node.storage();
-        let missing = || Failure::gone(format!("document {} is not held here", position.hash.short()));
-        let document = storage.document(&position.hash)?.ok_or_else(missing)?;
+        let document = storage
+            .document(&position.hash)?
+            .ok_or_else(|| Failure::gone(format!("document {} is not held here", position.hash.short())))?;
         let has_body = document.header().body.map(|body| storage.holds_body(&body)).transpose()?;
         Ok(checkpoint_row(group, position.index, &document, has_body.unwrap_or(true)))
     }
@@ -88,6 +89,7 @@ pub(super) async fn list(State(api): State<Api>, Query(query): Query<ListQuery>)
     let Some(newest) = storage.newest(&group)? else {
         return Ok(Json(Checkpoints { schema, checkpoints: Vec::new() }));
     };
+
     let to = query.to.unwrap_or(u64::MAX).min(newest.index.get());
     let limit = query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let from = (to + 1).saturating_sub(limit);
@@ -166,19 +168,22 @@ pub(super) async fn body_at(
 
 pub(super) async fn document(State(api): State<Api>, Path(hash): Path<String>) -> Result<Response, Failure> {
     let hash = parse_hash(&hash)?;
-    let missing = || Failure::not_found(format!("document {} is not held here", hash.short()));
-    let document = api.node.storage().document(&hash)?;
-    if document.is_none() {
+    let Some(document) = api.node.storage().document(&hash)? else {
         api.hold(&GroupId::Top).await?;
-    }
-    Ok(document_bytes(&document.ok_or_else(missing)?))
+        return Err(Failure::not_found(format!("document {} is not held here", hash.short())));
+    };
+    Ok(document_bytes(&document))
 }
 
 /// The exact bytes of the rules that a checkpoint names by this hash.
 pub(super) async fn rules(State(api): State<Api>, Path(hash): Path<String>) -> Result<Response, Failure> {
     let hash = parse_hash(&hash)?;
-    let gone = || Failure::gone(format!("the rules {} are not kept here", hash.short()));
-    let text = api.node.storage().body(&hash)?.ok_or_else(gone)?.text().map_err(|error| corrupt(&error))?;
+    let body = api
+        .node
+        .storage()
+        .body(&hash)?
+        .ok_or_else(|| Failure::gone(format!("the rules {} are not kept here", hash.short())))?;
+    let text = body.text().map_err(|error| corrupt(&error))?;
     Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
 }
 

@@ -50,6 +50,7 @@ pub(super) async fn correct(
             "`id` matches no correction from the last 24 hours; omit it to start a new one",
         ));
     }
+
     let gone = match gone {
         Some(_) if !write.is_empty() => {
             return Err(Failure::bad_request("readings cannot be written for a gateway that is gone; omit `write`"));
@@ -57,6 +58,7 @@ pub(super) async fn correct(
         Some(name) => Some(of_this_region(&api, &name).await?),
         None => None,
     };
+
     let struck = if gone.is_some() { Sample::struck_for_good } else { Sample::struck };
     let mut samples = BTreeMap::<Channel, Vec<Sample>>::new();
     for (channel, times) in strike {
@@ -75,21 +77,25 @@ pub(super) async fn correct(
     if let Some(channel) = samples.keys().find(|channel| channel.is_system()) {
         return Err(RefusedCommand::SystemChannel(channel.clone()).into());
     }
+
     let by = query.forwarded(&caller).unwrap_or_else(|| caller.actor());
     let record = serde_json::to_string(&CorrectionRecord { by, what }).expect("texts are JSON");
     let record = Sample { note: Some(record.into()), ..Sample::struck(Wall::from_millis(id)) };
     // The record comes first, so that no part is stored without it.
     let samples = [(system::channel(system::CORRECTION), vec![record])].into_iter().chain(samples).collect();
+
     let command = match gone.clone() {
         Some(node) => Command::CorrectGone { node, samples },
         None => Command::Correct { samples },
     };
-    let late = |error| unconfirmed(error, &api.node.params().node, "the correction", Ack::Mirrored);
-    api.accepted(api.node.ask(command, TIMEOUT).await.map_err(late)?).await?;
+    let reply = api.node.ask(command, TIMEOUT).await;
+    api.accepted(reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the correction", Ack::Mirrored))?)
+        .await?;
+
     if let Some(gone) = gone {
-        let late =
-            |_| Failure::busy(format!("the gateways that hold the history of {gone} have not stored the correction"));
-        tokio::time::timeout(TIMEOUT, copied(&api, &gone)).await.map_err(late)??;
+        tokio::time::timeout(TIMEOUT, copied(&api, &gone)).await.map_err(|_| {
+            Failure::busy(format!("the gateways that hold the history of {gone} have not stored the correction"))
+        })??;
     }
     Ok(Json(Corrected { schema: Corrected::SCHEMA.into(), id }))
 }
@@ -107,12 +113,13 @@ async fn of_this_region(api: &Api, name: &str) -> Result<NodeId, Failure> {
 async fn copied(api: &Api, gone: &NodeId) -> Result<(), Failure> {
     loop {
         let gone = gone.clone();
-        let is_copied = move |node: &Node, _| {
+        let is_copied = api.node.inspect(move |node, _| {
             let chains: Vec<_> = held(node).into_iter().filter(|(_, chain)| chain.node == gone).collect();
             let holders = Holders::new(&chains, Vec::new());
-            node.history().is_none_or(|history| history.keepers_of(&gone).all(|it| holders.is_corrected_at(it)))
-        };
-        if api.node.inspect(is_copied).await? {
+            node.history()
+                .is_none_or(|history| history.keepers_of(&gone).all(|replica| holders.is_corrected_at(replica)))
+        });
+        if is_copied.await? {
             return Ok(());
         }
         tokio::time::sleep(POLL_INTERVAL).await;

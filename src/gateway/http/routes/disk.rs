@@ -22,6 +22,7 @@ const SAMPLE: u64 = 20;
 pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failure> {
     let params = api.node.params();
     let storage = api.node.storage();
+
     let mut ledger_bytes = 0;
     let mut ledger_bytes_a_year = 0;
     for group in [GroupId::Region(params.region.clone()), GroupId::Top] {
@@ -33,18 +34,20 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
             sample.extend(storage.document(&hash)?);
             sample_bytes += storage.document_bytes(&hash)?;
         }
-        let taken_ms = |sampled: Option<&sensorctl_core::ledger::document::Document>| {
-            sampled.map_or(0, |document| document.header().taken_at.time.wall().as_millis())
-        };
-        let took_ms = taken_ms(sample.last()).saturating_sub(taken_ms(sample.first())).max(1);
+
+        let [first_ms, last_ms] = [sample.first(), sample.last()]
+            .map(|sampled| sampled.map_or(0, |document| document.header().taken_at.time.wall().as_millis()));
+        let took_ms = last_ms.saturating_sub(first_ms).max(1);
         let each = sample_bytes / sample.len().max(1) as u64;
         let kept_ms = params.consensus.documents_kept.as_millis() as u64;
         ledger_bytes += each * (sample.len() as u64).saturating_sub(1) * kept_ms / took_ms;
         ledger_bytes_a_year += each * 365;
     }
+
     let store = api.node.history().clone();
     let retention_bytes = task::spawn_blocking(move || store.retention_bytes()).await.ok().flatten();
     let pruned_copies = api.node.history().pruned_guests().iter().map(ToString::to_string).collect();
+
     Ok(Json(DiskUse {
         schema: DiskUse::SCHEMA.into(),
         node: params.node.to_string(),
@@ -62,14 +65,16 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Disk usage of this gateway's history, if it stores one.
 pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
-    let keeps = |node: &Node, now: Now| node.history().is_some().then_some(now.wall);
-    let Some(now) = api.node.inspect(keeps).await? else { return Ok(None) };
+    let now = api.node.inspect(|node: &Node, now: Now| node.history().is_some().then_some(now.wall)).await?;
+    let Some(now) = now else { return Ok(None) };
+
     let Usage { bytes, size_max, earliest, summed_up, written } = api.node.history().usage();
     let [minutes_since, hours_since] = summed_up.map(|since| since.map(rfc3339));
     let excess_header_bytes = api.node.history().header_bytes().checked_sub(size_max / HEADERS_DIVISOR);
     let days = earliest.map_or(0, |since| now.millis_after(since).max(0) as u64 / DAY_MS);
     let full_in_days = (days > 0).then(|| size_max.saturating_sub(bytes) / (bytes / days).max(1));
     let since = earliest.map(rfc3339);
+
     Ok(Some(HistoryUse {
         bytes,
         size_max,

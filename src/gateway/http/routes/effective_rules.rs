@@ -44,6 +44,7 @@ pub(super) async fn list(
     let (set, view, mut configs) =
         api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now), alarm_configs(node))).await?;
     let receivers = configs.iter().flat_map(|(gateway, config)| receivers(&view, gateway, config)).collect();
+
     // Where files differ, the rule in use comes first, then the newest.
     let in_use = api.node.inspect(|node, _| node.alarm_rules()).await?;
     configs.sort_by_key(|(_, config)| std::cmp::Reverse(config.since));
@@ -51,12 +52,15 @@ pub(super) async fn list(
     alarms.sort_by_key(|rule| !in_use.iter().any(|used| used.rule() == *rule));
     let findings = Reports::of(&view).findings();
     let mut alarms = merge(&set, ALARM, &alarms);
+
     if query.watches && !alarms.is_empty() {
         let subjects = Subjects::of(&api).await?;
-        let watching =
-            move |rule: EffectiveRule| EffectiveRule { watches: Some(subjects.watched_by(&rule.keys)), ..rule };
-        alarms = offload(async move { alarms.into_iter().map(watching).collect() }).await;
+        let watching = alarms
+            .into_iter()
+            .map(move |rule| EffectiveRule { watches: Some(subjects.watched_by(&rule.keys)), ..rule });
+        alarms = offload(async move { watching.collect() }).await;
     }
+
     Ok(Json(EffectiveRules {
         schema: EffectiveRules::SCHEMA.into(),
         alarms,
@@ -74,13 +78,13 @@ pub(super) fn alarm_configs(node: &Node) -> Vec<(NodeId, AlarmConfig)> {
 
 fn receivers(view: &View, gateway: &NodeId, config: &AlarmConfig) -> Vec<ReceiverStatus> {
     let report: RulesReport = view.rules_reports.get(gateway).and_then(|value| value.read().ok()).unwrap_or_default();
-    let status = |name: &String| ReceiverStatus {
+    let statuses = config.sends.iter().map(|name| ReceiverStatus {
         name: name.clone(),
         gateway: gateway.to_string(),
         online: view.members.iter().any(|member| member.node == *gateway && member.liveness == Liveness::Alive),
         failed: report.receivers.unreachable().find(|(failing, _)| *failing == name).map(|(_, why)| why.clone()),
-    };
-    config.sends.iter().map(status).collect()
+    });
+    statuses.collect()
 }
 
 /// The agreed rules of a kind, then the file rules that they do not override in every region.
@@ -88,20 +92,24 @@ fn merge(set: &RuleSet, kind: &str, of_files: &[impl Serialize]) -> Vec<Effectiv
     let keys = of_files.iter().filter_map(|rule| serde_json::to_value(rule).ok()?.as_object().cloned());
     let of_files: Vec<Table> =
         keys.map(|keys| Table { kind: kind.to_owned(), regions: Default::default(), keys, saved: None }).collect();
+
     let mut tables: Vec<&Table> = set.tables.iter().filter(|table| table.kind == kind).collect();
     let agreed = tables.len();
     for table in &of_files {
-        if !tables.iter().any(|other| other.name() == table.name() && (kind == GROUP || other.regions.is_empty())) {
+        let is_overridden =
+            tables.iter().any(|other| other.name() == table.name() && (kind == GROUP || other.regions.is_empty()));
+        if !is_overridden {
             tables.push(table);
         }
     }
-    let rule = |(index, table): (usize, &Table)| EffectiveRule {
+
+    let rules = tables.into_iter().enumerate().map(|(index, table)| EffectiveRule {
         keys: keys_of(table),
         agreed: index < agreed,
         in_file: of_files.iter().any(|other| other.name() == table.name()),
         watches: None,
-    };
-    tables.into_iter().enumerate().map(rule).collect()
+    });
+    rules.collect()
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -124,6 +132,7 @@ pub(super) async fn members(
     if let Some(channels) = &query.channels {
         rules = Arc::new(trial_group(&rules, channels, &query.nodes)?);
     }
+
     let latest = readings::latest(&api, readings::parse_pattern(query.pattern.as_deref())?, false).await?;
     let stated = api.node.inspect(|node, _| {
         let stating = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("quantity"));
@@ -131,6 +140,7 @@ pub(super) async fn members(
         quantities.collect::<VecMap<_, _>>()
     });
     let stated = stated.await?;
+
     let mut members = Vec::new();
     for row in &latest.readings {
         let (Ok(node), Ok(channel)) = (NodeId::new(&row.node), Channel::new(&row.channel)) else { continue };
@@ -147,7 +157,8 @@ pub(super) async fn members(
             channel: row.channel.clone(),
         }));
     }
-    let silent = latest.forwarded.into_iter().filter(|region| region.node.is_none()).map(|it| it.region).collect();
+
+    let silent = latest.forwarded.into_iter().filter(|asked| asked.node.is_none()).map(|asked| asked.region).collect();
     Ok(Json(GroupMembers { schema: GroupMembers::SCHEMA.into(), members, silent }))
 }
 
@@ -155,9 +166,10 @@ fn trial_group(rules: &Rules, channels: &str, nodes: &str) -> Result<Rules, Fail
     if channels.len() + nodes.len() > PATTERNS_BYTES_MAX {
         return Err(Failure::bad_request(format!("at most {PATTERNS_BYTES_MAX} bytes of patterns can be tried")));
     }
-    let split = |list: &str| list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect();
-    let group =
-        GroupRule { name: "trial".into(), channels: split(channels), nodes: split(nodes), ..GroupRule::default() };
+
+    let [channels, nodes] = [channels, nodes]
+        .map(|list| list.split(',').map(str::trim).filter(|pattern| !pattern.is_empty()).map(str::to_owned).collect());
+    let group = GroupRule { name: "trial".into(), channels, nodes, ..GroupRule::default() };
     let params =
         FusionParams { groups: vec![group], exclude: rules.params().exclude.clone(), ..FusionParams::default() };
     Rules::new(params).map_err(|error| Failure::bad_request(error.why))

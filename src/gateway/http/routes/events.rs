@@ -37,6 +37,7 @@ pub(super) async fn events(
 ) -> Result<Json<EventList>, Failure> {
     let now = api.node.clock().now().wall;
     api.audit.catch_up(&api.keyring.roster(), now);
+
     let from = time("from", query.from, now)?;
     let to = time("to", query.to, now)?;
     let is_selected = |event: &Event| {
@@ -45,9 +46,10 @@ pub(super) async fn events(
             && (query.room.is_none() || query.room == event.room)
             && (query.channel.is_none() || query.channel == event.channel)
             && (query.access != Some(false) || !event.is_about_access())
-            && from.is_none_or(|from| at >= Some(from))
-            && to.is_none_or(|to| at < Some(to))
+            && from.is_none_or(|from| at.is_some_and(|at| at >= from))
+            && to.zip(at).is_none_or(|(to, at)| at < to)
     };
+
     let limit = query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let events = match query.since {
         None => api.events.newest(limit, is_selected),

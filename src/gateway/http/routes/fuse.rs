@@ -119,7 +119,9 @@ fn order(row: &EstimateRow) -> (&str, Option<&str>, &str, Option<&str>) {
 /// The estimates from the latest readings that this gateway holds, and their time.
 async fn of_held_readings(api: &Api, wanted: &EstimateFilter, explain: bool) -> Result<(Wall, Estimates), Failure> {
     let (now, mut gone) = api.node.inspect(|node, now| (now.wall, members::view(node, now).members)).await?;
-    gone.retain(|it| matches!(it.liveness, Liveness::Dead | Liveness::Left) && is_wanted(wanted, &it.region));
+    gone.retain(|member| {
+        matches!(member.liveness, Liveness::Dead | Liveness::Left) && is_wanted(wanted, &member.region)
+    });
 
     // Only the contributions tell whether an estimate uses a gateway that is gone.
     let mut estimates = Vec::new();
@@ -132,7 +134,9 @@ async fn of_held_readings(api: &Api, wanted: &EstimateFilter, explain: bool) -> 
         estimates.push(EstimateRow { unreachable, ..labelled(api, fused, now) });
     }
 
-    gone.retain(|it| it.liveness == Liveness::Dead && !regions::was_closed(api, &it.region, regions::PRESENT));
+    gone.retain(|member| {
+        member.liveness == Liveness::Dead && !regions::was_closed(api, &member.region, regions::PRESENT)
+    });
     let answer = Estimates {
         schema: Estimates::SCHEMA.into(),
         at: None,
@@ -167,9 +171,11 @@ fn at_checkpoint(
     let Checkpoint { index, document, .. } = checkpoint;
     let header = document.header();
     let taken_at = header.taken_at.time.wall();
-    let none = || Failure::not_found(format!("checkpoint {} carries no estimates", index.get()));
-    let fused = header.fused.as_ref().ok_or_else(none)?;
+    let no_estimates = || Failure::not_found(format!("checkpoint {} carries no estimates", index.get()));
+    let fused = header.fused.as_ref().ok_or_else(no_estimates)?;
     let selected = fused.estimates.iter().filter(|estimate| wanted.takes(&estimate.subject));
+
+    // Without its readings a checkpoint cannot be explained, but still has its listed estimates.
     let region = match &header.group {
         GroupId::Region(region) if explain || fused.omitted > 0 => Some(region),
         _ => None,
@@ -178,30 +184,41 @@ fn at_checkpoint(
     let body = if explain { body? } else { body.unwrap_or_default() };
     let Some((region, body)) = region.zip(body.flatten()) else {
         let views: Vec<EstimateView> = selected.map(EstimateView::plain).collect();
-        return match (explain && region.is_some(), views.is_empty() && fused.omitted > 0) {
-            (true, _) => Err(none()),
-            (false, true) => Err(Failure::not_found(format!(
+        if explain && region.is_some() {
+            return Err(no_estimates());
+        }
+        if views.is_empty() && fused.omitted > 0 {
+            return Err(Failure::not_found(format!(
                 "checkpoint {} lists {} estimates and omits {}; none of those listed matches",
                 index.get(),
                 fused.estimates.len(),
                 fused.omitted
             ))
-            .hint("`sensorctl fuse --since 1d` computes past estimates from the history")),
-            (false, false) => Ok(views),
-        };
+            .hint("`sensorctl fuse --since 1d` computes past estimates from the history"));
+        }
+        return Ok(views);
     };
+
     let entries = body.entries().map_err(|error| snapshot::corrupt(&error))?;
     let entries: Vec<_> = entries.into_iter().map(sensorctl_core::state::entry::KeyedEntry::into_parts).collect();
-    let gone = || Failure::gone(format!("the rules of checkpoint {} are not kept here", index.get()));
-    let rules = api.node.storage().fusion_rules(document, &entries)?.ok_or_else(gone)?;
+    let rules = api
+        .node
+        .storage()
+        .fusion_rules(document, &entries)?
+        .ok_or_else(|| Failure::gone(format!("the rules of checkpoint {} are not kept here", index.get())))?;
     let groups = groups_of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
     let subjects = groups.subjects();
+
     let listed = selected.map(|estimate| {
         let of = subjects.iter().find(|(key, of)| explain && key.is_of(of.as_ref(), &estimate.subject));
         let parts = of.map(|(key, of)| groups.explain(key, of.as_ref(), taken_at).1);
         EstimateView { contributions: parts.unwrap_or_default(), ..EstimateView::plain(estimate) }
     });
-    let omitted = subjects.iter().filter(|_| fused.omitted > 0).filter_map(|(key, of)| {
+    if fused.omitted == 0 {
+        return Ok(listed.collect());
+    }
+
+    let omitted = subjects.iter().filter_map(|(key, of)| {
         if fused.estimates.iter().any(|estimate| key.is_of(of.as_ref(), &estimate.subject)) {
             return None;
         }
@@ -226,23 +243,18 @@ pub(super) fn labelled(api: &Api, fused: EstimateView, now: Wall) -> EstimateRow
 pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
     let age = |time: Wall| now.millis_after(time).max(0) as u64;
     let EstimateView { estimate, contributions, smoothed } = fused;
-    let rejected = |r: Rejected| RejectedRow {
-        node: r.node.to_string(),
-        channel: r.channel.to_string(),
-        reason: r.reason,
-        off: r.off,
-    };
-    let part = |c: Contribution| ContributionRow {
-        node: c.sensor.node.to_string(),
-        channel: c.sensor.channel.to_string(),
-        value: c.value,
-        sigma: c.sigma,
-        weight: c.weight,
-        residual: c.residual,
+    let contributions = contributions.into_iter().map(|part: Contribution| ContributionRow {
+        node: part.sensor.node.to_string(),
+        channel: part.sensor.channel.to_string(),
+        value: part.value,
+        sigma: part.sigma,
+        weight: part.weight,
+        residual: part.residual,
         diagnosis: None,
-        age_ms: age(c.time),
-        reason: c.reason,
-    };
+        age_ms: age(part.time),
+        reason: part.reason,
+    });
+
     EstimateRow {
         quantity: written(&estimate.subject.quantity).into_owned(),
         group: estimate.subject.group,
@@ -255,10 +267,10 @@ pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
         interval: estimate.interval.map(Into::into),
         n: estimate.n,
         used: estimate.used,
-        rejected: estimate.rejected.into_iter().map(rejected).collect(),
+        rejected: estimate.rejected.into_iter().map(rejected_row).collect(),
         unreachable: Vec::new(),
         checkpoint: None,
-        marked: estimate.marked.into_iter().map(rejected).collect(),
+        marked: estimate.marked.into_iter().map(rejected_row).collect(),
         unnamed: estimate.unnamed,
         stale: estimate.stale,
         tolerates: estimate.tolerates,
@@ -274,8 +286,12 @@ pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
         shared_sigma: estimate.shared_sigma,
         reference: estimate.reference,
         derived: estimate.derived.map(|operation| operation.as_str().to_owned()),
-        contributions: contributions.into_iter().map(part).collect(),
+        contributions: contributions.collect(),
     }
+}
+
+fn rejected_row(Rejected { node, channel, reason, off, .. }: Rejected) -> RejectedRow {
+    RejectedRow { node: node.to_string(), channel: channel.to_string(), reason, off }
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -294,20 +310,23 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
     if !INTERVALS_MS.contains(&interval) {
         return Err(Failure::bad_request(format!("interval_ms is {interval}; it must be between 50 and 3600000")));
     }
+
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
     let mut ticks = tokio::time::interval(Duration::from_millis(interval));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     let filter = wanted.clone();
-    let call = move |region: &RegionId, _| {
+    let others = regions::follow(api.clone(), None, move |region, _| {
         is_wanted(&filter, region)
             .then(|| of_region(endpoints::FUSE_WATCH, &filter, region).with("interval_ms", interval))
-    };
-    let others = regions::follow(api.clone(), None, call);
+    });
+
     let start = (api, wanted, ticks, BTreeMap::new());
     let updates = stream::unfold(start, |(api, wanted, mut ticks, mut last)| async move {
         ticks.tick().await;
         let fused = api.fuser.estimates(&wanted, false).await.ok()?;
         let now = api.node.inspect(|_, now| now.wall).await.ok()?;
+
         let mut events = Vec::new();
         for one in fused {
             let estimate = &one.estimate;
@@ -319,6 +338,7 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
         }
         Some((stream::iter(events), (api, wanted, ticks, last)))
     });
+
     let keep_alive = KeepAlive::new().interval(Duration::from_secs(5));
     Ok(Live::with_others(Sse::new(updates.flatten()).keep_alive(keep_alive).into_response().into_body(), others))
 }

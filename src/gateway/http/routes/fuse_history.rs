@@ -26,7 +26,6 @@ use crate::http::routes::fuse::{is_wanted, of_region, row};
 use crate::http::routes::history::{present, times};
 use crate::http::state::Api;
 use crate::spans::Spans;
-use sensorctl_core::id::RegionId;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 
@@ -72,13 +71,12 @@ pub(super) async fn band(
         .with("since", rfc3339(since))
         .with("until", rfc3339(until))
         .with_encoded(&spans.query());
-    let call = |region: &RegionId| of_region(call.clone(), &wanted, region);
 
-    let survey = regions::ask(&api, others, since, REGION_TIMEOUT, call).await;
+    let survey =
+        regions::ask(&api, others, since, REGION_TIMEOUT, |region| of_region(call.clone(), &wanted, region)).await;
     let past = load(&api, &wanted, &spans, since..until, now).await?;
     let Past { replay, mut gaps, mut outages, mut completeness } = past;
-    let estimate = move || estimates(replay, &wanted, &spans, since..until);
-    let mut estimates: Vec<PastEstimate> = task::spawn_blocking(estimate).await?;
+    let mut estimates = task::spawn_blocking(move || estimates(replay, &wanted, &spans, since..until)).await?;
 
     // This gateway has at most a part of those regions' readings.
     let missing = survey.silent_names();
@@ -155,9 +153,8 @@ fn retain_estimated(outages: &mut Vec<Outage>, estimates: &[PastEstimate]) {
 /// Rounds up to a human-friendly interval, in milliseconds.
 fn round_interval(length: u64) -> u64 {
     const SECONDS: [u64; 13] = [1, 5, 10, 30, 60, 300, 600, 1800, 3600, 3 * 3600, 6 * 3600, 12 * 3600, 24 * 3600];
-    let round_interval =
-        SECONDS.into_iter().map(|seconds| seconds * 1000).find(|round_interval| *round_interval >= length);
-    round_interval.unwrap_or_else(|| length.next_multiple_of(24 * 3_600_000))
+    let interval = SECONDS.into_iter().map(|seconds| seconds * 1000).find(|interval| *interval >= length);
+    interval.unwrap_or_else(|| length.next_multiple_of(24 * 3_600_000))
 }
 
 #[cfg(test)]

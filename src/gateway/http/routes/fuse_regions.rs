@@ -32,8 +32,10 @@ pub(super) struct Spanning {
 impl Spanning {
     /// Turns the estimates into rows that say if they are of a checkpoint.
     pub(super) fn rows(self, row: impl Fn(EstimateView) -> EstimateRow) -> Vec<EstimateRow> {
-        let dated = |estimate| EstimateRow { checkpoint: self.checkpoint.clone(), ..row(estimate) };
-        self.estimates.into_iter().map(dated).collect()
+        self.estimates
+            .into_iter()
+            .map(|estimate| EstimateRow { checkpoint: self.checkpoint.clone(), ..row(estimate) })
+            .collect()
     }
 }
 
@@ -91,8 +93,7 @@ fn select(fused: &Fused, wanted: &EstimateFilter) -> Vec<EstimateView> {
 /// the rest would pass for that of all.
 async fn latest_summaries(api: &Api, others: Vec<Region>) -> Result<Option<Vec<Summary>>, Failure> {
     let all = regions::including_own(api).await?;
-    let is_open = |region: &Region| !regions::was_closed(api, &region.id, regions::PRESENT);
-    if all.iter().any(|region| region.pays_for_traffic && is_open(region)) {
+    if all.iter().any(|region| region.pays_for_traffic && !regions::was_closed(api, &region.id, regions::PRESENT)) {
         return Ok(None);
     }
 
@@ -118,7 +119,7 @@ async fn latest_summaries(api: &Api, others: Vec<Region>) -> Result<Option<Vec<S
 /// A summary for each of these regions, of the readings that this gateway holds.
 async fn summarize_held(api: &Api, wanted: Vec<RegionId>) -> Result<Vec<Summary>, Failure> {
     let mut readings: VecMap<RegionId, Vec<_>> = wanted.into_iter().map(|region| (region, Vec::new())).collect();
-    let collect = move |node: &Node, now: Now| {
+    let collected = api.node.inspect(move |node: &Node, now: Now| {
         let regions = Regions::known_to(node);
         for (key, entry) in node.replica().iter().filter(|(key, _)| !key.channel.is_system()) {
             let region = regions.get(key.origin).unwrap_or(&node.params().region);
@@ -127,8 +128,8 @@ async fn summarize_held(api: &Api, wanted: Vec<RegionId>) -> Result<Vec<Summary>
             }
         }
         (readings, now.wall)
-    };
-    let (readings, now) = api.node.inspect(collect).await?;
+    });
+    let (readings, now) = collected.await?;
 
     let rules = api.node.rules().get();
     let mut summaries = Vec::new();

@@ -77,10 +77,12 @@ pub(super) async fn history(
         Some("packed") => Format::Packed,
         Some(other) => return Err(Failure::bad_request(format!("format {other:?} is not json, csv or packed"))),
     };
+
     let here = query.here;
     let request = parse_query(query, present(&api).await?)?;
     let mut first = page(&api, request.clone(), here).await?;
     first.head.calibrated = calibrated(&api.node.rules().get(), &first.rows, &request);
+
     match format {
         Format::Json => Ok(JsonOrCsv::Json(first.into_plain())),
         Format::Csv => csv(api, request, here, first).map(JsonOrCsv::Csv),
@@ -93,43 +95,51 @@ fn calibrated(rules: &Rules, rows: &[PageRow], request: &HistoryRequest) -> Vec<
     if !rules.params().sensors.iter().any(SensorRule::has_record) {
         return Vec::new();
     }
+
     let mut sensors = BTreeSet::new();
     sensors.extend(rows.iter().map(|PageRow { template: row, .. }| (&*row.node, &*row.channel, &*row.region)));
-    let name_if_corrected = |(node, channel, region): (&str, &str, &str)| {
+    let corrected = sensors.into_iter().filter_map(|(node, channel, region)| {
         let key = Key::new(node.parse().ok()?, channel.parse().ok()?);
         let region = region.parse().ok()?;
         let ends = [request.since, request.until - Duration::from_millis(1)].into_iter();
         let mut records =
             ends.filter_map(|at| rules.calibration(&region, &key.origin, &key.channel, at)).map(Record::of);
         records.any(|record| record.offset != 0.0 || record.gain != 1.0).then(|| format!("{node}:{channel}"))
-    };
-    sensors.into_iter().filter_map(name_if_corrected).collect()
+    });
+    corrected.collect()
 }
 
 /// Streams all pages as the client consumes them. CSV cannot flag missing data, so the response is then aborted.
 fn csv(api: Api, request: HistoryRequest, here: bool, first: Page) -> Result<Body, Failure> {
-    let lines = |Page { head: page, rows }, spans: Option<&Spans>, mut text: Vec<u8>| {
-        if !page.silent.is_empty() {
-            let why = format!("no replica returns the readings of {}", page.silent.join(", "));
-            return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why)
-                .hint("format=json returns the remaining readings"));
-        }
-        history_csv::write(&rows, spans.map(Spans::zone).as_ref(), &mut text);
-        Ok((text, page.next.and_then(|next| moment(&next, Wall::default()))))
-    };
-    let (text, next) = lines(first, request.every.as_ref(), history_csv::header(request.every.is_some()))?;
+    let (text, next) = csv_lines(first, request.every.as_ref(), history_csv::header(request.every.is_some()))?;
     let further = stream::try_unfold(next, move |next| {
         let api = api.clone();
         let request = request.clone();
         async move {
             let Some(since) = next else { return Ok(None) };
             let page = page(&api, HistoryRequest { since, ..request.clone() }, here).await;
-            page.and_then(|page| lines(page, request.every.as_ref(), Vec::new()))
+            page.and_then(|page| csv_lines(page, request.every.as_ref(), Vec::new()))
                 .map(Some)
                 .map_err(|_| io::Error::other("a page is missing"))
         }
     });
     Ok(Body::from_stream(stream::iter([Ok(text)]).chain(further)))
+}
+
+/// Appends a complete page to `text`. Also returns the start of the next page.
+fn csv_lines(
+    Page { head, rows }: Page,
+    spans: Option<&Spans>,
+    mut text: Vec<u8>,
+) -> Result<(Vec<u8>, Option<Wall>), Failure> {
+    if !head.silent.is_empty() {
+        let why = format!("no replica returns the readings of {}", head.silent.join(", "));
+        return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why)
+            .hint("format=json returns the remaining readings"));
+    }
+
+    history_csv::write(&rows, spans.map(Spans::zone).as_ref(), &mut text);
+    Ok((text, head.next.and_then(|next| moment(&next, Wall::default()))))
 }
 
 fn parse_query(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure> {
@@ -143,6 +153,7 @@ fn parse_query(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure
     if query.struck && every.is_some() {
         return Err(Failure::bad_request("summaries never include struck values; leave out `struck` or `every`"));
     }
+
     Ok(HistoryRequest {
         pattern,
         since,
@@ -165,8 +176,9 @@ pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> 
 /// Parses the query parameter `name` as a [`moment`], if it is given.
 pub(super) fn time(name: &str, text: Option<String>, now: Wall) -> Result<Option<Wall>, Failure> {
     let Some(text) = text else { return Ok(None) };
-    let wrong = || format!("{name}={text:?} is not a valid time; write 1h, 7d or 2026-01-31T12:00:00Z");
-    moment(&text, now).map(Some).ok_or_else(|| Failure::bad_request(wrong()))
+    moment(&text, now).map(Some).ok_or_else(|| {
+        Failure::bad_request(format!("{name}={text:?} is not a valid time; write 1h, 7d or 2026-01-31T12:00:00Z"))
+    })
 }
 
 /// The aggregation spans, if any.
@@ -177,7 +189,9 @@ pub(super) fn every(text: Option<&str>, zone: Option<&str>) -> Result<Option<Spa
 /// Parses a time: a duration before now, or a date with time and zone.
 pub(super) fn moment(text: &str, now: Wall) -> Option<Wall> {
     // `17:55:00` would parse as a duration, but means a time of day in an unknown zone.
-    if let Some(ago) = text.parse::<Span>().ok().filter(|_| !text.contains(':')) {
+    if !text.contains(':')
+        && let Ok(ago) = text.parse::<Span>()
+    {
         return Some(before(now, ago.0));
     }
     let time: Timestamp = text.parse().ok()?;

@@ -35,11 +35,12 @@ pub(super) async fn import(
     let mut taken = 0;
     let mut kind_by_rule = Vec::new();
     let mut unit_by_rule = Vec::new();
+
     match ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)? {
         ImportRequest::Store(readings) => {
             taken = readings.len() as u64;
-            let late = |error| unconfirmed(error, &api.node.params().node, "the batch", Ack::Mirrored);
-            match answer(api.intake.import(readings, query.diagnosed).await?, TIMEOUT).await.map_err(late)? {
+            let reply = answer(api.intake.import(readings, query.diagnosed).await?, TIMEOUT).await;
+            match reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the batch", Ack::Mirrored))? {
                 Reply::Refused { why: why @ RefusedCommand::DiskBehind } => return Err(Failure::busy(why.to_string())),
                 Reply::Refused { why } => return Err(why.into()),
                 _ => {}
@@ -58,6 +59,7 @@ pub(super) async fn import(
             }
         }
     }
+
     let written = StreamReply {
         schema: "sensorctl/put-stream/v1".to_owned(),
         node: api.node.params().node.to_string(),

@@ -62,6 +62,7 @@ pub(crate) async fn write(
     let precision = Precision::read(&query.precision).map_err(Failure::bad_request)?;
     let body = as_utf_8(&api.budget, unpacked(&api.budget, &headers, body)?)?;
     let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
+
     let mut lines = Lines::new(text, &database, precision);
     let mut is_any_accepted = false;
     loop {
@@ -74,6 +75,7 @@ pub(crate) async fn write(
         stamps(answer(api.intake.put(readings, Ack::Memory).await?, TIMEOUT).await?)?;
         is_any_accepted = true;
     }
+
     match lines.refused_count {
         0 => Ok(StatusCode::NO_CONTENT),
         count => {
@@ -107,6 +109,7 @@ fn unpacked(budget: &Budget, headers: &HeaderMap, body: Bytes) -> Result<Bytes, 
             return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "bad_request", why));
         }
     }
+
     let mut decoder = MultiGzDecoder::new(&*body);
     let mut text = budget.buffer();
     let mut part = [0; 8192];
@@ -169,11 +172,12 @@ pub(crate) async fn health() -> Json<Value> {
 
 /// Takes a token where InfluxDB's clients put it, and answers in the form that they read.
 pub(crate) async fn translate(mut request: Request, next: Next) -> Response {
-    let is_second = match request.uri().path() {
+    let is_v2 = match request.uri().path() {
         "/write" | "/query" => false,
         "/api/v2/write" => true,
         _ => return next.run(request).await,
     };
+
     let bearer = token_of(&request).and_then(|token| HeaderValue::from_str(&format!("Bearer {token}")).ok());
     if let Some(bearer) = bearer {
         request.headers_mut().insert(AUTHORIZATION, bearer);
@@ -182,13 +186,15 @@ pub(crate) async fn translate(mut request: Request, next: Next) -> Response {
     if answer.status().is_success() {
         return answer;
     }
+
     let (mut head, body) = answer.into_parts();
     let given = to_bytes(body, ERROR_BYTES_MAX).await.unwrap_or_default();
     let why = match serde_json::from_slice::<ApiErrorBody>(&given) {
         Ok(ApiErrorBody { error }) => error.hint.iter().fold(error.message, |why, hint| format!("{why}; {hint}")),
         Err(_) => String::from_utf8_lossy(&given).into_owned(),
     };
-    let error = if is_second { json!({"code": code(head.status), "message": why}) } else { json!({"error": why}) };
+    let error = if is_v2 { json!({"code": code(head.status), "message": why}) } else { json!({"error": why}) };
+
     head.headers.remove(CONTENT_LENGTH);
     head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     // A header has one line.
@@ -222,10 +228,11 @@ fn token_of(request: &Request) -> Option<String> {
         }
     });
     let in_address = request.uri().query().map(|query| form_value(query.as_bytes(), "p"));
-    let is_token = |part: &&str| part.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"));
+
     // InfluxDB 1 credentials have the form `user:password`.
     let given = [in_head, in_address];
-    given.iter().flatten().flat_map(|given| given.split(':')).find(is_token).map(str::to_owned)
+    let mut parts = given.iter().flatten().flat_map(|given| given.split(':'));
+    parts.find(|part| part.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"))).map(str::to_owned)
 }
 
 #[cfg(test)]

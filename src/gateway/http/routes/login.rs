@@ -47,6 +47,7 @@ pub(super) async fn make(State(api): State<Api>, Query(query): Query<LinkQuery>)
     if !api.keyring.roster().closed().api {
         return Ok(link_reply("/".to_owned(), None));
     }
+
     let now = api.node.clock().now();
     let secret = Token::new(Kind::Client, &api.keyring.key(), []).secret();
     if !api.links.add(secret.id(), permission, now.mono) {
@@ -66,6 +67,7 @@ pub(super) async fn enter(
     let opened = opened.map_err(|_| Failure::bad_request("this link is incomplete: copy the whole line").hint(another));
     let now = api.node.clock().now();
     let JsonBody(Opened { secret }) = opened?;
+
     if !caller.is_secured() {
         let why = "a browser keeps a session only over HTTPS";
         return Err(Failure::new(StatusCode::FORBIDDEN, "forbidden", why).hint("open the link as it was printed"));
@@ -78,6 +80,7 @@ pub(super) async fn enter(
         };
         return Err(Failure::new(status, kind, why).hint(another));
     };
+
     let token = Token::new(Kind::Client, &api.keyring.key(), []);
     let stem = match permission {
         Permission::Read => "browser",
@@ -90,6 +93,7 @@ pub(super) async fn enter(
     let name = free_name(&api.keyring.roster(), stem, now.wall);
     let grant = Grant::Client { name, role: Role::Read, until: Some(now.wall + SESSION_VALID) };
     api.run(Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
+
     let name = cookie_of(&api.node.params().cluster);
     let age = SESSION_VALID.as_secs();
     let cookie = format!("{name}={token}; Max-Age={age}; Path=/; Secure; HttpOnly; SameSite=Strict");

@@ -41,11 +41,13 @@ pub(super) async fn send(
         let why = format!("timeout_ms is {timeout_ms}, and must be between 1 and {}", TIMEOUT_MAX.as_millis());
         return Err(Failure::bad_request(why));
     }
+
     let mut silent = wait_for.iter().map(|name| parse(name)).collect::<Result<BTreeSet<NodeId>, _>>()?;
     let arrivals = api.probe(silent.iter().cloned().collect(), timeout).await?;
     for arrival in &arrivals {
         silent.remove(&arrival.node);
     }
+
     Ok(Json(ProbeResult {
         schema: ProbeResult::SCHEMA.into(),
         arrivals: arrivals.into_iter().map(row).collect(),
@@ -68,6 +70,7 @@ pub(super) async fn targets(
     let (known, closed, has_regions) =
         api.node.inspect(|node, now| (known_to(node, now), node.roster().is_closed(), node.top().is_some())).await?;
     let regional = has_regions && params.scope == Scope::Region;
+
     let mut gateways = known;
     let mut silent = Vec::new();
     let mut metered = Vec::new();
@@ -79,13 +82,15 @@ pub(super) async fn targets(
         // A metered region gets no readings of others, and so no probes.
         metered = others.extract_if(.., |region| region.is_metered).map(|region| region.id.to_string()).collect();
         gateways.retain(|_, target| target.region.as_ref().is_none_or(|region| !metered.contains(region)));
+
         others.retain(|region| region.keeps_readings);
         let call = |_: &RegionId| endpoints::PROBE_TARGETS.with("local", true);
         let survey = regions::ask(&api, others, regions::ALL_TIME, regions::TIMEOUT, call).await;
         silent.extend(survey.silent.iter().map(|(region, why)| format!("{region}: {why}")));
         let theirs = survey.answers.into_iter().flat_map(|(_, _, theirs)| theirs.gateways);
-        gateways.extend(theirs.map(|it| (it.node.clone(), it)));
+        gateways.extend(theirs.map(|target| (target.node.clone(), target)));
     }
+
     let schema = ProbeTargets::SCHEMA.into();
     let writer = params.node.to_string();
     Ok(Json(ProbeTargets {
@@ -107,8 +112,10 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
     let on_roster = node.roster().lines().filter(|(_, line)| line.holds() && node.roster().is_closed());
     let on_roster = on_roster.filter_map(|(_, line)| line.place());
     let on_roster = on_roster.map(|assignment| (&assignment.node, assignment.region.as_ref().or(only_region)));
-    let voters = view.regions.iter().flat_map(|it| it.voters.iter().map(|voter| (&voter.node, Some(&it.id))));
+    let voters =
+        view.regions.iter().flat_map(|region| region.voters.iter().map(|voter| (&voter.node, Some(&region.id))));
     let unseen = on_roster.chain(voters).map(|(name, region)| (name, region, TargetState::Unknown));
+
     let members = view.members.iter().map(|member| {
         let state = match member.liveness {
             Liveness::Dead => TargetState::Offline,
@@ -120,6 +127,8 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
         };
         (&member.node, Some(&member.region), state)
     });
+
+    // Members come last, so that they replace what the roster and the voter lists say.
     let mut known = BTreeMap::new();
     for (name, region, state) in unseen.chain(members) {
         let is_removed = region.is_some_and(|region| view.regions.iter().all(|other| other.id != *region));

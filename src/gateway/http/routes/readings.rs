@@ -118,10 +118,12 @@ async fn other_region_meant(api: &Api, pattern: &Pattern, includes_own: bool) ->
 pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Readings, Failure> {
     let wanted_pattern = pattern.clone();
     let mut readings = api.node.inspect(move |node, now| matching(node, &wanted_pattern, now.wall)).await?;
+
     let others = if here { Vec::new() } else { regions::with_own_readings(api, Some(&pattern)).await? };
     let call =
         |region: &RegionId| endpoints::READINGS.with("pattern", pattern.for_region(region.as_str())).with("here", true);
     let survey = regions::ask(api, others, regions::PRESENT, regions::TIMEOUT, call).await;
+
     let mut forwarded = Vec::new();
     for (region, node, theirs) in survey.answers {
         forwarded.push(Forwarded {
@@ -138,6 +140,7 @@ pub(super) async fn latest(api: &Api, pattern: Pattern, here: bool) -> Result<Re
         let region = region.to_string();
         forwarded.push(Forwarded { region, node: None, readings: 0, newest_age_ms: None, error: Some(error.why) });
     }
+
     if !forwarded.is_empty() {
         forwarded.sort_by(|a, b| a.region.cmp(&b.region));
         readings.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
@@ -186,8 +189,10 @@ pub(crate) async fn push(
     let now = api.node.clock().now().wall;
     let mut readings = parse_batch(&bytes, now).map_err(Failure::bad_request)?;
     api.intake.assign_times(&mut readings, now).await;
+
     let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
     let stamps = stamps(reply.map_err(|error| unconfirmed(error, &api.node.params().node, "the reading", ack))?)?;
+
     Ok(Json(PutReply {
         schema: PutReply::SCHEMA.into(),
         node: api.node.params().node.to_string(),

@@ -30,6 +30,7 @@ pub(super) async fn test(
 ) -> Result<Json<ReceiverTests>, Failure> {
     let announced = api.node.inspect(|node, _| alarm_configs(node)).await?;
     let me = &api.node.params().node;
+
     // Other gateways let an outpost only read.
     let is_outpost = api.keyring.roster().is_outpost(&api.keyring.key());
     let asks_others = caller.requester.is_none() && !is_outpost;
@@ -38,6 +39,7 @@ pub(super) async fn test(
     let others = join_all(others.take(OTHERS_MAX).map(|(node, _)| test_on(&api, node, &name)));
     let (own, others) = tokio::join!(test_here(&api, &name), others);
     let tests: Vec<ReceiverTest> = own.into_iter().chain(others).collect();
+
     if tests.is_empty() && is_outpost {
         let why = format!("{me} has no [[send]] called {name:?}, and an outpost tests only its own");
         return Err(Failure::not_found(why));

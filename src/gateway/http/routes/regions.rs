@@ -30,11 +30,13 @@ pub(super) async fn set(
     if region.is_none() && !api.node.inspect(|node, _| node.absent_regions()).await?.contains_key(&id) {
         return Err(RefusedCommand::UnknownRegion(id).into());
     }
+
     let first = &api.node.params().initial_voters;
     let mut others = view.regions.iter().filter(|other| other.id != id && !other.top_voters.is_empty());
     let has_other_voter = others.any(|other| roster.may_vote(&other.id, first.contains_key(&other.id)));
     let refused = |why: &str| Err(Failure::refused(format!("region {id} {why}")));
-    if (votes == Some(false) || closed == Some(true)) && !has_other_voter {
+    let loses_vote = votes == Some(false) || closed == Some(true);
+    if loses_vote && !has_other_voter {
         return refused("is the only one that votes, and a cluster needs one");
     }
     if votes == Some(true) && region.is_some_and(|region| region.pays_for_traffic()) {
@@ -46,6 +48,7 @@ pub(super) async fn set(
     if copy.is_some() && first.contains_key(&id) {
         return refused("is no site: the cluster began with it");
     }
+
     let settings = [(Setting::Votes(&id), votes), (Setting::Closed(&id), closed), (Setting::CopyAtHub(&id), copy)];
     for (setting, value) in settings {
         if let Some(is_on) = value {

@@ -36,6 +36,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
     let Some(dir) = api.node.storage().dir() else {
         return Err(Failure::refused(format!("{me} keeps its key in memory, and has a new one after each start")));
     };
+
     let view = api.node.view().await?;
     let off = view.members.iter().filter(|member| member.liveness != Liveness::Alive).map(|member| &member.node);
     let off = off.filter(|node| roster.keys_of(node).next().is_some()).collect();
@@ -45,6 +46,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
             Failure::refused(why).hint(format!("start {lost} first; or, if it is gone: sensorctl remove {lost}"))
         );
     }
+
     let next = Identity::make_next(dir)
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", crate::text::chain(&error)))?;
     run(&api, Command::Grant { token: next.key(), grant: Grant::Gateway(assignment.clone()) }, TIMEOUT).await
@@ -52,15 +54,15 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
 
 /// An offline gateway for which `me` is the last peer with a known key, if any.
 fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, now: Wall) -> Option<&'a NodeId> {
-    let is_recent = |line: &Line| line.removed.as_ref().is_some_and(|(at, _)| *at + OFFLINE_MAX > now);
     let gateways_where = |wanted: &dyn Fn(&Line) -> bool| -> BTreeSet<NodeId> {
         let lines = roster.lines().map(|(_, line)| line).filter(|line| wanted(line));
         lines.filter_map(|line| Some(line.place()?.node.clone())).collect()
     };
     let current = gateways_where(&Line::holds);
-    let changed = gateways_where(&is_recent);
-    let is_steady = |node: &NodeId| node != me && !off.contains(node) && !changed.contains(node);
-    off.iter().find(|_| !current.iter().any(is_steady)).copied()
+    let changed = gateways_where(&|line| line.removed.as_ref().is_some_and(|(at, _)| *at + OFFLINE_MAX > now));
+
+    let has_steady_peer = current.iter().any(|node| node != me && !off.contains(node) && !changed.contains(node));
+    if has_steady_peer { None } else { off.first().copied() }
 }
 
 #[cfg(test)]

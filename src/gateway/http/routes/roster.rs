@@ -19,6 +19,7 @@ use sensorctl_core::roster::{Grant, Line};
 pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, Failure> {
     let view = api.node.view().await?;
     let roster = api.keyring.roster();
+
     let valid_lines = roster.lines().filter(|(_, line)| line.holds());
     let gateways = valid_lines.filter_map(|(key, line)| {
         let assignment = line.place()?;
@@ -35,6 +36,7 @@ pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, 
             by: line.by.to_string(),
         })
     });
+
     let mut gateways: Vec<GatewayKey> = gateways.collect();
     gateways.sort_by(|a, b| (&a.id, a.key).cmp(&(&b.id, b.key)));
     Ok(Json(GatewayKeys { schema: GatewayKeys::SCHEMA.into(), closed: roster.is_closed(), gateways }))

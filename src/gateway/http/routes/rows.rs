@@ -29,6 +29,7 @@ impl RowWriter {
         let Some(reading) = RawReading::of(entry.value.as_str()) else {
             return write_any(into, key, entry, region, now);
         };
+
         // Names need no escapes.
         let channel = key.channel.written();
         let names = [r#"{"node":""#, key.origin.as_str(), r#"","region":""#, region.as_str(), r#"","channel":""#];
@@ -42,6 +43,7 @@ impl RowWriter {
         if let Some(note) = reading.note {
             write_parts(into, &[r#"","note":""#, note]);
         }
+
         let [mut millis, mut counter] = [itoa::Buffer::new(); 2];
         let millis = millis.format(entry.stamp.wall().as_millis());
         let counter = counter.format(u64::from(entry.stamp.counter()));
@@ -128,6 +130,7 @@ mod tests {
         ];
         let plain = times.map(|time| Reading::new(-1e-7, Wall::from_millis(time)));
         let mut writer = RowWriter::default();
+
         for reading in [full, failed, escaped].into_iter().chain(plain) {
             let entry = Entry { value: Value::of(&reading), stamp: Hlc::new(at, 3), scope: Scope::Global };
             let mut written = Vec::new();

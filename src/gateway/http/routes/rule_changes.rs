@@ -36,8 +36,9 @@ pub(super) struct ActorQuery {
 impl ActorQuery {
     /// Who has made the request, and on which gateway.
     pub(super) fn actor(self, api: &Api, caller: &Caller) -> String {
-        let local = || format!("{} on {}", caller.actor(), api.node.params().node).replace(char::is_control, " ");
-        self.forwarded(caller).unwrap_or_else(local)
+        self.forwarded(caller).unwrap_or_else(|| {
+            format!("{} on {}", caller.actor(), api.node.params().node).replace(char::is_control, " ")
+        })
     }
 
     /// Like `actor`, if another gateway has forwarded the request in its caller's name.
@@ -69,11 +70,10 @@ impl<'a> Change<'a> {
 
     /// The dry-run response for a change that results in these tables.
     pub(super) fn compare(&self, tables: &[Table]) -> RulesApplied {
-        let text = |table: Option<&Table>| table.map(|table| rules::render(std::slice::from_ref(table)));
         let differences = rules::differences(&self.base.tables, tables).into_iter().map(|difference| {
             let (change, table) = difference.describe();
-            let before = text(difference.before);
-            let after = text(difference.after);
+            let [before, after] = [difference.before, difference.after]
+                .map(|table| table.map(|table| rules::render(std::slice::from_ref(table))));
             RuleDifference {
                 change: change.into(),
                 table: table.kind.clone(),
@@ -82,6 +82,7 @@ impl<'a> Change<'a> {
                 after,
             }
         });
+
         RulesApplied {
             schema: RulesApplied::SCHEMA.into(),
             number: self.base.number,
@@ -117,9 +118,11 @@ impl<'a> Change<'a> {
         let view = api.node.view().await?;
         let leader = view.top.unwrap_or(view.group).leader.filter(|leader| leader != me);
         let leader = leader.ok_or(RefusedCommand::NoLeader)?;
+
         // Forward only once: two gateways may each take the other for the leader.
         let call = call.with("by", self.actor.as_deref().ok_or(RefusedCommand::NoLeader)?);
         let response = remote::send(api, &leader, &call.request, TIMEOUT).await?;
+
         let status = response.status();
         let body = to_bytes(response.into_body(), remote::ANSWER_BYTES_MAX).await.unwrap_or_default();
         serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice(&body) {

@@ -42,7 +42,12 @@ pub(super) struct ShowQuery {
 pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>) -> Result<Json<AgreedRules>, Failure> {
     let (set, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
     let history = set.history.iter().rev().cloned();
-    let history = history.map(|it| RuleChange { number: it.number, time: rfc3339(it.at), by: it.by, what: it.what });
+    let history = history.map(|change| RuleChange {
+        number: change.number,
+        time: rfc3339(change.at),
+        by: change.by,
+        what: change.what,
+    });
     let offline = view.members.iter().filter(|member| matches!(member.liveness, Liveness::Dead | Liveness::Suspect));
     Ok(Json(AgreedRules {
         schema: AgreedRules::SCHEMA.into(),
@@ -69,6 +74,7 @@ async fn apply(api: &Api, change: &Change<'_>, mut wanted: ReplaceRules) -> Resu
     let mut file = parse(std::mem::take(&mut wanted.text), "rules").await?;
     let base = &change.base.tables;
     let resolved = resolve_names(api, base, &mut file.tables).await?;
+
     let retained = if wanted.mode == Some(ReplaceMode::Keep) { saved::kept(base, &file) } else { Vec::new() };
     let tables = match wanted.mode {
         Some(ReplaceMode::Edit) => saved::after_edit(base, &file.tables, change.at),
@@ -78,12 +84,14 @@ async fn apply(api: &Api, change: &Change<'_>, mut wanted: ReplaceRules) -> Resu
         let checked = parse(rules::render(&tables), "the file with the saved rules").await;
         checked.map_err(|failure| failure.hint("--prune removes the rules that commands and the page have saved"))?;
     }
+
     let same = ReplaceRules { text: saved::render_file(&file.tables, file.complete_at), ..wanted };
     let mut warnings = file.doubts;
     warnings.extend(resolved);
     warnings.extend(unknown_names(api, &tables).await?);
     warnings.extend(saved::superseded(&file.tables, &retained));
     check_regions(api, &file.tables).await?;
+
     let applied = match agree(change, &tables, &same).await {
         Err(failure) if compat::may_lack_modes(&failure, &same) => {
             agree(change, &tables, &compat::without_mode(same, &tables, change.base.number)).await?
@@ -101,16 +109,20 @@ pub(super) async fn parse(text: String, name: &'static str) -> Result<RulesFile,
 /// Resolves the words and labels in alarms. An alarm that is agreed as it stands keeps its meaning.
 pub(super) async fn resolve_names(api: &Api, base: &[Table], tables: &mut [Table]) -> Result<Vec<String>, Failure> {
     let agreed = ByName::new(base.iter().filter(|table| table.kind == ALARM));
-    let is_new_alarm = |table| agreed.find(table, |known| known.keys == table.keys).is_none();
-    let are_new: Vec<bool> = tables.iter().map(|table| table.kind == ALARM && is_new_alarm(table)).collect();
+    let are_new: Vec<bool> = tables
+        .iter()
+        .map(|table| table.kind == ALARM && agreed.find(table, |known| known.keys == table.keys).is_none())
+        .collect();
     if !are_new.contains(&true) {
         return Ok(Vec::new());
     }
+
     let in_use = api.node.rules().get();
     let replaced: VecSet<&str> = tables.iter().filter(|table| table.kind == GROUP).map(Table::name).collect();
     let in_use = in_use.params().groups.iter().filter(|rule| !replaced.contains(rule.name.as_str()));
     let in_use = in_use.filter_map(|rule| serde_json::to_value(rule).ok()?.as_object().cloned());
     let groups = tables.iter().filter(|table| table.kind == GROUP).map(rules::keys_of).chain(in_use).collect();
+
     let new = tables.iter_mut().zip(are_new).filter_map(|(table, is_new)| is_new.then_some(table));
     Ok(Subjects::of(api).await?.resolve(groups, new))
 }
@@ -136,12 +148,13 @@ async fn agree(change: &Change<'_>, tables: &[Table], request: &ReplaceRules) ->
 
 /// Receivers and groups that alarms and derived values name, and that neither these rules nor a file has.
 async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failure> {
-    let receivers = |node: &Node, now| {
+    let known = api.node.inspect(|node: &Node, now| {
         let announced =
             node.replica().of_channel(system::ALARMS).filter_map(|(_, entry)| entry.value.read::<AlarmConfig>().ok());
         (announced.flat_map(|announced| announced.sends).collect::<Vec<_>>(), node.view(now).regions)
-    };
-    let (receivers, regions) = api.node.inspect(receivers).await?;
+    });
+    let (receivers, regions) = known.await?;
+
     let tables = tables.iter().filter(|table| table.kind != SENSOR).cloned().collect();
     let set = RuleSet { tables, ..RuleSet::default() };
     let fusion = set.fusion(&api.node.params().fusion, &[]).map_err(|why| RefusedCommand::Rules(why.to_string()))?;
@@ -149,22 +162,25 @@ async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failu
         name.contains(['*', '?', '['])
             || fusion.rule_of(name).is_some()
             || fusion.is_derived(name)
-            || regions.iter().any(|it| it.id.as_str() == name)
+            || regions.iter().any(|region| region.id.as_str() == name)
     };
+
     let mut warnings = Vec::new();
     for alarm in set.alarms() {
-        let lacking = alarm.send.iter().filter(|name| !receivers.contains(name)).map(|name| ("receiver", name));
-        for (what, name) in lacking.chain(alarm.group.iter().filter(|name| !is_group(name)).map(|name| ("group", name)))
-        {
+        let receivers = alarm.send.iter().filter(|name| !receivers.contains(name)).map(|name| ("receiver", name));
+        let groups = alarm.group.iter().filter(|name| !is_group(name)).map(|name| ("group", name));
+        for (what, name) in receivers.chain(groups) {
             warnings.push(format!("the alarm {:?} names the {what} {name:?}, which is not known", alarm.name));
         }
     }
+
     let derived = fusion.params().derived.iter();
     for rule in derived.filter(|rule| set.has(DERIVED, &rule.name, &api.node.params().region)) {
         for name in fusion.unknown_inputs(rule) {
             warnings.push(format!("the derived value {:?} names the group {name:?}, which is not known", rule.name));
         }
     }
+
     warnings.sort();
     warnings.dedup();
     Ok(warnings)
@@ -197,14 +213,17 @@ pub(super) async fn edit(
     if more.len() > EDITS_MAX {
         return Err(Failure::bad_request(format!("`more` has {} rules; at most {EDITS_MAX} fit", more.len())));
     }
+
     let change = Change::begin(&api, &caller, query).await?;
     let mut all: Vec<_> = change.base.tables.iter().map(|table| (table.kind.as_str(), rules::keys_of(table))).collect();
     for keys in [keys].into_iter().chain(more) {
         let wanted = Table { kind: kind.clone(), regions: Default::default(), keys, saved: None };
         let key = wanted.name_key();
         let is_named = |(of, keys): &(&str, Map<String, Value>)| *of == kind && keys.get(key) == wanted.keys.get(key);
-        let index = all.iter().position(|it| is_named(it) && it.1.get("regions") == wanted.keys.get("regions"));
+        let index =
+            all.iter().position(|table| is_named(table) && table.1.get("regions") == wanted.keys.get("regions"));
         let in_effect = in_effect(&api, &wanted).await?;
+
         if remove {
             let why = format!("there is no agreed {kind} {:?}", wanted.name());
             let hint = "a rule in a gateway's file is removed by editing that file";
@@ -219,12 +238,14 @@ pub(super) async fn edit(
             sensor_edits::edit(&mut all, wanted.keys, &api.node.rules().get().params().sensors);
             continue;
         }
+
         let index = index.unwrap_or_else(|| {
             all.push((&kind, in_effect.unwrap_or_default()));
             all.len() - 1
         });
         all[index].1.extend(wanted.keys);
     }
+
     let text = all.iter().map(|(kind, keys)| rules::render_keys(kind, keys)).collect();
     let wanted = ReplaceRules { text, base: Some(change.base.number), dry_run: false, mode: Some(ReplaceMode::Edit) };
     apply(&api, &change, wanted).await.map(Json)

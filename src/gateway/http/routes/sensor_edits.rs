@@ -21,25 +21,32 @@ pub(super) fn edit(all: &mut Vec<(&str, Keys)>, mut keys: Keys, in_effect: &[Sen
     let is_named = |(kind, table): &(&str, Keys)| {
         *kind == SENSOR && SELECTOR_KEYS.iter().all(|key| table.get(*key) == name.get(*key))
     };
+
     if !all.iter().any(is_named) {
         // Agreed tables replace those of the file that have the same `sensors`.
         let local = in_effect.iter().filter(|rule| name.get("sensors").is_some_and(|name| *name == *rule.sensors));
         let local = local.filter_map(|rule| serde_json::to_value(rule).ok()?.as_object().cloned());
         all.splice(..0, local.map(|table| (SENSOR, table.into_iter().chain(name.clone()).collect())));
     }
+
     if let Some(from) = holds_from(&keys) {
-        let index = all.iter().position(|it| is_named(it) && holds_from(&it.1) == Some(from)).unwrap_or_else(|| {
-            let newer = all.iter().rposition(|it| is_named(it) && holds_from(&it.1) > Some(from));
-            let index = newer.map_or(0, |newer| newer + 1);
-            let before = all[index..].iter().find(|it| is_named(it)).map(|it| only(&it.1, &KEYS));
-            let before = before.into_iter().flatten().filter(|(key, _)| key != "origin");
-            all.insert(index, (SENSOR, before.chain(name.clone()).collect()));
-            index
-        });
+        let index =
+            all.iter().position(|table| is_named(table) && holds_from(&table.1) == Some(from)).unwrap_or_else(|| {
+                // A new record starts as a copy of the one before it.
+                let newer = all
+                    .iter()
+                    .rposition(|table| is_named(table) && holds_from(&table.1).is_some_and(|date| date > from));
+                let index = newer.map_or(0, |newer| newer + 1);
+                let before = all[index..].iter().find(|table| is_named(table)).map(|(_, keys)| only(keys, &KEYS));
+                let before = before.into_iter().flatten().filter(|(key, _)| key != "origin");
+                all.insert(index, (SENSOR, before.chain(name.clone()).collect()));
+                index
+            });
         all[index].1.extend(only(&keys, &KEYS));
         keys.retain(|key, _| !KEYS.contains(&key.as_str()));
     }
-    let with_settings = all.iter().position(|it| is_named(it) && has_settings(&it.1));
+
+    let with_settings = all.iter().position(|table| is_named(table) && has_settings(&table.1));
     let first = all.iter().position(is_named);
     let (record, settings): (Keys, Keys) = keys.into_iter().partition(|(key, _)| KEYS.contains(&key.as_str()));
     let Some(first) = first else { return all.insert(0, (SENSOR, record.into_iter().chain(settings).collect())) };

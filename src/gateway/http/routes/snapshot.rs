@@ -102,14 +102,14 @@ impl Snapshot {
 
     /// The regions that are missing, in the form in which an answer with the latest readings names them.
     pub(super) fn missing(&self) -> Vec<Forwarded> {
-        let row = |(region, why): &(RegionId, MissingBody)| Forwarded {
+        let rows = self.missing.iter().map(|(region, why)| Forwarded {
             region: region.to_string(),
             node: None,
             readings: 0,
             newest_age_ms: None,
             error: Some(why.to_string()),
-        };
-        self.missing.iter().map(row).collect()
+        });
+        rows.collect()
     }
 
     /// The texts of all bodies, one after another. Fails if one is missing, since a text could not say so.

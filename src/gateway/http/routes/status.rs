@@ -56,16 +56,17 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
         api.node.inspect(|node, now| (members::view(node, now), now, alarm_configs(node))).await?;
     let roster = api.keyring.roster();
     let problems = reasons::all(&api.node, &roster, &api.health, &view, now);
-    let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
+
     let nodes: Vec<NodeStatus> = view.members.iter().map(|member| member_status(&api, &view, member, now)).collect();
     let scope = api.node.params().scope;
     let mut regions: Vec<_> =
         view.regions.iter().map(|region| region_status(&view, &roster, region, scope, now)).collect();
     add_checkpoints(&api, &view, &mut regions).await;
+
     // The flat leader, or the top-level one.
     let agreed = view.top.as_ref().unwrap_or(&view.group);
-    let checkpoint =
-        if view.top.is_some() { agreed.checkpoint.as_ref().map(|at| age(at, now.wall)) } else { checkpoint };
+    let checkpoint = agreed.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
+
     Ok(Json(Status {
         schema: Status::SCHEMA.into(),
         healthy: problems.is_empty(),
@@ -114,6 +115,7 @@ async fn rejected(api: &Api) -> Result<Vec<String>, Failure> {
 fn notes(api: &Api, view: &View) -> Vec<String> {
     let params = api.node.params();
     let openness = reasons::openness(api.keyring.roster().closed(), &params.addr, params.api.as_ref());
+
     let is_older = api.door.program.as_ref().is_some_and(|program| program.is_replaced());
     let outdated = is_older.then(|| {
         let me = &params.node;
@@ -130,6 +132,7 @@ fn notes(api: &Api, view: &View) -> Vec<String> {
              `sensorctl upgrade finish`"
         )
     });
+
     let notes = reasons::notes(&api.node, view).into_iter().chain(openness.map(str::to_owned));
     notes.chain(outdated).chain(goes_back).collect()
 }
@@ -138,9 +141,12 @@ fn notes(api: &Api, view: &View) -> Vec<String> {
 fn single_senders(view: &View, configs: &[(NodeId, AlarmConfig)]) -> Option<String> {
     let mut senders = BTreeMap::<&str, Vec<&NodeId>>::new();
     for (node, config) in configs {
-        config.sends.iter().for_each(|receiver| senders.entry(receiver).or_default().push(node));
+        for receiver in &config.sends {
+            senders.entry(receiver).or_default().push(node);
+        }
     }
     senders.retain(|_, nodes| nodes.len() == 1);
+
     let single =
         first_few(senders.iter().map(|(receiver, nodes)| format!("only {} sends to {receiver:?}", nodes[0])), 5);
     (view.members.len() > 1 && !senders.is_empty()).then(|| {
@@ -168,14 +174,14 @@ pub(super) async fn sensors(State(api): State<Api>) -> Json<Sources> {
 
 /// The own sensors that are faulty.
 fn faults(api: &Api) -> Vec<FaultRow> {
-    let row = |fault: StandingFault| FaultRow {
+    let rows = api.intake.standing_faults().into_iter().map(|fault: StandingFault| FaultRow {
         channel: fault.channel.to_string(),
         fault: fault.verdict.fault.as_str().to_owned(),
         score: fault.verdict.score,
         since: rfc3339(fault.verdict.since),
         why: fault.verdict.why,
-    };
-    api.intake.standing_faults().into_iter().map(row).collect()
+    });
+    rows.collect()
 }
 
 /// The process runs and its node answers.
@@ -195,16 +201,21 @@ pub(super) async fn readyz(State(api): State<Api>) -> Result<&'static str, Failu
 
 fn region_status(view: &View, roster: &Roster, region: &RegionView, scope: Scope, now: Now) -> RegionStatus {
     let in_region = || view.members.iter().filter(|member| member.region == region.id);
-    let alive = |member: &&MemberView| member.liveness == Liveness::Alive;
-    let votes = |member: &&MemberView| {
-        region.voters.iter().any(|voter| voter.node == member.node && voter.store == member.store)
-    };
-    let observers = in_region().filter(alive).filter(|member| !votes(member)).count() as u64;
-    let voters_alive = in_region().filter(alive).filter(votes).count() as u64;
+    let mut voters_alive = 0;
+    let mut observers = 0;
+    for member in in_region().filter(|member| member.liveness == Liveness::Alive) {
+        if region.voters.iter().any(|voter| voter.node == member.node && voter.store == member.store) {
+            voters_alive += 1;
+        } else {
+            observers += 1;
+        }
+    }
+
     // With `scope = "region"` we cannot see the observers of other regions: use their leader's count while one of their
     // voters lives.
     let reported = if scope == Scope::Region && voters_alive > 0 { region.observers } else { None };
     let observers_alive = reported.unwrap_or(observers);
+
     RegionStatus {
         id: region.id.to_string(),
         label: region.label.clone(),
@@ -245,6 +256,7 @@ async fn add_checkpoints(api: &Api, view: &View, regions: &mut [RegionStatus]) {
     if !is_lacking {
         return;
     }
+
     let Some(leader) = view.group.leader.as_ref() else { return };
     let Ok(theirs) = remote::json(api, leader, &endpoints::STATUS, LEADER_TIMEOUT).await else { return };
     for (own, theirs) in regions.iter_mut().zip(theirs.regions).filter(|(own, theirs)| own.id == theirs.id) {
@@ -282,6 +294,7 @@ fn member_status(api: &Api, view: &View, member: &MemberView, now: Now) -> NodeS
             ..OwnStatus::default()
         },
     };
+
     if member.node != api.node.params().node {
         return seen;
     }
@@ -310,11 +323,12 @@ fn answering(api: &Api, view: &View, now: Now) -> NodeStatus {
 
 fn own_status(api: &Api, view: &View, now: Now) -> OwnStatus {
     let checkpoint = view.group.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
-    let comparison = |it: &sensorctl_core::view::Comparison| ComparisonRow {
-        with: it.with.to_string(),
-        age_ms: now.mono.since(it.at).as_millis() as u64,
-        entries: it.entries,
+    let comparison = |comparison: &sensorctl_core::view::Comparison| ComparisonRow {
+        with: comparison.with.to_string(),
+        age_ms: now.mono.since(comparison.at).as_millis() as u64,
+        entries: comparison.entries,
     };
+
     OwnStatus {
         last_comparison: view.anti_entropy.compared.as_ref().map(comparison),
         last_repair: view.anti_entropy.repaired.as_ref().map(comparison),

@@ -57,6 +57,7 @@ pub(super) async fn push(
         ended: None,
         is_finished: false,
     };
+
     let answers = stream::unfold(ingest, |mut ingest| async move {
         let line = ingest.next().await?;
         Some((Ok::<_, Infallible>(line), ingest))
@@ -103,12 +104,13 @@ impl StreamIngest {
                 discard(false, Body::from_stream(rest));
                 return Some(self.summary(ended));
             }
+
             let can_receive = self.ended.is_none() && self.waiting.len() < WAITING_MAX;
             self.silence.begin(LINE_TIMEOUT);
             tokio::select! {
                 biased;
                 Some(answered) = self.waiting.next(), if !self.waiting.is_empty() => self.on_answer(answered),
-                heard = self.body.next(), if can_receive => match heard {
+                received = self.body.next(), if can_receive => match received {
                     Some(Ok(bytes)) => self.on_bytes(&bytes).await,
                     // The last line may have arrived in part: it is not taken.
                     Some(Err(error)) if is_revoked(&error) => self.ended = Some(Revoked.to_string()),
@@ -131,6 +133,7 @@ impl StreamIngest {
         if let Some(last) = too_long {
             lines.truncate(last + 1);
         }
+
         self.take(lines).await;
         if too_long.is_some() {
             // A sender that never terminates a line would be read forever.
@@ -155,10 +158,12 @@ impl StreamIngest {
                     Err(why) => self.refuse(line.number, why),
                 }
             }
+
             let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return };
             if readings.is_empty() {
                 continue;
             }
+
             self.api.intake.assign_times(&mut readings, now).await;
             let lines = first.number..=last.number;
             let count = readings.len() as u64;

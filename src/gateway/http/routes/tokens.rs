@@ -51,6 +51,7 @@ pub(super) async fn make(
             return Err(Failure::bad_request(format!("`may` is {other:?}, and must be join, read, write or admin")));
         }
     };
+
     let (token, grant, until) = match role {
         None => {
             let valid = wanted.valid_ms.unwrap_or(VALID_MS);
@@ -62,6 +63,7 @@ pub(super) async fn make(
                     "a filtered or metered uplink applies to a whole region: name one with `region`",
                 ));
             }
+
             let until = now + Duration::from_millis(valid);
             let grant = Grant::Newcomers {
                 issuer: key,
@@ -83,6 +85,7 @@ pub(super) async fn make(
                 let hint = format!("choose another --name, or remove it first: sensorctl token rm {name}");
                 return Err(Failure::refused(why).hint(hint));
             }
+
             let addrs = params.api.iter().cloned();
             if wanted.valid_ms.is_some_and(|valid| !(1..=CLIENT_VALID_MS_MAX).contains(&valid)) {
                 return Err(Failure::bad_request("a token's lifetime must be above zero, and 100 years at most"));
@@ -95,8 +98,10 @@ pub(super) async fn make(
         Grant::Client { name, .. } => Some(name.clone()),
         _ => None,
     };
+
     note(&api, &caller, Action::Added(token.id())).await?;
     api.run(Command::Grant { token: token.id(), grant }, TIMEOUT).await?;
+
     Ok(Json(MadeToken {
         schema: MadeToken::SCHEMA.into(),
         token: token.to_string(),
@@ -114,6 +119,7 @@ async fn check_region(api: &Api, wanted: &WantedToken) -> Result<UplinkKind, Fai
     let Some(region) = wanted.region.as_deref().map(parse_region).transpose()?.or(former.clone()) else {
         return Ok(UplinkKind::Unmetered);
     };
+
     let id = region.clone();
     if api.node.inspect(move |node, _| is_removed(node, &id)).await? {
         return Err(Failure::from(RefusedCommand::KnownRegion(region)).hint("name another one with --region"));
@@ -123,6 +129,7 @@ async fn check_region(api: &Api, wanted: &WantedToken) -> Result<UplinkKind, Fai
         let why = format!("an outpost has no vote, so it cannot be the first gateway of the region {region}");
         return Err(Failure::bad_request(why).hint("let a gateway without --outpost join that region first"));
     }
+
     if wanted.metered {
         regions::write(api, Setting::Metered(&region), true).await?;
         return Ok(UplinkKind::Metered);
@@ -159,6 +166,7 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Tokens> {
             uses_left,
         }
     });
+
     let mut tokens: Vec<TokenRow> = rows.collect();
     tokens.sort_by(|a, b| (&a.at, &a.name).cmp(&(&b.at, &b.name)));
     Json(Tokens { schema: Tokens::SCHEMA.into(), closed: roster.is_closed(), tokens, silent: Vec::new() })
@@ -211,14 +219,14 @@ pub(super) async fn note(api: &Api, caller: &Caller, action: Action) -> Result<(
 
 /// The valid tokens, with their ids and names.
 fn tokens(roster: &Roster, now: Wall) -> impl Iterator<Item = (Hash, String, &Line)> {
-    let counts = move |line: &Line| match &line.grant {
+    let is_valid = move |line: &Line| match &line.grant {
         Grant::Client { until, .. } => until.is_none_or(|until| now < until),
         Grant::Newcomers { issuer, uses, until, .. } => {
             now <= *until && line.used.len() < *uses as usize && roster.gateway(issuer).is_some()
         }
         _ => false,
     };
-    let current = roster.lines().filter(move |(_, line)| line.holds() && counts(line));
+    let current = roster.lines().filter(move |(_, line)| line.holds() && is_valid(line));
     current.filter_map(|(id, line)| Some((*id, token_name(id, line)?, line)))
 }
 

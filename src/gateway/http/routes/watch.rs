@@ -55,6 +55,7 @@ pub(super) struct WatchQuery {
 /// with the name of a region whose readings are missing from now on.
 pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery>) -> Result<Live, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
+
     // Subscribe first, so that a concurrent change is sent twice rather than missed.
     let wanted = pattern.clone();
     let changes = api.node.watch(move |key| {
@@ -64,26 +65,29 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
             wanted.matches_in_any_region(key.origin.as_str(), &key.channel.written())
         }
     });
+
     let wanted_pattern = pattern.clone();
-    let inspect = move |node: &Node, now: Now| {
+    let current = api.node.inspect(move |node: &Node, now: Now| {
         let initial = if query.initial { matching(node, &wanted_pattern, now.wall) } else { Vec::new() };
         (initial, Regions::known_to(node))
-    };
-    let (initial, known) = api.node.inspect(inspect).await?;
+    });
+    let (initial, known) = current.await?;
     let mut buffer = Vec::new();
     for row in &initial {
         append_event(&mut buffer, |buffer| serde_json::to_writer(buffer, row).is_ok());
     }
+
     let clock = api.node.clock();
     let region = api.node.params().region.clone();
     let rows = RowWriter::default();
     let idle = IdleTimer::new(SILENCE_MAX);
+
     let narrowed = pattern.clone();
-    let call = move |region: &RegionId, has_missed: bool| {
+    let others = regions::follow(api.clone(), Some(pattern.clone()), move |region, has_missed| {
         let pattern = narrowed.for_region(region.as_str());
         Some(endpoints::WATCH.with("pattern", pattern).with("initial", query.initial || has_missed))
-    };
-    let others = regions::follow(api.clone(), Some(pattern.clone()), call);
+    });
+
     let mut watcher = Watcher { clock, region, pattern, changes, regions: known, rows, buffer, idle };
     let live = stream::poll_fn(move |cx| watcher.poll(cx).map(|buffer| Some(Ok::<_, Infallible>(buffer))));
     Ok(Live::with_others(Body::from_stream(live), others))
@@ -136,6 +140,7 @@ impl Watcher {
                 }
             }
         }
+
         if self.buffer.is_empty() {
             // The buffer is also empty if all changes were from other regions. Free it, so that an idle watcher holds
             // no memory.

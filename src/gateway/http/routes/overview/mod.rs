@@ -63,8 +63,9 @@ pub(super) async fn overview(
     Query(query): Query<OverviewQuery>,
 ) -> Result<Json<Overview>, Failure> {
     let span = span(query.span.as_deref())?;
-    let inspect = |node: &Node, now| (status::members::view(node, now), sensors(node), node.history().is_some(), now);
-    let (mut view, sensors, has_history, now) = api.node.inspect(inspect).await?;
+    let known =
+        api.node.inspect(|node, now| (status::members::view(node, now), sensors(node), node.history().is_some(), now));
+    let (mut view, sensors, has_history, now) = known.await?;
     let at = match &query.at {
         Some(text) => Some(time(text, now.wall, has_history)?),
         None => None,
@@ -72,6 +73,8 @@ pub(super) async fn overview(
     let until = at.unwrap_or(now.wall);
     let is_listed = |event: &Event| query.access != Some(false) || !event.is_about_access();
     let others = if query.here { Vec::new() } else { regions::with_own_readings(&api, None).await? };
+
+    // The state of the cluster: as it is now, or as it was at the requested time.
     let mut missing = BTreeSet::new();
     let (fused, problems, saved, events) = match at {
         None => {
@@ -91,13 +94,17 @@ pub(super) async fn overview(
             events.retain(|event| event.time <= then);
             let problems = then::problems(&events);
             let newest = events.into_iter().rev().filter(is_listed).take(EVENTS).collect();
+
             let mut estimates;
             (estimates, missing) = then::estimates(&api, query.here.then_some(&api.node.params().region), at).await?;
             // These regions draw their own rooms, which must not be counted twice.
-            estimates.retain(|room| others.iter().all(|it| room.estimate.subject.region.as_ref() != Some(&it.id)));
+            estimates
+                .retain(|room| others.iter().all(|other| room.estimate.subject.region.as_ref() != Some(&other.id)));
             (estimates, problems, then::saved(&api, &view, at)?, newest)
         }
     };
+
+    // The rooms that fit into the response, and their charts.
     let alarmed = api.node.inspect(|node, _| alarmed_groups(node)).await?;
     let (rooms, more_rooms) = rooms::fitting(fused, &alarmed);
     let window = Window::new(span, until);
@@ -110,13 +117,15 @@ pub(super) async fn overview(
         }
         missing.extend(api.past.missing(window));
     }
+
     let alarms = api.node.inspect(|node, _| node.alarm_rules()).await?;
-    let row = |room: EstimateView| {
+    let rooms = rooms.into_iter().map(|room: EstimateView| {
         let past = has_history.then(|| api.past.line(window, &room.estimate));
         let label = room.label(&api.node.rules().get());
         let limits = rooms::limits(&alarms, &room.estimate);
         RoomRow { label, limits, ..rooms::row(room, past, until) }
-    };
+    });
+
     let highest = at.is_none().then_some(view.top.as_ref().unwrap_or(&view.group));
     let mut overview = Overview {
         schema: Overview::SCHEMA.into(),
@@ -133,11 +142,12 @@ pub(super) async fn overview(
         top_leader: view.top.as_ref().and_then(|top| top.leader.as_ref()).map(ToString::to_string),
         regions: view.regions.iter().map(|region| region_row(&view, region, at.is_some())).collect(),
         gateways: view.members.iter().map(|member| gateway_row(&api, member, &sensors, at.is_some())).collect(),
-        rooms: rooms.into_iter().map(row).collect(),
+        rooms: rooms.collect(),
         more_rooms,
         history_missing: missing.into_iter().collect(),
         events,
     };
+
     if !query.here {
         other_regions::add(&api, &view, &mut overview, others, &alarmed, span, at).await;
     }
@@ -152,9 +162,10 @@ fn time(text: &str, now: Wall, has_history: bool) -> Result<Wall, Failure> {
         let failure = Failure::not_found("this gateway keeps no history, and shows only current readings");
         return Err(failure.hint("set history.keep = true"));
     }
-    let wrong =
-        || Failure::bad_request(format!("at={text:?} is not a time of the past; write 1h or 2026-01-31T12:00:00Z"));
-    moment(text, now).filter(|at| *at <= now).ok_or_else(wrong)
+
+    moment(text, now).filter(|at| *at <= now).ok_or_else(|| {
+        Failure::bad_request(format!("at={text:?} is not a time of the past; write 1h or 2026-01-31T12:00:00Z"))
+    })
 }
 
 fn span(text: Option<&str>) -> Result<Duration, Failure> {

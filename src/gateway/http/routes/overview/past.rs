@@ -67,6 +67,7 @@ impl ChartCache {
             let rooms: BTreeSet<Subject> = rooms.iter().map(|subject| (*subject).clone()).collect();
             let Ok(revision) = api.node.inspect(|node, _| revision(node)).await else { return };
             let Some((from, to)) = self.outdated(api, revision, window, &rooms, now) else { return };
+
             let past = self.clone();
             let api = api.clone();
             let fill = async move {
@@ -98,12 +99,15 @@ impl ChartCache {
         if !rooms.iter().all(|room| lines.rooms.contains_key(room)) || lines.slots.len() > SLOTS_MAX {
             *lines = Lines::default();
         }
+
         let rules = api.node.rules().get();
         let is_same = lines.basis.as_ref().is_some_and(|basis| Arc::ptr_eq(&basis.0, &rules) && basis.1 == revision);
         if !is_same || lines.expires.is_some_and(|expires| expires <= api.node.clock().now().mono) {
             // The old points of the window are shown until the new ones are there.
             let mut rooms = std::mem::take(&mut lines.rooms);
-            rooms.values_mut().for_each(|points| points.retain(|slot, _| (window.first..=window.last).contains(slot)));
+            for points in rooms.values_mut() {
+                points.retain(|slot, _| (window.first..=window.last).contains(slot));
+            }
             *lines = Lines {
                 rooms,
                 basis: Some((rules, revision)),
@@ -111,8 +115,10 @@ impl ChartCache {
                 ..Lines::default()
             };
         }
-        let over = now.as_millis().saturating_sub(SETTLED_MS) / window.step;
-        let mut missing = (window.first..over.min(window.last + 1)).filter(|slot| !lines.slots.contains(slot));
+
+        let first_unsettled = now.as_millis().saturating_sub(SETTLED_MS) / window.step;
+        let mut missing =
+            (window.first..first_unsettled.min(window.last + 1)).filter(|slot| !lines.slots.contains(slot));
         let first = missing.next()?;
         Some((first, missing.next_back().unwrap_or(first)))
     }
@@ -132,14 +138,16 @@ impl ChartCache {
         let began = node.clock().now().mono;
         let period = window.start(from)..window.start(to + 1);
         let resumed = front.map(|(_, replay)| replay);
+
         // Each region draws its own rooms, and must not read the history of the whole fleet for them.
         let regions: BTreeSet<_> = rooms.iter().map(|room| room.region.as_ref()).collect();
         let only = if regions.len() == 1 { regions.first().copied().flatten() } else { None };
         let (mut replay, missing) = load_all(api, only, &Spans::fixed(window.step), period, resumed).await?;
+
         let past = self.clone();
-        let compute = move || {
+        let computed = task::spawn_blocking(move || {
             let mut found = Vec::new();
-            let names: VecSet<Subject> = rooms.iter().map(nameless).collect();
+            let names: VecSet<Subject> = rooms.iter().map(without_unit).collect();
             for slot in from..=to {
                 let (groups, end) = replay.advance(window.start(slot), window.start(slot + 1));
                 let extremes = replay.extremes(&groups, window.start(slot), end);
@@ -151,17 +159,21 @@ impl ChartCache {
                     }
                 }
             }
+
             let mut all = past.lines.lock().expect("the lock is not poisoned");
             let lines = all.entry(window.step).or_default();
             for room in rooms {
                 lines.rooms.entry(room).or_default();
             }
-            lines.rooms.values_mut().for_each(|points| points.retain(|slot, _| !(from..=to).contains(slot)));
+            for points in lines.rooms.values_mut() {
+                points.retain(|slot, _| !(from..=to).contains(slot));
+            }
             for (subject, slot, point) in found {
                 lines.rooms.entry(subject).or_default().insert(slot, point);
             }
             lines.slots.extend(from..=to);
             lines.front = Some((to + 1, replay));
+
             if lines.expires.is_none() {
                 let now = node.clock().now().mono;
                 let factor = if missing.is_empty() { LIFETIME_FACTOR } else { LIFETIME_FACTOR / 10 };
@@ -169,8 +181,8 @@ impl ChartCache {
                 lines.missing.clear();
             }
             lines.missing.extend(missing);
-        };
-        Ok(task::spawn_blocking(compute).await?)
+        });
+        Ok(computed.await?)
     }
 
     /// Continues the charts with the current estimates, until their points are computed again.
@@ -190,7 +202,7 @@ impl ChartCache {
             .lock()
             .expect("the lock is not poisoned")
             .get(&window.step)
-            .map(|it| it.missing.clone())
+            .map(|lines| lines.missing.clone())
             .unwrap_or_default()
     }
 
@@ -205,15 +217,15 @@ impl ChartCache {
             *last = point(room, None);
         }
         bridge(&mut points, window.step);
+
         // Round to screen resolution.
-        let numbers = |at: usize| {
+        let [values, low, high, min, max] = std::array::from_fn(|at| {
             points
                 .iter()
                 .map(|point| point.map(|point| rounded(point[at], Some((point[2] - point[1]) * 2.5))))
                 .collect()
-        };
+        });
         let from = rfc3339(window.start(window.first));
-        let [values, low, high, min, max] = std::array::from_fn(numbers);
         Line { from, step_ms: window.step, values, low, high, min, max }
     }
 }
@@ -223,7 +235,7 @@ fn revision(node: &Node) -> u64 {
     node.replica().of_channel(system::HISTORY).map(|(_, entry)| entry.stamp.bits()).fold(0, u64::wrapping_add)
 }
 
-fn nameless(subject: &Subject) -> Subject {
+fn without_unit(subject: &Subject) -> Subject {
     Subject { unit: None, ..subject.clone() }
 }
 

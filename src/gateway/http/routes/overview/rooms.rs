@@ -56,26 +56,30 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         .iter()
         .map(|out| (Sensor { node: out.node.clone(), channel: out.channel.clone() }, out.off))
         .collect();
+
     // Silent sensors are only counted, and a device received by two gateways is one reading.
-    let is_reporting = |part: &Contribution| !matches!(part.rejection(), Some(Rejection::Stale | Rejection::Copy));
-    let (out, mut parts): (Vec<_>, Vec<_>) =
-        contributions.into_iter().filter(is_reporting).partition(|part| part.reason.is_some());
+    let reporting = contributions
+        .into_iter()
+        .filter(|part: &Contribution| !matches!(part.rejection(), Some(Rejection::Stale | Rejection::Copy)));
+    let (out, mut parts): (Vec<_>, Vec<_>) = reporting.partition(|part| part.reason.is_some());
     parts.sort_by_key(|part| Reverse((part.weight * 1e9) as u64));
     parts.truncate(SENSORS_MAX);
     parts.sort_by(|a, b| a.sensor.cmp(&b.sensor));
-    let suspect_row = |part: Contribution| DoubtedRow {
+
+    let rejected = out.into_iter().take(SENSORS_MAX).map(|part| DoubtedRow {
         value: part.value.map(|value| rounded(value, uncertainty)),
         off: off.get(&part.sensor).copied().flatten().map(|off| rounded(off, uncertainty)),
         reason: part.reason.unwrap_or_default(),
         node: part.sensor.node.to_string(),
         channel: part.sensor.channel.to_string(),
-    };
-    let part = |part: Contribution| PartRow {
+    });
+    let sensors = parts.into_iter().map(|part| PartRow {
         value: part.value.map(|value| rounded(value, uncertainty)),
         weight: (part.weight * 1000.0).round() / 1000.0,
         node: part.sensor.node.to_string(),
         channel: part.sensor.channel.to_string(),
-    };
+    });
+
     RoomRow {
         region: estimate.subject.region.map(|region| region.to_string()),
         group: estimate.subject.group,
@@ -94,8 +98,8 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         stale: estimate.stale,
         spare: estimate.tolerates.saturating_sub(estimate.n - estimate.used),
         newest_age_ms: estimate.newest.map(|time| now.millis_after(time).max(0) as u64),
-        sensors: parts.into_iter().map(part).collect(),
-        rejected: out.into_iter().take(SENSORS_MAX).map(suspect_row).collect(),
+        sensors: sensors.collect(),
+        rejected: rejected.collect(),
         past,
         limits: Vec::new(),
     }
@@ -107,19 +111,19 @@ pub(super) fn limits(alarms: &[Checked], estimate: &Estimate) -> Vec<LimitRow> {
     let Some(region) = &of.region else { return Vec::new() };
     let watching =
         alarms.iter().filter(|alarm| alarm.watches_group(&of.group, of.group != region.as_str(), &of.quantity));
-    let row = |alarm: &Checked| {
+    let rows = watching.filter_map(|alarm| {
         let [above, below] = alarm.limits_in(of.unit.as_deref(), estimate.is_difference());
         above.or(below).map(|_| LimitRow { name: alarm.rule().name.clone(), above, below })
-    };
-    watching.filter_map(row).collect()
+    });
+    rows.collect()
 }
 
 /// Whether a room is beyond a limit of an alarm, or has a limit and no value.
 pub(super) fn is_outside_limits(room: &RoomRow) -> bool {
-    let is_outside = |limit: &LimitRow, value: f64| {
-        limit.above.is_some_and(|above| value > above) || limit.below.is_some_and(|below| value < below)
-    };
-    room.limits.iter().any(|limit| room.value.is_none_or(|value| is_outside(limit, value)))
+    let Some(value) = room.value else { return !room.limits.is_empty() };
+    room.limits
+        .iter()
+        .any(|limit| limit.above.is_some_and(|above| value > above) || limit.below.is_some_and(|below| value < below))
 }
 
 #[cfg(test)]

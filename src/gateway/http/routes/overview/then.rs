@@ -31,38 +31,41 @@ pub(super) async fn estimates(
     let spans = Spans::fixed(EVERY_MS);
     let (start, _) = spans.around(Wall::from_millis(at.as_millis().saturating_sub(1)));
     let (mut replay, missing) = load_all(api, region, &spans, start..at, None).await?;
-    let estimate = move || {
+
+    let estimated = task::spawn_blocking(move || {
         let (groups, at) = replay.advance(start, at);
-        let explain = |(key, region): (_, Option<_>)| {
+        let explained = groups.subjects().into_iter().map(|(key, region)| {
             let (estimate, contributions) = groups.explain(&key, region.as_ref(), at);
             EstimateView { estimate, contributions, smoothed: None }
-        };
-        (worthy(groups.subjects().into_iter().map(explain).collect(), false), missing)
-    };
-    Ok(task::spawn_blocking(estimate).await?)
+        });
+        (worthy(explained.collect(), false), missing)
+    });
+    Ok(estimated.await?)
 }
 
 /// The alarms and conditions that have begun and not ended in these events.
 pub(super) fn problems(events: &[Event]) -> Vec<Problem> {
-    let problem = |event: &Event| Problem {
+    let problems = ringing(events).into_iter().chain(standing(events.iter())).map(|event| Problem {
         text: event.text.clone(),
         gateways: event.gateway.iter().cloned().collect(),
         region: event.region.clone(),
         offline: event.kind == "gateway_lost",
-    };
-    ringing(events).into_iter().chain(standing(events.iter())).map(problem).collect()
+    });
+    problems.collect()
 }
 
 /// Rewinds the gateways and leaders of the current view to `at`. Anything without an event is assumed unchanged.
 pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
     let (before, after): (Vec<&Event>, Vec<&Event>) =
         events.iter().partition(|event| moment(&event.time, now).is_some_and(|time| time <= at));
+
     let mut liveness_by_node: BTreeMap<(Option<&str>, Option<&str>), Liveness> = BTreeMap::new();
     for event in standing(before.iter().copied()) {
         if ["gateway_lost", "region_lost"].contains(&event.kind.as_str()) {
             liveness_by_node.insert((event.region.as_deref(), event.gateway.as_deref()), Liveness::Dead);
         }
     }
+
     // Otherwise a subject's next event reveals its state before that event.
     for event in after {
         let (liveness, gateway) = match event.kind.as_str() {
@@ -74,6 +77,7 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
         };
         liveness_by_node.entry((event.region.as_deref(), gateway)).or_insert(liveness);
     }
+
     for member in &mut view.members {
         let region = Some(member.region.as_str());
         let reported = liveness_by_node
@@ -82,10 +86,12 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
         member.liveness = reported.copied().unwrap_or(member.liveness);
         member.last_heard = None;
     }
+
     if let Some(top) = &mut view.top {
         let last = before.iter().rfind(|event| event.kind == "top_leader");
         top.leader = last.and_then(|event| NodeId::new(event.gateway.as_deref()?).ok());
     }
+
     let leader_events = before.into_iter().filter(|event| event.kind == "leader");
     let leaders: VecMap<&str, &str> =
         leader_events.filter_map(|event| Some((event.region.as_deref()?, event.gateway.as_deref()?))).collect();
@@ -105,6 +111,7 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
         let document = storage.document(&positions[at].hash)?;
         Ok(document.map(|document| document.header().taken_at.time.wall()))
     };
+
     // Old documents are pruned, so a missing one is older than the stored ones.
     let mut low = 0;
     let mut high = positions.len();
@@ -113,10 +120,11 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
     while low < high {
         let middle = low.midpoint(high);
         match taken(middle)? {
-            Some(time) if time > at && Some(time) <= last => high = middle,
+            Some(time) if time > at && last.is_some_and(|last| time <= last) => high = middle,
             _ => low = middle + 1,
         }
     }
+
     for index in (0..low).rev() {
         if let Some(time) = taken(index)?.filter(|time| *time <= at) {
             return Ok(Some(time));
