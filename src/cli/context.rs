@@ -23,15 +23,15 @@ pub struct Global {
     /// The same as -o json
     #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     json: bool,
-    /// Gateway to ask: its name in the current cluster, or HOST:PORT of its API
+    /// Gateway to query: its name in the current cluster, or HOST:PORT of its API
     #[arg(long, global = true, value_name = "NODE", env = "SENSORCTL_NODE", help_heading = GLOBAL_HEADING)]
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node: Option<String>,
-    /// Cluster to ask instead of the current one (see `sensorctl context`)
+    /// Cluster to use instead of the current one (see `sensorctl context`)
     #[arg(long, global = true, value_name = "NAME", env = CONTEXT_VARIABLE, help_heading = GLOBAL_HEADING)]
     #[arg(add = ArgValueCompleter::new(complete::contexts))]
     context: Option<String>,
-    /// Show times in UTC instead of this machine's own time
+    /// Show times in UTC instead of local time
     #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     utc: bool,
 }

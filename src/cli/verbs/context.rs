@@ -37,11 +37,11 @@ enum ContextVerb {
     Add {
         /// Name for the cluster
         name: String,
-        /// API addresses of its gateways, of which commands ask the first one that answers; or a token of a closed cluster,
+        /// API addresses of its gateways, which commands try in order; or a token of a closed cluster,
         /// as `sensorctl token` prints it
         #[arg(required_unless_present = "token_file", value_name = "HOST:PORT|TOKEN")]
         addrs: Vec<String>,
-        /// Read the token from this file, or from standard input with -, so that the shell's history does not keep it
+        /// Read the token from this file, or from standard input with -, to keep it out of the shell history
         #[arg(long, value_name = "FILE")]
         token_file: Option<PathBuf>,
     },

@@ -25,7 +25,7 @@ const LIMIT: usize = 5000;
 
 #[derive(Args)]
 pub struct EventsArgs {
-    /// Show what happened since then: 1h, 7d, yesterday, noon, 14:30, or a date
+    /// Show events since this time: 1h, 7d, yesterday, noon, 14:30, or a date
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = time::moment)]
     since: Timestamp,
     /// Keep printing new events

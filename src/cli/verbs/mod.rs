@@ -49,19 +49,19 @@ use clap::Subcommand;
 // A doc comment here would become the description in `--help`.
 #[derive(Subcommand)]
 pub enum Verb {
-    /// Begin a cluster with this machine as its first gateway
+    /// Create a cluster with this machine as its first gateway
     Init(membership::init::InitArgs),
-    /// Bring this machine into a cluster, with a token from one of its gateways
+    /// Join this machine to a cluster, with a token from one of its gateways
     Join(membership::join::JoinArgs),
-    /// Make this machine a gateway that starts by itself, as packages do
+    /// Set up this machine as a gateway that starts at boot, as the packages do
     Setup(setup::SetupArgs),
-    /// Make tokens for new gateways and for clients
+    /// Issue tokens for new gateways and for clients
     Token(token::TokenArgs),
-    /// Close an open cluster while it runs
+    /// Restrict access to an open cluster, without a restart
     Secure(secure::SecureArgs),
     /// Remove a gateway permanently and disconnect it at once
     Remove(cluster::remove::RemoveArgs),
-    /// Give a gateway a new key while the cluster runs
+    /// Rotate the key of a gateway while the cluster is running
     Rekey(membership::rekey::RekeyArgs),
     /// Start, show and stop a cluster on this machine
     Cluster(cluster::ClusterArgs),
@@ -71,9 +71,9 @@ pub enum Verb {
     Restart(restart::RestartArgs),
     /// Apply changed sources, receivers and outputs without a restart
     Reload(reload::ReloadArgs),
-    /// End an upgrade, once all gateways run the new version and all is well
+    /// Finish an upgrade, once all gateways run the new version and are healthy
     Upgrade(upgrade::UpgradeArgs),
-    /// Show all gateways, and what is wrong
+    /// Show all gateways, and any problems
     Status(status::StatusArgs),
     /// Show the latest readings
     Get(get::GetArgs),
@@ -95,23 +95,23 @@ pub enum Verb {
     Fuse(fuse::FuseArgs),
     /// Fit corrections for the sensors of a room, or declare a sensor moved or replaced
     Calibrate(calibrate::CalibrateArgs),
-    /// Show the sources of one gateway, and what fails
+    /// Show the sources of one gateway, and which of them are failing
     Sensors(sensors::SensorsArgs),
-    /// List the outputs with their lag and errors, test one, or send a time span again
+    /// List the outputs with their lag and errors, test one, or resend a period
     Outputs(outputs::OutputsArgs),
     /// Add a source to a gateway, or try the sources of a file
     Source(source::SourceArgs),
-    /// Look at the ledger of checkpoints
+    /// Inspect the ledger of checkpoints
     Checkpoint(checkpoint::CheckpointArgs),
     /// Show the regions; close, open or recover one, or change its vote
     Regions(regions::RegionsArgs),
-    /// Show which gateway leads
+    /// Show which gateway is the leader
     Leader(leader::LeaderArgs),
     /// Drop the readings of a departed gateway, or of some channels, everywhere
     Forget(forget::ForgetArgs),
-    /// Write the newest checkpoint with its readings into a file
+    /// Back up the newest checkpoint and the history to a file
     Backup(backup::BackupArgs),
-    /// Begin a new cluster with the checkpoint and the readings of a backup
+    /// Create a new cluster from the checkpoint and the readings of a backup
     Restore(restore::RestoreArgs),
     /// Check or show a configuration
     Config(config::ConfigArgs),
@@ -123,7 +123,7 @@ pub enum Verb {
     Web(web::WebArgs),
     /// Show what happened: elections, outages, alarms and rejected sensors
     Events(events::EventsArgs),
-    /// Wait until the cluster is healthy, or in another state, or until one gateway is ready
+    /// Wait until the cluster is healthy, or until another condition holds
     Wait(wait::WaitArgs),
     /// List clusters, and choose the default one
     Context(context::ContextArgs),

@@ -41,7 +41,7 @@ enum OutputsVerb {
         /// The output, as `sensorctl outputs` lists it
         name: String,
     },
-    /// Send the readings and estimates of a time span again, and wait until they have arrived
+    /// Resend the readings and estimates of a period, and wait until they have arrived
     Resend(ResendArgs),
 }
 
@@ -49,10 +49,10 @@ enum OutputsVerb {
 struct ResendArgs {
     /// The output, as `sensorctl outputs` lists it
     name: String,
-    /// Beginning of the span: 1h, 7d, yesterday, 14:30, or a date
+    /// Start of the period: 1h, 7d, yesterday, 14:30, or a date
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     since: Timestamp,
-    /// End of the span; now if not given
+    /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     until: Option<Timestamp>,
 }

@@ -58,7 +58,7 @@ pub struct PlotArgs {
     /// Readings to draw: a room, a word, or [[REGION/]NODE:]CHANNEL with * and ** for any text
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     pattern: String,
-    /// Begin with the readings of this many newest checkpoints, as far as they are kept
+    /// Start with the readings of the last N checkpoints, if they are still kept
     #[arg(long, default_value_t = 60, value_name = "N")]
     history: usize,
     #[command(flatten)]

@@ -37,7 +37,7 @@ enum RegionsVerb {
         /// Whether it votes
         vote: Switch,
     },
-    /// Let the hub keep a copy of the history of a site that has one gateway, or end that
+    /// Let the hub keep a copy of the history of a site that has one gateway, or turn that off
     Copy {
         /// Name of the region
         region: RegionId,
@@ -49,7 +49,7 @@ enum RegionsVerb {
         /// Name of the region
         region: RegionId,
     },
-    /// Open a site again that was closed
+    /// Reopen a closed site
     Open {
         /// Name of the region
         region: RegionId,

@@ -25,7 +25,7 @@ pub struct RestartArgs {
     /// Gateway to restart: its name or HOST:PORT; the same as --node
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     gateway: Option<String>,
-    /// Wait until its region can spare it: gateways restart one at a time, however the requests are timed
+    /// Wait until its region can spare it: gateways restart one at a time, even if all are asked at once
     #[arg(long)]
     in_turn: bool,
 }

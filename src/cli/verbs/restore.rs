@@ -23,10 +23,10 @@ use sensorctl_runtime::storage::Storage;
 
 #[derive(Args)]
 pub struct RestoreArgs {
-    /// File that `sensorctl backup` has written
+    /// File written by `sensorctl backup`
     #[arg(value_parser = values::path())]
     file: PathBuf,
-    /// On a machine of a real cluster: configuration of the gateway to begin with
+    /// On a machine of a real cluster: configuration of the gateway to restore on
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Only add the history of the gateway's region; the gateway stays in its cluster

@@ -29,22 +29,22 @@ pub struct SecureArgs {
 
 #[derive(Subcommand)]
 enum SecureVerb {
-    /// Let only the current gateways talk to each other; others need a token
+    /// Allow links only between the current gateways; new ones need a token
     Links {
         /// Open them again
         #[arg(long)]
         undo: bool,
     },
-    /// Let only clients on the gateways themselves, or with a token, use the API
+    /// Require a token for the API, except from clients on the gateways themselves
     Api {
         /// Open it again
         #[arg(long)]
         undo: bool,
-        /// Shut out clients that used it without a token
+        /// Proceed even if that locks out clients that have used it without a token
         #[arg(long)]
         yes: bool,
     },
-    /// Let only root, a gateway's own user and admin tokens administer; other programs on a gateway read and write
+    /// Restrict administration to root, the gateway's own user and admin tokens; other local programs can read and write
     Admin {
         /// Let every program on a gateway administer again
         #[arg(long)]

@@ -33,22 +33,22 @@ pub struct TokenArgs {
 
 #[derive(Subcommand)]
 enum TokenVerb {
-    /// Print the command that brings another machine into the cluster
+    /// Print the command that joins another machine to the cluster
     Gateway(GatewayArgs),
-    /// Print a token with which a client may read everything
+    /// Print a token that lets a client read everything
     Read(ClientArgs),
-    /// Print a token with which a client may also write readings
+    /// Print a token that also lets a client write readings
     Write(ClientArgs),
-    /// Print a token with which a client may do everything
+    /// Print a token that gives a client full access
     Admin(ClientArgs),
-    /// List all tokens, with who made them and when they were last used
+    /// List all tokens, with who issued them and when they were last used
     Ls,
-    /// Remove a token, which ends its open watches and streams too
+    /// Revoke a token; this also ends its open watches and streams
     Rm {
         /// Name of the token, as `sensorctl token ls` shows it
         #[arg(required_unless_present = "made_by")]
         name: Option<String>,
-        /// Remove all tokens that this gateway made
+        /// Revoke all tokens that this gateway issued
         #[arg(long, value_name = "NODE", conflicts_with = "name")]
         made_by: Option<NodeId>,
     },
@@ -56,10 +56,10 @@ enum TokenVerb {
 
 #[derive(Args, Default)]
 pub struct GatewayArgs {
-    /// Name that the gateway has to take. If there is one of this name, it is replaced, as for a new disk
+    /// Name that the gateway must use. It replaces an existing gateway of that name, for instance after a disk failure
     #[arg(long, value_name = "NODE")]
     name: Option<NodeId>,
-    /// Region that the gateway has to belong to
+    /// Region that the gateway must join
     #[arg(long)]
     region: Option<RegionId>,
     /// Number of gateways that may use it
@@ -84,10 +84,10 @@ pub struct GatewayArgs {
 
 #[derive(Args)]
 pub struct ClientArgs {
-    /// Name of the token, for instance that of the program that uses it
+    /// Name of the token, for instance the name of the program that uses it
     #[arg(long)]
     name: Option<String>,
-    /// Lifetime [default: until it is removed]
+    /// Lifetime [default: until it is revoked]
     #[arg(long = "for", value_name = "DURATION")]
     valid: Option<Span>,
 }

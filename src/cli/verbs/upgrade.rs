@@ -19,7 +19,7 @@ pub struct UpgradeArgs {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Let all gateways write the newest layout of stores. The previous version cannot open these
+    /// Switch all gateways to the newest storage layout, which the previous version cannot open
     Finish,
 }
 

@@ -33,10 +33,10 @@ pub struct WaitArgs {
 #[derive(Clone, Copy, Debug, Default, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum Condition {
-    /// Nothing is wrong
+    /// The cluster reports no problems
     #[default]
     Healthy,
-    /// A gateway leads
+    /// There is a leader
     Leader,
     /// A checkpoint is committed
     Checkpoint,

@@ -33,7 +33,7 @@ pub struct WatchArgs {
     /// Print the current readings first
     #[arg(long)]
     initial: bool,
-    /// End after this many readings
+    /// Exit after this many readings
     #[arg(long, value_name = "N")]
     count: Option<u64>,
 }

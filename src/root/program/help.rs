@@ -26,7 +26,7 @@ pub(super) struct CompletionsArgs {
 
 #[derive(Args)]
 pub(super) struct ManArgs {
-    /// Write a page per verb into this directory instead of the main page to stdout
+    /// Write one page per command into this directory instead of the main page to stdout
     #[arg(long, value_parser = values::path(), value_name = "DIR")]
     dir: Option<PathBuf>,
 }

@@ -20,10 +20,8 @@ const VERSION: &str = env!("PROGRAM_VERSION");
 /// Gateways that share sensor readings by gossip, elect a leader for checkpoints, and fuse sensors into estimates.
 #[derive(Parser)]
 #[command(name = "sensorctl", version = VERSION, max_term_width = 100, infer_subcommands = false)]
-#[command(
-    after_help = "Begin with `sensorctl cluster start --demo`. Exit codes: 0 done, 1 failed, 2 usage, 3 unhealthy, \
-    4 unreachable or timed out, 5 threshold missed, 78 configuration, 130 interrupted."
-)]
+#[command(after_help = "To get started, run `sensorctl cluster start --demo`. Exit codes: 0 done, 1 failed, 2 usage, \
+    3 unhealthy, 4 unreachable or timed out, 5 threshold missed, 78 configuration, 130 interrupted.")]
 pub struct Cli {
     #[command(flatten)]
     global: Global,

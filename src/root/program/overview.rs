@@ -103,8 +103,7 @@ pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
         }
     }
     if !lists_all {
-        list +=
-            "\n`sensorctl help --all` also lists the verbs for calibration, installation, maintenance and testing.\n";
+        list += "\n`sensorctl help --all` adds the commands for calibration, installation, maintenance and testing.\n";
     }
 
     program = program.mut_subcommands(|verb| {

@@ -50,10 +50,10 @@ pub struct CalibrateArgs {
     /// The name of a [[fusion.group]], or a channel that several gateways have. Its sensors must have been in one place.
     /// With --moved or --replaced: a sensor, as NODE:CHANNEL or a pattern
     group: String,
-    /// The reference instrument, as CHANNEL or NODE:CHANNEL [default: the mean of the group, which leaves a shared error in it]
+    /// The reference instrument, as CHANNEL or NODE:CHANNEL [default: the mean of the group, which cannot correct a shared error]
     #[arg(long, value_name = "CHANNEL", add = ArgValueCompleter::new(complete::channels))]
     against: Option<String>,
-    /// Use what was measured since then: 2d, yesterday, 14:30, or a date
+    /// Use readings since this time: 2d, yesterday, 14:30, or a date
     #[arg(long, value_name = "TIME", value_parser = time::moment, default_value = "2d")]
     since: Timestamp,
     /// End of the period [default: now]
@@ -71,13 +71,13 @@ pub struct CalibrateArgs {
     /// Only show the fit, and print the records as tables for a file of rules
     #[arg(long)]
     dry_run: bool,
-    /// The time from which the records hold, or at which the sensor was replaced [default: now]
+    /// The time from which the records apply, or at which the sensor was replaced [default: now]
     #[arg(long, value_name = "TIME", value_parser = past_moment)]
     from: Option<Timestamp>,
     /// Accept the sensor's new position: clear its fault mark and learn a new baseline. Its record stays
     #[arg(long, conflicts_with_all = FIT_FLAGS, conflicts_with_all = ["replaced", "from"])]
     moved: bool,
-    /// Declare the sensor replaced: end its fault mark and its record, and learn a new baseline
+    /// Declare the sensor replaced: clear its fault mark, end its record, and learn a new baseline
     #[arg(long, conflicts_with_all = FIT_FLAGS)]
     replaced: bool,
 }

@@ -20,7 +20,7 @@ pub(super) struct ExportArgs {
     #[arg(long, value_parser = values::path(), value_name = "FILE")]
     out: Option<PathBuf>,
     /// Export its readings instead, one JSON object per line: their SHA-256 is the document's `body`. A global
-    /// checkpoint has those of all regions, one after another; if one is missing, nothing is written
+    /// checkpoint has the readings of all regions, one after another; if one is missing, nothing is written
     #[arg(long)]
     body: bool,
     #[command(flatten)]

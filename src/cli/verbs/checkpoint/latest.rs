@@ -10,7 +10,7 @@ use sensorctl_gateway::api::endpoints;
 
 #[derive(Args)]
 pub(super) struct LatestArgs {
-    /// Let a majority confirm that there is no newer checkpoint
+    /// Have a majority confirm that there is no newer checkpoint
     #[arg(long)]
     linearizable: bool,
     #[command(flatten)]

@@ -15,7 +15,7 @@ pub(super) struct LsArgs {
     /// Number of checkpoints
     #[arg(long, default_value_t = 20)]
     limit: u64,
-    /// Begin with the checkpoint of this index [default: the newest]
+    /// Start the list at the checkpoint with this index [default: the newest]
     #[arg(long, value_name = "INDEX")]
     to: Option<u64>,
     #[command(flatten)]

@@ -44,7 +44,7 @@ enum CheckpointVerb {
     Show(show::ShowArgs),
     /// Show the newest committed checkpoint
     Latest(latest::LatestArgs),
-    /// Recompute every hash and parent, and say where the chain breaks
+    /// Recompute every hash and parent, and report where the chain breaks
     Verify(verify::VerifyArgs),
     /// Write a checkpoint's exact bytes, whose SHA-256 is its identity
     Export(export::ExportArgs),
@@ -66,7 +66,7 @@ pub async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
 /// Selects a ledger.
 #[derive(Args)]
 struct Group {
-    /// Ledger to use: `top`, or that of a region [default: the region of the gateway that is asked]
+    /// Ledger to use: `top`, or the name of a region [default: the queried gateway's region]
     #[arg(long, value_name = "top|REGION")]
     group: Option<String>,
 }

@@ -25,7 +25,7 @@ use sensorctl_gateway::api::rfc3339;
 
 #[derive(Args)]
 pub(super) struct VerifyArgs {
-    /// Check these backups or exported files, oldest first [default: the ledger of the gateway that is asked]
+    /// Check these backups or exported files, oldest first [default: the queried gateway's ledger]
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Check only the chain of checkpoints, not their readings and estimates

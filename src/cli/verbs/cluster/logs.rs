@@ -25,10 +25,10 @@ pub(super) struct LogsArgs {
     /// Gateway whose log to show [default: all]
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node_id: Option<String>,
-    /// Number of last lines of each gateway
+    /// Number of lines to show from the end of each gateway's log
     #[arg(short = 'n', long, default_value_t = 20)]
     lines: usize,
-    /// Print new lines as they come
+    /// Keep printing new lines
     #[arg(short = 'w', long = "watch", short_alias = 'f', alias = "follow")]
     follow: bool,
     #[command(flatten)]

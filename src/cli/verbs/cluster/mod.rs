@@ -27,7 +27,7 @@ pub struct ClusterArgs {
 
 #[derive(Subcommand)]
 enum ClusterVerb {
-    /// Start a cluster on this machine, or those of its gateways that are down
+    /// Start a cluster on this machine, or restart its stopped gateways
     Start(start::StartArgs),
     /// Stop all gateways of a cluster gracefully, and keep its data
     Stop(stop::StopArgs),
@@ -36,11 +36,11 @@ enum ClusterVerb {
     Status(status::StatusArgs),
     /// Show all clusters on this machine
     List(list::ListArgs),
-    /// Show what gateways logged
+    /// Show the logs of the gateways
     Logs(logs::LogsArgs),
-    /// Kill the process of a gateway at once, as a crash would
+    /// Kill a gateway's process, to simulate a crash
     Kill(nodes::KillArgs),
-    /// Stop a gateway if it runs, and start it again; or all, one after another
+    /// Restart one gateway, or all of them one after another
     Restart(restart::RestartArgs),
     /// Add a gateway and start it; the leader makes it a voter when one is needed
     AddNode(nodes::AddArgs),
@@ -55,7 +55,7 @@ enum ClusterVerb {
     RemoveRegion(regions::RemoveRegionArgs),
     /// Stop a cluster and delete its data
     Destroy(destroy::DestroyArgs),
-    /// Rebuild a cluster whose majority of disks is gone, from a checkpoint, under a new cluster id
+    /// Rebuild a cluster from a checkpoint after it has lost a majority of its disks; it gets a new id
     Recover(recover::RecoverArgs),
 }
 

@@ -27,7 +27,7 @@ pub struct KillArgs {
 
 #[derive(Args)]
 pub struct AddArgs {
-    /// Region of the gateway [default: that of the first one]
+    /// Region of the gateway [default: the first gateway's region]
     #[arg(long)]
     region: Option<String>,
     #[command(flatten)]

@@ -36,10 +36,10 @@ const NO_STORE: StoreId = StoreId(0);
 
 #[derive(Args)]
 pub struct RecoverArgs {
-    /// Checkpoint to begin with: its index or hash in this gateway's ledger, or a file
+    /// Checkpoint to recover from: its index or hash in this gateway's ledger, or a file
     #[arg(long, value_name = "INDEX|FILE", default_value = LATEST)]
     from: String,
-    /// Begin without a checkpoint, and so without rules: for a gateway that has lost its store and has no backup
+    /// Start without a checkpoint, and so without rules: for a gateway that has lost its store and has no backup
     #[arg(long, conflicts_with = "from")]
     empty: bool,
     /// Gateway of a cluster on this machine whose disk is used [default: the first that has one]

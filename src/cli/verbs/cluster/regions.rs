@@ -34,9 +34,9 @@ pub(super) struct GrowArgs {
 
 #[derive(Args)]
 pub(super) struct AddRegionArgs {
-    /// Name of the region, never used before
+    /// Name of the region; it must not have been used before
     region: String,
-    /// Number of gateways to start on this machine; the first three of them vote from the beginning
+    /// Number of gateways to start on this machine; the first three are its initial voters
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     nodes: u16,
     #[command(flatten)]

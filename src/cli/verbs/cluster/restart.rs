@@ -34,10 +34,10 @@ pub(super) struct RestartArgs {
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     #[arg(required_unless_present = "all")]
     node_id: Option<String>,
-    /// Restart every gateway, one after another. Each waits until the cluster is healthy again
+    /// Restart every gateway, one after another, and wait after each until the cluster is healthy again
     #[arg(long, conflicts_with = "node_id")]
     all: bool,
-    /// A setting for this run alone
+    /// Override a setting for this run only
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
     #[command(flatten)]

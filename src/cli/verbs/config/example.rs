@@ -14,10 +14,10 @@ pub(super) struct ExampleArgs {
     /// Name of the example [default: list all]
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// Folder to write the files into; made if it is missing [default: print to stdout]
+    /// Folder to write the files into; created if it is missing [default: print to stdout]
     #[arg(value_parser = values::path(), value_name = "FOLDER", requires = "name")]
     folder: Option<PathBuf>,
-    /// Replace files that exist
+    /// Overwrite existing files
     #[arg(long, requires = "folder")]
     force: bool,
 }

@@ -29,12 +29,12 @@ pub struct ConfigArgs {
 
 #[derive(Subcommand)]
 enum ConfigVerb {
-    /// Say what is wrong with the file of a gateway or a cluster, or with a file of rules
+    /// Check the configuration file of a gateway or a cluster, or a file of rules
     Check {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// Print every setting in effect: flag over environment over file over default; secrets are hidden
+    /// Print the effective settings, without secrets. Flags override the environment, which overrides the file
     Show {
         /// File of a gateway [default: the default settings]
         #[arg(value_name = "FILE")]
@@ -42,7 +42,7 @@ enum ConfigVerb {
         /// A setting that overrides environment and file
         #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
         set: Vec<String>,
-        /// Show the settings with which a gateway is running; --node chooses it
+        /// Show the settings of a running gateway; --node selects it
         #[arg(long, conflicts_with_all = ["file", "set"])]
         running: bool,
     },

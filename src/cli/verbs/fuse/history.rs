@@ -22,13 +22,13 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Args, Clone)]
 pub struct BandArgs {
-    /// Show estimates since then: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
+    /// Show estimates since this time: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
     #[arg(long, value_name = "TIME", value_parser = Since::parse, conflicts_with_all = ["at", "explain", "watch"])]
     pub since: Option<Since>,
     /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
     pub until: Option<Timestamp>,
-    /// One estimate for each 5m, 1h or 1d, from the mean values of that time [default: some 300 in all]
+    /// One estimate for each 5m, 1h or 1d, from the mean values of that span [default: about 300 in total]
     #[arg(long, value_name = "DURATION", requires = "since")]
     pub every: Option<String>,
 }

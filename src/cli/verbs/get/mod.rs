@@ -34,7 +34,7 @@ pub struct GetArgs {
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
     pattern: String,
-    /// Gateway to ask: its name or HOST:PORT; the same as --node
+    /// Gateway to query: its name or HOST:PORT; the same as --node
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     #[arg(long, value_name = "NODE", hide = true)]
     from: Option<String>,

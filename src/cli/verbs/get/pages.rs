@@ -21,13 +21,13 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Which part of the past.
 #[derive(Args, Clone)]
 pub struct PastArgs {
-    /// Show what was measured since then: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
+    /// Show readings since this time: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
     #[arg(long = "since", id = "since", value_name = "TIME", value_parser = Since::parse)]
     pub begin: Option<Since>,
     /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
     pub until: Option<Timestamp>,
-    /// Aggregate: one row with mean, minimum and maximum for each 5m, 1h, 1d, 1w or 1mo; of a counter its increase
+    /// Aggregate: one row with mean, minimum and maximum for each 5m, 1h, 1d, 1w or 1mo; for a counter, its increase
     #[arg(long, value_name = "DURATION", requires = "since")]
     pub every: Option<String>,
 }

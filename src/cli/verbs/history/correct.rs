@@ -45,7 +45,7 @@ pub(crate) struct StrikeArgs {
 
 #[derive(Args)]
 pub(crate) struct RenameArgs {
-    /// The current channel: NODE:CHANNEL, or CHANNEL if one gateway alone has it
+    /// The current channel: NODE:CHANNEL, or CHANNEL if only one gateway has it
     old: String,
     /// The new name: CHANNEL, or NODE:CHANNEL to move it to another gateway
     new: String,

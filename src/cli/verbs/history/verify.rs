@@ -47,7 +47,7 @@ pub(crate) struct VerifyArgs {
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
     pattern: String,
-    /// Check what was measured since then: 1h, 7d, yesterday, noon, 14:30, or a date [default: all that is kept]
+    /// Check readings since this time: 1h, 7d, yesterday, noon, 14:30, or a date [default: all that is kept]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     since: Option<Timestamp>,
     /// End of the period [default: now]

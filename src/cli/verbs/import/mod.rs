@@ -63,7 +63,7 @@ const FAST_MAX_MS: i64 = 10_000;
 pub struct ImportArgs {
     /// Table of readings with their times, as CSV, .gz or .xlsx
     file: PathBuf,
-    /// Only show which columns become which channels, and from when to when
+    /// Only show which columns become which channels, and the period that they cover
     #[arg(long)]
     dry_run: bool,
     /// Strike out the readings that an import of this file has added
@@ -78,25 +78,25 @@ pub struct ImportArgs {
     /// Column that tells sensors apart, if its name does not say so; its cells become part of the channel
     #[arg(long, value_name = "COLUMN")]
     sensor_column: Vec<String>,
-    /// Column to leave out, also if its cells look like the names of several sensors
+    /// Column to leave out, even if its cells look like the names of several sensors
     #[arg(long, value_name = "COLUMN")]
     ignore_column: Vec<String>,
     /// Sheet of an .xlsx file, if several have tables
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
-    /// Write the other readings if some cannot be read; the exit code is 1 then
+    /// Write the other readings if some cannot be read; the exit code is then 1
     #[arg(long)]
     skip_unreadable: bool,
-    /// Time zone for times without one, such as Europe/Berlin or +01:00 [default: that of this machine]
+    /// Time zone for times without one, such as Europe/Berlin or +01:00 [default: this machine's zone]
     #[arg(long, value_name = "ZONE", value_parser = zone_named, allow_hyphen_values = true)]
     timezone: Option<TimeZone>,
     /// What comes first in dates such as 03/04/2024: dmy for the day, mdy for the month, ymd for the year
     #[arg(long, value_name = "ORDER")]
     date_order: Option<Order>,
-    /// What a column's values are: sum (the amount of each interval), counter or amount; without COLUMN, of all that look like counters
+    /// What a column's values are: sum (the amount of each interval), counter or amount; without COLUMN, applies to all columns that look like counters
     #[arg(long, value_name = "[COLUMN=]KIND", value_parser = KindArg::parse)]
     kind: Vec<KindArg>,
-    /// Put this before the name of each channel, for instance lobby/
+    /// Prefix for the name of each channel, for instance lobby/
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,
 }

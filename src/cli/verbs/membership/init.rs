@@ -36,7 +36,7 @@ pub struct InitArgs {
     /// Region of this gateway
     #[arg(long, default_value = "main")]
     region: RegionId,
-    /// IP address or DNS name under which other gateways reach this machine [default: that of its default route]
+    /// IP address or DNS name at which other gateways reach this machine [default: the address of its default route]
     #[arg(long, value_name = "HOST")]
     address: Option<Host>,
     /// Port for other gateways [default: the first free one from 7401]

@@ -37,22 +37,22 @@ pub struct JoinArgs {
     /// The token that `sensorctl token gateway` printed on a gateway of the cluster
     #[arg(value_name = "TOKEN", required_unless_present = "token_file")]
     token: Option<String>,
-    /// Read the token from this file instead, or from standard input with -, so that the shell's history does not keep it
+    /// Read the token from this file instead, or from standard input with -, to keep it out of the shell history
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
     /// Name of this gateway [default: gw- and a number, or digits of its key]
     #[arg(long, value_name = "NODE")]
     name: Option<NodeId>,
-    /// Region of this gateway; its first gateway adds a new one [default: that of the gateway that made the token]
+    /// Region of this gateway; a new name creates the region [default: the region of the gateway that issued the token]
     #[arg(long)]
     region: Option<RegionId>,
-    /// IP address or DNS name under which other gateways reach this machine [default: the one by which it reaches them]
+    /// IP address or DNS name at which other gateways reach this machine [default: the address it connects from]
     #[arg(long, value_name = "HOST")]
     address: Option<Host>,
     /// Port for other gateways [default: the first free one from 7401]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1024..=60000))]
     port: Option<u16>,
-    /// Bring back the gateway that this machine has, with its name and history, as after a restore of the hub
+    /// Rejoin with this machine's existing gateway, keeping its name and history, for instance after a restore of the hub
     #[arg(long, conflicts_with_all = ["region", "address", "port"])]
     rejoin: bool,
 }

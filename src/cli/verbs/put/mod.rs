@@ -25,7 +25,7 @@ use sensorctl_gateway::formats::json::{Given, PushReading};
 
 #[derive(Args)]
 pub struct PutArgs {
-    /// Name of the channel, for instance lobby/temp. It belongs to the gateway that is asked
+    /// Name of the channel, for instance lobby/temp. It belongs to the gateway that receives the write
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(required_unless_present = "lines")]
     channel: Option<String>,
@@ -53,7 +53,7 @@ pub struct PutArgs {
     /// How long to wait for --ack, in seconds
     #[arg(long, default_value = "10", value_parser = seconds, value_name = "SECONDS")]
     timeout: f64,
-    /// Write the readings on standard input, one JSON object a line, with channel and value and perhaps unit, sigma,
+    /// Write readings from standard input, one JSON object per line, with channel, value and optionally unit, sigma,
     /// quality, note, time and device
     #[arg(long, conflicts_with_all = ["channel", "unit", "sigma", "quality", "note", "device"])]
     lines: bool,

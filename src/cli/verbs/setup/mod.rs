@@ -35,10 +35,10 @@ const SHARED_TOKEN: &str = "/var/lib/sensorctl-join/token";
 
 #[derive(Args)]
 pub struct SetupArgs {
-    /// Address under which other gateways reach this machine, without a port [default: local only]
+    /// Address at which other gateways reach this machine, without a port [default: local only]
     #[arg(long, value_name = "ADDRESS")]
     address: Option<Host>,
-    /// Join an existing cluster, with the token that `sensorctl token gateway` has printed there, or - to read it
+    /// Join an existing cluster, with the token that `sensorctl token gateway` printed there, or - to read it
     /// from standard input
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,

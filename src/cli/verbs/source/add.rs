@@ -31,10 +31,10 @@ pub(super) struct AddArgs {
     /// Add the device's temperature, humidity and CO2 to this group
     #[arg(long, value_name = "NAME")]
     room: Option<String>,
-    /// The room's sensors, also those that report later: 'attic*/**'; can be repeated
+    /// The room's sensors, including any that report later: 'attic*/**'; can be repeated
     #[arg(long, value_name = "PATTERN", requires = "room", value_parser = spelling::pattern)]
     channels: Vec<String>,
-    /// The gateway's file [default: that of the running gateway]
+    /// The gateway's configuration file [default: the one that the running gateway uses]
     #[arg(long, value_name = "FILE", value_parser = values::path())]
     config: Option<PathBuf>,
     /// Add the source even if it delivers nothing now, and the room even if other gateways have its channels

@@ -37,13 +37,13 @@ pub struct SourceArgs {
 enum SourceVerb {
     /// Show what the sources of a file deliver, and what is wrong with them
     Try(TryArgs),
-    /// Try a source, write it into the file of this machine's gateway, and start it
+    /// Test a source, add it to the configuration of this machine's gateway, and start it
     Add(Box<add::AddArgs>),
 }
 
 #[derive(Args)]
 pub struct TryArgs {
-    /// File with `[[sources]]`; it need not have anything else
+    /// File with `[[sources]]`; other settings are optional
     #[arg(value_name = "FILE", value_parser = values::path())]
     file: PathBuf,
     #[command(flatten)]

@@ -15,7 +15,7 @@ pub(super) struct SettingsArgs {
     /// URL of a page, HOST:PORT of a server or to listen on, or the path of a serial port, file or program
     #[arg(value_name = "ADDRESS")]
     address: Option<String>,
-    /// Name of the source, with which the channels of a polled device begin [default: its kind]
+    /// Name of the source, which is the prefix of a polled device's channels [default: its kind]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
     /// MQTT topics to read; can be repeated [default: all]

@@ -39,7 +39,7 @@ const BURST: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct WaitArgs {
-    /// Seconds to wait for readings [default: until the first come; up to 330 for MQTT and weather stations]
+    /// Seconds to wait for readings [default: until the first ones arrive; up to 330 for MQTT and weather stations]
     #[arg(long, value_parser = values::seconds, value_name = "SECONDS")]
     timeout: Option<f64>,
 }

@@ -36,7 +36,7 @@ const RATE_OVER: usize = 5;
 
 #[derive(Args)]
 pub struct TopArgs {
-    /// Which readings: [[REGION/]NODE:]CHANNEL, each part a glob
+    /// Readings to show: [[REGION/]NODE:]CHANNEL, each part a glob
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
     pattern: String,

@@ -36,10 +36,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub struct WebArgs {
-    /// Port of this machine for the page, if the gateway's own cannot be used [default: one that is free]
+    /// Local port for the page, if the gateway's own cannot be used [default: any free port]
     #[arg(long, default_value_t = 0, hide_default_value = true)]
     port: u16,
-    /// Print a link that shows the page on a phone or another computer. It works once, within five minutes
+    /// Print a link that shows the page on a phone or another computer. It is single use, and expires after five minutes
     #[arg(long, conflicts_with = "port")]
     share: bool,
     /// Let the browser that opens the link acknowledge alarms too

@@ -41,17 +41,17 @@ pub struct StartArgs {
     /// Number of regions
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..=100))]
     regions: Option<u16>,
-    /// Run all gateways in this one process. They end with it. With more than a hundred gateways, a power failure can
+    /// Run all gateways in this process; they stop when it exits. With more than a hundred gateways, a power failure can
     /// lose their last writes
     #[arg(long)]
     in_process: bool,
-    /// Return once the cluster is healthy, or say what is wrong, and leave it running (not with --in-process)
+    /// Run the cluster in the background; return once it is healthy, or report what is wrong (not with --in-process)
     #[arg(long)]
     detach: bool,
     /// Start an open cluster, which any machine that reaches the gateways can join [default: closed]
     #[arg(long)]
     open: bool,
-    /// First port P: gateways listen for each other on P+1, P+2 and so on, and for you on P+101, P+102 and so on
+    /// First port P: gateways listen for each other on P+1, P+2 and so on, and for clients on P+101, P+102 and so on
     /// [default: 7400, or other free ports]
     #[arg(long, value_name = "P", value_parser = clap::value_parser!(u16).range(1024..=60000))]
     base_port: Option<u16>,
