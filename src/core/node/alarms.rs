@@ -56,6 +56,7 @@ impl Node {
         let is_recent = group.committed().is_some_and(|newest| newest.header().taken_at.time.wall() > oldest);
         // Observers learn of a leader only from its checkpoints.
         let has_leader = is_recent && (group.leader().is_some() || !group.is_voter());
+
         let is_degraded =
             self.alerting.stops_heartbeat() || reports_of_live_members(self.topology()).any(|report| report.degraded);
         has_leader && !is_degraded && !has_undelivered(self.topology(), &self.alerting, now)
@@ -65,15 +66,9 @@ impl Node {
     /// forget them.
     #[doc(hidden)]
     pub fn open_notifications(&self, receiver: &str) -> Vec<Notification> {
-        let topology = self.topology();
-        let fires = |incident: &&Incident| match self.alarms() {
-            Some(own) if incident.region == self.params.region => {
-                own.alarms.iter().any(|it| it.is_on() && incident.is_about(it))
-            }
-            _ => !incident.has_ended,
-        };
-        let notification = |Incident { region, alarm, .. }: &Incident| {
-            let prefix = if topology.count_regions() > 1 { format!("{region}:") } else { String::new() };
+        let open = self.alerting.open_incidents(receiver).filter(|incident| self.still_fires(incident));
+        open.map(|Incident { region, alarm, .. }| {
+            let prefix = if self.topology().count_regions() > 1 { format!("{region}:") } else { String::new() };
             Notification {
                 by: self.params.node.clone(),
                 region: (*region != self.params.region).then(|| region.clone()),
@@ -82,15 +77,26 @@ impl Node {
                 unconfirmed: false,
                 alarm: alarm.clone(),
             }
-        };
-        self.alerting.open_incidents(receiver).filter(fires).map(notification).collect()
+        })
+        .collect()
+    }
+
+    fn still_fires(&self, incident: &Incident) -> bool {
+        match self.alarms() {
+            Some(own) if incident.region == self.params.region => {
+                own.alarms.iter().any(|alarm| alarm.is_on() && incident.is_about(alarm))
+            }
+            _ => !incident.has_ended,
+        }
     }
 
     /// The firing alarms of the regions in which no gateway runs, as their senders know them (W15).
     #[doc(hidden)]
     pub fn alarms_of_lost_regions(&self, now: Wall) -> BTreeMap<RegionId, Alarms> {
-        let tables = |inputs: &Inputs<'_>| self.alerting.lost_regions(inputs, now);
-        with_inputs(self.topology(), &self.rule_state, self.quiet.outline(), tables).unwrap_or_default()
+        with_inputs(self.topology(), &self.rule_state, self.quiet.outline(), |inputs| {
+            self.alerting.lost_regions(inputs, now)
+        })
+        .unwrap_or_default()
     }
 
     /// Whether [`Node::alarms`] are unconfirmed, since nobody leads the region.
@@ -144,6 +150,7 @@ impl Node {
         if index_or_redirect(cx, self.topology(), request).is_none() {
             return;
         }
+
         match self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, by, cx.now.wall)) {
             Some(true) => {
                 // The site may be switched off before the next tick.
@@ -164,8 +171,10 @@ impl Node {
         by: Option<String>,
     ) {
         let is_listed = !self.topology().is_outpost(&self.me.node)
-            && self.with_alerting(cx, |it, cx, inputs| it.acknowledge_unconfirmed(cx.now, inputs, region, number, by))
-                == Some(true);
+            && self.with_alerting(cx, |alerting, cx, inputs| {
+                alerting.acknowledge_unconfirmed(cx.now, inputs, region, number, by)
+            }) == Some(true);
+
         // A leader that this gateway cannot reach may know the number.
         let write = if is_listed { Ok(self.replication.write_own(cx)) } else { Err(RefusedCommand::NoLeader) };
         self.clients.await_disk_or_refuse(cx, request, write);
@@ -184,8 +193,9 @@ impl Node {
         cx: &mut Cx<'_>,
         call: impl FnOnce(&mut Alerting, &mut Cx<'_>, &Inputs<'_>) -> T,
     ) -> Option<T> {
-        let call = |inputs: &Inputs<'_>| call(&mut self.alerting, cx, inputs);
-        let result = with_inputs(topology!(self), &self.rule_state, self.quiet.outline(), call);
+        let result = with_inputs(topology!(self), &self.rule_state, self.quiet.outline(), |inputs| {
+            call(&mut self.alerting, cx, inputs)
+        });
         self.route_alerting_facts(cx);
         result
     }
@@ -222,6 +232,7 @@ fn with_inputs<T>(
     let committed = topology.group().and_then(Group::committed);
     let index = committed.map(|document| document.header().index);
     let (rule_set, agreed_rules) = rules.for_alerting(&params.region, index);
+
     Some(call(&Inputs {
         params,
         started: topology.replication.began()?,
@@ -242,13 +253,13 @@ fn with_inputs<T>(
 
 /// Whether a firing alarm of any region reaches none of its receivers.
 pub(super) fn has_undelivered(topology: Topology<'_>, alerting: &Alerting, now: Wall) -> bool {
-    alerting
-        .evaluated()
-        .or(topology.committed_alarms())
-        .is_some_and(|alarms| alarms.fires_without_receivers() || alarms.reaches_nobody(now))
-        || reports_of_live_members(topology)
-            .filter_map(|report| report.flaws)
-            .any(|warnings| !warnings.undelivered.is_empty() && !warnings.reaches_others)
+    let own = alerting.evaluated().or(topology.committed_alarms());
+    if own.is_some_and(|alarms| alarms.fires_without_receivers() || alarms.reaches_nobody(now)) {
+        return true;
+    }
+
+    let mut reported = reports_of_live_members(topology).filter_map(|report| report.flaws);
+    reported.any(|warnings| !warnings.undelivered.is_empty() && !warnings.reaches_others)
 }
 
 /// The alarms for the next document.
@@ -270,13 +281,12 @@ impl ClusterState<'_> {
     /// itself.
     fn is_overdue(&self, region: &RegionId, now: Wall) -> Option<bool> {
         let by_document = self.topology.top()?.committed().map(Document::header).map(|header| {
-            (
-                header.taken_at.time.wall(),
-                header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some()),
-            )
+            let is_stale = header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some());
+            (header.taken_at.time.wall(), is_stale)
         });
-        let (taken, is_stale) =
-            by_document.max(self.outline.map(|outline| (outline.taken_at, outline.stale.contains(region))))?;
+        let by_outline = self.outline.map(|outline| (outline.taken_at, outline.stale.contains(region)));
+        let (taken, is_stale) = by_document.max(by_outline)?;
+
         let interval = self.topology.params.top.checkpoint_interval * self.topology.params.uplink.idle_factor;
         (now < taken + interval + GLOBAL_LATE_MAX).then_some(is_stale)
     }
@@ -295,13 +305,16 @@ impl Cluster for ClusterState<'_> {
         if *node == self.topology.me.node || self.topology.replication.liveness_of(node).is_some() {
             return false;
         }
+
         // The `@node` of a dead gateway expires before its readings do.
         let mut listed = top.newest().header().all_regions();
         let voting =
             listed.find(|(_, voters)| voters.iter().any(|voter| voter.node == *node)).map(|(region, _)| region);
         let roster = self.topology.access.roster();
-        let admitted = || roster.keys_of(node).find_map(|key| roster.gateway(&key)?.region.as_ref());
-        let region = voting.or_else(admitted).cloned().or_else(|| self.topology.restored_region_of(node));
+        let region = voting
+            .or_else(|| roster.keys_of(node).find_map(|key| roster.gateway(&key)?.region.as_ref()))
+            .cloned()
+            .or_else(|| self.topology.restored_region_of(node));
         region.is_some_and(|region| region != self.topology.params.region)
     }
 
@@ -324,27 +337,27 @@ impl Cluster for ClusterState<'_> {
         if hubs.is_empty() && !absent.is_empty() {
             hubs.push(self.topology.params.region.clone());
         }
-        let state = |region: &RegionId, voters| {
-            (
-                region.clone(),
-                RegionState { voters, is_hub: hubs.contains(region), is_overdue: self.is_overdue(region, now) },
-            )
+        let state = |region: &RegionId, voters| RegionState {
+            voters,
+            is_hub: hubs.contains(region),
+            is_overdue: self.is_overdue(region, now),
         };
+
         let mut regions = BTreeMap::new();
         if let Some(hierarchy) = self.topology.hierarchy {
-            let listed = hierarchy.group().newest().header().all_regions();
-            regions.extend(
-                listed.map(|(region, voters)| {
-                    state(region, hierarchy.regions().voters(region).unwrap_or(voters).clone())
-                }),
-            );
+            for (region, listed) in hierarchy.group().newest().header().all_regions() {
+                let voters = hierarchy.regions().voters(region).unwrap_or(listed);
+                regions.insert(region.clone(), state(region, voters.clone()));
+            }
         }
         for (region, nodes) in absent {
             let voters = nodes.into_iter().map(|node| Voter { node, store: StoreId(0) }).collect();
             regions.insert(region, RegionState { voters, is_hub: false, is_overdue: None });
         }
-        let own = &self.topology.params.region;
-        regions.extend(self.topology.group().map(|group| state(own, group.voters().iter().cloned().collect())));
+        if let Some(group) = self.topology.group() {
+            let own = &self.topology.params.region;
+            regions.insert(own.clone(), state(own, group.voters().iter().cloned().collect()));
+        }
         regions
     }
 }
@@ -365,8 +378,9 @@ fn reports_of_live_members(topology: Topology<'_>) -> impl Iterator<Item = Rules
 /// known: voters remember it until the next term, and other gateways from its published claim.
 fn observes_lost_majority(topology: Topology<'_>) -> bool {
     let Some(voters) = topology.group().filter(|group| !group.hears_leader()).map(Group::voters) else { return false };
-    let has_same_store =
-        |voter: &Voter| topology.replica().member(&voter.node).is_some_and(|info| info.store == voter.store);
-    let running = voters.iter().filter(|voter| topology.is_running(&voter.node) && has_same_store(voter));
+    let running = voters.iter().filter(|voter| {
+        let info = topology.replica().member(&voter.node);
+        topology.is_running(&voter.node) && info.is_some_and(|info| info.store == voter.store)
+    });
     2 * running.count() <= voters.iter().count()
 }

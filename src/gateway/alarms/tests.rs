@@ -276,11 +276,13 @@ async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
     let port = listener.local_addr().unwrap().port();
     let all: Arc<Mutex<Vec<String>>> = Arc::default();
     let received = all.clone();
+
     task::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (read, mut write) = stream.into_split();
             let (mut lines, mut in_data) = (BufReader::new(read).lines(), false);
             write.write_all(b"220 mock\r\n").await.unwrap();
+
             while let Ok(Some(line)) = lines.next_line().await {
                 in_data = (in_data || line == "DATA") && line != ".";
                 let answer = match line.as_str() {

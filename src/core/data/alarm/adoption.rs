@@ -7,7 +7,7 @@ use crate::alarm::about::{About, Observation};
 use crate::alarm::episode::Episode;
 use crate::alarm::evaluation::is_still_beyond;
 use crate::alarm::rule::Checked;
-use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, fire, resolve};
+use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, fire, is_later, resolve};
 use crate::time::Wall;
 
 /// An episode, and what the evaluator knows about it.
@@ -38,9 +38,10 @@ impl Report<'_> {
         if self.episode.resolved.is_some() && alarm.episode.is_some() && alarm.about == self.episode.about {
             return alarm.episode == self.id;
         }
+
         // An alarm that an earlier leader has left behind may be ended long after its condition.
         let latest = if alarm.ended == Some(Ending::Past) { alarm.over } else { alarm.rang };
-        alarm.since <= self.episode.until && Some(self.episode.since) <= latest
+        alarm.since <= self.episode.until && latest.is_some_and(|latest| self.episode.since <= latest)
     }
 
     fn alarm(&self) -> Alarm {
@@ -55,12 +56,14 @@ impl Report<'_> {
         if alarm.about != self.episode.about || self.id.is_none() {
             return;
         }
+
         let is_another = match alarm.episode {
             Some(id) => Some(id) != self.id,
-            None => has_ended && alarm.rang < Some(self.episode.since),
+            None => has_ended && alarm.rang.is_none_or(|rang| rang < self.episode.since),
         };
         alarm.episode = self.id;
         alarm.evidence = alarm.evidence.max(Some(self.episode.until));
+
         if is_another && !self.episode.may_continue {
             if alarm.silenced || receivers.iter().all(|to| alarm.told.get(to).is_some_and(Delivery::is_known)) {
                 alarm.since = self.episode.since;
@@ -80,23 +83,25 @@ impl Alarms {
         if !is_still_beyond(report.rule, &report.episode.about, &report.episode.peak) {
             return;
         }
+
         let mut alarm = report.alarm();
-        match self.alarms.iter().position(|it| it.is_on() && report.is_about(it)) {
-            Some(at) if report.is_like(&self.alarms[at]) => {
+        match self.active_for(report) {
+            Some(index) if report.is_like(&self.alarms[index]) => {
                 let receivers = self.receivers_of(report.rule.rule());
-                return report.attach(&mut self.alarms[at], false, &receivers, now);
+                return report.attach(&mut self.alarms[index], false, &receivers, now);
             }
-            Some(at) if self.alarms[at].state == State::Waiting => {
-                let pending = self.alarms.remove(at);
-                if pending.sight.cause == alarm.sight.cause && pending.evidence >= alarm.evidence {
+            Some(index) if self.alarms[index].is_pending() => {
+                let pending = self.alarms.remove(index);
+                if pending.sight.cause == alarm.sight.cause && !is_later(alarm.evidence, pending.evidence) {
                     alarm = Alarm { sight: pending.sight, evidence: pending.evidence, ..alarm };
                 }
             }
-            Some(at) => drop(end(&mut self.alarms[at], Some(Ending::Replaced), now)),
+            Some(index) => drop(end(&mut self.alarms[index], Some(Ending::Replaced), now)),
             // The overflow alarm counts it.
             None if self.is_full_for(&alarm.rule) => return,
             None => {}
         }
+
         fire(&mut alarm, now, &mut self.last);
         self.alarms.push(alarm);
     }
@@ -104,12 +109,14 @@ impl Alarms {
     /// An episode whose start was adopted has ended.
     pub(crate) fn adopt_end(&mut self, report: &Report<'_>, now: Wall) {
         let Episode { about, until, resolved, .. } = &report.episode;
-        let is_its =
-            |it: &&mut Alarm| it.is_on() && report.is_like(it) && it.about == *about && it.episode == report.id;
-        if let Some((alarm, sight)) = self.alarms.iter_mut().find(is_its).zip(resolved.clone())
-            && alarm.evidence <= Some(*until)
+        let its_alarm = self.alarms.iter_mut().find(|alarm| {
+            alarm.is_on() && report.is_like(alarm) && alarm.about == *about && alarm.episode == report.id
+        });
+
+        if let Some((alarm, observation)) = its_alarm.zip(resolved.clone())
+            && !alarm.has_evidence_after(*until)
         {
-            resolve(alarm, sight, Some(*until), now);
+            resolve(alarm, observation, Some(*until), now);
         }
     }
 
@@ -118,22 +125,23 @@ impl Alarms {
     pub(crate) fn adopt_whole(&mut self, report: &Report<'_>, is_silenced: impl Fn(&Alarm, Wall) -> bool, now: Wall) {
         let Episode { about, since, until, peak, resolved, .. } = &report.episode;
         let is_single = !peak.is_summary();
-        if (is_single && self.alarms.iter().any(|it| report.has_ended_as(it)))
-            || !is_still_beyond(report.rule, about, peak)
-        {
+        let has_had_alarm = is_single && self.alarms.iter().any(|alarm| report.has_ended_as(alarm));
+        if has_had_alarm || !is_still_beyond(report.rule, about, peak) {
             return;
         }
+
+        // A good value has ended the alarm that was pending for this episode.
         if resolved.is_some() {
-            self.alarms.retain(|it| it.state != State::Waiting || !report.is_about(it) || *until < it.since);
+            self.alarms.retain(|alarm| !(alarm.is_pending() && report.is_about(alarm) && alarm.since <= *until));
         }
+
         let receivers = self.receivers_of(report.rule.rule());
-        let active = self.alarms.iter().position(|it| it.is_on() && report.is_about(it));
+        let active = self.active_for(report);
         // An alarm begins when the evaluator sees a reading, which may be long after that reading's time.
-        let goes_on = report.episode.valid.is_some_and(|valid| now <= valid);
-        if let Some(alarm) = active.map(|at| &mut self.alarms[at])
+        if let Some(alarm) = active.map(|index| &mut self.alarms[index])
             && is_single
             && report.is_like(alarm)
-            && (alarm.since <= *until || goes_on)
+            && (alarm.since <= *until || report.episode.is_valid_at(now))
         {
             if resolved.is_some() {
                 report.attach(alarm, true, &receivers, now);
@@ -141,25 +149,35 @@ impl Alarms {
             }
             return;
         }
+
         let is_undated = report.episode.earliest.is_some();
         let fired = if is_undated { *until } else { (*since + report.rule.delay()).min(*until) };
         let mut alarm = report.alarm();
         fire(&mut alarm, fired, &mut self.last);
         alarm = Alarm { state: State::Over, over: Some(*until), news_at: Some(now), ..alarm };
-        match resolved.clone().filter(|_| active.is_none_or(|at| self.alarms[at].state == State::Waiting)) {
-            Some(sight) => {
-                alarm.last_wrong =
-                    Some(std::mem::replace(&mut alarm.sight, Observation { limit: peak.limit, ..sight }));
+
+        // Its end is no all-clear while another alarm about the subject fires.
+        let pending = active.filter(|index| self.alarms[*index].is_pending());
+        let is_other_firing = active.is_some() && pending.is_none();
+        match resolved {
+            Some(good) if !is_other_firing => {
+                let good = Observation { limit: peak.limit, ..good.clone() };
+                alarm.last_wrong = Some(std::mem::replace(&mut alarm.sight, good));
                 alarm.news += 1;
             }
-            None => alarm.ended = Some(Ending::Past),
+            _ => alarm.ended = Some(Ending::Past),
         }
+
         alarm.silenced = is_silenced(&alarm, if is_undated { *since } else { fired }) && is_silenced(&alarm, *until);
         if !alarm.silenced {
             alarm.told = receivers.into_iter().map(|to| (to, Delivery::default())).collect();
         }
         // Receivers get a subject's alarms in the order of this list.
-        let pending = active.filter(|at| self.alarms[*at].state == State::Waiting);
         self.alarms.insert(pending.unwrap_or(self.alarms.len()), alarm);
+    }
+
+    /// The index of the pending or firing alarm about an episode's subject.
+    fn active_for(&self, report: &Report<'_>) -> Option<usize> {
+        self.alarms.iter().position(|alarm| alarm.is_on() && report.is_about(alarm))
     }
 }

@@ -1,7 +1,10 @@
-//! What a receiver gets next about a subject, also if it is behind.
+//! A receiver's backlog: the alarms about one subject whose notifications it lacks, and which one it gets next.
 //!
-//! It gets the end of the alarm that it knows, one summary for each cause of the alarms that it has missed, and last the
-//! newest alarm.
+//! A receiver that was unreachable gets, in this order:
+//!
+//! 1. the end of the alarm that it knows,
+//! 2. one summary for each cause of the alarms that it has missed entirely,
+//! 3. the newest alarm.
 //!
 //! Invariant: the newest alarm is never part of a summary. Its messages close whatever an earlier attempt has opened.
 
@@ -11,74 +14,102 @@ use crate::alarm::about::{About, Detail, Observation};
 use crate::alarm::notification::Receipt;
 use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
 
+/// A rule, its subject, and a receiver.
+type BacklogKey<'a> = (&'a String, &'a About, &'a String);
+
 impl Alarms {
-    /// The alarms with a due notification, by rule, subject and receiver, each in the order of their starts.
-    pub(super) fn backlogs(&self) -> BTreeMap<(&String, &About, &String), Vec<&Alarm>> {
+    /// The backlogs of all receivers, each in the order of its alarms' starts. None is empty.
+    pub(super) fn backlogs(&self) -> BTreeMap<BacklogKey<'_>, Vec<&Alarm>> {
         let mut backlogs = BTreeMap::<_, Vec<&Alarm>>::new();
-        for alarm in self.alarms.iter().filter(|alarm| alarm.number.is_some() && !(alarm.silenced && alarm.is_on())) {
-            for (to, delivery) in alarm.told.iter().filter(|(_, delivery)| delivery.news < alarm.news) {
-                // A notification postponed until the receiver's hours must not delay the end of an alarm that the
-                // receiver knows.
-                if !alarm.is_held_from(to) && (!is_missed(alarm, delivery) || delivery.by.is_some()) {
-                    backlogs.entry((&alarm.rule, &alarm.about, to)).or_default().push(alarm);
+        for alarm in self.alarms.iter().filter(|alarm| alarm.number.is_some()) {
+            // The end of a silenced alarm is still sent.
+            if alarm.silenced && alarm.is_on() {
+                continue;
+            }
+
+            for (receiver, delivery) in alarm.unsent() {
+                // A missed alarm has no sender until the receiver's hours begin. In the backlog, it would delay the
+                // end of an alarm that the receiver knows.
+                let awaits_hours = alarm.is_missed_by(receiver) && delivery.by.is_none();
+                if awaits_hours || alarm.is_held_from(receiver) {
+                    continue;
                 }
+                backlogs.entry((&alarm.rule, &alarm.about, receiver)).or_default().push(alarm);
             }
         }
         backlogs
     }
 
-    /// Applies the receipt of a summary to the alarms before the one at `index`, whose number the summary had.
-    pub(super) fn settle_summarized(&mut self, index: usize, mark: &Receipt) {
+    /// Applies the receipt of a summary to all alarms that it stood for. The summary had the number of the last of
+    /// them, which is at `index`.
+    pub(super) fn apply_summary_receipt(&mut self, index: usize, receipt: &Receipt) {
         let (earlier, [last, ..]) = self.alarms.split_at_mut(index) else { return };
-        let is_summarized = |alarm: &&mut Alarm| {
-            (&alarm.rule, &alarm.about, alarm.violation().cause) == (&last.rule, &last.about, last.violation().cause)
-                && mark.since.is_some_and(|since| since <= alarm.since)
-                && alarm.told.get(&mark.to).is_some_and(|delivery| is_missed(alarm, delivery))
-        };
-        for alarm in earlier.iter_mut().filter(is_summarized) {
-            let delivery = Delivery { news: alarm.news, at: Some(mark.at), ..Delivery::default() };
-            alarm.told.insert(mark.to.clone(), delivery);
+
+        for alarm in earlier {
+            let is_alike = alarm.has_subject_of(last) && alarm.has_cause_of(last);
+            let is_in_period = receipt.since.is_some_and(|since| since <= alarm.since);
+            if is_alike && is_in_period && alarm.is_missed_by(&receipt.to) {
+                let delivery = Delivery { news: alarm.news, at: Some(receipt.at), ..Delivery::default() };
+                alarm.told.insert(receipt.to.clone(), delivery);
+            }
         }
     }
 }
 
-/// Whether an alarm has ended before its receiver heard of it.
-fn is_missed(alarm: &Alarm, delivery: &Delivery) -> bool {
-    !alarm.is_on() && !delivery.is_known()
+impl Alarm {
+    /// Whether it has ended before one of its receivers heard of it.
+    fn is_missed_by(&self, receiver: &str) -> bool {
+        !self.is_on() && self.told.get(receiver).is_some_and(|delivery| !delivery.is_known())
+    }
+
+    /// Whether one of its receivers also lacks the notification before the latest one.
+    fn has_skipped_revision(&self, receiver: &str) -> bool {
+        self.told[receiver].news + 1 < self.news
+    }
 }
 
-/// The alarm as it appears in the next notification to `to`. The backlog is not empty.
-pub(super) fn next_message(backlog: &[&Alarm], to: &str) -> Alarm {
-    let first = backlog[0];
-    let newest = backlog.iter().rposition(|alarm| alarm.ended != Some(Ending::Past)).unwrap_or_default();
-    let mut missed = backlog[..newest].to_vec();
-    missed.retain(|alarm| is_missed(alarm, &alarm.told[to]) && alarm.violation().cause == first.violation().cause);
-    let mut alarm = match missed[..] {
-        [_, .., last] if is_missed(first, &first.told[to]) => {
-            debug_assert!(missed.iter().all(|alarm| !std::ptr::eq(*alarm, backlog[newest])));
-            summary(&missed, last)
-        }
-        _ => first.clone(),
-    };
+/// The alarm as it appears in the next notification to a receiver with this backlog.
+pub(super) fn next_message(backlog: &[&Alarm], receiver: &str) -> Alarm {
+    let oldest = backlog[0];
+    let mut alarm = summary(backlog, receiver).unwrap_or_else(|| oldest.clone());
     alarm.told.clear();
+
     match alarm.last_wrong.take() {
-        Some(observation) if first.told[to].news + 1 < alarm.news => {
-            Alarm { state: State::Ringing, sight: observation, news: alarm.news - 1, over: None, ended: None, ..alarm }
+        // The alarm has ended, but the receiver lacks its last firing notification. It gets that before the end.
+        Some(violation) if oldest.has_skipped_revision(receiver) => {
+            Alarm { state: State::Ringing, sight: violation, news: alarm.news - 1, over: None, ended: None, ..alarm }
         }
         _ => alarm,
     }
 }
 
-/// One message about the past, with the worst value of `missed`, and the number of the `last` of them.
-fn summary(missed: &[&Alarm], last: &Alarm) -> Alarm {
-    let violations = missed.iter().map(|alarm| alarm.violation());
-    let worst = violations.fold(last.violation(), |worst, it| if it.excess() > worst.excess() { it } else { worst });
-    Alarm {
+/// One message about the past for the missed alarms that have the cause of the oldest. It has their worst value, and
+/// the number of the last. `None` unless the backlog begins with a missed alarm, and has another like it.
+fn summary(backlog: &[&Alarm], receiver: &str) -> Option<Alarm> {
+    let oldest = backlog[0];
+    if !oldest.is_missed_by(receiver) {
+        return None;
+    }
+
+    // Messages about the past may follow the newest alarm, since they are added when they are found.
+    let newest = backlog.iter().rposition(|alarm| alarm.ended != Some(Ending::Past))?;
+    let mut missed = backlog[..newest].to_vec();
+    missed.retain(|alarm| alarm.is_missed_by(receiver) && alarm.has_cause_of(oldest));
+    let [_, .., last] = missed[..] else { return None };
+
+    let mut worst = last.violation();
+    for alarm in &missed {
+        if alarm.violation().is_worse_than(worst) {
+            worst = alarm.violation();
+        }
+    }
+
+    Some(Alarm {
         since: missed.iter().map(|alarm| alarm.since).fold(last.since, Ord::min),
         over: missed.iter().filter_map(|alarm| alarm.over).max(),
         sight: Observation { detail: Some(Detail::SeveralTimes), ..worst.clone() },
         ended: Some(Ending::Past),
         last_wrong: None,
         ..last.clone()
-    }
+    })
 }

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::state::{Alarm, Alarms, Delivery};
+use crate::alarm::state::{Alarm, Alarms};
 use crate::id::{Channel, ClusterId};
 use crate::state::entry::Value;
 use crate::time::Wall;
@@ -35,7 +35,10 @@ impl Alarms {
     pub fn to_carry(&self, cluster: ClusterId) -> Vec<(Channel, Value)> {
         let mut fired: Vec<Alarm> = self.alarms.iter().filter(|alarm| alarm.number.is_some()).cloned().collect();
         fired.sort_by_key(|alarm| alarm.number);
-        fired.iter_mut().flat_map(|alarm| alarm.told.values_mut()).for_each(Delivery::postpone);
+        for delivery in fired.iter_mut().flat_map(|alarm| alarm.told.values_mut()) {
+            delivery.postpone();
+        }
+
         let values = fired.chunks(ALARMS_PER_ENTRY).map(|part| Value::of(&Carried { cluster, alarms: part.to_vec() }));
         values
             .enumerate()
@@ -50,12 +53,12 @@ impl Alarms {
     pub(crate) fn take_over(&mut self, entries: impl Iterator<Item = Carried>, awaits_rules: bool, now: Wall) {
         for Carried { cluster, alarms } in entries {
             for alarm in alarms {
-                let Some(number) = alarm.number.filter(|it| it > self.carried.get(&cluster).unwrap_or(&0)) else {
-                    continue;
-                };
+                let last_taken = self.carried.get(&cluster).copied().unwrap_or_default();
+                let Some(number) = alarm.number.filter(|number| *number > last_taken) else { continue };
                 if awaits_rules && !self.rules_by_name().contains_key(alarm.rule.as_str()) {
                     return;
                 }
+
                 self.carried.insert(cluster, number);
                 // The number is peer input: cap it, so that later increments cannot overflow.
                 self.last = self.last.max(number.min(u64::from(u32::MAX)) - 1);

@@ -24,17 +24,7 @@ pub(crate) struct Contradiction {
 impl Contradiction {
     /// Takes the current readings of the group.
     pub(super) fn among<'a>(readings: impl Iterator<Item = &'a Reading>) -> Self {
-        let explained = |reading: &Reading| {
-            let is_spike = reading.note.as_deref().map(Note::parse).and_then(Note::fault) == Some(Fault::Spike);
-            if is_spike && reading.quality == Quality::Uncertain {
-                Some(reading.time - SEEN_WITHIN..=Wall::from_millis(u64::MAX))
-            } else {
-                // A gateway marks no spikes in the first readings after its start. The next reading of a sensor that
-                // states its interval is sure to come.
-                reading.interval_s.map(|_| reading.time - SEEN_WITHIN..=reading.time + SEEN_WITHIN)
-            }
-        };
-        Self { suspects: readings.filter_map(explained).collect() }
+        Self { suspects: readings.filter_map(explained_starts).collect() }
     }
 
     /// Whether a current reading could explain a contradiction that begins now.
@@ -46,4 +36,16 @@ impl Contradiction {
     pub(super) fn may_be_spike(&self, since: Wall, now: Wall) -> bool {
         now < since + SEEN_WITHIN || self.has_suspect_at(since)
     }
+}
+
+/// The starts of a contradiction that a reading would explain, if it may be a spike.
+fn explained_starts(reading: &Reading) -> Option<RangeInclusive<Wall>> {
+    let is_spike = reading.note.as_deref().map(Note::parse).and_then(Note::fault) == Some(Fault::Spike);
+    if is_spike && reading.quality == Quality::Uncertain {
+        return Some(reading.time - SEEN_WITHIN..=Wall::from_millis(u64::MAX));
+    }
+
+    // A gateway marks no spikes in the first readings after its start. The next reading of a sensor that states its
+    // interval is sure to come.
+    reading.interval_s.map(|_| reading.time - SEEN_WITHIN..=reading.time + SEEN_WITHIN)
 }

@@ -67,7 +67,7 @@ impl Episode {
             since: alarm.since,
             until: alarm.over.unwrap_or(now),
             peak: alarm.violation().clone(),
-            is_pending: alarm.state == State::Waiting,
+            is_pending: alarm.is_pending(),
             ..Self::default()
         }
     }
@@ -82,6 +82,21 @@ impl Episode {
         self.about.group.is_some() && self.peak.detail != Some(Detail::TimeUncertain)
     }
 
+    /// Whether its last reading is current at this time.
+    pub(crate) fn is_valid_at(&self, time: Wall) -> bool {
+        self.valid.is_some_and(|valid| time <= valid)
+    }
+
+    /// Whether its last reading is current beyond this time.
+    pub(crate) fn is_valid_after(&self, time: Wall) -> bool {
+        self.valid.is_some_and(|valid| time < valid)
+    }
+
+    /// The episode as one about the past, whose end is no all-clear.
+    pub(crate) fn into_past(self) -> Self {
+        Self { resolved: None, ..self }
+    }
+
     /// Whether it has fired, and nobody has been given it yet.
     pub(crate) fn is_due(&self) -> bool {
         !self.is_pending && !self.is_reported && self.start.is_none()
@@ -89,22 +104,21 @@ impl Episode {
 
     /// Adds an ended episode to a list. It joins the last one like it, unless the start of either was listed.
     pub(crate) fn merge_into(self, episodes: &mut Vec<Self>) {
-        match episodes.iter_mut().rfind(|it| it.is_like(&self)).filter(|last| last.start.or(self.start).is_none()) {
-            Some(last) => {
-                last.since = last.since.min(self.since);
-                last.until = last.until.max(self.until);
-                last.resolved = None;
-                last.raise_peak(self.peak);
-                last.earliest = last.earliest.or(self.earliest);
-                let detail = if last.earliest.is_some() { Detail::DurationUnknown } else { Detail::SeveralTimes };
-                last.peak.detail = Some(detail);
-            }
-            None => episodes.push(self),
-        }
+        let last_like = episodes.iter_mut().rfind(|episode| episode.is_like(&self));
+        let Some(last) = last_like.filter(|last| last.start.or(self.start).is_none()) else {
+            return episodes.push(self);
+        };
+
+        last.since = last.since.min(self.since);
+        last.until = last.until.max(self.until);
+        last.resolved = None;
+        last.raise_peak(self.peak);
+        last.earliest = last.earliest.or(self.earliest);
+        last.peak.detail = Some(if last.earliest.is_some() { Detail::DurationUnknown } else { Detail::SeveralTimes });
     }
 
     fn raise_peak(&mut self, other: Observation) {
-        if other.excess() > self.peak.excess() || other.limit != self.peak.limit {
+        if other.is_worse_than(&self.peak) || other.limit != self.peak.limit {
             self.peak = other;
         }
     }
@@ -187,6 +201,16 @@ impl Series {
         self.open.entry((episode.rule.clone(), episode.about.clone())).or_insert(episode);
     }
 
+    /// The start of the open episode that is like this one.
+    pub(crate) fn start_of(&self, episode: &Episode) -> Option<Wall> {
+        self.open.values().find(|open| open.is_like(episode)).map(|open| open.since)
+    }
+
+    /// Drops the open episodes that no rule watches any longer.
+    pub(crate) fn retain_watched(&mut self, limits: &Limits) {
+        self.open.retain(|(name, about), _| limits.rule(name).is_some_and(|rule| rule.matches(&limits.region, about)));
+    }
+
     /// Compares a reading that arrives `now` with the limits on its sensor.
     pub(crate) fn check_sensor(&mut self, limits: &Limits, key: &Key, reading: &Reading, now: Wall) {
         let found = of_reading(&limits.rules, Checked::has_limit, key, reading, &limits.scene(reading.time));
@@ -197,7 +221,9 @@ impl Series {
     pub(crate) fn check_groups(&mut self, limits: &Limits, groups: &mut Groups, readings: &[(Key, Reading)]) {
         // Sensors that were read together change their group together.
         for together in readings.chunk_by(|(a, first), (b, second)| a != b && first.time == second.time) {
-            together.iter().for_each(|(key, reading)| groups.put(&limits.region, &key.origin, &key.channel, reading));
+            for (key, reading) in together {
+                groups.put(&limits.region, &key.origin, &key.channel, reading);
+            }
             for (key, reading) in together {
                 let found = of_groups_with(&limits.rules, Checked::has_limit, key, groups, &limits.scene(reading.time));
                 self.apply(limits, found, key, reading, 0);
@@ -214,7 +240,7 @@ impl Series {
         current: &[(Key, Reading)],
         now: Wall,
     ) -> Vec<Episode> {
-        self.report(|episode| !episode.is_of_timed_group() || episode.valid.is_none_or(|valid| valid < now));
+        self.report(|episode| !episode.is_of_timed_group() || !episode.is_valid_at(now));
         let past = std::mem::take(&mut self.ended);
 
         self.check_groups(limits, groups, current);
@@ -225,17 +251,22 @@ impl Series {
         }
 
         // The evaluator has the current readings too, and finds the episodes that begin in them.
-        let is_new = |episode: &Episode| current.first().is_some_and(|(_, first)| first.time <= episode.since);
-        self.ended.retain(|episode| !is_new(episode));
-        for episode in self.open.values_mut().filter(|episode| is_new(episode)) {
-            episode.is_reported = true;
+        if let Some((_, first)) = current.first() {
+            self.ended.retain(|episode| episode.since < first.time);
+            for episode in self.open.values_mut().filter(|episode| first.time <= episode.since) {
+                episode.is_reported = true;
+            }
         }
         std::mem::replace(&mut self.ended, past)
     }
 
     /// Lets time pass for the selected episodes whose last reading is current.
     pub(crate) fn tick(&mut self, limits: &Limits, now: Wall, is_selected: impl Fn(&Episode) -> bool) {
-        for episode in self.open.values_mut().filter(|it| it.is_pending && Some(now) <= it.valid && is_selected(it)) {
+        for episode in self.open.values_mut() {
+            if !episode.is_pending || !episode.is_valid_at(now) || !is_selected(episode) {
+                continue;
+            }
+
             let is_settling = episode.earliest.is_some() && now < episode.until + queued::SETTLED_AFTER;
             if !is_settling && let Some(rule) = limits.rule(&episode.rule) {
                 episode.hold(rule, now - Duration::from_millis(episode.lag_ms));
@@ -245,8 +276,8 @@ impl Series {
 
     /// Ends the episodes in queued readings whose subjects are no longer beyond their limits in the `newest` readings.
     pub(crate) fn check_newest(&mut self, limits: &Limits, newest: &[(Key, Reading)], now: Wall) {
-        for ((at, about), finding) in evaluate(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }) {
-            let rule = &limits.rules[at];
+        for ((index, about), finding) in evaluate(&limits.rules, &Scene { readings: newest, ..limits.scene(now) }) {
+            let rule = &limits.rules[index];
             let subject = (rule.rule().name.clone(), about);
             if self.open.get(&subject).is_some_and(|episode| episode.is_ended_by(&finding))
                 && let Some(episode) = self.open.remove(&subject)
@@ -259,7 +290,9 @@ impl Series {
     /// Ends episodes without an all-clear.
     pub(crate) fn give_up(&mut self, is_selected: impl Fn(&Episode) -> bool) {
         let given_up: Vec<_> = self.open.extract_if(.., |_, episode| is_selected(episode)).collect();
-        given_up.into_iter().for_each(|(_, episode)| self.close(episode));
+        for (_, episode) in given_up {
+            self.close(episode);
+        }
     }
 
     /// Ends the episodes of the groups that this reading counts for, without an all-clear.
@@ -267,6 +300,7 @@ impl Series {
         if self.open.is_empty() {
             return;
         }
+
         let mut groups = Groups::new((*limits.fusion).clone());
         groups.put(&limits.region, &key.origin, &key.channel, reading);
         let found = of_groups_with(&limits.rules, Checked::has_limit, key, &groups, &limits.scene(reading.time));
@@ -283,11 +317,11 @@ impl Series {
 
     fn apply(&mut self, limits: &Limits, found: Findings, key: &Key, reading: &Reading, lag_ms: u64) {
         let is_queued = reading.queued_s.is_some();
-        for ((at, about), finding) in found {
+        for ((index, about), finding) in found {
             if self.open.is_empty() && !finding.sight.is_beyond_limit() {
                 continue;
             }
-            let rule = &limits.rules[at];
+            let rule = &limits.rules[index];
             let subject = (rule.rule().name.clone(), about);
             let open = self.open.get(&subject);
             if open.is_some_and(|episode| reading.time < episode.until) {
@@ -309,36 +343,44 @@ impl Series {
         }
     }
 
+    /// Takes the finding about a reading of this `time`, which is current until `expiry`.
     fn step(&mut self, rule: &Checked, about: About, finding: Finding, time: Wall, expiry: Wall, lag_ms: u64) {
         let subject = (rule.rule().name.clone(), about);
-        let Finding { verdict, sight, .. } = finding;
+        let Finding { verdict, sight: observation, .. } = finding;
+        let is_beyond_limit = observation.is_beyond_limit();
+
         if let Some(mut episode) = self.open.remove(&subject) {
             // A source may repeat a reading until its device has the next one.
             let lag_ms = if time == episode.until { episode.lag_ms } else { lag_ms };
             let held = episode.hold(rule, time);
-            if sight.is_beyond_limit() && sight.cause != episode.peak.cause {
-                self.close(Episode { until: held, ..episode });
-            } else if verdict == Verdict::Wrong && !sight.is_beyond_limit() {
-                self.has_changed |= episode.is_pending && Some(held) < episode.valid;
+
+            let has_no_value = verdict == Verdict::Wrong && !is_beyond_limit;
+            if has_no_value {
+                self.has_changed |= episode.is_pending && episode.is_valid_after(held);
                 self.open.insert(subject, Episode { valid: Some(held), ..episode });
                 return;
-            } else {
+            }
+
+            let crosses_other_limit = is_beyond_limit && observation.cause != episode.peak.cause;
+            if !crosses_other_limit {
                 if verdict == Verdict::Wrong {
                     episode.until = time;
-                    episode.raise_peak(sight.clone());
+                    episode.raise_peak(observation.clone());
                 }
                 match episode.advance(rule, verdict, time) {
                     None => self.has_changed = true,
-                    Some(State::Over) => self.close(Episode { until: held, resolved: Some(sight), ..episode }),
+                    Some(State::Over) => self.close(Episode { until: held, resolved: Some(observation), ..episode }),
                     Some(_) => drop(self.open.insert(subject, Episode { valid: Some(expiry), lag_ms, ..episode })),
                 }
                 return;
             }
+            self.close(Episode { until: held, ..episode });
         }
-        if sight.is_beyond_limit() {
+
+        if is_beyond_limit {
             let (name, about) = subject;
             let mut episode =
-                Episode { rule: name, about, since: time, until: time, peak: sight, ..Episode::default() };
+                Episode { rule: name, about, since: time, until: time, peak: observation, ..Episode::default() };
             episode.is_pending = true;
             episode.advance(rule, verdict, time);
             self.resume(Episode { valid: Some(expiry), lag_ms, ..episode });
@@ -411,7 +453,9 @@ mod tests {
             series.check_sensor(&limits, &key, &Reading { value: *value, quality, ..reading }, Wall::default());
             if minute == restart_after {
                 let stored: Vec<Episode> = std::mem::take(&mut series.open).into_values().collect();
-                Value::of(&stored).read::<Vec<Episode>>().unwrap().into_iter().for_each(|it| series.resume(it));
+                for episode in Value::of(&stored).read::<Vec<Episode>>().unwrap() {
+                    series.resume(episode);
+                }
             }
         }
         series.ended.iter().map(|it| (it.since.as_millis() / 60_000, it.until.as_millis() / 60_000)).collect()

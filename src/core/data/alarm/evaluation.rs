@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::alarm::about::{About, Cause, Observation};
 use crate::alarm::contradiction::Contradiction;
 use crate::alarm::problems::ProblemId;
-use crate::alarm::rule::{Checked, Condition, Selector};
+use crate::alarm::rule::{Checked, Condition, Names, Selector};
 use crate::alarm::{gap, limit_units, queued, readers};
 use crate::fusion::derived::Operation;
 use crate::fusion::estimate::{Contribution, Estimate, Status};
@@ -136,90 +136,24 @@ pub type Findings = BTreeMap<(usize, About), Finding>;
 /// Evaluates the rules for all their subjects.
 pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     let mut found = Findings::new();
-    let mut unitless = Vec::new();
-    let mut add = |at: usize, about: About, finding: Finding| {
-        let existing = found.entry((at, about)).or_insert_with(|| finding.clone());
-        if finding.verdict > existing.verdict {
-            *existing = finding;
-        }
-    };
     if rules.iter().any(Checked::watches_groups) {
-        let groups = scene.groups();
-        let newest = newest_readings(&groups);
-        let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some());
-        let readings =
-            LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
-        for (key, _) in groups.subjects().into_iter().filter(|(_, region)| region.is_some()) {
-            let (about, naming) = naming(rules, &key, scene.region);
-            if naming.is_empty() {
-                continue;
-            }
-            let estimate = groups.estimate(&key, Some(scene.region), scene.at);
-            let parts = LazyCell::new(|| parts(&groups, &key, scene));
-            let sensors = |is_selected: fn(&Contribution) -> bool| -> Vec<&(Key, Reading)> {
-                let selected = parts.iter().filter(|part| is_selected(part)).map(|part| part.sensor.clone());
-                selected.filter_map(|sensor| readings.get(&Key::new(sensor.node, sensor.channel)).copied()).collect()
-            };
-            let current = LazyCell::new(|| sensors(|part| !is_stale(part)));
-            let retry_s = LazyCell::new(|| {
-                sensors(|_| true).iter().filter_map(|(_, reading)| reading.retry_s).filter(|it| gap::is_soon(*it)).max()
-            });
-            let grace = || gap::grace(*retry_s);
-            let has_failed = !estimate.rejected.is_empty() && current.iter().any(|(_, it)| it.quality == Quality::Bad);
-            for at in naming {
-                let rule = &rules[at];
-                let is_beyond = |(key, reading): &&(Key, Reading)| shows_excursion(rule, key, reading, scene);
-                // An estimate also changes when the reading of one sensor expires.
-                let time = newest.get(&key).copied().unwrap_or(scene.at);
-                let is_partial = estimate.stale > 0;
-                let mut finding =
-                    Finding { is_partial, ..of_group(rule, &estimate, || &parts).measured_at(time, is_partial) };
-                finding.failed_member = has_failed.then(grace);
-                if estimate.status != Status::Ok {
-                    let why = if is_contradiction(&estimate) { "the sensors differ: " } else { "" };
-                    let described =
-                        gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}").into());
-                    finding.sight.detail = finding.sight.detail.or(described);
-                }
-                if finding.sight.value.is_none() {
-                    finding.contradiction =
-                        is_contradiction(&estimate).then(|| Contradiction::among(current.iter().map(|it| &it.1)));
-                    let mut doubted = current.iter().filter(|(_, it)| it.usable_value().is_none());
-                    finding.grace = if estimate.status == Status::Inconsistent || doubted.any(is_beyond) {
-                        Duration::ZERO
-                    } else {
-                        grace()
-                    };
-                    finding.awaits_retry = retry_s.is_some();
-                }
-                if is_partial && finding.verdict == Verdict::Right {
-                    finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
-                }
-                if has_queued {
-                    let members = current.iter().map(|(key, reading)| (key, reading));
-                    let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm;
-                    queued::qualify(&mut finding, members, needs_all, scene);
-                }
-                // A failed sensor reports no unit, so it is grouped apart from the others.
-                if key.measures.is_none() && estimate.status == Status::Insufficient {
-                    unitless.push(((at, about.clone()), finding))
-                } else {
-                    add(at, about.clone(), finding)
-                }
-            }
+        let unitless = evaluate_groups(rules, scene, &mut found);
+        for (subject, finding) in unitless {
+            found.entry(subject).or_insert(finding);
         }
     }
-    for (at, rule) in rules.iter().enumerate() {
+
+    for (index, rule) in rules.iter().enumerate() {
         match &*rule.selector {
             Selector::Groups(_) => {}
             Selector::Sensors(pattern) => {
-                let region = scene.region.as_str();
-                let is_watched = |key: &Key| pattern.matches(region, key.origin.as_str(), &key.channel.written());
-                let watched = scene.readings.iter().filter(|(key, _)| is_watched(key));
+                let watched = scene.readings.iter().filter(|(key, _)| {
+                    pattern.matches(scene.region.as_str(), key.origin.as_str(), &key.channel.written())
+                });
                 for readers::Sensor { key, reading, aliases } in readers::sensors(watched) {
                     let mut finding = Finding { aliases, ..of_sensor(rule, key, reading, scene) };
                     queued::qualify(&mut finding, [(key, reading)].into_iter(), true, scene);
-                    add(at, About::of_sensor(key), finding);
+                    add_worst(&mut found, (index, About::of_sensor(key)), finding);
                 }
             }
             Selector::Gateways(names) => {
@@ -227,31 +161,128 @@ pub fn evaluate(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                     let about = About { gateway: Some(node.to_string()), ..About::default() };
                     let observation = Observation { cause: is_lost.then_some(Cause::Lost), ..Observation::default() };
                     let verdict = if *is_lost { Verdict::Wrong } else { Verdict::Right };
-                    add(at, about, Finding::new(verdict, observation));
+                    add_worst(&mut found, (index, about), Finding::new(verdict, observation));
                 }
             }
             Selector::Regions(names) => {
-                let matching = scene.regions.iter().filter(|(region, _)| names.matches(region.as_str()));
-                let matching = matching.map(|(region, is_lost)| (region.to_string(), is_lost.then_some(Cause::Lost)));
-                let exists = |name: &String| scene.regions.keys().any(|region| region.as_str() == name);
-                let missing = names.one.iter().filter(|name| !exists(name));
-                for (region, cause) in matching.chain(missing.map(|name| (name.clone(), Some(Cause::CannotTell)))) {
-                    let about = About { other_region: Some(region), ..About::default() };
-                    let verdict = match cause {
-                        None => Verdict::Right,
-                        Some(_) if scene.begins_for_regions() => Verdict::Wrong,
-                        Some(_) => Verdict::Between,
-                    };
-                    let observation = Observation { cause, ..Observation::default() };
-                    add(at, about, Finding::new(verdict, observation));
+                for (about, finding) in of_regions(names, scene) {
+                    add_worst(&mut found, (index, about), finding);
                 }
             }
         }
     }
-    for (key, finding) in unitless {
-        found.entry(key).or_insert(finding);
-    }
     found
+}
+
+/// Adds a finding, unless its rule and subject have one with the same or a higher verdict.
+fn add_worst(found: &mut Findings, subject: (usize, About), finding: Finding) {
+    if found.get(&subject).is_none_or(|existing| finding.verdict > existing.verdict) {
+        found.insert(subject, finding);
+    }
+}
+
+/// Adds the findings about groups. Returns those that count only if their subject has no other: a failed sensor
+/// reports no unit, so it is grouped apart from the others.
+fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>, found: &mut Findings) -> Vec<((usize, About), Finding)> {
+    let groups = scene.groups();
+    let newest = newest_readings(&groups);
+    let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some());
+    let readings =
+        LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
+
+    let mut unitless = Vec::new();
+    for (key, _) in groups.subjects().into_iter().filter(|(_, region)| region.is_some()) {
+        let (about, watching) = watching_rules(rules, &key, scene.region);
+        if watching.is_empty() {
+            continue;
+        }
+
+        // Most findings need only the estimate, so the sensors are looked up on demand.
+        let estimate = groups.estimate(&key, Some(scene.region), scene.at);
+        let parts = LazyCell::new(|| parts(&groups, &key, scene));
+        let sensors = |is_selected: fn(&Contribution) -> bool| -> Vec<&(Key, Reading)> {
+            let selected = parts.iter().filter(|part| is_selected(part)).map(|part| part.sensor.clone());
+            selected.filter_map(|sensor| readings.get(&Key::new(sensor.node, sensor.channel)).copied()).collect()
+        };
+        let current = LazyCell::new(|| sensors(|part| !is_stale(part)));
+        let retry_s = LazyCell::new(|| {
+            let retries = sensors(|_| true).into_iter().filter_map(|(_, reading)| reading.retry_s);
+            retries.filter(|retry_s| gap::is_soon(*retry_s)).max()
+        });
+
+        let has_failed =
+            !estimate.rejected.is_empty() && current.iter().any(|(_, reading)| reading.quality == Quality::Bad);
+        // An estimate also changes when the reading of one sensor expires.
+        let time = newest.get(&key).copied().unwrap_or(scene.at);
+        let is_partial = estimate.stale > 0;
+
+        for index in watching {
+            let rule = &rules[index];
+            let mut finding = of_group(rule, &estimate, || &parts).measured_at(time, is_partial);
+            finding.is_partial = is_partial;
+            finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
+
+            if estimate.status != Status::Ok {
+                let why = if is_contradiction(&estimate) { "the sensors differ: " } else { "" };
+                let described = gap::describe_all(&sensors(|_| true), scene).map(|all| format!("{why}{all}").into());
+                finding.sight.detail = finding.sight.detail.or(described);
+            }
+            if finding.sight.value.is_none() {
+                qualify_missing(&mut finding, rule, &estimate, &current, *retry_s, scene);
+            }
+            if is_partial && finding.verdict == Verdict::Right {
+                finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
+            }
+            if has_queued {
+                let members = current.iter().map(|(key, reading)| (key, reading));
+                let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm;
+                queued::qualify(&mut finding, members, needs_all, scene);
+            }
+
+            if key.measures.is_none() && estimate.status == Status::Insufficient {
+                unitless.push(((index, about.clone()), finding));
+            } else {
+                add_worst(found, (index, about.clone()), finding);
+            }
+        }
+    }
+    unitless
+}
+
+/// Sets how long a group with these `current` sensors may be without a value.
+fn qualify_missing(
+    finding: &mut Finding,
+    rule: &Checked,
+    estimate: &Estimate,
+    current: &[&(Key, Reading)],
+    retry_s: Option<u32>,
+    scene: &Scene<'_>,
+) {
+    finding.contradiction =
+        is_contradiction(estimate).then(|| Contradiction::among(current.iter().map(|(_, reading)| reading)));
+    finding.awaits_retry = retry_s.is_some();
+
+    let mut unusable = current.iter().filter(|(_, reading)| reading.usable_value().is_none());
+    let is_urgent = estimate.status == Status::Inconsistent
+        || unusable.any(|(key, reading)| shows_excursion(rule, key, reading, scene));
+    finding.grace = if is_urgent { Duration::ZERO } else { gap::grace(retry_s) };
+}
+
+/// The findings about the regions with these names, and about a named one that does not exist.
+fn of_regions(names: &Names, scene: &Scene<'_>) -> impl Iterator<Item = (About, Finding)> {
+    let matching = scene.regions.iter().filter(|(region, _)| names.matches(region.as_str()));
+    let matching = matching.map(|(region, is_lost)| (region.to_string(), is_lost.then_some(Cause::Lost)));
+    let missing = names.one.iter().filter(|name| !scene.regions.keys().any(|region| region.as_str() == *name));
+
+    matching.chain(missing.map(|name| (name.clone(), Some(Cause::CannotTell)))).map(|(region, cause)| {
+        let verdict = match cause {
+            None => Verdict::Right,
+            Some(_) if scene.begins_for_regions() => Verdict::Wrong,
+            Some(_) => Verdict::Between,
+        };
+        let about = About { other_region: Some(region), ..About::default() };
+        (about, Finding::new(verdict, Observation { cause, ..Observation::default() }))
+    })
 }
 
 pub(crate) use evaluate_with_units as look_with_units;
@@ -305,6 +336,7 @@ fn contradicted_until(
             expiries.push(reading.time + Duration::from_millis(ttl_ms));
         }
     }
+
     let is_outvoted = estimate.derived.is_none() && estimate.used > expiries.len() as u64;
     if is_outvoted { None } else { expiries.into_iter().max() }
 }
@@ -324,8 +356,8 @@ fn newest_readings(groups: &Groups) -> BTreeMap<&GroupKey, Wall> {
 /// Adds the subjects whose last readings have `expired`. Their alarms become pending, so documents record them from
 /// then on.
 pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Findings) {
-    for ((at, about), last) in evaluate(rules, expired) {
-        let finding = match rules[at].condition {
+    for ((index, about), last) in evaluate(rules, expired) {
+        let finding = match rules[index].condition {
             // The sensor has been silent since its last reading. That reading must not resolve the alarm when its
             // gateway republishes it.
             Condition::Silent => {
@@ -335,7 +367,7 @@ pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Fi
             Condition::Beyond { .. } => Finding::missing(&last.sight),
             Condition::Disagree | Condition::Lost | Condition::Unhealthy => continue,
         };
-        found.entry((at, about)).or_insert(finding);
+        found.entry((index, about)).or_insert(finding);
     }
 }
 
@@ -349,6 +381,7 @@ pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Readin
     let needs_groups = !changes.is_empty() && rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
     let mut groups = needs_groups.then(|| before.groups());
     let mut estimates = 0;
+
     for (key, reading) in changes {
         let mut findings = of_reading(rules, Checked::is_instant, key, reading, before);
         if estimates < EXCURSION_ESTIMATES_MAX
@@ -359,6 +392,7 @@ pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Readin
             estimates += usize::from(!of_groups.is_empty());
             findings.extend(of_groups);
         }
+
         // The sensor's gateway reports what was queued, since the times of those changes are unknown.
         if reading.queued_s.is_some() {
             continue;
@@ -379,9 +413,9 @@ pub(crate) fn of_reading(
     scene: &Scene<'_>,
 ) -> Findings {
     let mut found = Findings::new();
-    for (at, rule) in rules.iter().enumerate() {
+    for (index, rule) in rules.iter().enumerate() {
         if is_selected(rule) && !rule.watches_groups() && rule.watches_sensor(scene.region, key, scene.rules) {
-            found.insert((at, About::of_sensor(key)), of_sensor(rule, key, reading, scene));
+            found.insert((index, About::of_sensor(key)), of_sensor(rule, key, reading, scene));
         }
     }
     found
@@ -397,36 +431,57 @@ pub(crate) fn of_groups_with(
 ) -> Findings {
     let mut found = Findings::new();
     for (group, _) in groups.of(&Sensor { node: key.origin.clone(), channel: key.channel.clone() }) {
-        let (about, mut naming) = naming(rules, group, scene.region);
-        naming.retain(|at| is_selected(&rules[*at]));
-        if !naming.is_empty() {
-            let estimate = groups.estimate(group, Some(scene.region), scene.at);
-            let parts = LazyCell::new(|| parts(groups, group, scene));
-            found
-                .extend(naming.into_iter().map(|at| ((at, about.clone()), of_group(&rules[at], &estimate, || &parts))));
+        let (about, mut watching) = watching_rules(rules, group, scene.region);
+        watching.retain(|index| is_selected(&rules[*index]));
+        if watching.is_empty() {
+            continue;
+        }
+
+        let estimate = groups.estimate(group, Some(scene.region), scene.at);
+        let parts = LazyCell::new(|| parts(groups, group, scene));
+        for index in watching {
+            found.insert((index, about.clone()), of_group(&rules[index], &estimate, || &parts));
         }
     }
     found
 }
 
 /// A group as an alarm subject, and the indexes of the rules that watch it.
-fn naming(rules: &[Checked], key: &GroupKey, region: &RegionId) -> (About, Vec<usize>) {
+fn watching_rules(rules: &[Checked], key: &GroupKey, region: &RegionId) -> (About, Vec<usize>) {
     let name = key.rule.clone().unwrap_or_else(|| region.to_string());
-    let naming = (0..rules.len()).filter(|at| rules[*at].watches_group(&name, key.rule.is_some(), &key.quantity));
-    let naming = naming.collect();
-    (About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() }, naming)
+    let indices = (0..rules.len())
+        .filter(|index| rules[*index].watches_group(&name, key.rule.is_some(), &key.quantity))
+        .collect();
+    (About { group: Some(name), quantity: Some(key.quantity.clone()), ..About::default() }, indices)
 }
 
 impl Scene<'_> {
     fn groups(&self) -> Groups {
         let mut groups = Groups::new(self.rules.clone());
-        self.readings.iter().for_each(|(key, reading)| groups.put(self.region, &key.origin, &key.channel, reading));
+        for (key, reading) in self.readings {
+            groups.put(self.region, &key.origin, &key.channel, reading);
+        }
         groups
     }
 
     /// A reading's calibrated value, whatever its quality.
     pub(super) fn value(&self, key: &Key, reading: &Reading) -> Option<f64> {
         self.rules.calibrated(self.region, &key.origin, &key.channel, reading).or(reading.value)
+    }
+
+    fn observation(&self, key: &Key, reading: &Reading) -> Observation {
+        Observation {
+            value: self.value(key, reading),
+            sigma: reading.sigma,
+            unit: reading.unit.clone(),
+            ..Observation::default()
+        }
+    }
+
+    /// The observation of a reading whose value does not count, with the reason.
+    fn without_value(&self, key: &Key, reading: &Reading) -> Observation {
+        let detail = Some(gap::describe(key, reading, self).into());
+        Observation { unit: reading.unit.clone(), detail, ..Observation::default() }
     }
 
     pub(super) fn is_current(&self, key: &Key, reading: &Reading) -> bool {
@@ -461,21 +516,23 @@ fn of_group<'a>(rule: &Checked, estimate: &Estimate, parts: impl Fn() -> &'a [Co
         (_, Status::Inconsistent) if estimate.kind == Kind::Amount && estimate.derived.is_none() => {
             of_differing(rule, estimate, parts(), &observation)
         }
-        _ => measured(rule, observation, estimate.is_difference()),
+        _ => compare(rule, observation, estimate.is_difference()),
     }
 }
 
 /// The finding for sensors that contradict each other. It has a value if it is the same whichever of them is right.
 fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], blank: &Observation) -> Finding {
-    let of = |value| measured(rule, Observation { value, ..blank.clone() }, estimate.is_difference());
+    let of = |value| compare(rule, Observation { value, ..blank.clone() }, estimate.is_difference());
     let Some(interval) = estimate.interval else { return of(None) };
+
     let voters = parts.iter().filter(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
     let values: Vec<f64> =
-        voters.filter_map(|part| part.value).filter(|it| (interval.lo..=interval.hi).contains(it)).collect();
+        voters.filter_map(|part| part.value).filter(|value| (interval.lo..=interval.hi).contains(value)).collect();
     // A group that is too large to list its sensors has only its interval, whose ends nobody has measured.
-    let [low, high] =
-        [values.first().or(Some(&interval.lo)), values.last().or(Some(&interval.hi))].map(|it| of(it.copied()));
+    let low = of(values.first().copied().or(Some(interval.lo)));
+    let high = of(values.last().copied().or(Some(interval.hi)));
     let worst_excess = [&low, &high].into_iter().filter_map(|end| end.sight.excess()).reduce(f64::max);
+
     let finding = match low.sight.cause {
         cause if cause != high.sight.cause => of(None),
         _ if values.is_empty() => of(estimate.value),
@@ -488,35 +545,50 @@ fn of_differing(rule: &Checked, estimate: &Estimate, parts: &[Contribution], bla
 }
 
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
-    let speaks = reading.value.is_some() && reading.quality != Quality::Bad;
-    let observation = Observation { unit: reading.unit.clone(), ..Observation::default() };
-    let known = || Observation { value: scene.value(key, reading), sigma: reading.sigma, ..observation.clone() };
-    let unknown = || Observation { detail: Some(gap::describe(key, reading, scene).into()), ..observation.clone() };
-    let heard = || Finding::new(Verdict::Right, known());
-    let is_current = || scene.is_current(key, reading);
-    let measured = |rule, observation| measured(rule, observation, units::names_difference(key.channel.as_str()));
-    let grace = gap::grace(reading.retry_s);
-    let finding = match rule.condition {
-        Condition::Silent if !speaks => Finding { grace, ..violation(unknown(), Cause::Silent, None) },
-        Condition::Silent if rule.delay().is_zero() && is_current() => heard(),
-        // The last reading shows since when the sensor is silent, so the alarm need not wait.
-        Condition::Silent if scene.is_within(reading, rule.rule().for_ms.max(1)) => heard(),
-        Condition::Silent => violation(known(), Cause::Silent, Some(reading.time)),
-        _ if reading.usable_value().is_some() && is_current() => measured(rule, known()),
-        _ if is_current() && shows_excursion(rule, key, reading, scene) => {
-            Finding { grace: Duration::ZERO, ..measured(rule, unknown()) }
-        }
-        _ => Finding { grace, ..measured(rule, unknown()) },
+    let finding = if rule.condition == Condition::Silent {
+        of_silence(rule, key, reading, scene)
+    } else {
+        of_limits(rule, key, reading, scene)
     };
+
     let awaits_retry = reading.retry_s.is_some_and(gap::is_soon);
     Finding { awaits_retry, ..finding }.measured_at(reading.time, rule.condition == Condition::Silent)
 }
 
+/// Whether a sensor is silent.
+fn of_silence(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
+    if reading.value.is_none() || reading.quality == Quality::Bad {
+        let finding = violation(scene.without_value(key, reading), Cause::Silent, None);
+        return Finding { grace: gap::grace(reading.retry_s), ..finding };
+    }
+
+    let is_within_ttl = rule.delay().is_zero() && scene.is_current(key, reading);
+    if is_within_ttl || scene.is_within(reading, rule.rule().for_ms.max(1)) {
+        Finding::new(Verdict::Right, scene.observation(key, reading))
+    } else {
+        // The last reading shows since when the sensor is silent, so the alarm need not wait.
+        violation(scene.observation(key, reading), Cause::Silent, Some(reading.time))
+    }
+}
+
+/// Whether a sensor's value is beyond a limit, or is missing.
+fn of_limits(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
+    let is_difference = units::names_difference(key.channel.as_str());
+    let is_current = scene.is_current(key, reading);
+    if is_current && reading.usable_value().is_some() {
+        return compare(rule, scene.observation(key, reading), is_difference);
+    }
+
+    let is_urgent = is_current && shows_excursion(rule, key, reading, scene);
+    let grace = if is_urgent { Duration::ZERO } else { gap::grace(reading.retry_s) };
+    Finding { grace, ..compare(rule, scene.without_value(key, reading), is_difference) }
+}
+
 /// Whether a sensor has measured a value beyond the limit, even if that is doubted.
 fn shows_excursion(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> bool {
-    let shown = Observation { value: scene.value(key, reading), unit: reading.unit.clone(), ..Observation::default() };
+    let is_difference = units::names_difference(key.channel.as_str());
     reading.quality != Quality::Bad
-        && measured(rule, shown, units::names_difference(key.channel.as_str())).sight.is_beyond_limit()
+        && compare(rule, scene.observation(key, reading), is_difference).sight.is_beyond_limit()
 }
 
 /// Whether a value is beyond a limit in the rule's unit too. Its finder may not have known which unit the region chose.
@@ -525,17 +597,18 @@ pub(super) fn is_still_beyond(rule: &Checked, about: &About, observation: &Obser
     about.sensor.is_none()
         || !observation.is_beyond_limit()
         || observation.unit.as_ref().is_none_or(|unit| rule.units.is_empty() || rule.units.contains(unit))
-        || measured(rule, Observation { cause: None, ..observation.clone() }, is_difference).sight.cause
+        || compare(rule, Observation { cause: None, ..observation.clone() }, is_difference).sight.cause
             == observation.cause
 }
 
 /// Compares a value with the limits. Without a value the cause is `CannotTell`.
-fn measured(rule: &Checked, observation: Observation, is_difference: bool) -> Finding {
+fn compare(rule: &Checked, observation: Observation, is_difference: bool) -> Finding {
     let Condition::Beyond { above, below, until } = rule.condition else {
         return Finding::new(Verdict::Between, observation);
     };
     let observation = limit_units::convert(rule, observation, is_difference);
     let Some(value) = observation.value else { return violation(observation, Cause::CannotTell, None) };
+
     let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
     if above.is_some_and(|limit| value > limit) {
         violation(Observation { limit: above, ..observation }, Cause::Above, None)

@@ -63,12 +63,12 @@ pub(crate) struct Before {
 
 impl Before {
     pub(crate) fn new(alarms: &Alarms, rules: &[Checked], found: &Findings) -> Self {
-        let firing = alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+        let firing = alarms.alarms.iter().filter(|alarm| alarm.is_firing());
         let mut excesses = BTreeMap::new();
         let mut shared_names = BTreeMap::new();
-        for ((at, about), finding) in found {
+        for ((index, about), finding) in found {
             if let Some(excess) = finding.worst_excess {
-                excesses.insert((rules[*at].rule().name.clone(), about.clone()), excess);
+                excesses.insert((rules[*index].rule().name.clone(), about.clone()), excess);
             }
             if let Some(first_alias) = finding.aliases.iter().min() {
                 let names = finding.aliases.iter().chain([about]);
@@ -84,7 +84,7 @@ impl Before {
     }
 
     fn has_just_fired(&self, alarm: &Alarm) -> bool {
-        alarm.number.is_some_and(|number| number > self.last)
+        alarm.is_numbered_above(self.last)
     }
 
     fn has_just_ended(&self, alarm: &Alarm) -> bool {
@@ -93,8 +93,7 @@ impl Before {
     }
 
     fn excess(&self, alarm: &Alarm) -> Option<f64> {
-        let of_contradiction = || self.excesses.get(&(alarm.rule.clone(), alarm.about.clone())).copied();
-        alarm.violation().excess().or_else(of_contradiction)
+        alarm.violation().excess().or_else(|| self.excesses.get(&(alarm.rule.clone(), alarm.about.clone())).copied())
     }
 }
 
@@ -150,12 +149,13 @@ impl Flapping {
         for alarm in earlier {
             self.release(alarm, before);
         }
+
+        // `first` is the alarm whose all-clear waits.
         let [first, later @ ..] = rest else { return };
         if before.has_just_fired(first) {
             self.sent_excess = before.excess(first);
         }
-        let owed = first.told.iter().filter(|(_, delivery)| delivery.news < first.news);
-        first.held = owed.map(|(to, _)| to.clone()).collect();
+        first.held = first.unsent().map(|(to, _)| to.clone()).collect();
 
         let urgent = later.iter().position(|alarm| self.is_urgent(alarm, first, before, now));
         let (unsent, released) = later.split_at_mut(urgent.unwrap_or(later.len()));
@@ -170,6 +170,7 @@ impl Flapping {
         } else if !is_settled {
             return;
         }
+
         first.hovers = false;
         first.held.clear();
         if let Some(unsent) = self.unsent.take() {
@@ -186,7 +187,8 @@ impl Flapping {
 
     /// Lets an alarm be sent, and notes its value if receivers get that now.
     fn release(&mut self, alarm: &mut Alarm, before: &Before) {
-        if before.has_just_fired(alarm) || (alarm.state == State::Ringing && !alarm.held.is_empty()) {
+        let was_held = alarm.is_firing() && !alarm.held.is_empty();
+        if was_held || before.has_just_fired(alarm) {
             self.sent_excess = before.excess(alarm);
         }
         alarm.held.clear();
@@ -194,8 +196,7 @@ impl Flapping {
 
     /// Whether an alarm must not wait behind the all-clear of `first`.
     fn is_urgent(&self, alarm: &Alarm, first: &Alarm, before: &Before, now: Wall) -> bool {
-        let is_other =
-            alarm.violation().cause != first.violation().cause || self.is_clearly_worse(before.excess(alarm));
+        let is_other = !alarm.has_cause_of(first) || self.is_clearly_worse(before.excess(alarm));
         match alarm.state {
             State::Waiting => false,
             State::Ringing => is_other || alarm.news > 1 || alarm.rang.is_none_or(|rang| !is_within(rang, HOLD, now)),
@@ -233,12 +234,13 @@ impl Flapping {
             }
         }
 
-        for at in 0..alarms.len() {
-            let (earlier, [alarm, ..]) = alarms.split_at_mut(at) else { continue };
+        for index in 0..alarms.len() {
+            let (earlier, [alarm, ..]) = alarms.split_at_mut(index) else { continue };
             if !before.has_just_fired(alarm) || !alarm.sight.is_beyond_limit() || is_switch(alarm) {
                 continue;
             }
-            let waiting = earlier.iter_mut().find(|it| it.hovers && it.sight.cause == alarm.sight.cause);
+
+            let waiting = earlier.iter_mut().find(|earlier| earlier.hovers && earlier.sight.cause == alarm.sight.cause);
             if !count(&mut self.past, now) || self.is_clearly_worse(alarm.sight.excess()) {
                 self.sent_excess = alarm.sight.excess();
             } else if let Some(waiting) = waiting {

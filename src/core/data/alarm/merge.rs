@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, resolve};
+use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, is_later, resolve};
 use crate::time::Wall;
 
 /// A table may begin its own alarm for a condition this long before it learns of the other side's.
@@ -16,20 +16,21 @@ pub(crate) const HANDOVER: Duration = Duration::from_secs(10);
 impl Alarms {
     /// Merges `theirs`. Returns the alarm if this table lacked it, and it fires now under the next number.
     pub(crate) fn merge(&mut self, theirs: Alarm, now: Wall) -> Option<&mut Alarm> {
-        let active = self.alarms.iter().position(|it| it.is_on() && it.has_subject_of(&theirs));
-        let firing = active.filter(|at| self.alarms[*at].state == State::Ringing);
-        let is_end_delivered = !theirs.told.is_empty() && theirs.told.values().all(|it| it.news >= theirs.news);
+        let active = self.alarms.iter().position(|ours| ours.is_on() && ours.has_subject_of(&theirs));
+        let firing = active.filter(|index| self.alarms[*index].is_firing());
+        let is_end_delivered = !theirs.told.is_empty() && theirs.unsent().next().is_none();
+
         match (theirs.state, active, firing) {
             (State::Waiting, None, _) => self.alarms.push(theirs),
-            (State::Waiting, Some(at), None) if theirs.continues_as(&self.alarms[at], now) => {
-                self.alarms[at].since = self.alarms[at].since.min(theirs.since);
+            (State::Waiting, Some(index), None) if theirs.continues_as(&self.alarms[index], now) => {
+                self.alarms[index].since = self.alarms[index].since.min(theirs.since);
             }
-            (State::Ringing, _, Some(at)) => {
-                let follows_end = self.alarms.iter().any(|it| it.has_subject_of(&theirs) && it.owes_end());
-                self.alarms[at].unite(theirs, follows_end, now);
+            (State::Ringing, _, Some(index)) => {
+                let follows_end = self.alarms.iter().any(|ours| ours.has_subject_of(&theirs) && ours.owes_end());
+                self.alarms[index].unite(theirs, follows_end, now);
             }
             (State::Ringing, pending, None) => return self.adopt_firing(theirs, pending, now),
-            (State::Over, _, Some(at)) if is_end_delivered => self.alarms[at].unite_with_end(theirs, now),
+            (State::Over, _, Some(index)) if is_end_delivered => self.alarms[index].unite_with_end(theirs, now),
             (State::Over, ..) if !is_end_delivered => self.adopt_ended(theirs, active, now),
             _ => {}
         }
@@ -38,7 +39,7 @@ impl Alarms {
 
     /// Adds a firing alarm, unless this table has ended it. It takes the place of a pending one.
     fn adopt_firing(&mut self, mut theirs: Alarm, pending: Option<usize>, now: Wall) -> Option<&mut Alarm> {
-        let mut ended = self.alarms.iter_mut().rev().filter(|it| !it.is_on() && it.has_subject_of(&theirs));
+        let mut ended = self.alarms.iter_mut().rev().filter(|ours| !ours.is_on() && ours.has_subject_of(&theirs));
         if let Some(ours) = ended.find(|ours| ours.is_unsent_end_of(&theirs)) {
             for (receiver, their) in theirs.told {
                 let news = their.news.min(ours.news.saturating_sub(1));
@@ -47,44 +48,36 @@ impl Alarms {
             }
             return None;
         }
-        // A receiver that has the start of a later alarm must not get the end of an earlier one.
-        let is_earlier =
-            |it: &&mut Alarm| it.has_subject_of(&theirs) && it.over.is_some_and(|over| over < theirs.since);
-        for ours in self.alarms.iter_mut().filter(is_earlier) {
-            let has_later = |receiver: &String| theirs.told.get(receiver).is_some_and(Delivery::is_known);
-            ours.told
-                .iter_mut()
-                .filter(|(to, it)| it.is_known() && has_later(to))
-                .for_each(|(_, it)| it.news = ours.news);
+
+        for ours in self.alarms.iter_mut().filter(|ours| ours.has_subject_of(&theirs)) {
+            ours.skip_end_before(&theirs);
         }
-        if let Some(at) = pending {
+
+        if let Some(index) = pending {
             // The pending alarm keeps its delay if it is about something else. Only a receiver needs an end then.
-            if self.alarms[at].sight.cause != theirs.sight.cause {
+            if self.alarms[index].sight.cause != theirs.sight.cause {
                 end(&mut theirs, Some(Ending::Replaced), now);
                 self.adopt_ended(theirs, pending, now);
                 return None;
             }
-            if theirs.told.is_empty() && !theirs.continues_as(&self.alarms[at], now) {
+            if theirs.told.is_empty() && !theirs.continues_as(&self.alarms[index], now) {
                 return None;
             }
-            self.alarms.remove(at);
+            self.alarms.remove(index);
         }
         Some(self.insert(theirs, None, now))
     }
 
     /// Adds an ended alarm that a receiver lacks, before the `active` one. Several gateways may have found the same.
     fn adopt_ended(&mut self, theirs: Alarm, active: Option<usize>, now: Wall) {
-        let overlaps = |ours: &&mut Alarm| {
-            ours.has_subject_of(&theirs)
-                && ours.rang.is_some()
-                && ours.violation().cause == theirs.violation().cause
-                && Some(ours.since) <= theirs.over
-                && ours.over.or(ours.evidence).is_none_or(|until| theirs.since <= until)
-        };
-        let is_past = theirs.ended == Some(Ending::Past);
-        match if is_past { self.alarms.iter_mut().find(overlaps) } else { None } {
-            Some(ours) => theirs.told.into_keys().for_each(|receiver| _ = ours.told.entry(receiver).or_default()),
-            None => _ = self.insert(theirs, active, now),
+        if theirs.ended == Some(Ending::Past)
+            && let Some(ours) = self.alarms.iter_mut().find(|ours| ours.overlaps(&theirs))
+        {
+            for receiver in theirs.told.into_keys() {
+                ours.told.entry(receiver).or_default();
+            }
+        } else {
+            self.insert(theirs, active, now);
         }
     }
 
@@ -92,26 +85,42 @@ impl Alarms {
     fn insert(&mut self, alarm: Alarm, before: Option<usize>, now: Wall) -> &mut Alarm {
         debug_assert!(!alarm.is_on() || !self.active().contains(&(alarm.rule.as_str(), &alarm.about)));
         self.last += 1;
-        let at = before.unwrap_or(self.alarms.len());
-        self.alarms.insert(at, Alarm { number: Some(self.last), news_at: Some(now), ..alarm });
-        &mut self.alarms[at]
+        let index = before.unwrap_or(self.alarms.len());
+        self.alarms.insert(index, Alarm { number: Some(self.last), news_at: Some(now), ..alarm });
+        &mut self.alarms[index]
     }
 }
 
 impl Alarm {
-    pub(crate) fn has_subject_of(&self, other: &Self) -> bool {
-        self.rule == other.rule && self.about == other.about
-    }
-
     fn is_known(&self) -> bool {
         self.told.values().any(Delivery::is_known)
+    }
+
+    /// Whether this alarm has fired for the condition of an ended one, at some of the same time.
+    fn overlaps(&self, ended: &Self) -> bool {
+        self.has_subject_of(ended)
+            && self.rang.is_some()
+            && self.has_cause_of(ended)
+            && ended.over.is_some_and(|over| self.since <= over)
+            && self.over.or(self.evidence).is_none_or(|until| ended.since <= until)
+    }
+
+    /// A receiver that has the start of a `later` alarm must not get the end of this one.
+    fn skip_end_before(&mut self, later: &Self) {
+        if self.over.is_some_and(|over| over < later.since) {
+            for (receiver, delivery) in &mut self.told {
+                if delivery.is_known() && later.told.get(receiver).is_some_and(Delivery::is_known) {
+                    delivery.news = self.news;
+                }
+            }
+        }
     }
 
     /// Whether `ours` stands for the same condition as this alarm of the other side, and not for a later one.
     fn continues_as(&self, ours: &Self, now: Wall) -> bool {
         let is_same = match self.episode.zip(ours.episode) {
             Some((theirs, ours)) => theirs == ours,
-            None => Some(ours.since) <= self.seen || now < ours.since + HANDOVER,
+            None => self.seen.is_some_and(|seen| ours.since <= seen) || now < ours.since + HANDOVER,
         };
         is_same && self.sight.cause == ours.sight.cause && self.has_problems_of(ours)
     }
@@ -119,25 +128,33 @@ impl Alarm {
     /// Whether this ended alarm will close `theirs` at its receivers. An end that they already have may have come first,
     /// and a message about the past closes nothing.
     fn is_unsent_end_of(&self, theirs: &Self) -> bool {
-        let is_same = self.rang == theirs.rang && (self.ended != Some(Ending::Past) || !theirs.is_known());
-        let lacks_end = |receiver| self.told.get(receiver).map_or(is_same, |it: &Delivery| it.news < self.news);
-        (is_same || (self.last_wrong.is_some() && self.over >= Some(theirs.since))) && theirs.told.keys().all(lacks_end)
+        let closes_nothing = self.ended == Some(Ending::Past) && theirs.is_known();
+        let is_same = self.rang == theirs.rang && !closes_nothing;
+        let ends_after_their_start = self.last_wrong.is_some() && self.over.is_some_and(|over| over >= theirs.since);
+        let all_lack_end =
+            theirs.told.keys().all(|to| self.told.get(to).map_or(is_same, |delivery| delivery.news < self.news));
+
+        (is_same || ends_after_their_start) && all_lack_end
     }
 
     /// Both sides fire. With `follows_end`, this table is yet to send the end of an earlier alarm about the subject.
     fn unite(&mut self, theirs: Self, follows_end: bool, now: Wall) {
-        let is_same = self.rang == theirs.rang;
         if theirs.seen.is_some() && theirs.continues_as(self, now) {
             self.seen = self.seen.max(theirs.seen);
             if self.seen == theirs.seen {
                 self.seen_by.clone_from(&theirs.seen_by);
             }
-        } else if self.rang < theirs.rang && self.seen.take_if(|seen| Some(*seen) < theirs.rang).is_some() {
+        } else if is_later(theirs.rang, self.rang)
+            && self.seen.take_if(|seen| is_later(theirs.rang, Some(*seen))).is_some()
+        {
             // The other side has resolved this alarm and fired a new one, which nobody has acknowledged.
             self.is_unverified = true;
         }
+
         // An end that the other side has sent before this start says nothing about the present.
         self.evidence = self.evidence.max(theirs.evidence);
+
+        let is_same = self.rang == theirs.rang;
         if is_same {
             self.raise_revision(theirs.news);
         }
@@ -149,9 +166,12 @@ impl Alarm {
                 delivery.news = delivery.news.max(their.news);
             }
         }
+
         // A receiver gets the number of this alarm by one more message, unless somebody has acknowledged it.
         if self.seen.is_some() && !follows_end {
-            self.told.values_mut().filter(|it| it.news == 0 && it.is_known()).for_each(|it| it.news = self.news);
+            for delivery in self.told.values_mut().filter(|delivery| delivery.news == 0 && delivery.is_known()) {
+                delivery.news = self.news;
+            }
         }
     }
 
@@ -159,25 +179,28 @@ impl Alarm {
     fn unite_with_end(&mut self, theirs: Self, now: Wall) {
         if self.rang != theirs.rang {
             // That end may have come after our start.
-            let has_start = |receiver| self.told.get(receiver).is_some_and(|it: &Delivery| it.news == self.news);
-            self.is_unverified |= theirs.told.keys().any(has_start);
+            self.is_unverified |=
+                theirs.told.keys().any(|to| self.told.get(to).is_some_and(|delivery| delivery.news == self.news));
             return;
         }
-        if self.episode > theirs.episode && self.news > theirs.news {
+
+        if is_later(self.episode, theirs.episode) && self.news > theirs.news {
             // It has been sent again for the next episode.
             return;
         }
-        if self.episode.is_some()
-            && (self.episode, theirs.ended) == (theirs.episode, None)
-            && self.evidence <= theirs.evidence
-        {
+
+        let is_same_episode = self.episode.is_some() && self.episode == theirs.episode;
+        if is_same_episode && theirs.ended.is_none() && !is_later(self.evidence, theirs.evidence) {
             // The sensor's gateway has ended this episode.
             self.raise_revision(theirs.news - 1);
             resolve(self, theirs.sight, theirs.evidence, now);
             self.over = self.evidence.or(self.over);
-            self.told.extend(theirs.told.into_iter().map(|(to, it)| (to, Delivery { news: self.news, ..it })));
+            for (receiver, their) in theirs.told {
+                self.told.insert(receiver, Delivery { news: self.news, ..their });
+            }
             return;
         }
+
         // If the condition holds again, it is a new excursion for the receivers.
         self.raise_revision(theirs.news);
         self.seen.take_if(|seen| theirs.evidence.is_none_or(|resolved| *seen < resolved));
@@ -189,7 +212,9 @@ impl Alarm {
     /// Skips the revisions that the other side has used: receivers drop a message whose revision they have.
     fn raise_revision(&mut self, used: u64) {
         let next = self.news.max(used);
-        self.told.values_mut().filter(|it| it.news == self.news).for_each(|delivery| delivery.news = next);
+        for delivery in self.told.values_mut().filter(|delivery| delivery.news == self.news) {
+            delivery.news = next;
+        }
         self.news = next;
     }
 }
@@ -242,7 +267,9 @@ mod tests {
         let next = Alarm { episode: Some(2), evidence: Some(at(15)), ..firing(15, &[("a", 1)]) };
         for sides in [[&end, &next], [&next, &end]] {
             let mut alarms = Alarms { alarms: vec![agreed.clone()], last: 1, ..Alarms::default() };
-            sides.into_iter().for_each(|side| _ = alarms.merge(side.clone(), at(100)));
+            for side in sides {
+                alarms.merge(side.clone(), at(100));
+            }
             assert!(!alarms.alarms.iter().any(|it| !it.is_on() && it.told["a"].news < it.news), "{alarms:?}");
             assert!(alarms.alarms.iter().any(|it| it.is_on() && it.seen.is_none()), "{alarms:?}");
         }

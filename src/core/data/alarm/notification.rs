@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarm::backlog;
 use crate::alarm::rule::{Checked, Rule};
-use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
+use crate::alarm::state::{Alarm, Alarms, Delivery, Ending};
 use crate::id::{NodeId, RegionId};
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::time::Wall;
@@ -82,15 +82,14 @@ pub struct Receipts {
 }
 
 impl Receipts {
-    /// The longest prefix of `marks` that fits into a value.
-    pub fn first(marks: &[Receipt]) -> Self {
-        let mut room = VALUE_BYTES_MAX - r#"{"marks":[],"unconfirmed":[]}"#.len();
-        let fits = |mark: &&Receipt| {
-            let left = room.checked_sub(Value::of(mark).as_str().len() + 1);
-            room = left.unwrap_or_default();
-            left.is_some()
-        };
-        Self { marks: marks.iter().take_while(fits).cloned().collect(), unconfirmed: Vec::new() }
+    /// The longest prefix of `receipts` that fits into a value.
+    pub fn first(receipts: &[Receipt]) -> Self {
+        let mut bytes = r#"{"marks":[],"unconfirmed":[]}"#.len();
+        let fitting = receipts.iter().take_while(|receipt| {
+            bytes += Value::of(receipt).as_str().len() + 1;
+            bytes <= VALUE_BYTES_MAX
+        });
+        Self { marks: fitting.cloned().collect(), unconfirmed: Vec::new() }
     }
 }
 
@@ -163,10 +162,10 @@ impl Notification {
 
     /// Whether both notifications are for the same alarm and receiver.
     pub fn is_like(&self, other: &Self) -> bool {
-        let about = |notification: &Self| {
-            (notification.alarm.number, notification.region.clone(), notification.to.clone(), notification.unconfirmed)
-        };
-        about(self) == about(other)
+        self.alarm.number == other.alarm.number
+            && self.region == other.region
+            && self.to == other.to
+            && self.unconfirmed == other.unconfirmed
     }
 }
 
@@ -202,11 +201,14 @@ impl Alarms {
     pub fn rules(&self) -> Vec<Checked> {
         let of_files = self.rules_of_files().filter_map(|rule| Some((&rule.name, rule.clone().check().ok()?)));
         let agreed = self.agreed.iter().map(|rule| (&rule.rule().name, rule.clone()));
-        let with_units = |(name, mut rule): (&String, Checked)| {
+        let by_name: VecMap<_, _> = of_files.chain(agreed).collect();
+
+        let mut rules = Vec::new();
+        for (name, mut rule) in by_name {
             rule.units = self.units.get(name).cloned().unwrap_or_default();
-            rule
-        };
-        of_files.chain(agreed).collect::<VecMap<_, _>>().into_iter().map(with_units).collect()
+            rules.push(rule);
+        }
+        rules
     }
 
     /// The effective rules by name.
@@ -217,45 +219,51 @@ impl Alarms {
 
     fn rules_of_files(&self) -> impl Iterator<Item = &Rule> {
         let mut newest: BTreeMap<&str, (Wall, &Rule)> = BTreeMap::new();
-        for (since, rule) in
-            self.said.values().flat_map(|announced| announced.rules.iter().map(|rule| (announced.since, rule)))
-        {
-            let existing = newest.entry(&rule.name).or_insert((since, rule));
-            if existing.0 < since {
-                *existing = (since, rule);
+        for AlarmConfig { since, rules, .. } in self.said.values() {
+            for rule in rules {
+                let existing = newest.entry(&rule.name).or_insert((*since, rule));
+                if existing.0 < *since {
+                    *existing = (*since, rule);
+                }
             }
         }
         newest.into_values().map(|(_, rule)| rule).take(RULES_MAX)
     }
 
-    pub(crate) fn apply_receipts(&mut self, marks: &[Receipt]) {
+    /// Applies the receipts of gateways.
+    pub(crate) fn apply_receipts(&mut self, receipts: &[Receipt]) {
         let indices: VecMap<_, _> = self.alarms.iter().map(|alarm| alarm.number).zip(0..).collect();
         let mut summaries = Vec::new();
-        for mark in marks {
-            if let Some(&index) = indices.get(&Some(mark.number))
-                && mark.apply(&mut self.alarms[index])
-                && mark.since.is_some()
+        for receipt in receipts {
+            if let Some(&index) = indices.get(&Some(receipt.number))
+                && receipt.apply(&mut self.alarms[index])
+                && receipt.since.is_some()
             {
-                summaries.push((index, mark));
+                summaries.push((index, receipt));
             }
         }
+
         // Last, since an alarm whose start has been delivered meanwhile is owed its end.
-        summaries.into_iter().for_each(|(index, mark)| self.settle_summarized(index, mark));
+        for (index, receipt) in summaries {
+            self.apply_summary_receipt(index, receipt);
+        }
     }
 
-    /// The notifications to send. `before` prefixes the alarm number in display ids.
+    /// The notifications to send. `prefix` goes before the alarm number in display ids.
     ///
     /// A receiver gets one notification per subject at a time: firing before resolution, and resolution before the next
     /// alarm of the same rule and subject.
-    pub fn notifications<'a>(&'a self, before: &'a str) -> impl Iterator<Item = Notification> + 'a {
-        let notification = |((.., to), backlog): ((_, _, &String), Vec<&Alarm>)| {
-            let by = backlog[0].told[to].by.clone()?;
+    pub fn notifications<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = Notification> + 'a {
+        let mut notifications = Vec::new();
+        for ((.., to), backlog) in self.backlogs() {
+            let Some(by) = backlog[0].told[to].by.clone() else { continue };
             let alarm = backlog::next_message(&backlog, to);
-            let id = format!("{before}{}", alarm.number?);
-            Some(Notification { by, region: None, id, to: to.clone(), unconfirmed: false, alarm })
-        };
-        let mut notifications: Vec<_> = self.backlogs().into_iter().filter_map(notification).collect();
-        notifications.sort_by_key(|it| it.alarm.number);
+            let Some(number) = alarm.number else { continue };
+            let id = format!("{prefix}{number}");
+            notifications.push(Notification { by, region: None, id, to: to.clone(), unconfirmed: false, alarm });
+        }
+
+        notifications.sort_by_key(|notification| notification.alarm.number);
         notifications.into_iter()
     }
 
@@ -270,11 +278,11 @@ impl Alarms {
 
     /// Whether there is a pending alarm that `document` lacks.
     pub fn has_new_pending_for(&self, document: &Self) -> bool {
-        let waiting = |alarms: &Self| {
-            let waiting = alarms.alarms.iter().filter(|alarm| alarm.state == State::Waiting);
-            waiting.map(|alarm| (alarm.rule.clone(), alarm.about.clone(), alarm.since)).collect::<BTreeSet<_>>()
-        };
-        !waiting(self).is_subset(&waiting(document))
+        let [ours, theirs] = [self, document].map(|alarms| {
+            let pending = alarms.alarms.iter().filter(|alarm| alarm.is_pending());
+            pending.map(|alarm| (&alarm.rule, &alarm.about, alarm.since)).collect::<BTreeSet<_>>()
+        });
+        !ours.is_subset(&theirs)
     }
 
     /// Whether `document` lacks other state that a new leader could not reconstruct.
@@ -293,6 +301,7 @@ mod tests {
     use super::*;
     use crate::alarm::about::{About, Observation};
     use crate::alarm::incident::Incident;
+    use crate::alarm::state::State;
 
     fn node(name: &str) -> NodeId {
         NodeId::new(name).unwrap()
@@ -340,24 +349,26 @@ mod tests {
     fn one_gateway_sends_each_message_and_another_only_if_that_one_is_gone() {
         let both = |rule| ringing([("a", said(1, vec![rule], &["duty"])), ("b", said(1, vec![], &["boss", "duty"]))]);
         let to = |alarms: &Alarms, name: &str| {
-            let own = alarms.notifications("").filter(|letter| letter.by == node(name));
-            own.map(|letter| letter.to).collect::<Vec<_>>()
+            let own = alarms.notifications("").filter(|notification| notification.by == node(name));
+            own.map(|notification| notification.to).collect::<Vec<_>>()
         };
         let mut alarms = both(rule(5.0, &["duty"]));
         alarms.address(&[node("a"), node("b")]);
         assert_eq!((to(&alarms, "a"), to(&alarms, "b")), (vec!["duty".to_owned()], vec![]));
         alarms.address(&[node("b")]);
         assert_eq!((to(&alarms, "a"), to(&alarms, "b")), (vec![], vec!["duty".to_owned()]));
+
         let before = alarms.clone();
-        let letter = alarms.notifications("hamburg:").next().unwrap();
-        assert_eq!(letter.id, "hamburg:1");
-        let mark = letter.receipt(at(3), Ok(()));
-        assert!(mark.covers(&letter));
-        let abroad = Notification { region: Some(RegionId::new("bremen").unwrap()), ..letter.clone() };
-        assert!(!mark.covers(&abroad) && !letter.is_like(&abroad), "each region has an alarm 1");
-        alarms.apply_receipts(&[mark]);
+        let notification = alarms.notifications("hamburg:").next().unwrap();
+        assert_eq!(notification.id, "hamburg:1");
+        let receipt = notification.receipt(at(3), Ok(()));
+        assert!(receipt.covers(&notification));
+        let remote = Notification { region: Some(RegionId::new("bremen").unwrap()), ..notification.clone() };
+        assert!(!receipt.covers(&remote) && !notification.is_like(&remote), "each region has an alarm 1");
+        alarms.apply_receipts(&[receipt]);
         assert_eq!(to(&alarms, "b"), [""; 0]);
         assert!(alarms.has_updates_for(&before) && !alarms.has_updates_for(&alarms.clone()));
+
         let mut all = both(rule(5.0, &[]));
         all.address(&[node("a"), node("b")]);
         assert_eq!((to(&all, "a"), to(&all, "b")), (vec!["duty".to_owned()], vec!["boss".to_owned()]));
@@ -371,7 +382,7 @@ mod tests {
             let agreed = agreed.into_iter().map(|rule| rule.check().unwrap()).collect();
             let mut alarms = Alarms { agreed, ..ringing([("a", new.clone()), ("b", old.clone())]) };
             alarms.address(&[node("a"), node("b")]);
-            alarms.notifications("").map(|letter| letter.to).collect::<Vec<_>>()
+            alarms.notifications("").map(|notification| notification.to).collect::<Vec<_>>()
         };
         assert_eq!(to(Vec::new()), ["bert"]);
         assert_eq!(to(vec![rule(5.0, &[])]), both);
@@ -441,7 +452,7 @@ mod tests {
             }
             (3..1000).find(|second| {
                 alarms.route(&[node("a")], &BTreeMap::new(), at(*second));
-                alarms.notifications("").any(|letter| letter.to == "boss")
+                alarms.notifications("").any(|notification| notification.to == "boss")
             })
         };
         assert_eq!(escalates_at(false, false), Some(60));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::alarm::about::About;
 use crate::reading::Reading;
 use crate::state::entry::Key;
+use crate::time::Wall;
 
 /// One sensor as an alarm sees it.
 pub(super) struct Sensor<'a> {
@@ -13,6 +14,13 @@ pub(super) struct Sensor<'a> {
     pub reading: &'a Reading,
     /// The subjects that the channels of its other readers would be.
     pub aliases: Vec<About>,
+}
+
+impl Sensor<'_> {
+    /// A reader with a usable value is preferred, and then the one with the newest.
+    fn rank(&self) -> (bool, Wall) {
+        (self.reading.usable_value().is_some(), self.reading.time)
+    }
 }
 
 /// Takes the readings of one device together.
@@ -26,8 +34,8 @@ pub(super) fn sensors<'a>(readings: impl Iterator<Item = &'a (Key, Reading)>) ->
             sensors.push(sensor);
             continue;
         };
-        let rank = |it: &Sensor<'_>| (it.reading.usable_value().is_some(), it.reading.time);
-        if rank(&sensor) > rank(known) {
+
+        if sensor.rank() > known.rank() {
             std::mem::swap(&mut known.key, &mut sensor.key);
             known.reading = reading;
         }

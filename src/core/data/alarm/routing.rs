@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::alarm::notification::{AlarmConfig, ReceiverStates, SendFailure};
 use crate::alarm::rule::Rule;
-use crate::alarm::state::{Alarm, Alarms, Delivery, State};
+use crate::alarm::state::{Alarm, Alarms, Delivery};
 use crate::id::NodeId;
 use crate::time::Wall;
 use crate::vec_map::{VecMap, VecSet};
@@ -41,24 +41,28 @@ impl Alarms {
         let senders = Senders::new(&self.said, alive, reports);
         let rules: VecMap<_, _> =
             self.rules_by_name().into_iter().map(|(name, rule)| (name, (rule, self.receivers_of(rule)))).collect();
+
         for alarm in alarms.iter_mut().filter(|alarm| alarm.number.is_some()) {
+            let rule = rules.get(alarm.rule.as_str());
             if !alarm.is_provisional()
-                && let Some((rule, first)) = rules.get(alarm.rule.as_str())
+                && let Some((rule, first)) = rule
             {
-                if alarm.state == State::Ringing && !alarm.silenced && alarm.seen.is_none() {
+                if alarm.needs_attention() {
                     senders.add_receivers(alarm, first, &is_due);
                 }
                 if update_escalation(alarm, rule, now) {
                     senders.add_receivers(alarm, &rule.escalate, &is_due);
                 }
             }
+
             senders.assign(alarm, now);
-            if let Some((rule, first)) = rules.get(alarm.rule.as_str()) {
-                // A receiver that was removed is owed nothing, unless it comes back.
-                let is_removed = |name: &String| {
-                    !first.contains(name) && !rule.escalate.contains(name) && senders.of(name).is_empty()
-                };
-                alarm.told.iter_mut().filter(|(name, _)| is_removed(name)).for_each(|(_, it)| it.postpone());
+
+            // A receiver that was removed is owed nothing, unless it comes back.
+            let Some((rule, first)) = rule else { continue };
+            for (name, delivery) in &mut alarm.told {
+                if !first.contains(name) && !rule.escalate.contains(name) && senders.of(name).is_empty() {
+                    delivery.postpone();
+                }
             }
         }
         self.alarms = alarms;
@@ -69,50 +73,59 @@ impl Alarms {
         if !rule.send.is_empty() {
             return rule.send.clone();
         }
-        let all: VecSet<&String> = self.said.values().flat_map(|announced| &announced.sends).collect();
+        let all: VecSet<&String> = self.said.values().flat_map(|config| &config.sends).collect();
         let first: Vec<String> = all.into_iter().filter(|name| !rule.escalate.contains(name)).cloned().collect();
         if first.is_empty() { rule.escalate.clone() } else { first }
     }
 
     /// Whether an unacknowledged alarm fires while no gateway has any receiver.
     pub(crate) fn fires_without_receivers(&self) -> bool {
-        self.said.values().all(|config| config.sends.is_empty())
-            && self.alarms.iter().any(|alarm| alarm.state == State::Ringing && !alarm.silenced && alarm.seen.is_none())
+        self.said.values().all(|config| config.sends.is_empty()) && self.alarms.iter().any(Alarm::needs_attention)
     }
 
     /// Whether a firing alarm cannot reach a receiver, and reaches no other.
     pub(crate) fn reaches_nobody(&self, now: Wall) -> bool {
-        self.alarms.iter().filter(|alarm| alarm.state == State::Ringing && !alarm.silenced).any(|alarm| {
+        self.alarms.iter().filter(|alarm| alarm.is_firing() && !alarm.silenced).any(|alarm| {
             let failed: Vec<&String> = undelivered(alarm, now).map(|(to, _)| to).collect();
+            let mut others = alarm.told.iter().filter(|(to, _)| !failed.contains(to));
             // A merge may have brought the receipt of an earlier alarm, whose end the receiver has got since.
-            let knows = |it: &Delivery| it.news > 0 || it.at >= Some(alarm.since);
-            !failed.is_empty() && !alarm.told.iter().any(|(to, it)| knows(it) && !failed.contains(&to))
+            !failed.is_empty()
+                && !others.any(|(_, delivery)| delivery.news > 0 || delivery.at.is_some_and(|at| at >= alarm.since))
         })
     }
 
     /// The receivers that a firing alarm cannot reach, each with the rule of one such alarm.
     pub(crate) fn undelivered(&self, now: Wall) -> BTreeMap<&String, &String> {
-        let firing = self.alarms.iter().filter(|alarm| alarm.state == State::Ringing && !alarm.silenced);
+        let firing = self.alarms.iter().filter(|alarm| alarm.is_firing() && !alarm.silenced);
         firing.flat_map(|alarm| undelivered(alarm, now).map(|(to, _)| (to, &alarm.rule))).collect()
     }
 }
 
+impl Alarm {
+    /// Whether it fires, and is neither silenced nor acknowledged.
+    fn needs_attention(&self) -> bool {
+        self.is_firing() && !self.silenced && self.seen.is_none()
+    }
+}
+
+/// The receivers whose notification has failed or is overdue.
 fn undelivered(alarm: &Alarm, now: Wall) -> impl Iterator<Item = (&String, &Delivery)> {
-    alarm.told.iter().filter(move |(_, delivery)| {
-        let is_overdue = delivery.due.is_some_and(|due| due + OVERDUE_AFTER <= now);
-        delivery.news < alarm.news && (delivery.failed.is_some() || is_overdue)
+    alarm.unsent().filter(move |(_, delivery)| {
+        delivery.failed.is_some() || delivery.due.is_some_and(|due| due + OVERDUE_AFTER <= now)
     })
 }
 
 /// Starts or stops the alarm's escalation timer. Returns true if the further receivers are due.
 fn update_escalation(alarm: &mut Alarm, rule: &Rule, now: Wall) -> bool {
-    if alarm.seen.is_some() || alarm.silenced || (alarm.is_on() && !alarm.held.is_empty()) {
+    let is_held = alarm.is_on() && !alarm.held.is_empty();
+    if alarm.seen.is_some() || alarm.silenced || is_held {
         alarm.escalates = None;
         return false;
     }
-    if alarm.state != State::Ringing {
+    if !alarm.is_firing() {
         return undelivered(alarm, now).any(|(_, delivery)| delivery.news == 0);
     }
+
     let from_now = rule.escalate_after_ms.map(|after| now + Duration::from_millis(after));
     alarm.escalates = alarm.escalates.or(from_now).min(from_now);
     let is_nobody_on_duty = alarm.told.is_empty();
@@ -169,23 +182,26 @@ impl<'a> Senders<'a> {
 
     /// Names a sender for each notification of an alarm that is due.
     fn assign(&self, alarm: &mut Alarm, now: Wall) {
-        let is_firing = alarm.state == State::Ringing;
+        let is_firing = alarm.is_firing();
         let held: Vec<String> = alarm.held.iter().filter(|to| alarm.is_held_from(to)).cloned().collect();
+
         for (name, delivery) in alarm.told.iter_mut().filter(|(_, delivery)| delivery.news < alarm.news) {
             let is_off_hours = self.is_off_hours(name);
-            if (is_off_hours && (is_firing || !delivery.is_known()))
-                || (is_firing && alarm.silenced)
-                || held.contains(name)
-            {
+            let awaits_hours = is_off_hours && (is_firing || !delivery.is_known());
+            let is_silenced = is_firing && alarm.silenced;
+            if awaits_hours || is_silenced || held.contains(name) {
                 delivery.postpone();
                 continue;
             }
+
             if is_off_hours {
                 // The receiver gets the end of an alarm that it knows, without the repeats that it missed.
                 delivery.news = alarm.news - 1;
             }
             debug_assert!(delivery.news < alarm.news, "only a receipt completes a notification");
             delivery.due = Some(delivery.due.map_or(now, |due| due.min(now)));
+
+            // The sender stays the same while it works.
             let senders = self.of(name);
             let current = senders.iter().find(|sender| Some(sender.node) == delivery.by.as_ref());
             let working = current.filter(|sender| sender.failure.is_none() && sender.is_off_hours == is_off_hours);

@@ -208,6 +208,7 @@ impl Rule {
         self.check_texts()?;
         let selector = self.selector()?;
         let condition = self.condition()?;
+
         match (&selector, condition) {
             (Selector::Groups(_), Condition::Beyond { .. } | Condition::Disagree) => {}
             (Selector::Sensors(_), Condition::Beyond { .. } | Condition::Silent) => {}
@@ -220,6 +221,7 @@ impl Rule {
             (Selector::Gateways(_), _) => return Err(refuse("gateway", "needs when = \"lost\" or \"unhealthy\"")),
             (Selector::Regions(_), _) => return Err(refuse("region", "needs when = \"lost\"")),
         }
+
         if self.quantity.is_some() && self.group.is_none() {
             return Err(refuse("quantity", "belongs to group alone; a sensor has only one"));
         }
@@ -236,6 +238,7 @@ impl Rule {
             return Err(refuse("unit", "is empty; write the unit of the limit, or leave it out"));
         }
         self.check_escalation()?;
+
         Ok(Checked {
             rule: self.into(),
             selector: selector.into(),
@@ -263,6 +266,7 @@ impl Rule {
         if self.name.trim().is_empty() {
             return Err(refuse("name", "is missing; people will see it when the alarm rings"));
         }
+
         let texts = [
             ("name", Some(&self.name)),
             ("group", self.group.as_ref()),
@@ -280,6 +284,7 @@ impl Rule {
                 return Err(refuse(key, format!("must have at most {NAME_BYTES_MAX} bytes, and be one line")));
             }
         }
+
         if self.send.len() > SEND_MAX {
             return Err(refuse("send", format!("has {} names; at most {SEND_MAX} are allowed", self.send.len())));
         }
@@ -313,6 +318,7 @@ impl Rule {
         {
             return Err(refuse("below", format!("is {below}; it must be lower than above, or every value is wrong")));
         }
+
         match (above, below, until) {
             (Some(above), None, Some(until)) if until > above => {
                 return Err(refuse("until", format!("is {until}; after an alarm above {above} it must not be higher")));
@@ -326,6 +332,7 @@ impl Rule {
             (None, None, Some(_)) => return Err(refuse("until", "needs above or below")),
             _ => {}
         }
+
         match when {
             Some(_) if above.is_some() || below.is_some() => {
                 Err(refuse("when", "cannot stand beside above or below; write two alarms"))
@@ -365,8 +372,8 @@ impl Checked {
             // The evaluation of regions reports missing ones itself.
             Selector::Regions(_) => None,
             Selector::Sensors(_) => {
-                let is_one = |text: &&String| text.contains(':') && !text.contains(['*', '?', '[']);
-                Some(About { sensor: Some(sensor.as_ref().filter(is_one)?.clone()), ..About::default() })
+                let name = sensor.as_ref().filter(|text| text.contains(':') && !text.contains(['*', '?', '[']))?;
+                Some(About { sensor: Some(name.clone()), ..About::default() })
             }
         }
     }
@@ -474,6 +481,7 @@ mod tests {
         assert!(rule(Rule { above: Some(8.0), below: Some(2.0), ..sensor() }).is_ok());
         assert!(rule(Rule { when: Some(When::Lost), gateway: text("*"), ..Rule::default() }).is_ok());
         assert!(rule(Rule { when: Some(When::Lost), region: text("*"), ..Rule::default() }).is_ok());
+
         let refused = [
             (Rule { above: Some(5.0), ..Rule::default() }, "group is missing"),
             (Rule { above: Some(5.0), sensor: text("temp"), ..group() }, "group is one too many"),
@@ -496,9 +504,10 @@ mod tests {
             (Rule { above: Some(5.0), group: text("["), ..Rule::default() }, "group is not a valid pattern"),
         ];
         for (wrong, expected) in refused {
-            let said = rule(wrong).unwrap_err();
-            assert!(said.starts_with(expected), "{said}, not {expected}");
+            let error = rule(wrong).unwrap_err();
+            assert!(error.starts_with(expected), "{error}, not {expected}");
         }
+
         let nameless = Rule { above: Some(5.0), ..group() }.check().unwrap_err();
         assert_eq!(nameless.key, "name");
     }

@@ -67,9 +67,9 @@ impl Silence {
         let about = &alarm.about;
         let channel = about.sensor.as_deref().and_then(|sensor| Some(sensor.split_once(':')?.1));
         let subjects = [&about.group, &about.sensor, &about.gateway, &about.other_region].map(Option::as_deref);
-        let is_about =
-            |wanted: &String| subjects.iter().chain([&channel]).flatten().any(|it| fits(wanted, &written(it)));
-        self.names(&alarm.rule) && self.about.as_ref().is_none_or(is_about)
+        let mut names = subjects.iter().chain([&channel]).flatten();
+        self.names(&alarm.rule)
+            && self.about.as_ref().is_none_or(|wanted| names.any(|name| fits(wanted, &written(name))))
     }
 }
 

@@ -1,5 +1,15 @@
 //! The alarm state machine: pending, firing, resolved.
 //!
+//! The fields of an alarm have the names under which they are stored and were released:
+//!
+//! | here | in Prometheus and Alertmanager |
+//! |---|---|
+//! | `Waiting`, `Ringing`, `Over` | pending, firing, resolved |
+//! | `since`, `rang`, `over` | active at, fired at, resolved at |
+//! | `about`, `sight` | the labels that identify an alert; its value and annotations |
+//! | `told`, `news` | the notification log by receiver; the revision of a notification |
+//! | `said` | the configuration, here by gateway |
+//!
 //! Invariant: only evidence that is newer than an alarm resolves it. An alarm that ends for another reason has an [`Ending`],
 //! and is no all-clear.
 
@@ -84,6 +94,11 @@ pub struct Alarms {
 
 pub(crate) fn is_zero(value: &u64) -> bool {
     *value == 0
+}
+
+/// Whether `a` exists and comes after `b`. Anything comes after `None`.
+pub(crate) fn is_later<T: Ord>(a: Option<T>, b: Option<T>) -> bool {
+    a.is_some_and(|a| b.is_none_or(|b| a > b))
 }
 
 /// One alarm.
@@ -277,6 +292,37 @@ impl Alarm {
         matches!(self.state, State::Waiting | State::Ringing)
     }
 
+    pub(crate) fn is_pending(&self) -> bool {
+        self.state == State::Waiting
+    }
+
+    pub(crate) fn is_firing(&self) -> bool {
+        self.state == State::Ringing
+    }
+
+    /// Whether it has fired after the alarm with this number.
+    pub(crate) fn is_numbered_above(&self, number: u64) -> bool {
+        self.number.is_some_and(|own| own > number)
+    }
+
+    /// Whether it rests on a reading that is newer than this time.
+    pub(crate) fn has_evidence_after(&self, time: Wall) -> bool {
+        self.evidence.is_some_and(|evidence| evidence > time)
+    }
+
+    pub(crate) fn has_subject_of(&self, other: &Self) -> bool {
+        self.rule == other.rule && self.about == other.about
+    }
+
+    pub(super) fn has_cause_of(&self, other: &Self) -> bool {
+        self.violation().cause == other.violation().cause
+    }
+
+    /// The receivers that lack its latest notification.
+    pub(crate) fn unsent(&self) -> impl Iterator<Item = (&String, &Delivery)> {
+        self.told.iter().filter(|(_, delivery)| delivery.news < self.news)
+    }
+
     /// What stands for its number while no document has one. It is the same on all gateways.
     #[doc(hidden)]
     pub fn handle(&self) -> u64 {
@@ -286,7 +332,7 @@ impl Alarm {
 
     /// Whether it fires under this number or handle.
     pub(crate) fn fires_as(&self, number: u64) -> bool {
-        self.state == State::Ringing && (self.number == Some(number) || self.handle() == number)
+        self.is_firing() && (self.number == Some(number) || self.handle() == number)
     }
 
     /// The last observation that violated its rule.
@@ -304,34 +350,34 @@ impl Alarm {
     fn is_newer_than(&self, finding: &Finding) -> bool {
         // Alarms from older versions have no `evidence`. For a silent sensor, `since` is the time of its last reading.
         let silent_since = (self.sight.cause == Some(Cause::Silent)).then_some(self.since);
-        finding.evidence.is_some() && finding.evidence < self.evidence.or(silent_since)
+        finding.evidence.is_some() && is_later(self.evidence.or(silent_since), finding.evidence)
     }
 
     /// Whether a finding shows another cause than the one for which this alarm fires. A missing value does not.
     fn is_replaced_by(&self, finding: &Finding, now: Wall) -> bool {
-        self.state == State::Ringing
+        self.is_firing()
             && !self.is_provisional()
             && finding.verdict == Verdict::Wrong
             && finding.sight.cause.is_some_and(|cause| cause != Cause::CannotTell && Some(cause) != self.sight.cause)
-            && !finding.contradiction.as_ref().is_some_and(|it| it.has_suspect_at(now))
+            && !finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.has_suspect_at(now))
     }
 
     /// Whether a finding is good only because the reading that triggered this alarm has expired.
     fn lacks_sensor_in(&self, finding: &Finding) -> bool {
-        self.state == State::Ringing && finding.contradicted_until > Some(self.since)
+        self.is_firing() && finding.contradicted_until.is_some_and(|until| until > self.since)
     }
 
     /// Whether an alarm that is over stays in the list. `receivers` are those that some gateway has.
     fn is_retained(&self, receivers: &BTreeSet<&String>, now: Wall) -> bool {
         let Some(ended) = self.news_at.or(self.over) else { return false };
-        let mut unsent = self.told.iter().filter(|(_, delivery)| delivery.news < self.news);
-        unsent.any(|(to, _)| receivers.contains(to) || now < ended + RESOLVED_RETENTION)
-            || (self.ended.is_some() && now < ended + ENDING_LISTED_FOR)
+        let owes_notification = self.unsent().any(|(to, _)| receivers.contains(to) || now < ended + RESOLVED_RETENTION);
+        let shows_ending = self.ended.is_some() && now < ended + ENDING_LISTED_FOR;
+        owes_notification || shows_ending
     }
 
     /// Whether the alarm has ended, and a receiver knows only that it fired.
     pub(super) fn owes_end(&self) -> bool {
-        !self.is_on() && self.told.values().any(|delivery| delivery.is_known() && delivery.news < self.news)
+        !self.is_on() && self.unsent().any(|(_, delivery)| delivery.is_known())
     }
 
     /// Whether the notification that a receiver would get next is held back.
@@ -355,76 +401,26 @@ impl Alarms {
     /// Advances the alarms to `now`, given the rules' findings.
     pub fn advance(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
         let indices: VecMap<&str, usize> =
-            rules.iter().enumerate().map(|(at, rule)| (rule.rule().name.as_str(), at)).collect();
+            rules.iter().enumerate().map(|(index, rule)| (rule.rule().name.as_str(), index)).collect();
         self.keep_subject_names(rules, &mut found, now);
-        let finding: BTreeSet<usize> = found.keys().map(|(at, _)| *at).collect();
-        let on = self.alarms.iter().filter(|alarm| alarm.is_on());
-        let ringing: VecSet<usize> = on.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
-        for (at, rule) in rules.iter().enumerate().filter(|(at, _)| !finding.contains(at) && !ringing.contains(at)) {
-            // The rule names a single subject, which does not exist.
-            if rule.is_expected {
-                found.extend(rule.one().map(|about| ((at, about), Finding::missing(&Observation::default()))));
+        let matched: BTreeSet<usize> = found.keys().map(|(index, _)| *index).collect();
+
+        // A rule that names a single subject gets an alarm if that does not exist.
+        let active = self.alarms.iter().filter(|alarm| alarm.is_on());
+        let with_alarm: VecSet<usize> = active.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
+        for (index, rule) in rules.iter().enumerate() {
+            if rule.is_expected && !matched.contains(&index) && !with_alarm.contains(&index) {
+                found.extend(rule.one().map(|about| ((index, about), Finding::missing(&Observation::default()))));
             }
         }
-        let wrong: VecSet<usize> =
-            found.iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong).map(|((at, _), _)| *at).collect();
-        let receivers: BTreeSet<&String> = self.said.values().flat_map(|announced| &announced.sends).collect();
-        let last = &mut self.last;
-        let mut replacements = Vec::new();
-        self.alarms.retain_mut(|alarm| {
-            if !alarm.is_on() {
-                return alarm.is_retained(&receivers, now);
-            }
-            let Some(at) = indices.get(alarm.rule.as_str()).copied() else {
-                return end(alarm, Some(Ending::RuleRemoved), now);
-            };
-            if alarm.is_overflow() {
-                return true;
-            }
-            let own = found.remove(&(at, alarm.about.clone()));
-            let is_found = own.is_none() && finding.contains(&at) && rules[at].one().as_ref() == Some(&alarm.about);
-            // Its rule would raise the alarm again at once.
-            let is_required = rules[at].is_expected && rules[at].one().is_some() && !finding.contains(&at);
-            match own.filter(|finding| !alarm.lacks_sensor_in(finding)) {
-                Some(finding) if alarm.is_replaced_by(&finding, now) => {
-                    replacements.push((at, alarm.about.clone(), finding, alarm.is_unverified));
-                    end(alarm, Some(Ending::Replaced), now)
-                }
-                Some(finding) => {
-                    alarm.missing = None;
-                    step(alarm, &rules[at], finding, now, last)
-                }
-                // The sensor or group that was missing is back and violates the rule, so it gets its own alarm.
-                None if is_found && wrong.contains(&at) => end(alarm, Some(Ending::Replaced), now),
-                None if is_found => {
-                    let is_kept = end(alarm, None, now);
-                    alarm.sight.cause = None;
-                    is_kept
-                }
-                // Only an acknowledgement given after the subject went missing confirms that the subject is gone.
-                None if alarm.missing.is_some() && alarm.seen > alarm.missing && !is_required => {
-                    end(alarm, Some(Ending::Gone), now)
-                }
-                None => {
-                    alarm.missing.get_or_insert(now);
-                    let finding = Finding::missing(&alarm.sight);
-                    step(alarm, &rules[at], finding, now, last)
-                }
-            }
-        });
-        for (at, about, finding, was_unverified) in replacements {
-            let mut alarm = Alarm::begin(&rules[at], about, &finding, now);
-            // Something has been wrong for the rule's delay already, unless a minority has only missed the value.
-            if !was_unverified {
-                fire(&mut alarm, now, &mut self.last);
-            }
-            step(&mut alarm, &rules[at], finding, now, &mut self.last);
-            self.alarms.push(alarm);
-        }
+
+        self.advance_listed(rules, &indices, &matched, &mut found, now);
+
         let omitted = self.admit(rules, found, now);
         self.omitted = omitted.iter().map(|graces| graces.len() as u64).sum();
         self.count_omitted(rules, &omitted, now);
         self.merge_oldest_ends(now);
+
         debug_assert_eq!(
             self.active().len(),
             self.alarms.iter().filter(|alarm| alarm.is_on()).count(),
@@ -432,25 +428,102 @@ impl Alarms {
         );
     }
 
+    /// Advances the alarms in the list, and takes their findings out of `found`. `indices` are those of the rules by
+    /// name, and `matched` those of the rules that have found any subject.
+    fn advance_listed(
+        &mut self,
+        rules: &[Checked],
+        indices: &VecMap<&str, usize>,
+        matched: &BTreeSet<usize>,
+        found: &mut Findings,
+        now: Wall,
+    ) {
+        let violations = found.iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong);
+        let violated: VecSet<usize> = violations.map(|((index, _), _)| *index).collect();
+        let receivers: BTreeSet<&String> = self.said.values().flat_map(|config| &config.sends).collect();
+
+        let last = &mut self.last;
+        let mut replacements = Vec::new();
+        self.alarms.retain_mut(|alarm| {
+            if !alarm.is_on() {
+                return alarm.is_retained(&receivers, now);
+            }
+            let Some(index) = indices.get(alarm.rule.as_str()).copied() else {
+                return end(alarm, Some(Ending::RuleRemoved), now);
+            };
+            if alarm.is_overflow() {
+                return true;
+            }
+
+            let rule = &rules[index];
+            let own = found.remove(&(index, alarm.about.clone()));
+            // The alarm is about a subject that the rule names, and that has appeared under its full name.
+            let has_appeared = own.is_none() && matched.contains(&index) && rule.one().as_ref() == Some(&alarm.about);
+            // Its rule would raise the alarm again at once.
+            let is_required = rule.is_expected && rule.one().is_some() && !matched.contains(&index);
+            // Only an acknowledgement given after the subject went missing confirms that the subject is gone.
+            let is_confirmed_gone = alarm.missing.is_some() && is_later(alarm.seen, alarm.missing);
+
+            match own.filter(|finding| !alarm.lacks_sensor_in(finding)) {
+                Some(finding) if alarm.is_replaced_by(&finding, now) => {
+                    replacements.push((rule, alarm.about.clone(), finding, alarm.is_unverified));
+                    end(alarm, Some(Ending::Replaced), now)
+                }
+                Some(finding) => {
+                    alarm.missing = None;
+                    step(alarm, rule, finding, now, last)
+                }
+                // The sensor or group that was missing is back and violates the rule, so it gets its own alarm.
+                None if has_appeared && violated.contains(&index) => end(alarm, Some(Ending::Replaced), now),
+                None if has_appeared => {
+                    let is_kept = end(alarm, None, now);
+                    alarm.sight.cause = None;
+                    is_kept
+                }
+                None if is_confirmed_gone && !is_required => end(alarm, Some(Ending::Gone), now),
+                None => {
+                    alarm.missing.get_or_insert(now);
+                    let finding = Finding::missing(&alarm.sight);
+                    step(alarm, rule, finding, now, last)
+                }
+            }
+        });
+
+        for (rule, about, finding, was_unverified) in replacements {
+            let mut alarm = Alarm::begin(rule, about, &finding, now);
+            // Something has been wrong for the rule's delay already, unless a minority has only missed the value.
+            if !was_unverified {
+                fire(&mut alarm, now, &mut self.last);
+            }
+            step(&mut alarm, rule, finding, now, &mut self.last);
+            self.alarms.push(alarm);
+        }
+    }
+
     /// Gives each sensor that several gateways read the name under which it has an alarm. A sensor that got alarms under
     /// several names, while its readers were not known to share it, keeps the one that fired first.
     fn keep_subject_names(&mut self, rules: &[Checked], found: &mut Findings, now: Wall) {
         let active = self.alarms.iter().filter(|alarm| alarm.is_on());
-        let ranks: VecMap<_, _> =
-            active.map(|it| ((it.rule.as_str(), &it.about), (it.rang.is_none(), it.rang, it.since))).collect();
+        let ranks: VecMap<_, _> = active
+            .map(|alarm| ((alarm.rule.as_str(), &alarm.about), (alarm.rang.is_none(), alarm.rang, alarm.since)))
+            .collect();
+
         let mut duplicates = BTreeSet::new();
         let shared: Vec<_> = found.extract_if(.., |_, finding| !finding.aliases.is_empty()).collect();
-        for ((at, about), finding) in shared {
-            let rule = rules[at].rule().name.as_str();
+        for ((index, about), finding) in shared {
+            let rule = rules[index].rule().name.as_str();
             let names = finding.aliases.iter().chain([&about]);
             let mut alarmed: Vec<_> = names.filter_map(|name| Some((*ranks.get(&(rule, name))?, name))).collect();
             alarmed.sort();
             duplicates.extend(alarmed.iter().skip(1).map(|(_, name)| (rule, (*name).clone())));
             let name = alarmed.first().map_or(&about, |(_, name)| name).clone();
-            found.insert((at, name), finding);
+            found.insert((index, name), finding);
         }
+
         if !duplicates.is_empty() {
-            self.end_where(now, |it| duplicates.contains(&(&it.rule, it.about.clone())).then_some(Ending::Replaced));
+            self.end_where(now, |alarm| {
+                duplicates.contains(&(&alarm.rule, alarm.about.clone())).then_some(Ending::Replaced)
+            });
         }
     }
 
@@ -468,17 +541,20 @@ impl Alarms {
             *of_rule.entry(alarm.rule.clone()).or_default() += 1;
         }
         let mut total: usize = of_rule.values().sum();
+
         let mut omitted = vec![Vec::new(); rules.len()];
-        for ((at, about), finding) in found.into_iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong) {
-            let own = of_rule.entry(rules[at].rule().name.clone()).or_default();
+        for ((index, about), finding) in found.into_iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong) {
+            let rule = &rules[index];
+            let own = of_rule.entry(rule.rule().name.clone()).or_default();
             if total >= ALARMS_MAX && *own >= RESERVED_PER_RULE {
-                omitted[at].push(finding.grace);
+                omitted[index].push(finding.grace);
                 continue;
             }
+
             total += 1;
             *own += 1;
-            let mut alarm = Alarm::begin(&rules[at], about, &finding, now);
-            step(&mut alarm, &rules[at], finding, now, &mut self.last);
+            let mut alarm = Alarm::begin(rule, about, &finding, now);
+            step(&mut alarm, rule, finding, now, &mut self.last);
             self.alarms.push(alarm);
         }
         omitted
@@ -486,15 +562,14 @@ impl Alarms {
 
     /// Whether a rule can have no further alarm.
     pub(super) fn is_full_for(&self, rule: &str) -> bool {
-        let active = || self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow());
-        active().count() >= ALARMS_MAX && active().filter(|alarm| alarm.rule == rule).count() >= RESERVED_PER_RULE
+        let active = self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow());
+        active.clone().count() >= ALARMS_MAX && active.filter(|alarm| alarm.rule == rule).count() >= RESERVED_PER_RULE
     }
 
     /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
     /// like any other alarm of the rule.
     fn count_omitted(&mut self, rules: &[Checked], omitted: &[Vec<Duration>], now: Wall) {
         for (rule, graces) in rules.iter().zip(omitted) {
-            let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
             let observation = Observation {
                 value: Some(graces.len() as f64),
                 cause: Some(Cause::Overflow),
@@ -508,16 +583,18 @@ impl Alarms {
                     ..Finding::new(Verdict::Wrong, observation)
                 },
             };
-            let at = match existing {
-                Some(at) => at,
+
+            let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
+            let index = match existing {
+                Some(index) => index,
                 None if graces.is_empty() => continue,
                 None => {
                     self.alarms.push(Alarm::begin(rule, About::default(), &finding, now));
                     self.alarms.len() - 1
                 }
             };
-            if !step(&mut self.alarms[at], rule, finding, now, &mut self.last) {
-                self.alarms.remove(at);
+            if !step(&mut self.alarms[index], rule, finding, now, &mut self.last) {
+                self.alarms.remove(index);
             }
         }
     }
@@ -528,12 +605,13 @@ impl Alarms {
         if self.alarms.iter().filter(|alarm| !alarm.is_on()).count() <= 2 * ALARMS_MAX {
             return;
         }
-        let mut summaries: BTreeMap<String, Alarm> = BTreeMap::new();
+
         let owed = self.alarms.iter().filter(|alarm| alarm.owes_end()).take(ALARMS_MAX);
         let owed: VecSet<_> = owed.map(|alarm| alarm.number).collect();
-        for alarm in
-            self.alarms.extract_if(.., |alarm| !alarm.is_on() && !owed.contains(&alarm.number)).take(ALARMS_MAX)
-        {
+        let oldest = self.alarms.extract_if(.., |alarm| !alarm.is_on() && !owed.contains(&alarm.number));
+
+        let mut summaries: BTreeMap<String, Alarm> = BTreeMap::new();
+        for alarm in oldest.take(ALARMS_MAX) {
             let summary = summaries.entry(alarm.rule.clone()).or_insert_with(|| Alarm {
                 rule: alarm.rule.clone(),
                 state: State::Over,
@@ -546,9 +624,9 @@ impl Alarms {
             });
             *summary.sight.value.get_or_insert(0.0) += alarm.sight.alarm_count();
             summary.over = summary.over.max(alarm.over);
-            let unsent = alarm.told.into_iter().filter(|(_, delivery)| delivery.news < alarm.news);
-            summary.told.extend(unsent.map(|(to, _)| (to, Delivery::default())));
+            summary.told.extend(alarm.unsent().map(|(to, _)| (to.clone(), Delivery::default())));
         }
+
         for mut summary in summaries.into_values() {
             self.last += 1;
             summary.number = Some(self.last);
@@ -566,19 +644,23 @@ impl Alarms {
     /// their finding in `found`.
     #[doc(hidden)]
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
-        let firing = self.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+        let firing = self.alarms.iter().filter(|alarm| alarm.is_firing());
         let firing: VecSet<_> = firing.map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect();
         let mut names = BTreeMap::new();
-        for ((at, about), finding) in found.iter() {
-            names.extend(finding.aliases.iter().map(|alias| ((*at, alias.clone()), (*at, about.clone()))));
+        for ((index, about), finding) in found.iter() {
+            names.extend(finding.aliases.iter().map(|alias| ((*index, alias.clone()), (*index, about.clone()))));
         }
+
         for (key, finding) in excursions {
             let key = names.get(&key).cloned().unwrap_or(key);
             let current = found.get(&key);
-            let aliases = current.map(|it| it.aliases.clone()).unwrap_or_default();
-            let is_on =
-                aliases.iter().chain([&key.1]).any(|it| firing.contains(&(rules[key.0].rule().name.as_str(), it)));
-            if !is_on && current.is_none_or(|now| now.verdict != Verdict::Wrong || !now.grace.is_zero()) {
+            let aliases = current.map(|current| current.aliases.clone()).unwrap_or_default();
+
+            let rule = rules[key.0].rule().name.as_str();
+            let is_firing = aliases.iter().chain([&key.1]).any(|name| firing.contains(&(rule, name)));
+            let fires_anyway =
+                current.is_some_and(|current| current.verdict == Verdict::Wrong && current.grace.is_zero());
+            if !is_firing && !fires_anyway {
                 found.insert(key, Finding { aliases, ..finding });
             }
         }
@@ -586,14 +668,13 @@ impl Alarms {
 
     /// The firing alarms by their handles, and whether each is acknowledged.
     pub(crate) fn firing_handles(&self) -> Vec<(u32, bool)> {
-        let firing = self.alarms.iter().filter(|alarm| alarm.state == State::Ringing && !alarm.told.is_empty());
+        let firing = self.alarms.iter().filter(|alarm| alarm.is_firing() && !alarm.told.is_empty());
         firing.map(|alarm| (alarm.handle() as u32, alarm.seen.is_some())).collect()
     }
 
     /// Acknowledges the alarm with this number. Returns false if no such alarm is firing.
     pub(crate) fn acknowledge(&mut self, number: u64, by: Option<String>, now: Wall) -> bool {
-        let ringing = self.alarms.iter_mut().find(|alarm| alarm.fires_as(number));
-        let Some(alarm) = ringing else { return false };
+        let Some(alarm) = self.alarms.iter_mut().find(|alarm| alarm.fires_as(number)) else { return false };
         if alarm.seen.is_none() || alarm.missing.is_some() {
             alarm.seen = Some(now);
             alarm.seen_by = by;
@@ -615,37 +696,29 @@ pub(super) fn next_state(state: State, verdict: Verdict, due: Wall, now: Wall) -
 
 /// Advances an active alarm by one step. Returns false if it is to be dropped.
 fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &mut u64) -> bool {
-    let is_ringing = alarm.state == State::Ringing;
-    if !is_ringing {
+    let was_firing = alarm.is_firing();
+    if !was_firing {
         alarm.severity = rule.rule().severity;
         // It may have begun by a clock that was ahead.
         alarm.since = alarm.since.min(now);
     }
-    let new_fault = alarm.new_fault.take().unwrap_or(if is_ringing { now } else { Wall::default() });
-    alarm.new_fault = finding.failed_member.and(Some(new_fault));
-    // The sensor that has just failed may be the one for which the alarm fires.
-    let awaits_member = rule.delay().is_zero() && finding.failed_member.is_some_and(|grace| now < new_fault + grace);
     // A clock that was ahead must not keep the alarm from resolving.
     alarm.evidence = alarm.evidence.min(Some(now));
-    let is_too_old = is_ringing && finding.may_be_outdated;
-    if is_too_old && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
+    let fault_since = alarm.new_fault.take().unwrap_or(if was_firing { now } else { Wall::default() });
+    alarm.new_fault = finding.failed_member.and(Some(fault_since));
+
+    if was_firing && finding.may_be_outdated && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
         alarm.sight.mark_outdated(Some("a good value has waited at the broker, and may be too old"));
     }
-    let is_outdated =
-        finding.verdict != Verdict::Wrong && (awaits_member || is_too_old || alarm.is_newer_than(&finding));
-    let lacked_value = alarm.sight.cause == Some(Cause::CannotTell);
-    let verdict = match finding.verdict {
-        _ if is_outdated => Verdict::Unknown,
-        // `until` applies only after a crossed limit.
-        Verdict::Between if lacked_value && !alarm.was_beyond_limit && finding.sight.value.is_some() => Verdict::Right,
-        verdict => verdict,
-    };
+
+    let verdict = trusted_verdict(alarm, rule, &finding, fault_since, now);
     let grace = if finding.has_finder { FINDER_GRACE } else { Duration::ZERO };
     let mut due = due(alarm.since, rule, &finding, now) + grace;
-    if !is_ringing && let Some(lost) = value_lost_at(alarm, &finding, now) {
+    if !was_firing && let Some(lost) = value_lost_at(alarm, &finding, now) {
         due = due.max(lost + retry_grace(rule, &finding));
     }
     let Some(next) = next_state(alarm.state, verdict, due, now) else { return false };
+
     match verdict {
         Verdict::Unknown => {}
         Verdict::Right => {
@@ -655,38 +728,29 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         }
         Verdict::Between => {
             // It still fires for the earlier cause.
-            let cause = alarm.sight.cause;
-            let limit = alarm.sight.limit;
+            let Observation { cause, limit, .. } = alarm.sight;
             let detail = rule.rule().until.map(|until| format!("not yet back at {until}").into());
             alarm.sight = Observation { cause, limit, detail, ..finding.sight };
             alarm.unsure = None;
         }
-        Verdict::Wrong if is_ringing && !alarm.is_provisional() && finding.sight.cause != alarm.sight.cause => {
+        Verdict::Wrong if was_firing && !alarm.is_provisional() && finding.sight.cause != alarm.sight.cause => {
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
-            if !lacked_value {
+            if alarm.sight.cause != Some(Cause::CannotTell) {
                 note_lost_value(alarm, rule, &finding, now);
             }
         }
         Verdict::Wrong => {
-            if let Some(since) = alarm.interrupted.take_if(|since| finding.evidence.is_some_and(|time| *since <= time))
-            {
-                alarm.since = since.min(now);
-                alarm.seen = None;
-                alarm.notify(now);
-            }
-            if alarm.is_unverified && !alarm.is_newer_than(&finding) {
-                alarm.is_unverified = false;
-                if alarm.seen.is_none() && alarm.told.values().any(Delivery::is_known) {
-                    alarm.notify(now);
-                }
-            }
+            notify_if_confirmed(alarm, &finding, now);
+
             alarm.was_beyond_limit |= alarm.sight.is_beyond_limit() && !finding.sight.is_beyond_limit();
-            if is_ringing || next == State::Ringing || finding.sight.is_beyond_limit() {
+            if was_firing || next == State::Ringing || finding.sight.is_beyond_limit() {
                 alarm.unsure = None;
             }
             alarm.sight = finding.sight;
-            alarm.note_problems(rule, finding.problems, new_fault, now);
+            alarm.note_problems(rule, finding.problems, fault_since, now);
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
+
+            // The condition has recurred, so the alarm stands for an excursion from now on.
             if alarm.is_provisional() {
                 alarm.since = finding.since.unwrap_or(now).min(now);
                 alarm.rang = Some(now);
@@ -695,7 +759,8 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             }
         }
     }
-    if is_ringing {
+
+    if was_firing {
         repeat(alarm, rule, now);
     } else if next == State::Ringing {
         fire(alarm, now, last);
@@ -703,14 +768,52 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     true
 }
 
+/// A finding's verdict as far as it counts for an alarm. A sensor of its group may have failed at `fault_since`.
+fn trusted_verdict(alarm: &Alarm, rule: &Checked, finding: &Finding, fault_since: Wall, now: Wall) -> Verdict {
+    if finding.verdict == Verdict::Wrong {
+        return Verdict::Wrong;
+    }
+
+    // The sensor that has just failed may be the one for which the alarm fires.
+    let awaits_member = rule.delay().is_zero() && finding.failed_member.is_some_and(|grace| now < fault_since + grace);
+    let is_too_old = alarm.is_firing() && finding.may_be_outdated;
+    if awaits_member || is_too_old || alarm.is_newer_than(finding) {
+        return Verdict::Unknown;
+    }
+
+    // `until` applies only after a crossed limit.
+    let has_only_lacked_value = alarm.sight.cause == Some(Cause::CannotTell) && !alarm.was_beyond_limit;
+    if finding.verdict == Verdict::Between && has_only_lacked_value && finding.sight.value.is_some() {
+        return Verdict::Right;
+    }
+    finding.verdict
+}
+
+/// Sends an alarm again if a violation shows that it holds after an interruption, or after a merge.
+fn notify_if_confirmed(alarm: &mut Alarm, finding: &Finding, now: Wall) {
+    if let Some(since) = alarm.interrupted.take_if(|since| finding.evidence.is_some_and(|time| *since <= time)) {
+        alarm.since = since.min(now);
+        alarm.seen = None;
+        alarm.notify(now);
+    }
+
+    if alarm.is_unverified && !alarm.is_newer_than(finding) {
+        alarm.is_unverified = false;
+        if alarm.seen.is_none() && alarm.told.values().any(Delivery::is_known) {
+            alarm.notify(now);
+        }
+    }
+}
+
 /// Sends a firing alarm again when its acknowledgement expires, and at the rule's interval while it has none.
 pub(crate) fn repeat(alarm: &mut Alarm, rule: &Checked, now: Wall) {
-    let has_passed = |since: Option<Wall>, ms: u64| since.is_none_or(|since| since + Duration::from_millis(ms) <= now);
     let (since, interval_ms) = match alarm.seen {
         Some(seen) => (Some(seen), rule.rule().seen_for_ms),
         None => (alarm.news_at, rule.rule().repeat_ms),
     };
-    if interval_ms.is_some_and(|ms| has_passed(since, ms)) {
+
+    let Some(interval) = interval_ms.map(Duration::from_millis) else { return };
+    if since.is_none_or(|since| since + interval <= now) {
         alarm.seen = None;
         alarm.notify(now);
     }
@@ -775,16 +878,20 @@ pub(super) fn resolve(alarm: &mut Alarm, observation: Observation, evidence: Opt
 
 /// Ends an alarm. One that never fired is dropped.
 pub(super) fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
-    if alarm.state == State::Waiting {
+    if alarm.is_pending() {
         return false;
     }
+
     alarm.state = State::Over;
     alarm.over = Some(now);
     alarm.ended = ending;
     alarm.unsure = None;
+
     if alarm.silenced {
         // Repeats that the silence held back are dropped.
-        alarm.told.values_mut().filter(|it| it.is_known()).for_each(|delivery| delivery.news = alarm.news);
+        for delivery in alarm.told.values_mut().filter(|delivery| delivery.is_known()) {
+            delivery.news = alarm.news;
+        }
     }
     // A silenced alarm lists only receivers that were due before the silence. A delivery to them may be in flight.
     if !alarm.silenced || alarm.told.values().any(|delivery| !delivery.is_known()) {

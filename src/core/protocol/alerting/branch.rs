@@ -4,12 +4,13 @@
 //! has to know of it is listed as incidents all along.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::alarm::about::Cause;
 use crate::alarm::evaluation::Verdict;
 use crate::alarm::incident::Incident;
 use crate::alarm::notification::{Receipt, Receipts};
-use crate::alarm::state::{Alarm, Alarms, Delivery, State};
+use crate::alarm::state::{Alarm, Alarms, Delivery, State, is_later};
 use crate::alerting::Inputs;
 use crate::alerting::shared_backlog::SharedBacklog;
 use crate::id::NodeId;
@@ -18,6 +19,8 @@ use crate::time::{Now, Wall};
 use crate::vec_map::VecMap;
 use crate::work::Looked;
 
+/// Unconfirmed evaluation begins after this time without a leader. An election is over sooner.
+pub(super) const UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of delivered episodes that are remembered.
 const DELIVERED_MAX: usize = 256;
 
@@ -36,7 +39,7 @@ pub(super) struct Branch {
     pub delivered: BTreeSet<(u64, NodeId)>,
     shared_backlog: SharedBacklog,
     /// The receivers that its alarms cannot reach, if there are any.
-    pub flaws: Option<RuleWarnings>,
+    pub warnings: Option<RuleWarnings>,
 }
 
 impl Branch {
@@ -49,7 +52,7 @@ impl Branch {
             sent: Vec::new(),
             delivered: BTreeSet::new(),
             shared_backlog: SharedBacklog::new(committed),
-            flaws: None,
+            warnings: None,
         }
     }
 
@@ -61,21 +64,24 @@ impl Branch {
     /// Before an evaluation is applied: takes the receipts, and distrusts what a minority cannot know.
     pub(super) fn prepare(&mut self, now: Now, receipts: Receipts, evaluation: &mut Looked) {
         self.shared_backlog.repeat_newer_alarms(&mut self.alarms, now);
+
         // A minority may lack the sensors that triggered an agreed alarm, so a partial group does not resolve it.
         let agreed = self.alarms.alarms.iter().filter(|alarm| alarm.is_on() && self.is_agreed(alarm));
         let agreed: BTreeSet<_> = agreed.map(|alarm| (&alarm.rule, &alarm.about)).collect();
-        for ((at, about), finding) in &mut evaluation.found {
+        for ((index, about), finding) in &mut evaluation.found {
             if finding.is_partial
                 && finding.verdict == Verdict::Right
-                && agreed.contains(&(&evaluation.rules[*at].rule().name, about))
+                && agreed.contains(&(&evaluation.rules[*index].rule().name, about))
             {
                 finding.verdict = Verdict::Unknown;
             }
         }
-        let agreed = receipts.marks.into_iter().filter(|mark| mark.number <= self.last_agreed);
+
+        let agreed = receipts.marks.into_iter().filter(|receipt| receipt.number <= self.last_agreed);
         self.alarms.apply_receipts(&agreed.chain(receipts.unconfirmed).chain(self.sent.drain(..)).collect::<Vec<_>>());
+
         let delivered = self.alarms.alarms.iter().filter(|alarm| alarm.is_delivered());
-        self.delivered.extend(delivered.filter_map(|it| Some((it.episode?, it.about.sensor_key()?.origin))));
+        self.delivered.extend(delivered.filter_map(|alarm| Some((alarm.episode?, alarm.about.sensor_key()?.origin))));
         while self.delivered.len() > DELIVERED_MAX {
             self.delivered.pop_first();
         }
@@ -84,12 +90,16 @@ impl Branch {
     /// After an evaluation was applied: updates what is shown, and which receivers cannot be reached.
     pub(super) fn finish(&mut self, inputs: &Inputs<'_>, now: Wall) {
         self.shown = self.alarms.clone();
-        self.shown.alarms.iter_mut().for_each(|it| it.number = it.number.filter(|it| *it <= self.last_agreed));
+        for alarm in &mut self.shown.alarms {
+            alarm.number.take_if(|number| *number > self.last_agreed);
+        }
+
         let mut undelivered = self.alarms.undelivered(now);
-        let deliveries =
-            |receiver: &str| self.alarms.alarms.iter().any(|it| self.is_ours(inputs, it.told.get(receiver)));
-        undelivered.retain(|receiver, _| deliveries(receiver));
-        self.flaws = (!undelivered.is_empty()).then(|| RuleWarnings {
+        undelivered.retain(|receiver, _| {
+            let mut deliveries = self.alarms.alarms.iter().filter_map(|alarm| alarm.told.get(*receiver));
+            deliveries.any(|delivery| self.is_ours(inputs, delivery))
+        });
+        self.warnings = (!undelivered.is_empty()).then(|| RuleWarnings {
             undelivered: RuleWarnings::listed(undelivered),
             reaches_others: !self.alarms.reaches_nobody(now),
             ..RuleWarnings::default()
@@ -97,36 +107,47 @@ impl Branch {
     }
 
     /// Whether this gateway sends or requests a notification. It has no receipts for the others.
-    fn is_ours(&self, inputs: &Inputs<'_>, delivery: Option<&Delivery>) -> bool {
-        delivery.is_some_and(|delivery| match &delivery.by {
+    fn is_ours(&self, inputs: &Inputs<'_>, delivery: &Delivery) -> bool {
+        match &delivery.by {
             Some(by) if !inputs.cluster.is_remote(by) => by == inputs.me(),
             _ => self.requests_remote,
-        })
+        }
+    }
+
+    /// Whether a receiver lacks an alarm, and no other live gateway is to send it.
+    fn is_unsent(&self, inputs: &Inputs<'_>, delivery: &Delivery) -> bool {
+        let has_sender = delivery.by.as_ref().is_some_and(|by| inputs.is_alive(by));
+        !delivery.is_known() && (!has_sender || self.is_ours(inputs, delivery))
     }
 
     /// The acknowledgements, pending alarms and unsent alarms that no document has. The limits of sensors are left to
     /// their own gateways (W12).
     pub(super) fn incidents(&self, inputs: &Inputs<'_>) -> Vec<Incident> {
         let region = &inputs.params.region;
-        let agreed: VecMap<_, _> = inputs.committed.alarms.iter().map(|it| ((it.number, it.rang), it.seen)).collect();
+        let acknowledged: VecMap<_, _> =
+            inputs.committed.alarms.iter().map(|alarm| ((alarm.number, alarm.rang), alarm.seen)).collect();
+
         let mut incidents = Vec::new();
         for alarm in self.alarms.alarms.iter().filter(|alarm| !alarm.is_provisional()) {
             let is_new = !self.is_agreed(alarm) && alarm.episode.is_none();
             let has_evidence = is_new && has_evidence(inputs, alarm);
+
+            // A pending alarm or an acknowledgement, which has no receiver.
             let is_listed = match alarm.state {
-                State::Waiting => has_evidence && alarm.about.sensor.is_none() || is_own_absence(inputs, alarm),
-                State::Ringing => alarm.seen > agreed.get(&(alarm.number, alarm.rang)).copied().flatten(),
+                State::Waiting => (has_evidence && alarm.about.sensor.is_none()) || is_own_absence(inputs, alarm),
+                State::Ringing => {
+                    is_later(alarm.seen, acknowledged.get(&(alarm.number, alarm.rang)).copied().flatten())
+                }
                 State::Over | State::Unknown => false,
             };
-            incidents.extend(is_listed.then(|| Incident::unsent(region, "", alarm)));
+            if is_listed {
+                incidents.push(Incident::unsent(region, "", alarm));
+            }
+
             // A lost gateway gives the evidence only when it has restarted.
-            if has_evidence || (is_new && alarm.about.gateway.is_some()) {
-                let is_unsent = |it: &Delivery| {
-                    let has_sender = it.by.as_ref().is_some_and(|by| inputs.is_alive(by));
-                    !it.is_known() && (!has_sender || self.is_ours(inputs, Some(it)))
-                };
-                let unsent = alarm.told.iter().filter(|(_, delivery)| is_unsent(delivery));
-                for (to, _) in unsent {
+            let may_get_evidence = is_new && alarm.about.gateway.is_some();
+            if has_evidence || may_get_evidence {
+                for (to, _) in alarm.told.iter().filter(|(_, delivery)| self.is_unsent(inputs, delivery)) {
                     let mut incident =
                         Incident { lacks_evidence: !has_evidence, ..Incident::unsent(region, to, alarm) };
                     incident.alarm.over = incident.alarm.over.or(restart_of_subject(inputs, alarm));

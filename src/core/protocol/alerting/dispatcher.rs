@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::notification::{DELEGATED_MAX, Delegations, Notification, Receipt, Receipts};
-use crate::alarm::state::{Ending, State};
+use crate::alarm::state::Ending;
 use crate::alerting::branch::Branch;
 use crate::alerting::receivers::Receivers;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::cx::Cx;
 use crate::effect::Effect;
-use crate::id::{Index, NodeId, RegionId, Term};
+use crate::id::{Index, NodeId, RegionId};
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::LeaderClaim;
@@ -69,7 +69,8 @@ struct DeliveryId {
 
 #[derive(Debug)]
 struct StoredReceipt {
-    mark: Receipt,
+    receipt: Receipt,
+    /// When its region last lacked it.
     last_needed: Option<Mono>,
 }
 
@@ -85,69 +86,82 @@ impl DeliveryId {
 }
 
 impl Dispatcher {
+    /// Sends what is due. `branch` is this gateway's table while there is no leader.
     pub(super) fn tick(
         &mut self,
         cx: &mut Cx<'_>,
         inputs: &Inputs<'_>,
-        unconfirmed: Option<&Branch>,
+        branch: Option<&Branch>,
         of_lost_regions: Vec<Notification>,
         facts: &mut Vec<Fact>,
     ) {
         // While the newest document is from before our start, its notifications may have been sent already.
-        let is_current = *self.index_at_start.get_or_insert(inputs.index) < inputs.index;
+        let index_at_start = *self.index_at_start.get_or_insert(inputs.index);
+        let is_current = inputs.index.is_some_and(|index| index_at_start.is_none_or(|at_start| at_start < index));
         let is_starting = cx.now.mono < *self.first_tick.get_or_insert(cx.now.mono) + START_DELAY;
         self.receivers.review(inputs);
-        let (mut own, remote) = due(inputs, unconfirmed, is_current);
+
+        let (mut own, remote) = due(inputs, branch, is_current);
         if !self.is_stopping {
             request_remote(inputs, remote, facts);
         }
+
         // A hub that has lost its store gets no document, and its sites still need it as their sender.
         let lacks_ledger = inputs.index.is_none() && inputs.leadership == Leadership::None;
-        if !is_current && unconfirmed.is_none() && !lacks_ledger {
+        if !is_current && branch.is_none() && !lacks_ledger {
             // In an idle region, the next document may be a minute away.
             if inputs.leadership == Leadership::Own && !inputs.params.alarms.sends.is_empty() {
                 facts.push(Fact::CheckpointSoon);
             }
             return;
         }
+
         own.extend(requested_of_us(inputs).into_iter().chain(of_lost_regions));
         self.update_receipts(cx.now.mono, inputs, &own);
         self.publish_receipts(inputs, facts);
-        let undelivered =
-            own.iter().filter(|it| is_firing_request(it) && self.receivers.is_reported(&it.to) && !self.is_sent(it));
-        let regions: BTreeSet<&RegionId> = undelivered.filter_map(|it| it.region.as_ref()).collect();
-        self.has_undelivered_request =
-            !regions.is_empty() && !regions.is_subset(&inputs.live_regions().iter().collect());
+        self.has_undelivered_request = self.fails_for_lost_region(inputs, &own);
         self.find_requested_after_hours(&own);
-        for notification in own.into_iter().filter(|it| !is_starting || it.region.is_none()) {
-            self.send(cx, notification);
+
+        for notification in own {
+            if !is_starting || notification.region.is_none() {
+                self.send(cx, notification);
+            }
         }
     }
 
+    /// Whether a firing alarm of a region without a live gateway waits for a failing receiver.
+    fn fails_for_lost_region(&self, inputs: &Inputs<'_>, due: &[Notification]) -> bool {
+        let requests = due.iter().filter(|notification| is_firing_request(notification));
+        let undelivered = requests.filter(|request| self.receivers.is_reported(&request.to) && !self.is_sent(request));
+        let regions: BTreeSet<&RegionId> = undelivered.filter_map(|request| request.region.as_ref()).collect();
+        !regions.is_empty() && !regions.is_subset(&inputs.live_regions().iter().collect())
+    }
+
     fn find_requested_after_hours(&mut self, due: &[Notification]) {
-        let current = due.iter().filter(|it| is_firing_request(it)).cloned().collect();
+        let current = due.iter().filter(|notification| is_firing_request(notification)).cloned().collect();
         let earlier = std::mem::replace(&mut self.recent_requests, current);
-        let is_off_hours = |it: &&Notification| self.receivers.off_hours.contains(&it.to);
+        let requests = earlier.iter().chain(&self.recent_requests);
         self.requested_after_hours =
-            earlier.iter().chain(&self.recent_requests).filter(is_off_hours).cloned().collect();
+            requests.filter(|request| self.receivers.off_hours.contains(&request.to)).cloned().collect();
     }
 
     fn is_sent(&self, notification: &Notification) -> bool {
-        self.receipts.get(&DeliveryId::of(notification)).is_some_and(|receipt| receipt.mark.covers(notification))
+        self.receipts.get(&DeliveryId::of(notification)).is_some_and(|stored| stored.receipt.covers(notification))
     }
 
     /// Sends a notification, unless that is done or under way, or the receiver takes none now.
     fn send(&mut self, cx: &mut Cx<'_>, notification: Notification) {
         let id = DeliveryId::of(&notification);
         let is_sent = self.is_sent(&notification);
-        let is_new_alarm = notification.alarm.state == State::Ringing || notification.alarm.ended == Some(Ending::Past);
+        let is_new_alarm = notification.alarm.is_firing() || notification.alarm.ended == Some(Ending::Past);
         let must_wait = self.receivers.is_waiting(&id.receiver, cx.now.mono)
             || (is_new_alarm && self.receivers.off_hours.contains(&id.receiver));
+
         if !is_sent && !must_wait && self.in_flight.insert(id.clone()) {
             if self.receivers.was_reported(&id.receiver, cx.now.mono) {
                 self.retried.insert(id);
             }
-            if notification.unconfirmed && notification.alarm.state == State::Ringing {
+            if notification.unconfirmed && notification.alarm.is_firing() {
                 self.started_unconfirmed.push(notification.clone());
             }
             cx.fx.push(Effect::Tell { letter: Box::new(notification) });
@@ -174,11 +188,14 @@ impl Dispatcher {
         if outcome.is_err() {
             return;
         }
-        self.receipts
-            .insert(id.clone(), StoredReceipt { mark: notification.receipt(now.wall, Ok(())), last_needed: None });
+
+        let receipt = notification.receipt(now.wall, Ok(()));
+        self.receipts.insert(id.clone(), StoredReceipt { receipt, last_needed: None });
+        // This gateway's own branch takes the receipt directly.
         if id.is_unconfirmed && id.region.is_none() {
             return;
         }
+
         if is_firing_request(notification) {
             self.recent_requests.push(notification.clone());
         }
@@ -190,15 +207,15 @@ impl Dispatcher {
 
     /// Restores the receipts that this gateway published before its start.
     pub(crate) fn recall(&mut self, earlier: Receipts) {
-        for (is_unconfirmed, marks) in [(false, earlier.marks), (true, earlier.unconfirmed)] {
-            for mark in marks {
+        for (is_unconfirmed, receipts) in [(false, earlier.marks), (true, earlier.unconfirmed)] {
+            for receipt in receipts {
                 let id = DeliveryId {
                     is_unconfirmed,
-                    region: mark.region.clone(),
-                    number: mark.number,
-                    receiver: mark.to.clone(),
+                    region: receipt.region.clone(),
+                    number: receipt.number,
+                    receiver: receipt.to.clone(),
                 };
-                self.receipts.entry(id).or_insert(StoredReceipt { mark, last_needed: None });
+                self.receipts.entry(id).or_insert(StoredReceipt { receipt, last_needed: None });
             }
         }
     }
@@ -209,34 +226,37 @@ impl Dispatcher {
         if self.receipts.is_empty() {
             return;
         }
-        let undocumented = due.iter().filter(|it| it.unconfirmed || it.region.is_some());
+
+        let undocumented = due.iter().filter(|notification| notification.unconfirmed || notification.region.is_some());
         let due: VecSet<DeliveryId> = undocumented.map(DeliveryId::of).collect();
         let alarms: VecMap<_, _> = inputs.committed.alarms.iter().map(|alarm| (alarm.number, alarm)).collect();
         let has_room = self.receipts.len() <= RETAINED_MAX;
-        self.receipts.retain(|id, receipt| {
-            let is_unnoted = match (&id.region, id.is_unconfirmed) {
+
+        self.receipts.retain(|id, stored| {
+            let is_unrecorded = match (&id.region, id.is_unconfirmed) {
                 (Some(_), _) => due.contains(id),
                 (None, true) => return due.contains(id),
                 (None, false) => {
                     let delivery = alarms.get(&Some(id.number)).and_then(|alarm| alarm.told.get(&id.receiver));
-                    delivery.is_some_and(|delivery| delivery.news < receipt.mark.news)
+                    delivery.is_some_and(|delivery| delivery.news < stored.receipt.news)
                 }
             };
-            if is_unnoted {
+            if is_unrecorded {
                 self.unrecorded.insert(id.clone());
-                receipt.last_needed = Some(now);
+                stored.last_needed = Some(now);
                 return true;
             }
-            let is_recent = now < *receipt.last_needed.get_or_insert(now) + RECEIPT_RETAINED;
+
+            let is_recent = now < *stored.last_needed.get_or_insert(now) + RECEIPT_RETAINED;
             id.region.is_some() && !id.is_unconfirmed && has_room && is_recent
         });
     }
 
     fn publish_receipts(&self, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         // Agreed receipts may stay in the entry. Unconfirmed ones could be misattributed to the next leaderless period.
-        let has_unconfirmed =
-            || inputs.replica.system(inputs.me()).is_some_and(|it: Receipts| !it.unconfirmed.is_empty());
-        if !self.unrecorded.is_empty() || has_unconfirmed() {
+        if !self.unrecorded.is_empty()
+            || inputs.replica.system::<Receipts>(inputs.me()).is_some_and(|published| !published.unconfirmed.is_empty())
+        {
             inputs.publish_if_changed(&self.unrecorded_receipts(), facts);
         }
     }
@@ -245,18 +265,19 @@ impl Dispatcher {
     /// time.
     fn unrecorded_receipts(&self) -> Receipts {
         let mut unrecorded: Vec<_> =
-            self.unrecorded.iter().filter_map(|id| Some((id, &self.receipts.get(id)?.mark))).collect();
-        unrecorded.sort_by_key(|(_, mark)| std::cmp::Reverse(mark.at));
-        let fitting = Receipts::first(&unrecorded.iter().map(|(_, mark)| (*mark).clone()).collect::<Vec<_>>());
-        let mut marks = Receipts::default();
-        for ((id, _), mark) in unrecorded.into_iter().zip(fitting.marks) {
+            self.unrecorded.iter().filter_map(|id| Some((id, &self.receipts.get(id)?.receipt))).collect();
+        unrecorded.sort_by_key(|(_, receipt)| std::cmp::Reverse(receipt.at));
+        let fitting = Receipts::first(&unrecorded.iter().map(|(_, receipt)| (*receipt).clone()).collect::<Vec<_>>());
+
+        let mut receipts = Receipts::default();
+        for ((id, _), receipt) in unrecorded.into_iter().zip(fitting.marks) {
             if id.is_unconfirmed {
-                marks.unconfirmed.push(mark);
+                receipts.unconfirmed.push(receipt);
             } else {
-                marks.marks.push(mark);
+                receipts.marks.push(receipt);
             }
         }
-        marks
+        receipts
     }
 }
 
@@ -266,14 +287,15 @@ fn is_firing_request(notification: &Notification) -> bool {
 }
 
 /// The notifications of this region that this gateway sends, and those that it requests of other regions.
-fn due(inputs: &Inputs<'_>, unconfirmed: Option<&Branch>, is_current: bool) -> (Vec<Notification>, Vec<Notification>) {
+fn due(inputs: &Inputs<'_>, branch: Option<&Branch>, is_current: bool) -> (Vec<Notification>, Vec<Notification>) {
     let mut own = Vec::new();
     let mut remote = Vec::new();
     let requests = inputs.has_other_regions && inputs.leadership == Leadership::Own;
     let mut deliveries = inputs.committed.alarms.iter().flat_map(|alarm| alarm.told.values());
-    if unconfirmed.is_none() && !deliveries.any(|delivery| requests || delivery.by.as_ref() == Some(inputs.me())) {
+    if branch.is_none() && !deliveries.any(|delivery| requests || delivery.by.as_ref() == Some(inputs.me())) {
         return (own, remote);
     }
+
     let prefix = if inputs.has_other_regions { format!("{}:", inputs.params.region) } else { String::new() };
     // The newest agreed notification of each delivery that a gateway of this region sends, also without a leader.
     let mut agreed = BTreeMap::new();
@@ -284,7 +306,7 @@ fn due(inputs: &Inputs<'_>, unconfirmed: Option<&Branch>, is_current: bool) -> (
                 remote.push(notification);
             }
         } else if inputs.is_alive(&notification.by) && (is_current || !is_own) {
-            if unconfirmed.is_some() {
+            if branch.is_some() {
                 agreed.insert(DeliveryId::of(&notification), notification.alarm.news);
             }
             if is_own {
@@ -292,17 +314,19 @@ fn due(inputs: &Inputs<'_>, unconfirmed: Option<&Branch>, is_current: bool) -> (
             }
         }
     }
-    let Some(unconfirmed) = unconfirmed else { return (own, remote) };
-    for mut notification in unconfirmed.alarms.notifications(&prefix) {
-        if !unconfirmed.is_agreed(&notification.alarm) {
+
+    let Some(branch) = branch else { return (own, remote) };
+    for mut notification in branch.alarms.notifications(&prefix) {
+        if !branch.is_agreed(&notification.alarm) {
             notification.id.clear();
-        } else if agreed.get(&DeliveryId::of(&notification)) >= Some(&notification.alarm.news) {
+        } else if agreed.get(&DeliveryId::of(&notification)).is_some_and(|news| *news >= notification.alarm.news) {
             continue;
         }
+
         notification.unconfirmed = true;
         if notification.by == *inputs.me() {
             own.push(notification);
-        } else if unconfirmed.requests_remote && inputs.cluster.is_remote(&notification.by) {
+        } else if branch.requests_remote && inputs.cluster.is_remote(&notification.by) {
             remote.push(notification);
         }
     }
@@ -312,7 +336,10 @@ fn due(inputs: &Inputs<'_>, unconfirmed: Option<&Branch>, is_current: bool) -> (
 /// Publishes the notifications that gateways of other regions are to send. The limited slots are filled round-robin by
 /// receiver, so that a failing receiver does not block the others.
 fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, facts: &mut Vec<Fact>) {
-    notifications.sort_by_key(|it| (std::cmp::Reverse(it.alarm.severity.unwrap_or_default()), !it.alarm.is_on()));
+    notifications.sort_by_key(|Notification { alarm, .. }| {
+        (std::cmp::Reverse(alarm.severity.unwrap_or_default()), !alarm.is_on())
+    });
+
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut ranked = Vec::new();
     for notification in notifications {
@@ -321,12 +348,14 @@ fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, fac
         ranked.push((*count, Notification { region: Some(inputs.params.region.clone()), ..notification }));
     }
     ranked.sort_by_key(|(rank, _)| *rank);
+
     let first = ranked.into_iter().take(DELEGATED_MAX).map(|(_, notification)| notification);
     let (unconfirmed, letters) = first.partition(|notification| notification.unconfirmed);
     let mut request = Delegations { letters, unconfirmed };
+
     // Do not republish over a metered uplink if only the measured values have changed.
     if let Some(before) = inputs.replica.system::<Delegations>(inputs.me()) {
-        let identity = |it: &Notification| (DeliveryId::of(it), it.by.clone(), it.alarm.rang, it.alarm.news);
+        let identity = |one: &Notification| (DeliveryId::of(one), one.by.clone(), one.alarm.rang, one.alarm.news);
         if before.unconfirmed.iter().map(identity).eq(request.unconfirmed.iter().map(identity)) {
             request.unconfirmed = before.unconfirmed;
         }
@@ -340,28 +369,34 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
         return Vec::new();
     }
     let mut requested = Vec::new();
+
     for (origin, request) in inputs.replica.system_values::<Delegations>() {
-        // A leader that has died cannot withdraw its requests, and its claim may expire before they do.
-        let is_superseded = |region: &RegionId| {
-            let term = inputs.replica.system(origin).map(|claim: LeaderClaim| claim.term);
-            (term.is_some() || !inputs.is_alive(origin)) && term < newest_term(inputs, region, origin)
-        };
-        if !request.letters.first().and_then(|it| it.region.as_ref()).is_some_and(is_superseded) {
+        let region = request.letters.first().and_then(|notification| notification.region.as_ref());
+        if !region.is_some_and(|region| is_superseded(inputs, origin, region)) {
             requested.extend(request.letters);
         }
         if inputs.is_alive(origin) {
             requested.extend(request.unconfirmed);
         }
     }
-    requested
-        .retain(|it| it.by == *inputs.me() && it.region.as_ref().is_some_and(|region| *region != inputs.params.region));
+
+    requested.retain(|Notification { by, region, .. }| {
+        by == inputs.me() && region.as_ref().is_some_and(|region| *region != inputs.params.region)
+    });
     requested
 }
 
-/// The highest term in which a gateway has claimed to lead a region. Against a live `claimant`, only live gateways
-/// count.
-fn newest_term(inputs: &Inputs<'_>, region: &RegionId, claimant: &NodeId) -> Option<Term> {
-    let counts = |node: &NodeId| inputs.is_alive(node) || !inputs.is_alive(claimant);
-    let claims = inputs.replica.system_values::<LeaderClaim>();
-    claims.filter(|(node, claim)| claim.region == *region && counts(node)).map(|(_, claim)| claim.term).max()
+/// Whether another gateway has claimed to lead a region in a later term. A leader that has died cannot withdraw its
+/// requests, and its claim may expire before they do.
+fn is_superseded(inputs: &Inputs<'_>, leader: &NodeId, region: &RegionId) -> bool {
+    let term = inputs.replica.system(leader).map(|claim: LeaderClaim| claim.term);
+    let is_alive = inputs.is_alive(leader);
+    if is_alive && term.is_none() {
+        return false;
+    }
+
+    // Against a live leader, only live gateways count.
+    let claims = inputs.replica.system_values::<LeaderClaim>().filter(|(node, _)| !is_alive || inputs.is_alive(node));
+    let mut terms = claims.filter(|(_, claim)| claim.region == *region).map(|(_, claim)| claim.term);
+    terms.any(|other| term.is_none_or(|term| term < other))
 }

@@ -1,4 +1,4 @@
-//! Follows the pending alarms of groups through the backlog of this gateway's downtime (W11).
+//! Follows the pending alarms of groups through the upload of the readings of this gateway's downtime (W11).
 //!
 //! The evaluator has only the newest reading of each sensor, so it cannot see that a value was good in between.
 
@@ -9,13 +9,14 @@ use serde::{Deserialize, Serialize};
 use crate::alarm::episode::{Episode, Series};
 use crate::alarm::state::{Alarm, Alarms, State};
 use crate::alerting::Inputs;
-use crate::alerting::members::RECEIVED_WITHIN;
 use crate::time::Wall;
 
-/// A pending alarm goes on in a backlog that begins within this time after its document.
+/// A pending alarm goes on in an upload that begins within this time after its document.
 const INTERRUPTED_VALID: Duration = Duration::from_secs(120);
+/// A gateway lists the arrival of late readings with this precision, since some sensors always lag.
+pub(super) const RECEIVED_WITHIN: Duration = Duration::from_secs(60);
 
-/// What a gateway lists about its backlog.
+/// What a gateway lists about its last upload.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UploadReport {
@@ -50,9 +51,9 @@ impl Downtime {
     /// Takes the alarms of groups whose values are beyond a limit in the newest document, but not for long enough yet.
     pub(super) fn on_start(&mut self, inputs: &Inputs<'_>) {
         let valid = inputs.taken_at.map(|time| time + INTERRUPTED_VALID);
-        let pending = inputs.committed.alarms.iter().filter(|it| it.state == State::Waiting);
-        let of_groups = pending.filter(|it| it.about.group.is_some() && it.sight.is_beyond_limit());
-        self.interrupted = of_groups.map(|it| Episode { valid, ..Episode::of(it, it.since) }).collect();
+        let pending = inputs.committed.alarms.iter().filter(|alarm| alarm.is_pending());
+        let of_groups = pending.filter(|alarm| alarm.about.group.is_some() && alarm.sight.is_beyond_limit());
+        self.interrupted = of_groups.map(|alarm| Episode { valid, ..Episode::of(alarm, alarm.since) }).collect();
     }
 
     /// Late readings have arrived. Returns true if that changes the report.
@@ -73,9 +74,9 @@ impl Downtime {
 
     /// Continues the alarms in a series whose next reading is of this time.
     pub(super) fn resume_in(&mut self, series: &mut Series, time: Wall) {
-        for alarm in self.interrupted.drain(..).filter(|it| it.since <= time && Some(time) <= it.valid) {
+        for alarm in self.interrupted.drain(..).filter(|alarm| alarm.since <= time && alarm.is_valid_at(time)) {
             series.resume(alarm.clone());
-            self.continued.extend(start_in(series, &alarm).map(|since| (alarm, since)));
+            self.continued.extend(series.start_of(&alarm).map(|since| (alarm, since)));
         }
     }
 
@@ -85,8 +86,9 @@ impl Downtime {
         if is_first && series.open.values().any(|episode| episode.about.group.is_some()) {
             self.report.checked = Some(now);
         }
+
         for (alarm, since) in self.continued.drain(..) {
-            let start = start_in(series, &alarm);
+            let start = series.start_of(&alarm);
             if start != Some(since) {
                 self.report.lapsed.push(Episode { until: start.unwrap_or(now), valid: None, ..alarm });
             }
@@ -95,17 +97,11 @@ impl Downtime {
 
     /// Drops the lapsed alarms that a document no longer has.
     pub(super) fn on_document(&mut self, committed: &Alarms) {
-        let is_listed = |lapsed: &Episode| committed.alarms.iter().any(|alarm| has_lapsed(alarm, lapsed));
-        self.report.lapsed.retain(is_listed);
+        self.report.lapsed.retain(|lapsed| committed.alarms.iter().any(|alarm| has_lapsed(alarm, lapsed)));
     }
 }
 
-/// The start of the open episode that is like this one.
-fn start_in(series: &Series, episode: &Episode) -> Option<Wall> {
-    series.open.values().find(|open| open.is_like(episode)).map(|open| open.since)
-}
-
-/// Whether an alarm is still as it was when a backlog has ended it.
+/// Whether an alarm is still as it was when an upload has ended it.
 pub(super) fn has_lapsed(alarm: &Alarm, lapsed: &Episode) -> bool {
     let state = if lapsed.is_pending { State::Waiting } else { State::Ringing };
     (alarm.state, alarm.since, &alarm.rule, &alarm.about) == (state, lapsed.since, &lapsed.rule, &lapsed.about)

@@ -6,16 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::carried;
-use crate::alarm::episode::Episode;
 use crate::alarm::flapping;
 use crate::alarm::notification::{Receipt, Receipts};
 use crate::alarm::rule::{Checked, When};
 use crate::alarm::state::{Alarm, Alarms, Ending};
-use crate::alerting::branch::{Branch, has_evidence};
+use crate::alerting::branch::{Branch, UNCONFIRMED_AFTER, has_evidence};
 use crate::alerting::incidents::Incidents;
 use crate::alerting::intake::Intake;
 use crate::alerting::presence::Presence;
-use crate::alerting::replay::Recent;
+use crate::alerting::replay::{Recent, Replayed};
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::cx::Cx;
 use crate::effect::Effect;
@@ -31,8 +30,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const READINGS_PER_INTERVAL: usize = 10_000;
 /// Maximum number of readings checked individually between two evaluations.
 const CHANGES_MAX: usize = 20_000;
-/// Unconfirmed evaluation begins after this time without a leader. An election is over sooner.
-pub(super) const UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);
 /// A gateway that has just started or joined has the rules after this time.
 const RULES_WITHIN: Duration = Duration::from_secs(60);
 /// Expired readings are kept until the region has had a leader for this long. By then, documents record the alarms
@@ -45,20 +42,24 @@ const UNMATCHED_GRACE: Duration = Duration::from_secs(60);
 pub(super) struct Evaluator {
     /// The alarms as this gateway has evaluated them since it became the leader.
     leading: Option<Alarms>,
-    flaws: Option<RuleWarnings>,
+    warnings: Option<RuleWarnings>,
     /// Since when each rule on sensors or groups has matched nothing.
     unmatched_since: BTreeMap<String, Mono>,
     pub branch: Option<Branch>,
     leaderless_since: Option<Mono>,
-    /// Whether this gateway has evaluated its table, and the episodes that it has found in the readings before.
-    has_replayed: bool,
-    replayed: (Vec<Episode>, Vec<Episode>),
     pub recent: Recent,
+    /// When the next evaluation is due.
     next: Mono,
     /// Whether an evaluation is being computed, and whether the leader has changed since it began.
     is_running: bool,
     is_outdated: bool,
     presence: Presence,
+    readings: Readings,
+}
+
+/// The readings that an evaluation needs besides those of the replica.
+#[derive(Debug, Default)]
+struct Readings {
     /// The readings since the last evaluation, while there is a rule without delay.
     changes: Option<Vec<(Key, Entry)>>,
     /// The readings of the last evaluation, if such a rule watches groups.
@@ -80,23 +81,23 @@ impl Evaluator {
     }
 
     pub(super) fn warnings(&self) -> Option<&RuleWarnings> {
-        self.flaws.as_ref().or_else(|| self.branch.as_ref()?.flaws.as_ref())
+        self.warnings.as_ref().or_else(|| self.branch.as_ref()?.warnings.as_ref())
     }
 
     pub(crate) fn on_leadership_changed(&mut self) {
         self.leading = None;
-        self.flaws = None;
+        self.warnings = None;
         self.unmatched_since.clear();
         self.next = Mono::ZERO;
-        self.has_replayed = false;
+        self.recent.is_replayed = false;
         self.is_outdated = true;
         self.pause();
     }
 
     fn pause(&mut self) {
-        self.changes = None;
-        self.last_entries = Vec::new();
-        self.expired_evaluated = 0;
+        self.readings.changes = None;
+        self.readings.last_entries = Vec::new();
+        self.readings.expired_evaluated = 0;
         self.presence = Presence::default();
     }
 
@@ -104,33 +105,35 @@ impl Evaluator {
     #[inline]
     pub(super) fn on_reading(&mut self, now: Mono, key: &Key, entry: &Entry) {
         self.recent.on_reading(now, key, entry);
-        if let Some(changes) = self.changes.as_mut().filter(|changes| changes.len() < CHANGES_MAX) {
+        if let Some(changes) = self.readings.changes.as_mut().filter(|changes| changes.len() < CHANGES_MAX) {
             changes.push((key.clone(), entry.clone()));
         }
     }
 
     pub(crate) fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
         if !entries.is_empty() {
-            self.expired.drain(..self.expired.len().saturating_sub(CHANGES_MAX));
-            self.expired.extend(entries);
-            self.expired_evaluated = 0;
-            self.expired_until = now + EXPIRED_RETAINED;
+            let readings = &mut self.readings;
+            readings.expired.drain(..readings.expired.len().saturating_sub(CHANGES_MAX));
+            readings.expired.extend(entries);
+            readings.expired_evaluated = 0;
+            readings.expired_until = now + EXPIRED_RETAINED;
         }
     }
 
+    /// Starts an evaluation if one is due, after bringing the table's rules, incidents and gateways up to date.
     pub(super) fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, incidents: &Incidents, facts: &mut Vec<Fact>) {
         self.follow_leadership(cx.now.mono, inputs, facts);
         if self.is_running || cx.now.mono < self.next {
             return;
         }
-        let Some(alarms) = self.leading.as_mut().or(self.branch.as_mut().map(|it| &mut it.alarms)) else {
+        let Some(alarms) = self.leading.as_mut().or(self.branch.as_mut().map(|branch| &mut branch.alarms)) else {
             self.recent.expire(cx.now.mono);
             return self.pause();
         };
-        if !std::mem::replace(&mut self.has_replayed, true) {
-            self.replayed = self.recent.replay(cx.now, inputs, alarms);
-        }
+
+        self.recent.replay_once(cx.now, inputs, alarms);
         self.recent.expire(cx.now.mono);
+
         inputs.update_configs(alarms);
         let before_merge = alarms.last;
         merge(alarms, inputs, incidents, cx.now.wall);
@@ -140,9 +143,10 @@ impl Evaluator {
             // The rule's other receivers may lack a merged alarm, and the next evaluation may end it.
             route(alarms, inputs, &self.presence, before_merge, cx.now.wall);
         }
+
         if rules.is_empty() && alarms.alarms.is_empty() {
             alarms.units.clear();
-            self.flaws = None;
+            self.warnings = None;
             self.next = cx.now.mono + INTERVAL;
             return self.pause();
         }
@@ -153,24 +157,28 @@ impl Evaluator {
         if let Some(branch) = &mut self.branch {
             branch.alarms.apply_receipts(&std::mem::take(&mut branch.sent));
         }
+
         if inputs.leadership == Leadership::None {
-            self.expired_until = now + EXPIRED_RETAINED;
+            self.readings.expired_until = now + EXPIRED_RETAINED;
+            let leaderless_since = *self.leaderless_since.get_or_insert(now);
             // A replacement that is alone in its region has no document of it, but has the rules from the top.
             let knows_rules = inputs.index.is_some() || !inputs.agreed_rules.is_empty();
-            if *self.leaderless_since.get_or_insert(now) + UNCONFIRMED_AFTER <= now && knows_rules {
+            if knows_rules && leaderless_since + UNCONFIRMED_AFTER <= now {
                 facts.push(Fact::ShareCheckpoint);
                 self.go_on_without_leader(inputs);
             }
             return;
         }
+
         self.leaderless_since = None;
         if inputs.leadership == Leadership::Own {
             self.leading_mut(inputs);
         }
         self.is_outdated |= self.branch.take().is_some();
-        if self.expired_until <= now {
-            self.expired = Vec::new();
-            self.expired_evaluated = 0;
+
+        if self.readings.expired_until <= now {
+            self.readings.expired = Vec::new();
+            self.readings.expired_evaluated = 0;
         }
     }
 
@@ -178,7 +186,7 @@ impl Evaluator {
     /// notifies receivers in other regions.
     fn go_on_without_leader(&mut self, inputs: &Inputs<'_>) {
         if self.branch.is_none() {
-            self.has_replayed = false;
+            self.recent.is_replayed = false;
             self.is_outdated = true;
         }
         self.branch.get_or_insert_with(|| Branch::new(inputs.committed)).requests_remote =
@@ -187,7 +195,6 @@ impl Evaluator {
 
     /// Starts an evaluation with a snapshot of the rules' inputs.
     fn start(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, rules: Vec<Checked>) {
-        let is_local = |(key, _): &(Key, Entry)| !inputs.cluster.is_remote(&key.origin);
         let mut entries = Vec::new();
         if rules.iter().any(|rule| !rule.watches_gateways()) {
             let local = inputs
@@ -196,26 +203,31 @@ impl Evaluator {
                 .filter(|(key, _)| !key.channel.is_system() && !inputs.cluster.is_remote(key.origin));
             entries.extend(local.map(|(key, entry)| (key.to_key(), entry.clone())));
         }
-        let changes = std::mem::replace(&mut self.changes, rules.iter().any(Checked::is_instant).then(Vec::new));
+
+        let readings = &mut self.readings;
+        let changes = std::mem::replace(&mut readings.changes, rules.iter().any(Checked::is_instant).then(Vec::new));
         let needs_entries = rules.iter().any(|rule| rule.is_instant() && rule.watches_groups());
         let before =
-            std::mem::replace(&mut self.last_entries, if needs_entries { entries.clone() } else { Vec::new() });
-        let evaluated = std::mem::replace(&mut self.expired_evaluated, self.expired.len());
-        let observations = Sights {
+            std::mem::replace(&mut readings.last_entries, if needs_entries { entries.clone() } else { Vec::new() });
+        let evaluated = std::mem::replace(&mut readings.expired_evaluated, readings.expired.len());
+
+        let is_local = |(key, _): &(Key, Entry)| !inputs.cluster.is_remote(&key.origin);
+        let snapshot = Sights {
             at: cx.now.wall,
             region: inputs.params.region.clone(),
             fusion: (**inputs.fusion).clone(),
             changes: changes.into_iter().flatten().filter(is_local).collect(),
-            expired: self.expired[evaluated..].iter().filter(|expired| is_local(expired)).cloned().collect(),
+            expired: readings.expired[evaluated..].iter().filter(|expired| is_local(expired)).cloned().collect(),
             gateways: self.presence.lost_gateways(),
             regions: self.presence.lost_regions(),
             rules: rules.into(),
             before,
             entries,
         };
+
         self.is_running = true;
         self.is_outdated = false;
-        cx.fx.push(Effect::Compute { work: Work::Look(Box::new(observations)) });
+        cx.fx.push(Effect::Compute { work: Work::Look(Box::new(snapshot)) });
     }
 
     /// Advances the alarms by one step. The leader requests a document, immediately if a notification is due (W3).
@@ -231,11 +243,13 @@ impl Evaluator {
         if self.is_outdated {
             return;
         }
+
         // Ticks are one interval apart: leave slack, so that the next tick does not just miss the deadline.
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
         self.presence.apply(&evaluation.rules, &mut evaluation.found);
         let intake = Intake::new(inputs, &mut evaluation);
-        let replayed = std::mem::take(&mut self.replayed);
+        let replayed = std::mem::take(&mut self.recent.replayed);
+
         if let Some(branch) = &mut self.branch {
             // The branch passes on what these readings show.
             self.recent.clear();
@@ -244,14 +258,18 @@ impl Evaluator {
             branch.finish(inputs, now.wall);
             return incidents.set_unsent(&inputs.params.region, branch.incidents(inputs));
         }
+
         let Some(alarms) = &mut self.leading else { return };
         let mut warnings = warnings(inputs, alarms, &evaluation);
         warnings.overdue = overdue(&mut self.unmatched_since, &warnings, &evaluation.rules, now.mono);
+
         alarms.apply_receipts(&receipts(inputs).marks);
         apply(alarms, inputs, &self.presence, &intake, replayed, evaluation, now.wall);
+
         warnings.undelivered = RuleWarnings::listed(alarms.undelivered(now.wall));
         warnings.reaches_others = !warnings.undelivered.is_empty() && !alarms.reaches_nobody(now.wall);
-        self.flaws = Some(warnings);
+        self.warnings = Some(warnings);
+
         if alarms.has_updates_for(inputs.accepted) {
             facts.push(Fact::CheckpointNow);
         } else if alarms.has_new_pending_for(inputs.accepted) || alarms.remembers_more_than(inputs.accepted) {
@@ -265,18 +283,25 @@ fn merge(alarms: &mut Alarms, inputs: &Inputs<'_>, incidents: &Incidents, now: W
     // An alarm would end at once without its rule. The first document of an epoch has none.
     let awaits_rules = now < inputs.started + RULES_WITHIN
         || inputs.index.is_none_or(|index| index.epoch() > 0 && index == index.epoch_start());
+
     for (node, _) in inputs.replica.of_channel(&carried::channel(0)) {
         if inputs.leadership == Leadership::Own && !inputs.cluster.is_remote(node) {
             let entries = (0..).map_while(|index| inputs.entry(node, &carried::channel(index))?.value.read().ok());
             alarms.take_over(entries, awaits_rules, now);
         }
     }
+
     let mut requests = incidents.of_all_gateways(inputs);
-    requests
-        .retain(|(writer, it)| it.region == inputs.params.region && it.request.as_ref() > alarms.resumed.get(*writer));
+    requests.retain(|(writer, incident)| {
+        let last_merged = alarms.resumed.get(*writer);
+        let is_new = incident.request.is_some_and(|id| last_merged.is_none_or(|last| id > *last));
+        is_new && incident.region == inputs.params.region
+    });
     requests.sort_by_key(|(writer, incident)| (*writer, incident.request));
+
     for of_writer in requests.chunk_by(|(a, _), (b, _)| a == b) {
         for (writer, incident) in of_writer {
+            // Only the last id is recorded, so a writer's later requests wait too.
             if awaits_rules && !alarms.rules_by_name().contains_key(incident.alarm.rule.as_str()) {
                 break;
             }
@@ -288,10 +313,13 @@ fn merge(alarms: &mut Alarms, inputs: &Inputs<'_>, incidents: &Incidents, now: W
 /// The rules as this gateway applies them.
 fn rules_here(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<Checked> {
     let is_here = |name: &str| inputs.local_members().any(|node| node.as_str() == name);
-    let adapted = |rule: Checked| {
-        if inputs.has_other_regions && !rule.is_regional { rule.among_regions(is_here) } else { rule }
-    };
-    alarms.rules().into_iter().map(adapted).collect()
+    let mut rules = alarms.rules();
+    if inputs.has_other_regions {
+        for rule in rules.iter_mut().filter(|rule| !rule.is_regional) {
+            *rule = rule.clone().among_regions(is_here);
+        }
+    }
+    rules
 }
 
 /// Advances a table by an evaluation, and by the episodes that were found outside of it.
@@ -300,7 +328,7 @@ fn apply(
     inputs: &Inputs<'_>,
     presence: &Presence,
     intake: &Intake<'_>,
-    replayed: (Vec<Episode>, Vec<Episode>),
+    replayed: Replayed,
     mut evaluation: Looked,
     now: Wall,
 ) {
@@ -313,59 +341,68 @@ fn apply(
     route(alarms, inputs, presence, 0, now);
 }
 
+/// Ends the alarms that are no longer watched, and advances the others by their findings.
 fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluation: Looked) {
     let Looked { rules, at, mut found, excursions } = evaluation;
-    let region = &inputs.params.region;
     let fixed = rules.iter().filter(|rule| !rule.units.is_empty() && rule.rule().unit.is_none());
     alarms.units = fixed.map(|rule| (rule.rule().name.clone(), rule.units.clone())).collect();
     alarms.add_excursions(&rules, &mut found, excursions);
+
     let by_name: VecMap<&str, &Checked> = rules.iter().map(|rule| (rule.rule().name.as_str(), rule)).collect();
-    alarms.end_where(at, |alarm| {
-        let rule = by_name.get(alarm.rule.as_str())?;
-        if presence.is_closed(&alarm.about) {
-            return Some(Ending::Gone);
-        }
-        if rule.one().as_ref() == Some(&alarm.about)
-            || rule.rule().region.is_some() && rule.rule().region == alarm.about.other_region
-        {
-            // A subject that a rule names explicitly stays missing until the rule changes.
-            return None;
-        }
-        if !rule.matches(region, &alarm.about) {
-            return Some(Ending::RuleRemoved);
-        }
-        (presence.is_removed(inputs, &alarm.about) || is_sensor_removed(inputs, alarm)).then_some(Ending::Gone)
-    });
+    alarms.end_where(at, |alarm| ending(alarm, by_name.get(alarm.rule.as_str())?, inputs, presence));
     alarms.advance(&rules, found, at);
+}
+
+/// Why an alarm ends without a good value, if it does.
+fn ending(alarm: &Alarm, rule: &Checked, inputs: &Inputs<'_>, presence: &Presence) -> Option<Ending> {
+    if presence.is_closed(&alarm.about) {
+        return Some(Ending::Gone);
+    }
+
+    // A subject that a rule names explicitly stays missing until the rule changes.
+    let names_region = rule.rule().region.is_some() && rule.rule().region == alarm.about.other_region;
+    if names_region || rule.one().as_ref() == Some(&alarm.about) {
+        return None;
+    }
+
+    if !rule.matches(&inputs.params.region, &alarm.about) {
+        return Some(Ending::RuleRemoved);
+    }
+    (presence.is_removed(inputs, &alarm.about) || is_sensor_removed(inputs, alarm)).then_some(Ending::Gone)
 }
 
 /// Whether the alarm is about a sensor that an operator has had forgotten, or whose gateway has left the region.
 fn is_sensor_removed(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
     let Some(key) = alarm.about.sensor_key() else { return false };
-    let is_forgotten = || inputs.replica.of_channel(system::forget_key_channel(&key).as_str()).next().is_some();
-    inputs.cluster.is_remote(&key.origin)
-        || (inputs.replica.get(&key).is_none() && (is_forgotten() || inputs.is_removed(&key.origin)))
+    if inputs.cluster.is_remote(&key.origin) {
+        return true;
+    }
+
+    inputs.replica.get(&key).is_none()
+        && (inputs.has_entry_in(system::forget_key_channel(&key).as_str()) || inputs.is_removed(&key.origin))
 }
 
 /// Names the senders of all alarms, and the receivers of those with a number above `after`.
 fn route(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, after: u64, now: Wall) {
-    // What a minority has missed because of a broken link goes to no further receiver.
-    let is_real = |alarm: &Alarm| !alarm.is_unverified || has_evidence(inputs, alarm);
-    let is_due =
-        |alarm: &Alarm, to: &str| alarm.number > Some(after) && is_real(alarm) && presence.is_due(inputs, alarm, to);
+    let is_due = |alarm: &Alarm, to: &str| {
+        // What a minority has missed because of a broken link goes to no further receiver.
+        alarm.is_numbered_above(after)
+            && (!alarm.is_unverified || has_evidence(inputs, alarm))
+            && presence.is_due(inputs, alarm, to)
+    };
     inputs.route(alarms, &inputs.params.region, is_due, now);
 }
 
 /// The receipts that gateways have published for this region. Each region has numbers of its own.
 fn receipts(inputs: &Inputs<'_>) -> Receipts {
     let mut all = Receipts::default();
-    for (node, marks) in inputs.replica.system_values::<Receipts>() {
-        let is_ours = |mark: &Receipt| match &mark.region {
+    for (node, published) in inputs.replica.system_values::<Receipts>() {
+        let is_ours = |receipt: &Receipt| match &receipt.region {
             Some(region) => *region == inputs.params.region,
             None => !inputs.cluster.is_remote(node),
         };
-        all.marks.extend(marks.marks.into_iter().filter(is_ours));
-        all.unconfirmed.extend(marks.unconfirmed.into_iter().filter(is_ours));
+        all.marks.extend(published.marks.into_iter().filter(is_ours));
+        all.unconfirmed.extend(published.unconfirmed.into_iter().filter(is_ours));
     }
     all
 }
@@ -385,18 +422,21 @@ fn overdue(
 
 /// The rules that match nothing, and those with a receiver that no live gateway has.
 fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWarnings {
-    let matched: VecSet<usize> = evaluation.found.keys().map(|(at, _)| *at).collect();
-    let reached: VecSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
     let mut warnings = RuleWarnings::default();
-    for (_, rule) in evaluation.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(WARNINGS_MAX) {
+    let matched: VecSet<usize> = evaluation.found.keys().map(|(index, _)| *index).collect();
+    let unmatched = evaluation.rules.iter().enumerate().filter(|(index, _)| !matched.contains(index));
+    for (_, rule) in unmatched.take(WARNINGS_MAX) {
         let list = if rule.is_regional { &mut warnings.unmatched_here } else { &mut warnings.unmatched };
         list.insert(rule.rule().name.clone());
     }
+
+    let reached: VecSet<&String> = inputs.senders(alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
     let unreachable = evaluation.rules.iter().map(Checked::rule).filter_map(|rule| {
         let missing = rule.send.iter().chain(&rule.escalate).find(|name| !reached.contains(name)).cloned();
         Some((rule.name.clone(), missing.or_else(|| reached.is_empty().then(String::new))?))
     });
     warnings.unreachable = unreachable.take(WARNINGS_MAX).collect();
+
     warnings.reports_lost = evaluation.rules.iter().any(|rule| rule.rule().when == Some(When::Lost));
     warnings
 }

@@ -14,13 +14,11 @@ use crate::alarm::incident::Incident;
 use crate::alarm::merge::HANDOVER;
 use crate::alarm::notification::Notification;
 use crate::alarm::state::{Alarm, Ending, State};
-use crate::alerting::branch::{has_evidence, restart_of_subject};
-use crate::alerting::evaluator::UNCONFIRMED_AFTER;
+use crate::alerting::branch::{UNCONFIRMED_AFTER, has_evidence, restart_of_subject};
 use crate::alerting::listing::Room;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::{NodeId, RegionId};
 use crate::ledger::epoch::ALARM_SPAN;
-use crate::ledger::rules_report::RulesReport;
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
@@ -68,7 +66,7 @@ impl Incidents {
     /// Adds an unsent incident, unless it is known and only its value has changed.
     pub(super) fn add(&mut self, incident: Incident) {
         let key = key_of(&incident);
-        let state = |it: &Incident| (it.alarm.state, it.alarm.seen, it.alarm.over);
+        let state = |Incident { alarm, .. }: &Incident| (alarm.state, alarm.seen, alarm.over);
         if self.all.get(&key).is_none_or(|known| state(known) != state(&incident)) {
             self.all.insert(key, incident);
             self.has_changed = true;
@@ -79,9 +77,13 @@ impl Incidents {
     pub(super) fn set_unsent(&mut self, region: &RegionId, unsent: Vec<Incident>) {
         let unsent: VecMap<_, _> = unsent.into_iter().map(|incident| (key_of(&incident), incident)).collect();
         let count = self.all.len();
-        self.all.retain(|key, it| !it.is_unanswered || it.region != *region || unsent.contains_key(key));
+        self.all
+            .retain(|key, incident| !incident.is_unanswered || incident.region != *region || unsent.contains_key(key));
         self.has_changed |= self.all.len() < count;
-        unsent.into_values().for_each(|incident| self.add(incident));
+
+        for incident in unsent.into_values() {
+            self.add(incident);
+        }
     }
 
     /// Stores the unconfirmed alarms whose delivery has begun, so that they get their end after a crash.
@@ -116,35 +118,39 @@ impl Incidents {
         if ended == Some(Ending::Past) {
             return;
         }
+
         let is_doubtful = notification.unconfirmed || overtaken_at.is_some();
         let incident = Incident {
             epoch: if is_doubtful { None } else { number.map(|number| number / ALARM_SPAN) },
             // The evaluator of an alarm with a number may have ended it meanwhile.
             may_be_overtaken: is_doubtful && !notification.id.is_empty(),
             is_region_lost: state == State::Ringing
-                && notification.region.as_ref().is_some_and(|it| self.lost.contains(it)),
+                && notification.region.as_ref().is_some_and(|region| self.lost.contains(region)),
             ..incident_of(home, notification)
         };
+        let key = key_of(&incident);
+
         // An offline site cannot withdraw its request. So this may be a duplicate, whose receipt the site has not
         // recorded either.
-        let is_unnoted =
-            |known: &Incident| known.epoch.is_none() && known.is_open() && known.alarm.rang == incident.alarm.rang;
-        if notification.region.is_some()
-            && !is_doubtful
-            && state == State::Ringing
-            && self.all.get(&key_of(&incident)).is_some_and(is_unnoted)
-        {
+        let is_firing_request = notification.region.is_some() && state == State::Ringing;
+        let is_unrecorded = self
+            .all
+            .get(&key)
+            .is_some_and(|known| known.epoch.is_none() && known.is_open() && known.alarm.rang == incident.alarm.rang);
+        if is_firing_request && !is_doubtful && is_unrecorded {
             return;
         }
+
         match overtaken_at {
-            Some(at) if !notification.unconfirmed => self.postponed.insert(key_of(&incident), at + NEXT_WITHIN),
-            _ => self.postponed.remove(&key_of(&incident)),
+            Some(at) if !notification.unconfirmed => self.postponed.insert(key.clone(), at + NEXT_WITHIN),
+            _ => self.postponed.remove(&key),
         };
         if state == State::Ringing || is_doubtful {
-            self.all.insert(key_of(&incident), incident);
+            self.all.insert(key, incident);
         } else {
-            self.all.remove(&key_of(&incident));
+            self.all.remove(&key);
         }
+
         self.has_changed = true;
         if self.all.len() <= STORED_AT_ONCE_MAX {
             self.store(facts);
@@ -170,15 +176,28 @@ impl Incidents {
             self.leaderless_at = now.mono;
         }
         self.follow_other_regions(now, inputs);
+        self.postponed.retain(|_, until| now.mono < *until);
+        self.update_requests(now, inputs);
+
+        let has_expired = !self.all.is_empty() && inputs.entry(inputs.me(), system::INCIDENTS).is_none();
+        if self.has_changed || has_expired {
+            self.store(facts);
+        }
+    }
+
+    /// Gives a request to each incident that documents lack, and drops those that are merged and closed.
+    fn update_requests(&mut self, now: Now, inputs: &Inputs<'_>) {
         let mut epochs = BTreeMap::new();
         let merged = LazyCell::new(|| last_merged(inputs));
-        self.postponed.retain(|_, until| now.mono < *until);
+
         self.all.retain(|key, incident| {
             let (region, ..) = key;
             let epoch = *epochs.entry(region.clone()).or_insert_with(|| inputs.cluster.epoch_of(region));
-            if incident.epoch >= Some(epoch) || self.postponed.contains_key(key) {
+            let is_recorded = incident.epoch.is_some_and(|recorded| recorded >= epoch);
+            if is_recorded || self.postponed.contains_key(key) {
                 return true;
             }
+
             if incident.lacks_evidence && has_evidence(inputs, &incident.alarm) {
                 incident.lacks_evidence = false;
                 incident.alarm.over = incident.alarm.over.or(restart_of_subject(inputs, &incident.alarm));
@@ -189,25 +208,22 @@ impl Incidents {
                 self.has_changed |= !waits;
                 return waits;
             }
-            let resumed = merged.get(region).copied().unwrap_or_default();
+
+            let last_merged = merged.get(region).copied().unwrap_or_default();
             match incident.request {
-                Some(id) if id > resumed => return true,
+                Some(id) if id > last_merged => return true,
                 Some(_) => {
                     incident.request = None;
                     incident.epoch = Some(epoch);
                 }
                 None => {
-                    self.last_request = now.wall.as_millis().max(self.last_request.max(resumed).saturating_add(1));
+                    self.last_request = now.wall.as_millis().max(self.last_request.max(last_merged).saturating_add(1));
                     incident.request = Some(self.last_request);
                 }
             }
             self.has_changed = true;
             incident.request.is_some() || incident.is_open()
         });
-        let has_expired = !self.all.is_empty() && inputs.entry(inputs.me(), system::INCIDENTS).is_none();
-        if self.has_changed || has_expired {
-            self.store(facts);
-        }
     }
 
     /// Notes which open incidents of other regions are acknowledged or over there, and whose region is lost (W15).
@@ -215,29 +231,38 @@ impl Incidents {
         let live = LazyCell::new(|| inputs.live_regions());
         let firing = LazyCell::new(|| firing_by_region(inputs));
         let earlier = std::mem::take(&mut self.lost_since);
-        for incident in self.all.values_mut().filter(|it| it.is_open() && it.region != inputs.params.region) {
+
+        for incident in
+            self.all.values_mut().filter(|incident| incident.is_open() && incident.region != inputs.params.region)
+        {
             if let Some(firing) = firing.get(&incident.region) {
-                let is_seen = firing.get(&(incident.alarm.handle() as u32)).copied();
-                let seen = (is_seen == Some(true)).then(|| incident.alarm.seen.unwrap_or(now.wall));
-                self.has_changed |= (incident.has_ended, incident.alarm.seen) != (is_seen.is_none(), seen);
-                (incident.has_ended, incident.alarm.seen) = (is_seen.is_none(), seen);
+                let is_acknowledged = firing.get(&(incident.alarm.handle() as u32)).copied();
+                let has_ended = is_acknowledged.is_none();
+                let seen = (is_acknowledged == Some(true)).then(|| incident.alarm.seen.unwrap_or(now.wall));
+                self.has_changed |= incident.has_ended != has_ended || incident.alarm.seen != seen;
+                incident.has_ended = has_ended;
+                incident.alarm.seen = seen;
             }
-            incident.is_region_lost = !live.contains(&incident.region) && {
-                let since = earlier.get(&incident.region).copied().unwrap_or(now.mono);
-                self.lost_since.insert(incident.region.clone(), since);
-                let is_member = || inputs.cluster.regions(now.wall).contains_key(&incident.region);
-                !incident.has_ended && (incident.is_region_lost || since + UNCONFIRMED_AFTER <= now.mono) && is_member()
-            };
+
+            if live.contains(&incident.region) {
+                incident.is_region_lost = false;
+                continue;
+            }
+            let since = earlier.get(&incident.region).copied().unwrap_or(now.mono);
+            self.lost_since.insert(incident.region.clone(), since);
+            let has_lasted = incident.is_region_lost || since + UNCONFIRMED_AFTER <= now.mono;
+            incident.is_region_lost =
+                !incident.has_ended && has_lasted && inputs.cluster.regions(now.wall).contains_key(&incident.region);
         }
     }
 
     /// The firing alarms that this gateway has sent to a receiver.
     pub(super) fn open_at<'a>(&'a self, receiver: &'a str) -> impl Iterator<Item = &'a Incident> {
-        self.all.values().filter(move |it| it.receiver == receiver && it.is_open())
+        self.all.values().filter(move |incident| incident.receiver == receiver && incident.is_open())
     }
 
     fn listable(&self) -> impl Iterator<Item = &Incident> {
-        self.all.values().filter(|it| it.request.is_some() || it.is_region_lost)
+        self.all.values().filter(|incident| incident.request.is_some() || incident.is_region_lost)
     }
 
     /// The oldest requests of each region, in order, and then its other incidents if it is lost. The limited space is
@@ -245,12 +270,13 @@ impl Incidents {
     /// region's alarms did not fit.
     pub(super) fn listed(&self, bytes: usize) -> (Vec<Incident>, u64) {
         let mut listed: Vec<&Incident> = self.listable().collect();
-        listed.sort_by_key(|it| (&it.region, it.request.is_none(), it.request));
+        listed.sort_by_key(|incident| (&incident.region, incident.request.is_none(), incident.request));
         let regions = listed.chunk_by(|a, b| a.region == b.region);
         let mut ranked: Vec<_> = regions.flat_map(|of_region| of_region.iter().enumerate()).collect();
-        ranked.sort_by_key(|(rank, it)| (*rank, Reverse(it.request)));
-        let fitting = Room(LISTED_BYTES_MAX.min(bytes)).fill(ranked.iter().map(|(_, it)| **it));
-        let omitted = ranked[fitting.len()..].iter().filter(|(_, it)| it.is_region_lost).count();
+        ranked.sort_by_key(|(rank, incident)| (*rank, Reverse(incident.request)));
+
+        let fitting = Room(LISTED_BYTES_MAX.min(bytes)).fill(ranked.iter().map(|(_, incident)| **incident));
+        let omitted = ranked[fitting.len()..].iter().filter(|(_, incident)| incident.is_region_lost).count();
         (fitting, omitted as u64)
     }
 
@@ -260,14 +286,17 @@ impl Incidents {
         let mut all: Vec<_> = self.listable().map(|incident| (inputs.me(), incident.clone())).collect();
         for (writer, written, report) in inputs.reports_with("incidents").filter(|(writer, ..)| *writer != inputs.me())
         {
-            let is_outpost = inputs.roster.outposts().any(|it| it == writer);
-            // A dead sender cannot take back that a region is lost.
+            let is_outpost = inputs.roster.outposts().any(|outpost| outpost == writer);
             let mut was_back = BTreeMap::new();
             for mut incident in report.incidents {
-                incident.alarm.seen.take_if(|_| is_outpost);
+                if is_outpost {
+                    incident.alarm.seen = None;
+                }
+                // A dead sender cannot take back that a region is lost.
                 if incident.is_region_lost && !inputs.is_alive(writer) {
-                    let has_run = || inputs.has_run_since(&incident.region, written);
-                    incident.is_region_lost = !*was_back.entry(incident.region.clone()).or_insert_with(has_run);
+                    let cached = was_back.entry(incident.region.clone());
+                    incident.is_region_lost =
+                        !*cached.or_insert_with(|| inputs.has_run_since(&incident.region, written));
                 }
                 all.push((writer, incident));
             }
@@ -278,12 +307,14 @@ impl Incidents {
     fn store(&mut self, facts: &mut Vec<Fact>) {
         self.has_changed = false;
         let mut newest: Vec<&Incident> = self.all.values().collect();
-        newest.sort_by_key(|it| Reverse((it.epoch.is_none(), it.alarm.rang)));
-        let excess: Vec<IncidentKey> = newest.iter().skip(INCIDENTS_MAX).map(|it| key_of(it)).collect();
+        newest.sort_by_key(|incident| Reverse((incident.epoch.is_none(), incident.alarm.rang)));
+        let excess: Vec<IncidentKey> = newest.iter().copied().skip(INCIDENTS_MAX).map(key_of).collect();
+
         // Of two incidents with the same key, `recall` keeps the first.
         let value = Value::of(&Room(VALUE_BYTES_MAX - "[]".len()).fill(self.in_flight.values().chain(newest)));
         facts.push(Fact::Publish { channel: system::INCIDENTS, value });
         facts.push(Fact::Store);
+
         for key in excess {
             self.all.remove(&key);
         }
@@ -311,7 +342,7 @@ fn key_of(incident: &Incident) -> IncidentKey {
 fn last_merged(inputs: &Inputs<'_>) -> BTreeMap<RegionId, u64> {
     let reports = inputs.reports_with("resumed");
     let mut merged: Vec<_> = reports
-        .filter_map(|(node, _, it)| Some((*it.resumed.get(inputs.me())?, inputs.info(node)?.region.clone())))
+        .filter_map(|(node, _, report)| Some((*report.resumed.get(inputs.me())?, inputs.info(node)?.region.clone())))
         .collect();
     merged.sort();
     merged.into_iter().map(|(id, region)| (region, id)).collect()
@@ -322,8 +353,8 @@ fn last_merged(inputs: &Inputs<'_>) -> BTreeMap<RegionId, u64> {
 fn firing_by_region(inputs: &Inputs<'_>) -> BTreeMap<RegionId, BTreeMap<u32, bool>> {
     let mut reports: Vec<_> = inputs.reports_with("firing").collect();
     reports.sort_by_key(|(node, written, _)| (inputs.is_alive(node), *written));
-    let firing = |(node, _, report): (_, _, RulesReport)| {
-        Some((inputs.info(node)?.region.clone(), report.firing?.into_iter().collect()))
-    };
-    reports.into_iter().filter_map(firing).collect()
+    reports
+        .into_iter()
+        .filter_map(|(node, _, report)| Some((inputs.info(node)?.region.clone(), report.firing?.into_iter().collect())))
+        .collect()
 }

@@ -111,7 +111,7 @@ impl Inputs<'_> {
 
     /// The regions in which a gateway is believed to be alive.
     pub(super) fn live_regions(&self) -> BTreeSet<RegionId> {
-        self.replica.members().filter(|(node, _)| self.is_alive(node)).map(|(_, it)| it.region.clone()).collect()
+        self.replica.members().filter(|(node, _)| self.is_alive(node)).map(|(_, info)| info.region.clone()).collect()
     }
 
     /// The gateways of this region that have an entry, by name.
@@ -121,9 +121,17 @@ impl Inputs<'_> {
 
     /// Whether an operator has removed a gateway, or had it forgotten.
     pub(super) fn is_removed(&self, node: &NodeId) -> bool {
-        let is_forgotten = || self.replica.of_channel(system::forget_channel(node).as_str()).next().is_some();
-        !self.is_alive(node)
-            && (self.roster.removed_names().contains(node) || (self.info(node).is_none() && is_forgotten()))
+        if self.is_alive(node) {
+            return false;
+        }
+
+        self.roster.removed_names().contains(node)
+            || (self.info(node).is_none() && self.has_entry_in(system::forget_channel(node).as_str()))
+    }
+
+    /// Whether any gateway has an entry in this channel.
+    pub(super) fn has_entry_in(&self, channel: &str) -> bool {
+        self.replica.of_channel(channel).next().is_some()
     }
 
     /// The live gateways that have receivers, those of this region first.
@@ -145,10 +153,14 @@ impl Inputs<'_> {
         if alarms.alarms.is_empty() {
             return;
         }
+
         alarms.silence(&self.rule_set.silences, region, now);
         if self.roster.is_region_closed(region) {
-            alarms.alarms.iter_mut().filter(|alarm| alarm.is_on()).for_each(|alarm| alarm.silenced = true);
+            for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on()) {
+                alarm.silenced = true;
+            }
         }
+
         let senders = self.senders(alarms);
         let reports = senders.iter().filter_map(|node| Some((node.clone(), self.replica.system(node)?)));
         alarms.route_where(&senders, &reports.collect(), is_due, now);
@@ -178,6 +190,7 @@ impl Inputs<'_> {
             alarms.said.insert(node.clone(), config);
         }
         alarms.agreed.clone_from(&self.agreed_rules);
+
         alarms.said.retain(|node, config| {
             let is_empty = config.rules.is_empty() && config.sends.is_empty();
             !is_empty && (self.entry(node, system::ALARMS).is_some() || !self.is_removed(node))

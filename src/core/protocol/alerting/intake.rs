@@ -11,11 +11,12 @@ use crate::alarm::adoption::Report;
 use crate::alarm::episode::Episode;
 use crate::alarm::evaluation::{Finding, Verdict};
 use crate::alarm::rule::Checked;
-use crate::alarm::state::{Alarm, Alarms, State};
+use crate::alarm::state::{Alarm, Alarms};
 use crate::alerting::Inputs;
 use crate::alerting::downtime::{began_with, has_lapsed};
-use crate::alerting::finder::UPLOAD_GRACE;
-use crate::alerting::listing::EpisodeList;
+use crate::alerting::episode_list::EpisodeList;
+use crate::alerting::replay::Replayed;
+use crate::alerting::upload::UPLOAD_GRACE;
 use crate::id::NodeId;
 use crate::system::Feature;
 use crate::time::Wall;
@@ -33,13 +34,16 @@ pub(super) struct Intake<'a> {
 impl<'a> Intake<'a> {
     /// Reads the entries, and marks the findings that a sensor's own gateway is to confirm.
     pub(super) fn new(inputs: &'a Inputs<'a>, evaluation: &mut Looked) -> Self {
-        let mut finds: BTreeMap<String, bool> = BTreeMap::new();
+        let mut supports_episodes: BTreeMap<String, bool> = BTreeMap::new();
         let mut has_finder = |about: &About| {
-            let Some((node, _)) = about.sensor.as_deref().and_then(|it| it.split_once(':')) else { return false };
-            let supports = || Some(inputs.info(&NodeId::new(node).ok()?)?.supports(Feature::Episodes));
-            *finds.entry(node.to_owned()).or_insert_with(|| supports().unwrap_or_default())
+            let Some((node, _)) = about.sensor.as_deref().and_then(|key| key.split_once(':')) else { return false };
+            *supports_episodes.entry(node.to_owned()).or_insert_with(|| {
+                let info = NodeId::new(node).ok().and_then(|node| inputs.info(&node));
+                info.is_some_and(|info| info.supports(Feature::Episodes))
+            })
         };
         evaluation.excursions.retain(|(_, about), _| !has_finder(about));
+
         let mut aliases = BTreeMap::new();
         for ((_, about), finding) in &mut evaluation.found {
             finding.has_finder = finding.sight.is_beyond_limit() && has_finder(about);
@@ -48,55 +52,38 @@ impl<'a> Intake<'a> {
                 aliases.extend(names.iter().map(|name| (name.clone(), names.clone())));
             }
         }
-        let is_local = |node: &NodeId| inputs.info(node).is_some_and(|info| info.region == inputs.params.region);
-        let listed = inputs.replica.system_values::<EpisodeList>().filter(|(node, _)| is_local(node)).collect();
-        Self { inputs, listed, aliases }
+
+        let lists = inputs.replica.system_values::<EpisodeList>();
+        let local = lists.filter(|(node, _)| inputs.info(node).is_some_and(|info| info.region == inputs.params.region));
+        Self { inputs, listed: local.collect(), aliases }
     }
 
-    /// Before an evaluation is applied: lets open episodes say since when their conditions hold.
+    /// Before an evaluation is applied: lets the listed episodes say since when their conditions hold.
     pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut Looked) {
-        self.follow_backlogs(alarms, evaluation.at);
-        self.await_backlog(alarms, evaluation);
-        let running = || self.listed.iter().filter(|(node, _)| self.inputs.is_alive(node)).map(|(_, missed)| missed);
-        let ongoing = running().flat_map(|missed| {
-            let ended = missed.episodes.iter().map(|(_, episode)| episode).chain(&missed.open);
-            ended.filter(|episode| episode.start.is_some()).chain(&missed.ongoing)
-        });
-        let ongoing = ongoing.filter(|episode| episode.since <= evaluation.at);
-        let ongoing: VecMap<_, _> = ongoing.map(|episode| ((&episode.rule, &episode.about), episode)).collect();
-        for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit()) {
-            let Some(episode) = ongoing.get(&(&alarm.rule, &alarm.about)) else { continue };
-            let rule = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule);
-            if alarm.state == State::Waiting {
-                let since = (episode.since + Duration::from_millis(episode.lag_ms)).min(evaluation.at);
-                alarm.since = if episode.valid.is_some() { since } else { alarm.since };
-            } else if let Some(at) = rule.filter(|_| !self.aliases.contains_key(&alarm.about)) {
-                // The episode may have come before its readings. The value is not missing then.
-                let subject = (at, alarm.about.clone());
-                if episode.valid.is_none_or(|valid| evaluation.at < valid)
-                    && evaluation.found.get(&subject).is_none_or(|it| it.evidence < Some(episode.since))
-                {
-                    evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
-                }
-            }
-        }
+        self.follow_uploads(alarms, evaluation.at);
+        self.await_uploads(alarms, evaluation);
+        self.follow_ongoing(alarms, evaluation);
     }
 
-    /// Lets alarms begin where the backlogs of gateways say.
-    fn follow_backlogs(&self, alarms: &mut Alarms, now: Wall) {
-        for (_, missed) in &self.listed {
-            for lapsed in &missed.backlog.lapsed {
+    /// Lets alarms begin where the uploads of gateways say.
+    fn follow_uploads(&self, alarms: &mut Alarms, now: Wall) {
+        for (_, list) in &self.listed {
+            for lapsed in &list.upload.lapsed {
                 match alarms.alarms.iter_mut().find(|alarm| has_lapsed(alarm, lapsed)) {
                     Some(alarm) if lapsed.is_pending => alarm.since = lapsed.until,
                     Some(alarm) => alarm.interrupted = Some(lapsed.until),
                     None => {}
                 }
             }
-            for episode in missed.late.iter().filter(|it| it.is_of_timed_group() && it.until <= now) {
-                let Some(alarm) = alarms.alarms.iter_mut().find(|it| is_pending_for(it, episode)) else { continue };
+
+            for episode in list.late.iter().filter(|episode| episode.is_of_timed_group() && episode.until <= now) {
+                let Some(alarm) = alarms.alarms.iter_mut().find(|alarm| is_pending_for(alarm, episode)) else {
+                    continue;
+                };
                 if alarm.since <= episode.until || alarm.evidence.is_some_and(|newest| newest <= episode.until) {
                     // Readings that always lag must not shorten the delay. Those of a downtime are late only once.
-                    let is_exact = !episode.is_pending || Some(episode.since) < missed.backlog.checked;
+                    let is_of_downtime = list.upload.checked.is_some_and(|checked| episode.since < checked);
+                    let is_exact = !episode.is_pending || is_of_downtime;
                     let lag = Duration::from_millis(now.millis_after(episode.until).unsigned_abs());
                     alarm.since = alarm.since.min(if is_exact { episode.since } else { episode.since + lag });
                 }
@@ -105,36 +92,72 @@ impl<'a> Intake<'a> {
     }
 
     /// Just after a start, pending alarms wait for the readings of the downtime. After this gateway's start, one fires
-    /// only on a reading since then, or on its backlog. A group's alarm also waits while any gateway checks its backlog.
-    fn await_backlog(&self, alarms: &Alarms, evaluation: &mut Looked) {
+    /// only on a reading since then, or on an upload. A group's alarm also waits while any gateway checks its upload.
+    fn await_uploads(&self, alarms: &Alarms, evaluation: &mut Looked) {
         let now = evaluation.at;
-        let started = Some(self.inputs.started).filter(|start| (*start..*start + UPLOAD_GRACE).contains(&now));
+        let started = self.inputs.started;
+        let is_starting = (started..started + UPLOAD_GRACE).contains(&now);
         // Another gateway's clock may be ahead.
-        let checking = self.listed.iter().filter_map(|(_, missed)| missed.backlog.checking_since);
+        let checking = self.listed.iter().filter_map(|(_, list)| list.upload.checking_since);
         let checking_since =
             checking.filter(|since| (*since - UPLOAD_GRACE..*since + UPLOAD_GRACE).contains(&now)).max();
-        if started.or(checking_since).is_none() {
+        if !is_starting && checking_since.is_none() {
             return;
         }
-        for alarm in alarms.alarms.iter().filter(|it| it.state == State::Waiting && it.sight.is_beyond_limit()) {
-            let Some(at) = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule) else { continue };
-            let subject = (at, alarm.about.clone());
+
+        for alarm in alarms.alarms.iter().filter(|alarm| alarm.is_pending() && alarm.sight.is_beyond_limit()) {
+            let Some(subject) = subject_of(alarm, evaluation) else { continue };
             let finding = evaluation.found.get(&subject);
-            let is_unchecked = alarm.about.group.is_some() && Some(alarm.since) < checking_since;
-            let is_outdated = started.is_some() && finding.is_none_or(|it| it.evidence < started);
-            if finding.is_none_or(|it| it.verdict == Verdict::Wrong)
-                && (is_unchecked || (is_outdated && !self.goes_on_after_backlog(alarm)))
-            {
+            if finding.is_some_and(|finding| finding.verdict != Verdict::Wrong) {
+                continue;
+            }
+
+            let is_being_checked =
+                alarm.about.group.is_some() && checking_since.is_some_and(|since| alarm.since < since);
+            let awaits_reading =
+                is_starting && !has_evidence_since(finding, started) && !self.goes_on_after_upload(alarm);
+            if is_being_checked || awaits_reading {
                 evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
             }
         }
     }
 
-    /// Whether a backlog that was evaluated since this gateway's start ends with a pending alarm's condition.
-    fn goes_on_after_backlog(&self, alarm: &Alarm) -> bool {
-        let checked = self.listed.iter().filter(|(_, missed)| missed.backlog.checked >= Some(self.inputs.started));
-        let mut episodes = checked.flat_map(|(_, missed)| &missed.late);
-        episodes.any(|it| it.is_of_timed_group() && began_with(alarm, it) && alarm.evidence <= Some(it.until))
+    /// Whether an upload that was evaluated since this gateway's start ends with a pending alarm's condition.
+    fn goes_on_after_upload(&self, alarm: &Alarm) -> bool {
+        let lists = self.listed.iter().map(|(_, list)| list);
+        let checked = lists.filter(|list| list.upload.checked.is_some_and(|time| self.inputs.started <= time));
+        checked.flat_map(|list| &list.late).any(|episode| {
+            episode.is_of_timed_group() && began_with(alarm, episode) && !alarm.has_evidence_after(episode.until)
+        })
+    }
+
+    /// Lets the episodes of live gateways date the pending alarms, and keep the firing ones as they are.
+    fn follow_ongoing(&self, alarms: &mut Alarms, evaluation: &mut Looked) {
+        let now = evaluation.at;
+        let lists = self.listed.iter().filter(|(node, _)| self.inputs.is_alive(node)).map(|(_, list)| list);
+        let ongoing = lists.flat_map(|list| {
+            let ended = list.episodes.iter().map(|(_, episode)| episode).chain(&list.open);
+            ended.filter(|episode| episode.start.is_some()).chain(&list.ongoing)
+        });
+        let ongoing = ongoing.filter(|episode| episode.since <= now);
+        let ongoing: VecMap<_, _> = ongoing.map(|episode| ((&episode.rule, &episode.about), episode)).collect();
+
+        for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit()) {
+            let Some(episode) = ongoing.get(&(&alarm.rule, &alarm.about)) else { continue };
+            if alarm.is_pending() {
+                if episode.valid.is_some() {
+                    alarm.since = (episode.since + Duration::from_millis(episode.lag_ms)).min(now);
+                }
+            } else if !self.aliases.contains_key(&alarm.about)
+                && let Some(subject) = subject_of(alarm, evaluation)
+            {
+                // The episode may have come before its readings. The value is not missing then.
+                let has_expired = episode.valid.is_some_and(|valid| valid <= now);
+                if !has_expired && !has_evidence_since(evaluation.found.get(&subject), episode.since) {
+                    evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
+                }
+            }
+        }
     }
 
     /// Adopts the records that the table lacks, in their order.
@@ -144,10 +167,12 @@ impl<'a> Intake<'a> {
             let ended: VecSet<u64> = episodes.iter().filter_map(|(_, episode)| episode.start).collect();
             let mut records: Vec<_> = episodes.iter().chain(starts).filter(|(id, _)| *id > adopted).collect();
             records.sort_by_key(|(id, _)| *id);
+
             for (id, episode) in records {
                 alarms.backfilled.insert((*node).clone(), *id);
                 let Some(report) = self.report(rules, episode, Some(episode.start.unwrap_or(*id))) else { continue };
                 match episode.start {
+                    // The record of its end follows, and is adopted as a whole.
                     Some(start) if start == *id && ended.contains(id) => {}
                     Some(start) if start == *id => alarms.adopt_start(&report, now),
                     Some(start) if start <= adopted => alarms.adopt_end(&report, now),
@@ -158,23 +183,18 @@ impl<'a> Intake<'a> {
     }
 
     /// Adopts what a new evaluator has found in recent readings, and what the gateways list.
-    pub(super) fn adopt(
-        &self,
-        alarms: &mut Alarms,
-        rules: &[Checked],
-        (ended, open): (Vec<Episode>, Vec<Episode>),
-        now: Wall,
-    ) {
-        for report in ended.iter().filter_map(|episode| self.report(rules, episode, None)) {
+    pub(super) fn adopt(&self, alarms: &mut Alarms, rules: &[Checked], replayed: Replayed, now: Wall) {
+        for report in replayed.ended.iter().filter_map(|episode| self.report(rules, episode, None)) {
             alarms.adopt_whole(&report, |alarm, at| self.is_silenced(alarm, at), now);
         }
-        for report in open.iter().filter_map(|episode| self.report(rules, episode, None)) {
+        for report in replayed.open.iter().filter_map(|episode| self.report(rules, episode, None)) {
             if report.episode.is_pending {
                 backdate(alarms, &report.episode);
             } else {
                 alarms.adopt_start(&report, now);
             }
         }
+
         self.adopt_listed(alarms, rules, now);
     }
 
@@ -191,15 +211,26 @@ impl<'a> Intake<'a> {
     }
 }
 
+/// The key of an alarm's finding. `None` if its rule is gone.
+fn subject_of(alarm: &Alarm, evaluation: &Looked) -> Option<(usize, About)> {
+    let index = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule)?;
+    Some((index, alarm.about.clone()))
+}
+
+/// Whether there is a finding that rests on a reading of this time or later.
+fn has_evidence_since(finding: Option<&Finding>, time: Wall) -> bool {
+    finding.and_then(|finding| finding.evidence).is_some_and(|evidence| time <= evidence)
+}
+
 /// Lets a pending alarm begin with an episode that has gone on since before it.
 fn backdate(alarms: &mut Alarms, episode: &Episode) {
-    for alarm in alarms.alarms.iter_mut().filter(|it| is_pending_for(it, episode)) {
+    for alarm in alarms.alarms.iter_mut().filter(|alarm| is_pending_for(alarm, episode)) {
         alarm.since = alarm.since.min(episode.since);
     }
 }
 
 /// Whether an alarm is pending with an episode's rule, subject and cause.
 fn is_pending_for(alarm: &Alarm, episode: &Episode) -> bool {
-    alarm.state == State::Waiting
+    alarm.is_pending()
         && (&alarm.rule, &alarm.about, alarm.sight.cause) == (&episode.rule, &episode.about, episode.peak.cause)
 }

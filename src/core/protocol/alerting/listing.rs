@@ -1,4 +1,4 @@
-//! `@missed`: the episodes that this gateway has found, for the evaluator of its region's alarms and for its own disk (W12).
+//! Publishes the episodes that this gateway has found in `@missed`, for the evaluator and for its own disk (W12).
 //!
 //! Starts and ends form a log with rising ids. A record stays until a committed document has its id, or until a
 //! minority has delivered its episode. So every table can be brought up to date from the document that it begins with.
@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::alarm::about::{Cause, Observation};
 use crate::alarm::episode::Episode;
 use crate::alerting::downtime::UploadReport;
+use crate::alerting::episode_list::EpisodeList;
 use crate::alerting::finder::Finder;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::NodeId;
@@ -29,60 +30,6 @@ const UNMERGED_MAX: usize = 32;
 const STORED_AT_ONCE_MAX: usize = 32;
 /// Open episodes are published again after this time, although only their values and ends have changed.
 const REFRESHED_AFTER: Duration = Duration::from_secs(60);
-
-/// The value of the entry. Older versions know only `episodes` and `open`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct EpisodeList {
-    /// The log: episodes that have ended, and those that have fired and went on.
-    pub episodes: Vec<(u64, Episode)>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub starts: Vec<(u64, Episode)>,
-    /// The highest id so far.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    last: Option<u64>,
-    /// Episodes that are not in the log yet. They count as ended after a restart.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub open: Vec<Episode>,
-    /// The open episodes of the two series, and whether some of the first did not fit.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub ongoing: Vec<Episode>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub late: Vec<Episode>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    is_cut: bool,
-    #[serde(skip_serializing_if = "UploadReport::is_empty")]
-    pub backlog: UploadReport,
-    /// The episodes of any gateway that it has delivered without a leader.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    sent: BTreeSet<(u64, NodeId)>,
-}
-
-impl system::SystemChannel for EpisodeList {
-    const NAME: &'static str = system::MISSED;
-}
-
-impl EpisodeList {
-    /// The entry without what changes at every reading.
-    fn outline(&self) -> Self {
-        let mut outline = self.clone();
-        let Self { open, ongoing, late, .. } = &mut outline;
-        for episode in [open, ongoing, late].into_iter().flatten() {
-            (episode.until, episode.valid, episode.lag_ms, episode.peak) = Default::default();
-        }
-        outline
-    }
-
-    /// Whether an open episode of `before` has ended, or has lost its value while it was pending. After a crash, it
-    /// would go on and fire.
-    fn interrupts(&self, before: &Self) -> bool {
-        let goes_on = |old: &Episode| {
-            let new = self.ongoing.iter().find(|it| it.since == old.since && it.is_like(old));
-            new.is_some_and(|new| !new.is_pending || old.valid <= new.valid)
-        };
-        !before.ongoing.iter().all(goes_on)
-    }
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Listing {
@@ -105,20 +52,28 @@ impl Listing {
         self.published = earlier.clone();
         self.log.extend(earlier.episodes.into_iter().chain(earlier.starts));
         self.last = self.log.keys().copied().chain(earlier.last).fold(self.last, u64::max);
+
         for episode in earlier.open {
-            if !self.log.values().chain(&self.waiting).any(|it| it.since == episode.since && it.is_like(&episode)) {
+            let mut known = self.log.values().chain(&self.waiting);
+            if !known.any(|known| known.since == episode.since && known.is_like(&episode)) {
                 self.waiting.push(episode);
             }
         }
-        earlier.ongoing.into_iter().for_each(|episode| finder.resume(episode));
-        earlier.late.into_iter().for_each(|episode| finder.late.resume(episode));
-        finder.has_forgotten |= earlier.is_cut;
+
+        for episode in earlier.ongoing {
+            finder.resume(episode);
+        }
+        for episode in earlier.late {
+            finder.uploads.series.resume(episode);
+        }
+        finder.live.has_forgotten |= earlier.is_cut;
     }
 
     /// Drops the records that are done, and adds new ones.
     pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, finder: &mut Finder) {
         let adopted = inputs.committed.backfilled.get(inputs.me()).copied().unwrap_or_default();
         self.log.retain(|id, _| *id > adopted);
+
         for episode in finder.ended.drain(..) {
             if self.waiting.len() < UNMERGED_MAX {
                 self.waiting.push(episode);
@@ -129,6 +84,7 @@ impl Listing {
         if inputs.leadership == Leadership::None && !self.log.is_empty() {
             self.drop_delivered(inputs, finder);
         }
+
         let mut room = Room(LOG_BYTES_MAX.saturating_sub(Value::of(&Vec::from_iter(&self.log)).as_str().len()));
         let mut next_id = || {
             self.last = now.wall.as_millis().max(self.last.max(adopted).saturating_add(1));
@@ -136,10 +92,11 @@ impl Listing {
         };
         let fitting = self.waiting.iter().take_while(|episode| room.take(&(u64::MAX, episode))).count();
         self.log.extend(self.waiting.drain(..fitting).map(|episode| (next_id(), episode)));
+
         // An episode that was reported as past fires once it has a current reading.
-        let has_fired = |it: &&mut Episode| !it.is_pending && it.start.is_none() && Some(now.wall) < it.valid;
-        for episode in finder.live.open.values_mut().filter(has_fired) {
-            if room.take(&(u64::MAX, &*episode)) {
+        for episode in finder.live.series.open.values_mut() {
+            let has_fired = !episode.is_pending && episode.start.is_none() && episode.is_valid_after(now.wall);
+            if has_fired && room.take(&(u64::MAX, &*episode)) {
                 let id = next_id();
                 episode.start = Some(id);
                 self.log.insert(id, Episode { valid: None, ..episode.clone() });
@@ -149,17 +106,18 @@ impl Listing {
 
     /// The next leader would send again what a minority has delivered.
     fn drop_delivered(&mut self, inputs: &Inputs<'_>, finder: &Finder) {
-        let sent = inputs.replica.system_values::<EpisodeList>().flat_map(|(_, missed)| missed.sent);
+        let sent = inputs.replica.system_values::<EpisodeList>().flat_map(|(_, list)| list.sent);
         let mut done: BTreeSet<u64> = sent.filter(|(_, node)| node == inputs.me()).map(|(id, _)| id).collect();
-        done.retain(|id| finder.live.open.values().all(|episode| episode.start != Some(*id)));
+        done.retain(|id| finder.live.series.open.values().all(|episode| episode.start != Some(*id)));
+
         self.log.retain(|id, episode| !done.contains(&episode.start.unwrap_or(*id)));
         self.waiting.retain(|episode| episode.start.is_none_or(|id| !done.contains(&id)));
     }
 
     /// Publishes the change that readings have caused, so that it reaches the disk with them.
     pub(super) fn on_checked(&mut self, now: Mono, finder: &mut Finder, facts: &mut Vec<Fact>) {
-        let count = self.log.len() + self.waiting.len() + finder.live.open.len() + finder.ended.len();
-        if std::mem::take(&mut finder.live.has_changed) && count <= STORED_AT_ONCE_MAX {
+        let count = self.log.len() + self.waiting.len() + finder.live.series.open.len() + finder.ended.len();
+        if std::mem::take(&mut finder.live.series.has_changed) && count <= STORED_AT_ONCE_MAX {
             self.publish(now, self.entry(finder), facts);
         }
     }
@@ -175,6 +133,7 @@ impl Listing {
         if is_due {
             self.publish(now, entry, facts);
         }
+
         if std::mem::take(&mut self.is_urgent) {
             facts.push(Fact::Store);
         }
@@ -185,39 +144,46 @@ impl Listing {
         // The start of an episode too: a checkpoint may store its readings, and they are not checked again after a crash.
         let has_more = entry.open.len() > before.open.len() || entry.ongoing.len() > before.ongoing.len();
         self.is_urgent |= entry.last != before.last || has_more || entry.interrupts(before);
+
         facts.push(Fact::Publish { channel: system::MISSED, value: Value::of(&entry) });
-        (self.published, self.published_at) = (entry, now);
+        self.published = entry;
+        self.published_at = now;
     }
 
+    /// What fits into the entry: first the log, then the ended episodes outside it, then the open ones.
     fn entry(&self, finder: &Finder) -> EpisodeList {
         let mut room = Room(ENDED_BYTES_MAX);
         // A log that was restored from two entries may be too long for one.
-        let log = self.log.iter().take_while(|record| room.take(record)).map(|(id, it)| (*id, it.clone()));
+        let log = self.log.iter().take_while(|record| room.take(record)).map(|(id, episode)| (*id, episode.clone()));
         let (starts, episodes) = log.partition(|(id, episode)| episode.start == Some(*id));
-        let unlisted = self.waiting.iter().chain(&finder.ended).chain(&finder.past).chain(finder.unevaluated());
-        let mut unlisted = unlisted.peekable();
+
+        let mut unlisted = self.waiting.iter().chain(finder.unlisted()).peekable();
         let open = std::iter::from_fn(|| unlisted.next_if(|episode| room.take(episode)));
         let mut open: Vec<Episode> = open.cloned().collect();
+
+        // Those that have not fit are only counted.
         room.0 += VALUE_BYTES_MAX - ENDED_BYTES_MAX - FRAME_BYTES;
-        open.extend(room.fill(counted(unlisted.filter(|episode| episode.start.is_none())).values()));
-        let ongoing = room.fill(finder.live.open.values());
-        let backlog = &finder.downtime.report;
+        open.extend(room.fill(overflows(unlisted.filter(|episode| episode.start.is_none())).values()));
+
+        let live = &finder.live.series.open;
+        let ongoing = room.fill(live.values());
+        let upload = &finder.uploads.downtime.report;
         EpisodeList {
             episodes,
             starts,
             last: (self.last > 0).then_some(self.last),
             open,
-            is_cut: ongoing.len() < finder.live.open.len(),
+            is_cut: ongoing.len() < live.len(),
             ongoing,
             sent: room.fill(self.delivered.iter().rev()).into_iter().collect(),
-            backlog: UploadReport { lapsed: room.fill(backlog.lapsed.iter()), ..*backlog },
-            late: room.fill(finder.late.open.values()),
+            upload: UploadReport { lapsed: room.fill(upload.lapsed.iter()), ..*upload },
+            late: room.fill(finder.uploads.series.open.values()),
         }
     }
 }
 
 /// One overflow episode for each rule, with the number of its episodes.
-fn counted<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeMap<&'a str, Episode> {
+fn overflows<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeMap<&'a str, Episode> {
     let mut summaries = BTreeMap::new();
     for episode in episodes {
         let summary = summaries.entry(episode.rule.as_str()).or_insert_with(|| Episode {

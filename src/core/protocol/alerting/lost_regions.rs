@@ -18,10 +18,29 @@ use crate::vec_map::VecSet;
 
 /// The table of each lost region. An alarm that was never agreed has its handle for a number.
 pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: Wall) -> BTreeMap<RegionId, Alarms> {
+    let mut tables = collect_alarms(inputs, listed);
+    for (region, table) in &mut tables {
+        let names: VecSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
+        table.agreed = inputs.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
+        table.said.clone_from(&inputs.committed.said);
+
+        let others = inputs.reports_with("omitted_incidents").filter(|(node, ..)| *node != inputs.me());
+        table.omitted = others.map(|(.., report)| report.omitted_incidents).fold(0, u64::saturating_add);
+
+        acknowledge_and_repeat(table, region, listed, now);
+        inputs.route(table, region, |_, _| true, now);
+    }
+    tables
+}
+
+/// The newest alarm about each subject of a lost region, with the deliveries of all its senders.
+fn collect_alarms(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)]) -> BTreeMap<RegionId, Alarms> {
     // The other senders take a moment to withdraw their incidents when a region is back.
     let live = LazyCell::new(|| inputs.live_regions());
-    let mut open: Vec<_> = listed.iter().filter(|(_, it)| it.is_region_lost && !live.contains(&it.region)).collect();
+    let mut open: Vec<_> =
+        listed.iter().filter(|(_, incident)| incident.is_region_lost && !live.contains(&incident.region)).collect();
     open.sort_by_key(|(_, incident)| Reverse((incident.alarm.rang, incident.alarm.news)));
+
     let mut tables = BTreeMap::<RegionId, Alarms>::new();
     for (writer, incident) in open {
         let alarms = &mut tables.entry(incident.region.clone()).or_default().alarms;
@@ -29,7 +48,8 @@ pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: W
         match alarms.iter_mut().find(|alarm| incident.is_about(alarm)) {
             Some(alarm) if alarm.rang == theirs.rang => {
                 theirs.told.append(&mut alarm.told);
-                (alarm.told, alarm.seen) = (theirs.told, alarm.seen.max(theirs.seen));
+                alarm.told = theirs.told;
+                alarm.seen = alarm.seen.max(theirs.seen);
             }
             Some(_) => {}
             None => {
@@ -38,34 +58,36 @@ pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: W
             }
         }
     }
-    for (region, table) in &mut tables {
-        let names: VecSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
-        table.agreed = inputs.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
-        let others = inputs.reports_with("omitted_incidents").filter(|(node, ..)| *node != inputs.me());
-        table.omitted = others.map(|(.., report)| report.omitted_incidents).fold(0, u64::saturating_add);
-        table.said.clone_from(&inputs.committed.said);
-        let rules = table.rules();
-        let acknowledged = listed.iter().map(|(_, it)| it).filter(|it| it.region == *region && it.receiver.is_empty());
-        for alarm in &mut table.alarms {
-            let Some(rule) = rules.iter().find(|rule| rule.rule().name == alarm.rule) else { continue };
-            let given = acknowledged.clone().filter(|it| it.is_about(alarm) && it.alarm.rang == alarm.rang);
-            // A message after the expiry of an acknowledgement has used it up.
-            let valid = rule.rule().seen_for_ms.map(Duration::from_millis);
-            let is_unused = |seen: &Wall| valid.is_none_or(|valid| alarm.news_at < Some(*seen + valid));
-            alarm.seen = given.filter_map(|it| it.alarm.seen).chain(alarm.seen).max().filter(is_unused);
-            repeat(alarm, rule, now);
-        }
-        inputs.route(table, region, |_, _| true, now);
-    }
     tables
+}
+
+/// Applies the listed acknowledgements to a region's alarms, and repeats the alarms that are due.
+fn acknowledge_and_repeat(table: &mut Alarms, region: &RegionId, listed: &[(&NodeId, Incident)], now: Wall) {
+    let rules = table.rules();
+    let incidents = listed.iter().map(|(_, incident)| incident);
+    let acknowledgements = incidents.filter(|incident| incident.region == *region && incident.receiver.is_empty());
+
+    for alarm in &mut table.alarms {
+        let Some(rule) = rules.iter().find(|rule| rule.rule().name == alarm.rule) else { continue };
+        let given = acknowledgements.clone().filter(|given| given.is_about(alarm) && given.alarm.rang == alarm.rang);
+        alarm.seen = given.filter_map(|given| given.alarm.seen).chain(alarm.seen).max();
+
+        // A message after the expiry of an acknowledgement has used it up.
+        if let (Some(valid_ms), Some(last_message)) = (rule.rule().seen_for_ms, alarm.news_at) {
+            alarm.seen.take_if(|seen| *seen + Duration::from_millis(valid_ms) <= last_message);
+        }
+        repeat(alarm, rule, now);
+    }
 }
 
 /// The notifications of those tables that this gateway sends.
 pub(super) fn due(inputs: &Inputs<'_>, tables: &BTreeMap<RegionId, Alarms>) -> Vec<Notification> {
     let mut due = Vec::new();
     for (region, table) in tables {
-        for mut notification in table.notifications(&format!("{region}:")).filter(|it| it.by == *inputs.me()) {
-            if notification.alarm.number >= Some(HANDLE_BIT) {
+        let prefix = format!("{region}:");
+        let notifications = table.notifications(&prefix);
+        for mut notification in notifications.filter(|notification| notification.by == *inputs.me()) {
+            if notification.alarm.number.is_some_and(|number| number >= HANDLE_BIT) {
                 notification.id.clear();
             }
             due.push(Notification { region: Some(region.clone()), unconfirmed: true, ..notification });

@@ -2,24 +2,21 @@
 //!
 //! A gateway knows only the newest reading of other sensors, so that reading counts for the whole upload.
 //!
-//! Invariant: a sensor that may have a backlog of its own has no vote, so that backlogs do not outvote each other.
+//! Invariant: a sensor that may have an upload of its own has no vote, so that uploads do not outvote each other.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crate::alarm::episode::Limits;
 use crate::alarm::queued;
 use crate::alerting::Inputs;
-use crate::alerting::listing::EpisodeList;
+use crate::alerting::downtime::RECEIVED_WITHIN;
+use crate::alerting::episode_list::EpisodeList;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, NodeId};
 use crate::reading::Reading;
 use crate::replica::Replica;
 use crate::state::entry::Key;
 use crate::time::Wall;
-
-/// A gateway lists the arrival of late readings with this precision, since some sensors always lag.
-pub(super) const RECEIVED_WITHIN: Duration = Duration::from_secs(60);
 
 /// What this gateway knows about its own sensors with late readings.
 #[derive(Debug, Default)]
@@ -67,7 +64,7 @@ impl Members {
     ) -> Groups {
         let mut members = BTreeMap::new();
         if let Some(inputs) = inputs {
-            members.extend(self.without_backlog(from, limits, inputs));
+            members.extend(self.without_upload(from, limits, inputs));
         }
 
         let mut firsts = BTreeMap::new();
@@ -88,10 +85,10 @@ impl Members {
 
     /// What a sensor showed before its `first` reading of an upload.
     fn before(&self, key: &Key, first: &Reading, from: Wall, limits: &Limits) -> Option<Reading> {
-        let is_valid = |previous: &&Reading| {
+        let previous = self.previous.get(&key.channel).and_then(Option::as_ref).filter(|previous| {
             previous.time <= first.time && from <= limits.expiry(key, previous) && previous.usable_value().is_some()
-        };
-        match self.previous.get(&key.channel).and_then(Option::as_ref).filter(is_valid) {
+        });
+        match previous {
             // Queued readings are evaluated at their arrival, when the previous one may have expired.
             Some(previous) if first.queued_s.is_some() => Some(Reading { time: first.time, ..previous.clone() }),
             Some(previous) => Some(previous.clone()),
@@ -101,23 +98,23 @@ impl Members {
     }
 
     /// The newest readings of the sensors that are not known to have late readings since `from`.
-    fn without_backlog(&self, from: Wall, limits: &Limits, inputs: &Inputs<'_>) -> Vec<(Key, Reading)> {
+    fn without_upload(&self, from: Wall, limits: &Limits, inputs: &Inputs<'_>) -> Vec<(Key, Reading)> {
         let received: BTreeMap<&NodeId, Wall> = inputs
             .replica
             .system_values::<EpisodeList>()
-            .filter_map(|(node, missed)| Some((node, missed.backlog.received? + RECEIVED_WITHIN)))
+            .filter_map(|(node, list)| Some((node, list.upload.received? + RECEIVED_WITHIN)))
             .collect();
 
         let mut readings = newest(limits, inputs);
         readings.retain(|(key, reading)| {
             let node = &key.origin;
             let received = if node == inputs.me() { self.received.get(&key.channel) } else { received.get(node) };
-            // A dead gateway may deliver its backlog when it is back.
-            let may_have_backlog = received.is_some_and(|time| from <= *time) || !inputs.is_alive(node);
+            // A dead gateway may get an upload when it is back.
+            let may_have_upload = received.is_some_and(|time| from <= *time) || !inputs.is_alive(node);
             // While its gateway ran, the evaluator has evaluated whatever else the sensor has shown.
             let has_run = inputs.info(node).is_some_and(|info| info.start.wall() <= from);
 
-            !may_have_backlog && (has_run || is_within_ttl(key, reading, from, limits))
+            !may_have_upload && (has_run || is_within_ttl(key, reading, from, limits))
         });
         readings
     }

@@ -2,39 +2,90 @@
 //!
 //! It reads [`Inputs`] and returns [`Fact`]s. The rules and the states of an alarm are in `crate::alarm`.
 //!
-//! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
-//! - [`presence`]: which gateways and regions should exist, and whether they are lost.
-//! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the evaluator adopts them.
-//! - [`downtime`]: what the backlog of a restart says about the pending alarms of groups.
-//! - [`queue`]: what the readings that a broker has queued say about the past.
-//! - [`members`]: the other sensors of the groups that an upload is about.
+//! ```text
+//!                     reading ───────────────────────┐
+//! sensor's               │                           │
+//! gateway    reread: checked before a restart?       │ replica: the newest
+//!                        │                           │ readings of the region
+//!            finder: live series, or upload          │
+//!                        │ episode                   │
+//!                     listing                        │
+//! ───────────────────────┼─ @missed ─────────────────┼─────────────────────────
+//! evaluator              ▼                           ▼
+//!                     intake ──────────────────► evaluator ◄─── presence
+//!                                                    │ alarm: pending, firing, resolved
+//!            marks it as sent ──────────────────► routing: receivers, and a sender for each
+//!                        ▲                           │
+//! ───────────────────────┼─ @told ───────────────────┼─ committed document ────
+//! sender                 │ receipt                   ▼
+//!                        └────────────────────── dispatcher
+//!                                       notification │  ▲ accepted
+//!                                                    ▼  │
+//!                                                 receiver
+//! ```
+//!
+//! # Terms
+//!
+//! - An *episode* is a time in which a value was beyond a limit, as the sensor's own gateway has found it.
+//! - An *upload* is a batch of readings that arrive late or out of order.
+//! - A *table* is the alarms of one region. The *evaluator* is the gateway that advances it: the region's leader, or
+//!   each gateway on a *branch* of its own while there is none.
+//! - A *notification* is one message to one receiver, and a *receipt* says that it was sent.
+//! - A *backlog* is the notifications that wait for a receiver.
+//!
+//! # Modules
+//!
+//! On the sensor's gateway:
+//!
 //! - [`reread`]: the readings that a source repeats after a restart.
+//! - [`finder`]: checks the readings, as a [`live`] series or as an [`upload`].
+//! - [`members`]: the other sensors of the groups that an upload is about.
+//! - [`downtime`]: what the upload after a restart says about the pending alarms of groups.
+//! - [`queue`]: what the readings that a broker has queued say about the past.
+//! - [`raised`]: the alarms that an upload must not raise again.
+//! - [`listing`]: publishes the episodes as an [`episode_list`].
+//!
+//! On the evaluator:
+//!
+//! - [`evaluator`]: evaluates the rules, and advances the table.
+//! - [`intake`]: adopts the listed episodes.
 //! - [`replay`]: the readings that the previous evaluator may not have seen.
+//! - [`presence`]: which gateways and regions should exist, and whether they are lost.
 //! - [`branch`]: the table of a gateway without a leader.
+//! - [`shared_backlog`]: resolutions that both sides of a split may send.
+//!
+//! On the sender:
+//!
 //! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
 //! - [`incidents`]: what this gateway knows and documents may lack, for the evaluator to merge.
 //! - [`lost_regions`]: repeats and escalates the alarms of regions in which no gateway runs.
-//! - [`shared_backlog`]: resolutions that both sides of a split may send.
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 
-mod branch;
-mod dispatcher;
-mod downtime;
-mod evaluator;
-mod finder;
-mod incidents;
 mod inputs;
-mod intake;
-mod listing;
-mod lost_regions;
-mod members;
-mod presence;
-mod queue;
-mod receivers;
-mod replay;
+
 mod reread;
+mod finder;
+mod live;
+mod upload;
+mod members;
+mod downtime;
+mod queue;
+mod raised;
+mod listing;
+mod episode_list;
+
+mod evaluator;
+mod intake;
+mod replay;
+mod presence;
+mod branch;
 mod shared_backlog;
+
+mod dispatcher;
+mod receivers;
+mod incidents;
+mod lost_regions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,7 +165,8 @@ impl Alerting {
 
     fn list_episodes(&mut self, now: Now, inputs: &Inputs<'_>, is_final: bool) {
         self.finder.tick(now, inputs, is_final);
-        self.listing.delivered = self.evaluator.branch.as_ref().map(|it| it.delivered.clone()).unwrap_or_default();
+        self.listing.delivered =
+            self.evaluator.branch.as_ref().map(|branch| branch.delivered.clone()).unwrap_or_default();
         self.listing.tick(now, inputs, &mut self.finder);
         self.listing.refresh(now.mono, inputs, &self.finder, &mut self.facts);
     }
@@ -132,6 +184,7 @@ impl Alerting {
         let is_sender = inputs.has_other_regions && !inputs.params.alarms.sends.is_empty();
         let lost = if is_sender { self.lost_regions(inputs, cx.now.wall) } else { BTreeMap::new() };
         self.incidents.lost = lost.keys().cloned().collect();
+
         self.dispatcher.tick(
             cx,
             inputs,
@@ -139,6 +192,7 @@ impl Alerting {
             lost_regions::due(inputs, &lost),
             &mut self.facts,
         );
+
         let started = std::mem::take(&mut self.dispatcher.started_unconfirmed);
         self.incidents.on_sending(&inputs.params.region, &started, &mut self.facts);
         for notification in self.dispatcher.requested_after_hours.drain(..) {
@@ -159,6 +213,7 @@ impl Alerting {
             let overtaken_at = self.dispatcher.may_be_overtaken(notification).then_some(now.mono);
             self.incidents.on_sent(home, notification, overtaken_at, &mut self.facts);
         }
+
         if let Some(branch) = &mut self.evaluator.branch
             && outcome.is_ok()
             && notification.unconfirmed
@@ -166,6 +221,7 @@ impl Alerting {
         {
             branch.sent.push(notification.receipt(now.wall, Ok(())));
         }
+
         self.dispatcher.on_sent(now, notification, outcome, &mut self.facts);
     }
 
@@ -237,6 +293,7 @@ impl Alerting {
         let own = self.evaluator.branch.as_ref().map_or(inputs.committed, |branch| &branch.shown);
         let table = if *region == inputs.params.region { own } else { lost.entry(region.clone()).or_default() };
         let Some(alarm) = table.alarms.iter().find(|alarm| alarm.fires_as(number)) else { return false };
+
         let incident =
             Incident::unsent(region, "", &Alarm { seen: Some(now.wall), seen_by: by.clone(), ..alarm.clone() });
         if *region == inputs.params.region
@@ -244,6 +301,7 @@ impl Alerting {
         {
             branch.alarms.acknowledge(incident.alarm.handle(), by, now.wall);
         }
+
         self.incidents.add(incident);
         self.incidents.tick(now, inputs, &mut self.facts);
         true
@@ -308,6 +366,7 @@ impl Alerting {
         if own.rules.is_empty() && own.sends.is_empty() && !is_known {
             return;
         }
+
         let config = AlarmConfig { since: inputs.started, rules: own.rules.clone(), sends: own.sends.clone() };
         inputs.publish_if_changed(&config, &mut self.facts);
     }

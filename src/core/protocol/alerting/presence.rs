@@ -109,18 +109,24 @@ impl Presence {
         if !rules.iter().any(Checked::watches_gateways) {
             return;
         }
+
         let lost = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.sight.cause == Some(Cause::Lost));
         let lost_since = lost.map(|alarm| (alarm.about.clone(), alarm.since)).collect();
         let peers = inputs.cluster.peers();
         let mut survey = Survey { now, inputs, peers, lost_since, timers, facts, result: self };
         let regions = inputs.cluster.regions(now.wall);
+
         if rules.iter().any(|rule| rule.rule().gateway.is_some()) {
             alarms.members = survey.local_gateways(members, &regions);
         }
         if rules.iter().any(|rule| rule.rule().when == Some(When::Unhealthy)) {
-            let unhealthy = alarms.alarms.iter().filter(|it| it.is_on() && it.sight.cause == Some(Cause::Unhealthy));
-            let since: VecMap<_, _> = unhealthy.filter_map(|it| Some((gateway_of(&it.about)?, it.since))).collect();
-            alarms.members.iter().for_each(|node| survey.health(node, since.get(node).copied()));
+            let active = alarms.alarms.iter().filter(|alarm| alarm.is_on());
+            let unhealthy = active.filter(|alarm| alarm.sight.cause == Some(Cause::Unhealthy));
+            let since: VecMap<_, _> =
+                unhealthy.filter_map(|alarm| Some((gateway_of(&alarm.about)?, alarm.since))).collect();
+            for node in &alarms.members {
+                survey.health(node, since.get(node).copied());
+            }
         }
         if rules.iter().any(|rule| rule.rule().when == Some(When::Lost)) {
             survey.regions(&regions);
@@ -140,16 +146,18 @@ impl Presence {
     /// another region reports.
     pub(super) fn apply(&self, rules: &[Checked], found: &mut Findings) {
         let unknown = Finding::new(Verdict::Unknown, Observation::default());
-        for ((at, about), finding) in found.iter_mut().filter(|((at, _), _)| rules[*at].watches_gateways()) {
-            if rules[*at].rule().when == Some(When::Unhealthy) {
+        for ((index, about), finding) in found.iter_mut().filter(|((index, _), _)| rules[*index].watches_gateways()) {
+            let rule = &rules[*index];
+            if rule.rule().when == Some(When::Unhealthy) {
                 *finding = gateway_of(about).and_then(|node| self.health.get(&node)).unwrap_or(&unknown).clone();
                 continue;
             }
+
             finding.verdict = match self.status_of(about) {
                 None => continue,
                 Some((Status::Present, _)) => Verdict::Right,
                 Some((Status::Lost, Reporter::ThisRegion)) => Verdict::Wrong,
-                Some((Status::Lost, Reporter::Another)) if rules[*at].is_regional => Verdict::Wrong,
+                Some((Status::Lost, Reporter::Another)) if rule.is_regional => Verdict::Wrong,
                 Some((Status::Lost, _)) => Verdict::Between,
                 Some((Status::Unknown | Status::Closed, _)) => Verdict::Unknown,
             };
@@ -158,12 +166,16 @@ impl Presence {
 
     /// Whether an alarm goes to a receiver of its rule.
     pub(super) fn is_due(&self, inputs: &Inputs<'_>, alarm: &Alarm, receiver: &str) -> bool {
-        let about = &alarm.about;
-        // After the link is back, an alarm about the other side rings on until its subject has shown that it runs.
-        let is_lost = || self.status_of(about).is_none_or(|(status, _)| status != Status::Unknown);
-        let is_surveyed = alarm.sight.cause != Some(Cause::Lost) || Some(alarm.since) <= self.newest_remote_loss;
-        let is_reachable = self.delegated.get(receiver);
-        is_reachable.is_none_or(|is_reachable| !is_remote(inputs, about) || (*is_reachable && is_surveyed && is_lost()))
+        let Some(is_reachable) = self.delegated.get(receiver) else { return true };
+        if !is_remote(inputs, &alarm.about) {
+            return true;
+        }
+
+        let is_surveyed =
+            alarm.sight.cause != Some(Cause::Lost) || self.newest_remote_loss.is_some_and(|loss| alarm.since <= loss);
+        // After the link is back, an alarm about the other side goes on firing until its subject has shown that it runs.
+        let is_unknown = matches!(self.status_of(&alarm.about), Some((Status::Unknown, _)));
+        *is_reachable && is_surveyed && !is_unknown
     }
 
     /// Whether a subject is a site that is closed for a season, or one of its gateways.
@@ -228,18 +240,23 @@ impl Survey<'_> {
                 members.remove(&node);
             }
         }
+
         let roster = inputs.roster.members();
-        let is_here = |node| !inputs.has_other_regions || inputs.cluster.is_restored_here(node);
-        let admitted = roster.iter().filter(|(node, region)| region.map_or_else(|| is_here(node), |it| it == home));
+        let admitted = roster.iter().filter(|(node, region)| match region {
+            Some(region) => *region == home,
+            None => !inputs.has_other_regions || inputs.cluster.is_restored_here(node),
+        });
         members.extend(admitted.map(|(node, _)| (*node).clone()));
         members.extend(inputs.local_members().cloned());
-        members.extend(regions.get(home).into_iter().flat_map(|it| &it.voters).map(|voter| voter.node.clone()));
+        members.extend(regions.get(home).into_iter().flat_map(|state| &state.voters).map(|voter| voter.node.clone()));
         members.retain(|node| !inputs.is_removed(node));
+
         for node in &members {
             let reporter = if inputs.cluster.is_remote(node) { Reporter::Nobody } else { Reporter::ThisRegion };
             let status = self.gateway(node, None, None);
             self.result.gateways.insert(node.clone(), (status, reporter));
         }
+
         members.retain(|node| !inputs.cluster.is_remote(node));
         members
     }
@@ -267,14 +284,17 @@ impl Survey<'_> {
         let lost_since = self.lost_since.get(&About { gateway: Some(node.to_string()), ..About::default() }).copied();
         let is_heard = needed.is_none_or(|time| self.is_seen_after(node, time))
             && lost_since.max(region_lost_since).is_none_or(|since| self.is_back(node, since));
-        if node == inputs.me() || (is_heard && self.peers.contains_key(node) && inputs.is_alive(node)) {
+        let is_linked = is_heard && self.peers.contains_key(node) && inputs.is_alive(node);
+        if is_linked || node == inputs.me() {
             return Status::Present;
         }
+
         // A clean shutdown may be a restart, or a UPS that has run out.
         if inputs.info(node).is_none_or(|info| info.left) {
             let is_overdue = self.has_lasted(Timer::Missing(node.clone()), CONNECT_WITHIN);
             return if is_overdue { Status::Lost } else { Status::Unknown };
         }
+
         match inputs.cluster.liveness(node) {
             Some(Liveness::Dead) if self.may_be_connecting(node) => Status::Unknown,
             Some(Liveness::Dead) => Status::Lost,
@@ -307,6 +327,7 @@ impl Survey<'_> {
             statuses.insert(region, status);
             gateways.extend(voters.into_iter().map(|(node, status)| (region, node, status)));
         }
+
         let is_hub = |region: &RegionId| regions.get(region).is_some_and(|state| state.is_hub);
         let is_cut_off = !statuses.iter().any(|(region, status)| is_hub(region) && *status == Status::Present)
             && !self.peers.keys().any(|peer| inputs.cluster.is_remote(peer));
@@ -323,6 +344,7 @@ impl Survey<'_> {
             };
             self.result.regions.insert(region.clone(), (status, reporter));
         }
+
         for (region, node, status) in gateways.into_iter().filter(|(_, node, _)| !inputs.is_removed(node)) {
             let reporter = match self.result.regions[region] {
                 (Status::Lost, reporter) => reporter,
@@ -339,17 +361,19 @@ impl Survey<'_> {
         if regions.iter().all(|(region, state)| state.is_hub == (*region == inputs.params.region)) {
             return;
         }
+
         let senders = alarms.said.iter().filter(|(_, config)| !config.sends.is_empty());
         let (remote, local): (Vec<_>, Vec<_>) = senders.partition(|(node, _)| inputs.cluster.is_remote(node));
         let remote_losses = self.lost_since.iter().filter(|(about, _)| is_remote(inputs, about));
         let newest_loss = remote_losses.map(|(_, since)| *since).max();
         self.result.newest_remote_loss = newest_loss;
+
         for (node, config) in remote {
             // Alarms about the other side end within this time after the link is back.
             let is_connected = inputs.is_alive(node) && self.has_lasted(Timer::Connected(node.clone()), CONNECT_WITHIN);
             // A cut takes the gateways of the other side one by one, so the sender must have run after the loss.
             let is_reachable = is_connected && self.gateway(node, None, newest_loss) == Status::Present;
-            for name in config.sends.iter().filter(|name| !local.iter().any(|(_, it)| it.sends.contains(*name))) {
+            for name in config.sends.iter().filter(|name| !local.iter().any(|(_, local)| local.sends.contains(*name))) {
                 *self.result.delegated.entry(name.clone()).or_default() |= is_reachable;
             }
         }
@@ -363,55 +387,42 @@ impl Survey<'_> {
         statuses: &BTreeMap<&RegionId, Status>,
     ) -> bool {
         let inputs = self.inputs;
-        let reports = |node: &NodeId| {
-            let report = inputs.replica.system::<RulesReport>(node);
-            report.and_then(|report| report.flaws).is_some_and(|warnings| warnings.reports_lost)
-        };
-        let running =
-            || regions.iter().filter(|(region, _)| matches!(statuses[region], Status::Present | Status::Unknown));
         let home = &inputs.params.region;
-        match running().find(|(_, state)| state.is_hub) {
-            Some((hub, _)) if hub == home => true,
-            Some((hub, state))
-                if statuses[hub] == Status::Unknown || state.voters.iter().any(|voter| reports(&voter.node)) =>
-            {
-                false
+        let mut running =
+            regions.iter().filter(|(region, _)| matches!(statuses[region], Status::Present | Status::Unknown));
+
+        if let Some((hub, state)) = running.clone().find(|(_, state)| state.is_hub) {
+            if hub == home {
+                return true;
             }
-            _ => {
-                running().next().is_some_and(|(first, _)| first == home)
-                    && self.has_lasted(Timer::Takeover, TAKEOVER_DELAY)
+            if statuses[hub] == Status::Unknown || state.voters.iter().any(|voter| reports_lost(inputs, &voter.node)) {
+                return false;
             }
         }
+
+        running.next().is_some_and(|(first, _)| first == home) && self.has_lasted(Timer::Takeover, TAKEOVER_DELAY)
     }
 
     /// The status of another region, and of its voters.
     fn region(&mut self, region: &RegionId, state: &RegionState) -> (Status, Vec<(NodeId, Status)>) {
         let inputs = self.inputs;
-        let nodes = || state.voters.iter().map(|voter| &voter.node);
+        let nodes = state.voters.iter().map(|voter| &voter.node);
         if inputs.roster.is_region_closed(region) {
-            return (Status::Closed, nodes().map(|node| (node.clone(), Status::Closed)).collect());
+            return (Status::Closed, nodes.map(|node| (node.clone(), Status::Closed)).collect());
         }
-        let mut needed = None;
+
+        let needed = self.proof_needed_after(state);
         let lost_since =
             self.lost_since.get(&About { other_region: Some(region.to_string()), ..About::default() }).copied();
-        // Sites do not challenge each other, which would have quadratic cost.
-        if (state.is_hub || inputs.params.initial_voters.contains_key(&inputs.params.region))
-            && !nodes().any(|node| self.peers.contains_key(node))
-        {
-            if state.is_overdue != Some(false) {
-                needed = Some(self.now.wall - SIGN_VALID);
-            }
-            if !state.is_hub && self.now.wall < inputs.started + 2 * SIGN_VALID {
-                needed = needed.max(Some(inputs.started));
-            }
-        }
         let voters: Vec<(NodeId, Status)> =
-            nodes().map(|node| (node.clone(), self.gateway(node, needed, lost_since))).collect();
-        let count = |wanted: Status| voters.iter().filter(|(_, status)| *status == wanted).count();
+            nodes.map(|node| (node.clone(), self.gateway(node, needed, lost_since))).collect();
+
+        let lost = voters.iter().filter(|(_, status)| *status == Status::Lost).count();
         let has_moved = |node| inputs.info(node).is_some_and(|info| info.region != *region);
         let present = voters.iter().filter(|(node, status)| *status == Status::Present && !has_moved(node)).count();
-        let status = if 2 * count(Status::Lost) >= voters.len().max(1) {
-            let is_redialing = nodes().any(|node| self.has_lost_its_hub(node))
+
+        let status = if 2 * lost >= voters.len().max(1) {
+            let is_redialing = voters.iter().any(|(node, _)| self.has_lost_its_hub(node))
                 && !self.has_lasted(Timer::Redialing(region.clone()), REDIAL_WITHIN);
             if is_redialing { Status::Unknown } else { Status::Lost }
         } else if state.is_overdue == Some(true) {
@@ -422,6 +433,21 @@ impl Survey<'_> {
             Status::Unknown
         };
         (status, voters)
+    }
+
+    /// The time after which the voters of another region must have shown that they run. `None` if they need not.
+    fn proof_needed_after(&self, state: &RegionState) -> Option<Wall> {
+        let inputs = self.inputs;
+        // Sites do not challenge each other, which would have quadratic cost.
+        let is_between_sites = !state.is_hub && !inputs.params.initial_voters.contains_key(&inputs.params.region);
+        if is_between_sites || state.voters.iter().any(|voter| self.peers.contains_key(&voter.node)) {
+            return None;
+        }
+
+        let has_recent_report = state.is_overdue == Some(false);
+        let is_starting = !state.is_hub && self.now.wall < inputs.started + 2 * SIGN_VALID;
+        let for_report = (!has_recent_report).then(|| self.now.wall - SIGN_VALID);
+        for_report.max(is_starting.then_some(inputs.started))
     }
 
     /// Whether the hub gateway at the other end of this gateway's uplink has failed or restarted.
@@ -467,40 +493,60 @@ impl Survey<'_> {
 
     /// The finding about a gateway with these problems, each with its key unless a released version reports it.
     fn unhealthy(&mut self, node: &NodeId, problems: Vec<(Option<u32>, String)>) -> Finding {
-        let entries = self.inputs.replica.of_origin(node).filter(|(_, entry)| entry.value.as_str().contains("retry_s"));
-        let failed_polls: VecSet<_> =
-            entries.filter_map(|(_, it)| it.value.reading()).filter_map(|it| it.note.zip(it.retry_s)).collect();
+        let failed_polls = FailedPolls::of(self.inputs, node);
 
         let mut graces = BTreeMap::new();
         for (key, text) in &problems {
             let id = ProblemId { key: *key, text_hash: text_hash(text) };
-            // A source gives the same error as its problem and as the note of its readings.
-            let retry_s = failed_polls.iter().filter(|(error, _)| text.contains(error)).map(|it| it.1).max();
+            let retry_s = failed_polls.retry_s_for(text);
             let timer = Timer::Problem(node.clone(), key.unwrap_or(id.text_hash));
             let is_confirmed = retry_s.is_some() || self.has_lasted(timer, WITHDRAWN_WITHIN);
             graces.insert(id, if is_confirmed { gap::grace(retry_s) } else { UNCONFIRMED_GRACE });
         }
 
         let texts: Vec<String> = problems.into_iter().map(|(_, text)| text).collect();
-        let observation = Observation {
-            cause: Some(Cause::Unhealthy),
-            detail: Some(listed(&texts).into()),
-            ..Observation::default()
-        };
+        let detail = Some(listed(&texts).into());
+        let observation = Observation { cause: Some(Cause::Unhealthy), detail, ..Observation::default() };
         let grace = graces.values().copied().min().unwrap_or_default();
         let awaits_retry = grace > gap::grace(None);
         Finding { problems: graces, grace, awaits_retry, ..Finding::new(Verdict::Wrong, observation) }
     }
 }
 
+/// The errors of a gateway's failed polls, each with the seconds until the next attempt.
+struct FailedPolls(VecSet<(String, u32)>);
+
+impl FailedPolls {
+    fn of(inputs: &Inputs<'_>, node: &NodeId) -> Self {
+        let entries = inputs.replica.of_origin(node).filter(|(_, entry)| entry.value.as_str().contains("retry_s"));
+        let readings = entries.filter_map(|(_, entry)| entry.value.reading());
+        Self(readings.filter_map(|reading| reading.note.zip(reading.retry_s)).collect())
+    }
+
+    /// When the poll behind a problem is repeated. `None` if the problem is no failed poll.
+    ///
+    /// Readings do not name their source. The only link that a gateway publishes is the error, which a source gives
+    /// both in its problem and as the note of its readings.
+    fn retry_s_for(&self, problem: &str) -> Option<u32> {
+        self.0.iter().filter(|(error, _)| problem.contains(error)).map(|(_, retry_s)| *retry_s).max()
+    }
+}
+
+/// Whether a gateway says that its region has a rule about lost gateways or regions.
+fn reports_lost(inputs: &Inputs<'_>, node: &NodeId) -> bool {
+    let report = inputs.replica.system::<RulesReport>(node);
+    report.and_then(|report| report.flaws).is_some_and(|warnings| warnings.reports_lost)
+}
+
 /// Joins problems into a detail. The longest are shortened, so that a further problem is not cut off.
 fn listed(problems: &[String]) -> String {
     const CHARS_MIN: usize = 30;
-    let length = |most: usize| problems.iter().map(|it| it.chars().take(most).count() + "; ".len()).sum::<usize>();
+    let length = |most: usize| problems.iter().map(|text| text.chars().take(most).count() + "; ".len()).sum::<usize>();
     let most = (CHARS_MIN..DETAIL_CHARS_MAX).rfind(|most| length(*most) <= DETAIL_CHARS_MAX).unwrap_or(CHARS_MIN);
-    let shortened = |problem: &String| match problem.chars().nth(most) {
+
+    let shortened = problems.iter().map(|problem| match problem.chars().nth(most) {
         Some(_) => problem.chars().take(most - 1).chain(['…']).collect(),
         None => problem.clone(),
-    };
-    problems.iter().map(shortened).collect::<Vec<String>>().join("; ").chars().take(DETAIL_CHARS_MAX).collect()
+    });
+    shortened.collect::<Vec<String>>().join("; ").chars().take(DETAIL_CHARS_MAX).collect()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::alarm::episode::{Episode, Limits, Series};
 use crate::alarm::queued;
-use crate::alarm::state::{Alarms, State};
+use crate::alarm::state::Alarms;
 use crate::alerting::Inputs;
 use crate::alerting::members::{self, Members};
 use crate::reading::Reading;
@@ -45,7 +45,7 @@ impl Queue {
 
         let mut interrupted = Vec::new();
         for alarm in alarms {
-            let start = self.series.open.values().find(|open| open.is_like(&alarm)).map(|open| open.since);
+            let start = self.series.start_of(&alarm);
             if start != Some(alarm.since) {
                 interrupted.push(Episode { until: start.unwrap_or(last.time), ..alarm });
             }
@@ -59,7 +59,7 @@ impl Queue {
     /// Follows the excursions that went on at the end of an upload, until they end or the evaluator fires their alarms.
     pub(super) fn follow(&mut self, limits: &Limits, inputs: &Inputs<'_>, now: Wall) {
         self.series.open.retain(|_, episode| {
-            let mut firing = inputs.committed.alarms.iter().filter(|alarm| alarm.state == State::Ringing);
+            let mut firing = inputs.committed.alarms.iter().filter(|alarm| alarm.is_firing());
             let has_fired = firing.any(|alarm| Episode::of(alarm, now).is_like(episode));
             let due = limits.rule(&episode.rule).map(|rule| episode.until + rule.delay());
             !has_fired && due.is_some_and(|due| now < due + FOLLOWED_FOR)
@@ -76,11 +76,11 @@ impl Queue {
     }
 }
 
-/// The alarms about limits that the evaluator has raised itself. The excursions of firing ones are no news.
+/// The alarms about limits that the evaluator has raised itself. The excursions of firing ones are not reported again.
 fn active_episodes(committed: &Alarms) -> Vec<Episode> {
     let active = committed.alarms.iter().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit());
     active
         .filter(|alarm| alarm.episode.is_none())
-        .map(|alarm| Episode { is_reported: alarm.state == State::Ringing, ..Episode::of(alarm, alarm.since) })
+        .map(|alarm| Episode { is_reported: alarm.is_firing(), ..Episode::of(alarm, alarm.since) })
         .collect()
 }

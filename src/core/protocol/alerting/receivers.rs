@@ -50,6 +50,7 @@ impl Receivers {
         if self.is_waiting(name, now.mono) {
             return;
         }
+
         let attempts = self.failing.get(name).map_or(0, |failing| failing.attempts).saturating_add(1);
         let retry_due = now.mono + (RETRY_MIN * 2u32.pow(attempts.min(10) - 1)).min(RETRY_MAX);
         let last = SendFailure { at: now.wall, why: why.chars().take(FAILED_CHARS_MAX).collect(), is_bypassed: false };
@@ -60,10 +61,12 @@ impl Receivers {
     /// This gateway may not be named as their sender again, and so would never learn that they work.
     pub(super) fn review(&mut self, inputs: &Inputs<'_>) {
         self.failing.retain(|name, _| inputs.params.alarms.sends.contains(name));
-        for (name, Failing { last, .. }) in self.failing.iter_mut().filter(|(_, it)| !it.last.is_bypassed) {
+
+        for (name, Failing { last, .. }) in self.failing.iter_mut().filter(|(_, failing)| !failing.last.is_bypassed) {
             let others = inputs.replica.system_values::<Receipts>().filter(|(node, _)| *node != inputs.me());
-            let mut receipts = others.flat_map(|(_, it)| it.marks.into_iter().chain(it.unconfirmed));
-            last.is_bypassed = receipts.any(|it| it.to == *name && it.failed.is_none() && it.at > last.at);
+            let mut receipts = others.flat_map(|(_, all)| all.marks.into_iter().chain(all.unconfirmed));
+            last.is_bypassed =
+                receipts.any(|receipt| receipt.to == *name && receipt.failed.is_none() && receipt.at > last.at);
         }
     }
 

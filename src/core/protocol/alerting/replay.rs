@@ -26,11 +26,22 @@ const PENDING_VALID: Duration = Duration::from_secs(20);
 /// After a longer downtime, its readings are late, and their gateway continues the pending alarms.
 const GAP_MAX: Duration = Duration::from_secs(10);
 
+/// The episodes of groups in the recent readings.
+#[derive(Debug, Default)]
+pub(super) struct Replayed {
+    pub ended: Vec<Episode>,
+    /// Those that go on, and have not fired in the document.
+    pub open: Vec<Episode>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Recent {
     /// `None` while no rule has a limit on a group.
     limits: Option<Arc<Limits>>,
     readings: VecDeque<(Mono, Key, Value)>,
+    /// Whether the readings were replayed for the current table, and the result until an evaluation takes it.
+    pub is_replayed: bool,
+    pub replayed: Replayed,
 }
 
 impl Recent {
@@ -52,7 +63,7 @@ impl Recent {
     }
 
     pub(super) fn follow(&mut self, limits: Option<&Arc<Limits>>) {
-        let limits = limits.filter(|it| it.rules.iter().any(|rule| rule.watches_groups()));
+        let limits = limits.filter(|limits| limits.rules.iter().any(|rule| rule.watches_groups()));
         self.limits = limits.cloned();
     }
 
@@ -65,9 +76,18 @@ impl Recent {
         self.readings.drain(..old);
     }
 
-    /// The episodes of groups since the document with these alarms: the ended ones, and those that go on.
-    pub(super) fn replay(&self, now: Now, inputs: &Inputs<'_>, alarms: &Alarms) -> (Vec<Episode>, Vec<Episode>) {
-        let (Some(limits), Some(taken_at)) = (&self.limits, inputs.taken_at) else { return Default::default() };
+    /// Replays the readings, unless that is done for this table.
+    pub(super) fn replay_once(&mut self, now: Now, inputs: &Inputs<'_>, alarms: &Alarms) {
+        if !self.is_replayed {
+            self.is_replayed = true;
+            self.replayed = self.replay(now, inputs, alarms);
+        }
+    }
+
+    /// The episodes of groups since the document with these alarms.
+    fn replay(&self, now: Now, inputs: &Inputs<'_>, alarms: &Alarms) -> Replayed {
+        let (Some(limits), Some(taken_at)) = (&self.limits, inputs.taken_at) else { return Replayed::default() };
+
         let decoded = |key: Key, value: &Value| {
             let is_watched = !inputs.cluster.is_remote(&key.origin) && limits.watch(&key, true);
             Some((key, queued::as_state(is_watched.then(|| value.reading())??)))
@@ -75,8 +95,9 @@ impl Recent {
         let recent: Vec<_> = self.readings.iter().filter_map(|(_, key, value)| decoded(key.clone(), value)).collect();
         // Each sensor begins with the oldest reading that is known of it.
         let mut before: BTreeMap<_, _> =
-            inputs.replica.iter().filter_map(|(key, it)| decoded(key.to_key(), &it.value)).collect();
+            inputs.replica.iter().filter_map(|(key, entry)| decoded(key.to_key(), &entry.value)).collect();
         before.extend(recent.iter().rev().cloned());
+
         // A reading that is only published again may be much older than its arrival.
         let first = self.readings.front().map_or(now.wall, |(arrived, ..)| now.wall - now.mono.since(*arrived));
         let from = (taken_at - EVALUATION_LAG).max(first - PENDING_VALID);
@@ -85,11 +106,14 @@ impl Recent {
             recent.into_iter().partition(|(_, reading)| reading.time < from || reading.queued_s.is_some());
         newer.sort_by_key(|(_, reading)| reading.time);
         before.extend(older.into_iter().chain(newer.drain(..newer.len().saturating_sub(EVALUATED_MAX))));
+
         let mut groups = Groups::new((*limits.fusion).clone());
-        before.iter().for_each(|(key, reading)| groups.put(&limits.region, &key.origin, &key.channel, reading));
+        for (key, reading) in &before {
+            groups.put(&limits.region, &key.origin, &key.channel, reading);
+        }
 
         let mut series = Series::default();
-        for alarm in alarms.alarms.iter().filter(|it| it.is_on() && it.about.group.is_some()) {
+        for alarm in alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some()) {
             let episode = Episode { valid: Some(taken_at + PENDING_VALID), ..Episode::of(alarm, alarm.since) };
             // Without the readings since the document, a pending alarm may have lapsed unseen. The first document after
             // a start repeats the alarms from before it.
@@ -99,7 +123,11 @@ impl Recent {
                 series.resume(Episode { is_reported: !episode.is_pending, ..episode });
             }
         }
+
         series.check_groups(limits, &mut groups, &newer);
-        (series.ended, series.open.into_values().filter(|episode| !episode.is_reported).collect())
+        Replayed {
+            ended: series.ended,
+            open: series.open.into_values().filter(|episode| !episode.is_reported).collect(),
+        }
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::about::About;
-use crate::alarm::state::{Alarm, Alarms, State};
+use crate::alarm::state::{Alarm, Alarms};
 use crate::time::{Mono, Now};
 use crate::vec_map::VecSet;
 
@@ -25,9 +25,10 @@ pub(super) struct SharedBacklog {
 
 impl SharedBacklog {
     pub(super) fn new(committed: &Alarms) -> Self {
-        let senders = |receiver: &String| committed.said.values().filter(|it| it.sends.contains(receiver)).count();
         let sent_since = unsent_resolutions(committed)
-            .filter(|(_, receiver)| senders(receiver) > 1)
+            .filter(|(_, receiver)| {
+                committed.said.values().filter(|config| config.sends.contains(*receiver)).count() > 1
+            })
             .map(|(alarm, receiver)| ((alarm.rule.clone(), alarm.about.clone(), receiver.clone()), None))
             .collect();
         Self { sent_since, last_agreed: committed.last }
@@ -38,6 +39,7 @@ impl SharedBacklog {
         if self.sent_since.is_empty() {
             return;
         }
+
         let unsent: VecSet<_> =
             unsent_resolutions(alarms).map(|(alarm, receiver)| (&alarm.rule, &alarm.about, receiver)).collect();
         let mut due = BTreeSet::new();
@@ -49,9 +51,10 @@ impl SharedBacklog {
             }
             !is_due
         });
+
         // The other side sends the agreed alarms too, after the resolutions.
-        for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.number > Some(self.last_agreed)) {
-            if alarm.state == State::Ringing && due.contains(&(alarm.rule.clone(), alarm.about.clone())) {
+        for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_numbered_above(self.last_agreed)) {
+            if alarm.is_firing() && due.contains(&(alarm.rule.clone(), alarm.about.clone())) {
                 alarm.notify(now.wall);
             }
         }
@@ -60,8 +63,6 @@ impl SharedBacklog {
 
 /// Each ended alarm, with each receiver that lacks its resolution.
 fn unsent_resolutions(alarms: &Alarms) -> impl Iterator<Item = (&Alarm, &String)> {
-    alarms.alarms.iter().filter(|alarm| !alarm.is_on()).flat_map(|alarm| {
-        let unsent = alarm.told.iter().filter(|(_, delivery)| delivery.news < alarm.news);
-        unsent.map(move |(receiver, _)| (alarm, receiver))
-    })
+    let ended = alarms.alarms.iter().filter(|alarm| !alarm.is_on());
+    ended.flat_map(|alarm| alarm.unsent().map(move |(receiver, _)| (alarm, receiver)))
 }

@@ -156,6 +156,7 @@ fn skipping_spans_changes_no_excursion() {
         "sensor = '**'\nwhen = 'silent'\nfor = '20m'",
     ];
     let rooms = [ROOM.to_owned(), ROOM.replace("sigma = 0.3", "offset = 0.5"), ROOM.replace("*/temp", "[ab]/temp")];
+
     for seed in 0..9 {
         let text = rooms[seed as usize / 3].clone() + &rules.map(alarm).concat();
         let mut rng = Rng::new(seed);
@@ -172,6 +173,7 @@ fn skipping_spans_changes_no_excursion() {
                 (rng.below(9000) as u64..minutes * MINUTE).step_by(step as usize).filter(|at| !gap.contains(at));
             samples(channel, "°C", times.map(|at| (at, 4.0 + rng.unit() / 4.0 + shift(at))))
         }));
+
         let fast = history.backtest(&text, 30..minutes);
         history.hides_coverage = true;
         assert_eq!(fast, history.backtest(&text, 30..minutes), "seed {seed}");

@@ -236,9 +236,9 @@ fn deliver(alarms: &mut Alarms) -> Vec<(String, State, Option<f64>)> {
     let next = || {
         let mut letters: Vec<_> = alarms.notifications("").collect();
         assert!(letters.len() <= 1, "{letters:?}");
-        let letter = letters.pop()?;
-        alarms.apply_receipts(&[letter.receipt(at(9), Ok(()))]);
-        Some((letter.id, letter.alarm.state, letter.alarm.sight.value))
+        let notification = letters.pop()?;
+        alarms.apply_receipts(&[notification.receipt(at(9), Ok(()))]);
+        Some((notification.id, notification.alarm.state, notification.alarm.sight.value))
     };
     std::iter::from_fn(next).collect()
 }

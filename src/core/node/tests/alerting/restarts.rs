@@ -72,7 +72,7 @@ fn an_excursion_in_lines_that_were_read_but_not_checked_is_notified() {
 
 #[test]
 fn a_pending_excursion_waits_for_the_readings_of_the_downtime() {
-    for (backlog, expected) in [(Some(1.0), &[][..]), (Some(9.0), &[State::Ringing]), (None, &[State::Ringing])] {
+    for (upload, expected) in [(Some(1.0), &[][..]), (Some(9.0), &[State::Ringing]), (None, &[State::Ringing])] {
         let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 6000, ..warm() });
         let began = fleet.world.now.wall;
         let readings = vec![(Channel::new("temp").unwrap(), Reading::new(9.0, began))];
@@ -82,10 +82,10 @@ fn a_pending_excursion_waits_for_the_readings_of_the_downtime() {
         fleet.world.pass(SECONDS(3));
         fleet.restart("gw-1");
         assert_eq!(fleet.states(4), []);
-        if let Some(value) = backlog {
+        if let Some(value) = upload {
             fleet.put_reading("gw-1", "temp", Reading::new(value, began + SECONDS(3)));
         }
-        assert_eq!(fleet.states(12), expected, "{backlog:?}");
+        assert_eq!(fleet.states(12), expected, "{upload:?}");
     }
 }
 
@@ -103,9 +103,8 @@ fn an_excursion_that_ends_during_a_long_downtime_is_notified_if_it_has_lasted() 
             logger.fleet.world.pass(SECONDS(38 - delay_s));
             logger.restart();
             assert_eq!(logger.fleet.causes(delay_s), [], "{rule:?}");
-            let backlog: Vec<_> =
-                (0..38).map(|second| (if second < warm_s { 9.0 } else { 1.0 }, 38 - second)).collect();
-            logger.fleet.put_batch("gw-1", &backlog);
+            let upload: Vec<_> = (0..38).map(|second| (if second < warm_s { 9.0 } else { 1.0 }, 38 - second)).collect();
+            logger.fleet.put_batch("gw-1", &upload);
             assert_eq!(logger.fleet.causes(20), expected, "{rule:?}, {delay_s} s, {warm_s} s");
         }
     }
@@ -236,7 +235,7 @@ fn late_readings_of_a_group_do_not_shorten_its_delay() {
 #[test]
 fn the_backlog_repeats_no_excursion_that_the_leader_has_notified_and_has_the_others() {
     let [first, second] = [&[(9.0, 50), (1.0, 45)][..], &[(9.0, 35), (1.0, 20)]];
-    for (backlog, expected) in [([first, &[]], &[None][..]), ([first, second], &[None, Some(Ending::Past)])] {
+    for (upload, expected) in [([first, &[]], &[None][..]), ([first, second], &[None, Some(Ending::Past)])] {
         let mut fleet = Fleet::retaining(FLAT, Rule { for_ms: 6000, ..warm() });
         let node = if fleet.world.leader().unwrap() == "gw-2" { "gw-3" } else { "gw-2" };
         fleet.put(node, 9.0);
@@ -244,7 +243,7 @@ fn the_backlog_repeats_no_excursion_that_the_leader_has_notified_and_has_the_oth
         fleet.world.kill(node);
         assert_eq!(fleet.states(55), [State::Ringing]);
         fleet.restart(node);
-        fleet.put_batch(node, &[backlog.concat(), vec![(1.0, 0)]].concat());
+        fleet.put_batch(node, &[upload.concat(), vec![(1.0, 0)]].concat());
         assert_eq!(fleet.causes(20).into_iter().map(|(_, ending)| ending).collect::<Vec<_>>(), expected);
     }
 }
