@@ -37,51 +37,55 @@ use sensorctl_runtime::telemetry::fusion::StandingFault;
 
 /// Interval between peer comparisons. It is shortened if too few would fit into `drift_after`.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
+/// The least number of comparisons within `drift_after`.
 const COMPARISONS_MIN: u32 = 24;
 /// How long after a start a stored sensor is kept although the node lacks its channel, as happens when a crash has lost
 /// the sensor's last readings.
-const RETURNS_WITHIN: Duration = Duration::from_secs(6 * 3600);
+const RESTORE_GRACE: Duration = Duration::from_secs(6 * 3600);
 
 /// Checks the readings of local sensors. Cheap to clone.
 #[derive(Clone)]
 pub struct Diagnoser(Arc<Shared>);
 
+/// State shared by the intake and the comparison task.
 struct Shared {
     node: NodeHandle,
     fuser: Fuser,
     config: FusionConfig,
     sensors: Mutex<Sensors>,
+    /// What the peer comparison has learned. Where both locks are held, `sensors` is taken first.
     levels: Mutex<Levels>,
     /// Absent without a data directory.
     store: Option<AsyncMutex<Store>>,
 }
 
+/// The local sensors under diagnosis.
 #[derive(Default)]
 struct Sensors {
     by_channel: BTreeMap<Channel, Box<Sensor>>,
     /// Restored state of sensors that have not reported since the start.
-    stored: BTreeMap<Channel, SensorModel>,
-    /// Stored sensors whose channels have not been seen in the node yet, and until when they are waited for.
-    awaited: BTreeMap<Channel, Mono>,
+    restored: BTreeMap<Channel, SensorModel>,
+    /// Restored sensors whose channels the node does not have yet, each with the end of its [`RESTORE_GRACE`].
+    grace_until: BTreeMap<Channel, Mono>,
     /// Whether a lasting fault has begun or ended, or a sensor has gone, since the last save.
     has_changes: bool,
-    /// Whether the peer comparison task is running.
-    are_compared: bool,
+    is_comparison_running: bool,
     /// The rules by which the sensors were set up.
     rules: Option<Arc<Rules>>,
 }
 
+/// The diagnosis of one sensor, and what it needs between readings.
 struct Sensor {
     diagnosis: Diagnosis,
     /// The uncertainty that its last reading stated.
     sigma: Option<f64>,
     /// Derived from the rules, its name and its unit.
     setup: Setup,
-    /// When its last reading came.
+    /// When its last reading arrived.
     read_at: Mono,
     /// The time of the last reading that was compared with its peers.
-    compared: Option<Wall>,
-    /// The sensor's group, and how many of its sensors had a value at the last comparison.
+    last_compared: Option<Wall>,
+    /// The id of the sensor's group, and how many of its sensors had a value at the last comparison.
     group: Option<(u64, usize)>,
     /// The sensor's lasting fault at the last comparison.
     fault: Option<Fault>,
@@ -109,9 +113,10 @@ impl Diagnoser {
         let now = node.clock().now().mono;
         let dir = if config.diagnose { dir } else { None };
         let (store, saved) = dir.map(|dir| Store::open(dir, now)).unzip();
-        let Saved { sensors: stored, levels } = saved.unwrap_or_default();
-        let awaited = stored.keys().map(|channel| (channel.clone(), now + RETURNS_WITHIN)).collect();
-        let sensors = Mutex::new(Sensors { stored, awaited, ..Sensors::default() });
+        let Saved { sensors: restored, levels } = saved.unwrap_or_default();
+
+        let grace_until = restored.keys().map(|channel| (channel.clone(), now + RESTORE_GRACE)).collect();
+        let sensors = Mutex::new(Sensors { restored, grace_until, ..Sensors::default() });
         let levels = Mutex::new(levels);
         Self(Arc::new(Shared { node, fuser, config, sensors, levels, store: store.map(AsyncMutex::new) }))
     }
@@ -119,80 +124,74 @@ impl Diagnoser {
     /// Downgrades readings of faulty sensors, with the reason in their notes. Also sets the resolution of sensors that
     /// state no uncertainty.
     pub fn mark(&self, readings: &mut [(Channel, Reading)]) {
-        if !self.0.config.diagnose {
+        let shared = &self.0;
+        if !shared.config.diagnose {
             return;
         }
-        let rules = self.0.node.rules().get();
-        let now = self.0.node.clock().now();
-        let mut sensors = self.0.sensors();
-        if sensors.rules.replace(rules.clone()).is_some_and(|before| !Arc::ptr_eq(&before, &rules)) {
-            for (channel, sensor) in &mut sensors.by_channel {
-                sensor.setup = self.0.setup(channel, sensor.diagnosis.unit(), sensor.setup.interval_s);
-            }
-        }
-        let mut jumped = Vec::new();
-        for (at, (channel, reading)) in readings.iter_mut().enumerate() {
-            // Fill in a failed reading's unit, or it would form a separate group.
-            if reading.value.is_none() && reading.unit.is_none() {
-                reading.unit = sensors.by_channel.get(channel).and_then(|it| it.diagnosis.unit()).map(str::to_owned);
-            }
+
+        let rules = shared.node.rules().get();
+        let now = shared.node.clock().now();
+        let mut sensors = shared.sensors();
+        shared.apply_rules(&mut sensors, &rules);
+
+        let mut spikes = Vec::new();
+        for (index, (channel, reading)) in readings.iter_mut().enumerate() {
+            let Some(value) = reading.value else {
+                // Fill in a failed reading's unit, or it would form a separate group.
+                if reading.unit.is_none() {
+                    reading.unit = sensors.unit_of(channel);
+                }
+                continue;
+            };
+
             // Alarms use a value that is uncertain only because it was queued, so it must not be an impossible one.
             let is_queued = reading.quality == Quality::Uncertain && reading.queued_s.is_some();
-            let Some(value) = reading.value else { continue };
             if !reading.quality.is_good() && !is_queued {
                 continue;
             }
-            let verdict = match sensors.by_channel.get_mut(channel) {
-                Some(sensor) if sensor.is_set_up_for(reading) => sensor.observe(channel, reading, value, now),
+
+            let sensor = match sensors.by_channel.get_mut(channel) {
+                Some(sensor) if sensor.is_set_up_for(reading) => sensor,
                 _ if channel.is_system() || rules.excludes(channel) => continue,
-                _ => self
-                    .0
-                    .set_up_sensor(&mut sensors, channel, reading, value, now)
-                    .observe(channel, reading, value, now),
+                _ => shared.set_up_sensor(&mut sensors, channel, reading, value, now),
             };
-            match verdict {
+            match sensor.observe(channel, reading, value, now) {
+                // A queued value is marked only if it is impossible.
                 Some(verdict) if is_queued && verdict.fault != Fault::Range => {}
-                Some(verdict) if verdict.fault == Fault::Spike => jumped.push((at, verdict)),
+                // The rest of the batch may show that the sensor's peers have jumped too.
+                Some(verdict) if verdict.fault == Fault::Spike => spikes.push((index, verdict)),
                 Some(verdict) => mark_faulty(reading, &verdict),
                 None => {}
             }
-            if !sensors.are_compared {
-                sensors.are_compared = true;
-                task::spawn(keep_comparing(Arc::downgrade(&self.0), self.0.config.drift_after));
+
+            if !sensors.is_comparison_running {
+                sensors.is_comparison_running = true;
+                task::spawn(keep_comparing(Arc::downgrade(shared), shared.config.drift_after));
             }
         }
-        let may_share = jumped.iter().any(|(at, _)| sensors.by_channel[&readings[*at].0].jump().is_some());
-        let shared = if may_share { sensors.shared_jumps(now.mono) } else { Vec::new() };
-        for (at, verdict) in jumped {
-            let (channel, reading) = &mut readings[at];
-            let sensor = sensors.by_channel.get_mut(channel).expect("the sensor was just diagnosed");
-            // A sensor may have several readings in this batch. Only the last one's jump is known to be shared by its
-            // group.
-            let is_shared =
-                sensor.diagnosis.is_suspect(reading.value) && sensor.jump().is_some_and(|l| shared.contains(&l));
-            if let Some(verdict) = if is_shared { sensor.diagnosis.share_jump() } else { Some(verdict) } {
-                mark_faulty(reading, &verdict);
-            }
-        }
+
+        sensors.mark_spikes(readings, spikes, now.mono);
     }
 
     /// Persists the learned state.
     pub(crate) async fn save(&self) {
-        self.0.save(|_, _| true).await;
+        self.0.save_if(|_, _| true).await;
     }
 
     /// Drops what was learned of a sensor, and with that its marks.
     pub(crate) async fn reset(&self, channel: &Channel) {
-        let was_saved = {
+        let had_model = {
             let mut sensors = self.0.sensors();
             self.0.levels().reset(&self.0.node.params().node, channel);
             let learned = sensors.by_channel.remove(channel).and_then(|sensor| sensor.diagnosis.learned());
-            let was_saved = sensors.stored.remove(channel).or(learned).is_some();
-            sensors.has_changes |= was_saved;
-            was_saved
+            let had_model = sensors.restored.remove(channel).or(learned).is_some();
+            sensors.has_changes |= had_model;
+            had_model
         };
-        if was_saved {
-            self.0.save(|_, has_changes| has_changes).await;
+
+        // Otherwise a restart would restore the model from the file.
+        if had_model {
+            self.0.save_if(|_, has_changes| has_changes).await;
         }
     }
 
@@ -221,9 +220,10 @@ impl Diagnoser {
 
 /// Compares sensors with their peers until every one has fallen silent; the next reading starts it again.
 async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
-    let mut ticks =
-        tokio::time::interval((drift_after / COMPARISONS_MIN).clamp(Duration::from_millis(1), COMPARE_INTERVAL));
+    let interval = (drift_after / COMPARISONS_MIN).clamp(Duration::from_millis(1), COMPARE_INTERVAL);
+    let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let Some(shared) = shared.upgrade() else { return };
@@ -231,26 +231,63 @@ async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
         if shared.drop_gone().await.is_err() {
             return;
         }
+
         let Some(active) = shared.active_sensors() else { return };
-        let comparing = shared.clone();
-        if offload(async move { comparing.compare(&active).await }).await.is_err() {
+        let worker = shared.clone();
+        if offload(async move { worker.compare(&active).await }).await.is_err() {
             return;
         }
+
         let now = shared.node.clock().now().mono;
-        shared.save(|store, has_changes| store.is_due(now, has_changes, drift_after)).await;
+        shared.save_if(|store, has_changes| store.is_due(now, has_changes, drift_after)).await;
     }
 }
 
 impl Sensors {
+    /// The unit of a sensor, if it has reported one since the start.
+    fn unit_of(&self, channel: &Channel) -> Option<String> {
+        self.by_channel.get(channel)?.diagnosis.unit().map(str::to_owned)
+    }
+
+    /// Marks the `spikes`, given by their indexes in `readings`. A jump that most of a group shares is no spike.
+    fn mark_spikes(&mut self, readings: &mut [(Channel, Reading)], spikes: Vec<(usize, Verdict)>, now: Mono) {
+        // Counting jumps visits every sensor, so it is done only if one of these has jumped within a group.
+        let any_in_group = spikes.iter().any(|(index, _)| self.by_channel[&readings[*index].0].jump().is_some());
+        let shared_jumps = if any_in_group { self.shared_jumps(now) } else { Vec::new() };
+
+        for (index, spike) in spikes {
+            let (channel, reading) = &mut readings[index];
+            let sensor = self.by_channel.get_mut(channel).expect("the sensor was just diagnosed");
+            // A sensor may have several readings in this batch. Only the last one's jump is known to be shared by its
+            // group.
+            let is_shared = sensor.diagnosis.is_suspect(reading.value)
+                && sensor.jump().is_some_and(|jump| shared_jumps.contains(&jump));
+
+            let verdict = if is_shared { sensor.diagnosis.share_jump() } else { Some(spike) };
+            if let Some(verdict) = verdict {
+                mark_faulty(reading, &verdict);
+            }
+        }
+    }
+
     /// The groups and directions in which most sensors have just jumped.
     fn shared_jumps(&self, now: Mono) -> Vec<Jump> {
+        let reporting = self.by_channel.values().filter(|sensor| sensor.is_reporting(now));
         let mut counts: BTreeMap<Jump, usize> = BTreeMap::new();
-        for jump in
-            self.by_channel.values().filter(|sensor| sensor.is_reporting(now)).filter_map(|sensor| sensor.jump())
-        {
+        for jump in reporting.filter_map(|sensor| sensor.jump()) {
             *counts.entry(jump).or_default() += 1;
         }
-        counts.into_iter().filter(|(jump, count)| 2 * count > jump.size).map(|(jump, _)| jump).collect()
+
+        counts.into_iter().filter(|(jump, count)| 2 * count > jump.group_size).map(|(jump, _)| jump).collect()
+    }
+
+    /// The models to persist: those of reporting sensors, and the restored ones that are still unused.
+    fn models(&self) -> BTreeMap<Channel, SensorModel> {
+        self.by_channel
+            .iter()
+            .filter_map(|(channel, sensor)| Some((channel.clone(), sensor.diagnosis.learned()?)))
+            .chain(self.restored.clone())
+            .collect()
     }
 }
 
@@ -258,8 +295,7 @@ impl Sensors {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Jump {
     group: u64,
-    /// The number of the group's sensors.
-    size: usize,
+    group_size: usize,
     is_up: bool,
 }
 
@@ -279,23 +315,29 @@ impl Setup {
 impl Sensor {
     /// Whether [`Sensor::observe`] is all that this reading needs.
     fn is_set_up_for(&self, reading: &Reading) -> bool {
-        !self.setup.is_battery
-            && !self.setup.is_excluded
-            && self.diagnosis.unit() == reading.unit.as_deref()
-            && self.setup.interval_s == reading.interval_s
+        // A battery reading also updates the sibling sensors, which `Shared::set_up_sensor` does.
+        !self.setup.is_battery && !self.setup.is_excluded && self.has_unit_and_interval_of(reading)
     }
 
+    fn has_unit_and_interval_of(&self, reading: &Reading) -> bool {
+        self.diagnosis.unit() == reading.unit.as_deref() && self.setup.interval_s == reading.interval_s
+    }
+
+    /// Checks a reading against the sensor's past. A reading without an uncertainty gets the learned resolution.
     fn observe(&mut self, channel: &Channel, reading: &mut Reading, value: f64, now: Now) -> Option<Verdict> {
         self.sigma = reading.sigma.filter(|sigma| *sigma > 0.0);
         self.read_at = now.mono;
-        let verdict =
-            self.diagnosis.observe(&self.setup.observation(channel, reading, value, now), &self.limits(), None);
+
+        let observation = self.setup.observation(channel, reading, value, now);
+        let verdict = self.diagnosis.observe(&observation, &self.limits(), None);
+
         if reading.sigma.is_none() {
             reading.step = reading.step.or_else(|| self.diagnosis.step());
         }
         verdict
     }
 
+    /// The limits of the rules, where the last reading's own uncertainty takes precedence.
     fn limits(&self) -> Limits {
         Limits { sigma: self.sigma.or(self.setup.limits.sigma), ..self.setup.limits }
     }
@@ -304,19 +346,26 @@ impl Sensor {
         now.since(self.read_at).as_millis() <= u128::from(self.setup.limits.silent_after_ms)
     }
 
+    /// Its suspect jump, if it has one and belongs to a group.
     fn jump(&self) -> Option<Jump> {
-        let (by, (group, size)) = self.diagnosis.suspect_jump().zip(self.group)?;
-        Some(Jump { group, size, is_up: by > 0.0 })
+        let change = self.diagnosis.suspect_jump()?;
+        let (group, group_size) = self.group?;
+        Some(Jump { group, group_size, is_up: change > 0.0 })
     }
 
     /// Applies a comparison, once per reading. Returns whether the lasting fault has changed.
     fn compare(&mut self, comparison: Option<Comparison>) -> bool {
-        if let Some(comparison) = comparison.filter(|comparison| self.compared != Some(comparison.time)) {
-            self.compared = Some(comparison.time);
+        if let Some(comparison) = comparison
+            && self.last_compared != Some(comparison.time)
+        {
+            self.last_compared = Some(comparison.time);
             self.group = Some(comparison.group);
             self.diagnosis.compare(&comparison, &self.limits());
         }
-        std::mem::replace(&mut self.fault, self.diagnosis.lasting_fault()) != self.fault
+
+        let before = self.fault;
+        self.fault = self.diagnosis.lasting_fault();
+        self.fault != before
     }
 }
 
@@ -329,126 +378,161 @@ impl Shared {
         self.levels.lock().expect("the lock is not poisoned")
     }
 
+    /// Sets all sensors up again if the rules have changed since the last batch.
+    fn apply_rules(&self, sensors: &mut Sensors, rules: &Arc<Rules>) {
+        let before = sensors.rules.replace(rules.clone());
+        if before.is_some_and(|before| !Arc::ptr_eq(&before, rules)) {
+            for (channel, sensor) in &mut sensors.by_channel {
+                sensor.setup = self.setup(channel, sensor.diagnosis.unit(), sensor.setup.interval_s);
+            }
+        }
+    }
+
     /// Drops the sensors whose channels the node has dropped, since they were forgotten or not written for long.
     async fn drop_gone(&self) -> Result<(), AskError> {
         let channels: Vec<Channel> = {
             let sensors = self.sensors();
-            sensors.by_channel.keys().chain(sensors.stored.keys()).cloned().collect()
+            sensors.by_channel.keys().chain(sensors.restored.keys()).cloned().collect()
         };
-        let is_gone = |node: &Node, channel: &Channel| {
-            node.replica().get(&Key::new(node.params().node.clone(), channel.clone())).is_none()
-        };
-        let gone = move |node: &Node, _| channels.into_iter().filter(|c| is_gone(node, c)).collect::<BTreeSet<_>>();
-        let gone = self.node.inspect(gone).await?;
+        let gone: BTreeSet<Channel> = self
+            .node
+            .inspect(move |node, _| channels.into_iter().filter(|channel| is_gone(node, channel)).collect())
+            .await?;
+
+        // A restored sensor's grace ends when its channel appears, or its time is up.
         let now = self.node.clock().now().mono;
         let sensors = &mut *self.sensors();
-        sensors.awaited.retain(|channel, until| gone.contains(channel) && now < *until);
-        for channel in gone.iter().filter(|channel| !sensors.awaited.contains_key(*channel)) {
-            let had_learned = sensors.by_channel.remove(channel).is_some_and(|sensor| sensor.compared.is_some());
-            sensors.has_changes |= sensors.stored.remove(channel).is_some() || had_learned;
+        sensors.grace_until.retain(|channel, until| gone.contains(channel) && now < *until);
+
+        for channel in gone.iter().filter(|channel| !sensors.grace_until.contains_key(*channel)) {
+            let was_compared = sensors.by_channel.remove(channel).is_some_and(|sensor| sensor.last_compared.is_some());
+            let was_restored = sensors.restored.remove(channel).is_some();
+            sensors.has_changes |= was_restored || was_compared;
             self.levels().remove(&self.node.params().node, channel);
         }
         Ok(())
     }
 
-    /// The sensors that have not fallen silent. Without any, the task that compares ends.
+    /// The sensors that have not fallen silent. `None` if there are none, and the comparison task must then end.
     fn active_sensors(&self) -> Option<Vec<Channel>> {
         let now = self.node.clock().now().mono;
         let sensors = &mut *self.sensors();
+
         let mut active = Vec::with_capacity(sensors.by_channel.len());
         for (channel, sensor) in sensors.by_channel.iter_mut().filter(|(_, sensor)| sensor.is_reporting(now)) {
             // A sensor without peers can have a lasting fault too.
             sensors.has_changes |= sensor.compare(None);
             active.push(channel.clone());
         }
-        sensors.are_compared = !active.is_empty();
-        sensors.are_compared.then_some(active)
+
+        // Cleared under the same lock, so that the next reading starts a new task.
+        sensors.is_comparison_running = !active.is_empty();
+        sensors.is_comparison_running.then_some(active)
     }
 
+    /// Compares each of the `active` sensors that has peers with them, and updates its diagnosis.
     async fn compare(&self, active: &[Channel]) -> Result<(), AskError> {
         let drift_after_ms = self.config.drift_after.as_millis() as u64;
-        let with_unit = |sensor: partial::Sensor| {
-            let unit = self.sensors().by_channel.get(&sensor.channel)?.diagnosis.unit().map(str::to_owned);
-            Some((sensor, unit))
-        };
-        let compared = self.fuser.with_groups(|groups, now| {
+        let comparisons = self.fuser.with_groups(|groups, now| {
             let node = &self.node.params().node;
-            let sensors = active.iter().map(|channel| partial::Sensor { node: node.clone(), channel: channel.clone() });
-            let with_peers: Vec<_> =
-                sensors.filter(|sensor| Levels::has_peers(groups, sensor)).filter_map(with_unit).collect();
-            let compared = self.levels().compare(groups, &with_peers, drift_after_ms, now);
-            with_peers.into_iter().zip(compared)
+            let with_peers: Vec<_> = active
+                .iter()
+                .map(|channel| partial::Sensor { node: node.clone(), channel: channel.clone() })
+                .filter(|sensor| Levels::has_peers(groups, sensor))
+                .filter_map(|sensor| self.with_unit(sensor))
+                .collect();
+            let comparisons = self.levels().compare(groups, &with_peers, drift_after_ms, now);
+            with_peers.into_iter().zip(comparisons)
         });
-        let compared = compared.await?;
+        let comparisons = comparisons.await?;
+
         let sensors = &mut *self.sensors();
-        for ((own, _), comparison) in compared {
-            sensors.has_changes |=
-                sensors.by_channel.get_mut(&own.channel).is_some_and(|sensor| sensor.compare(comparison));
+        for ((compared, _unit), comparison) in comparisons {
+            if let Some(sensor) = sensors.by_channel.get_mut(&compared.channel) {
+                sensors.has_changes |= sensor.compare(comparison);
+            }
         }
         Ok(())
     }
 
+    /// Pairs a sensor with its unit. `None` if the sensor was dropped meanwhile.
+    fn with_unit(&self, sensor: partial::Sensor) -> Option<(partial::Sensor, Option<String>)> {
+        let unit = self.sensors().by_channel.get(&sensor.channel)?.diagnosis.unit().map(str::to_owned);
+        Some((sensor, unit))
+    }
+
     /// Persists the learned state if `is_due`, which gets the store and whether there are unsaved changes.
-    async fn save(&self, is_due: impl FnOnce(&Store, bool) -> bool) {
+    async fn save_if(&self, is_due: impl FnOnce(&Store, bool) -> bool) {
         let Some(store) = &self.store else { return };
         let mut store = store.lock().await;
-        let sensors = {
+
+        let models = {
             let mut sensors = self.sensors();
             if !is_due(&store, sensors.has_changes) {
                 return;
             }
             sensors.has_changes = false;
-            let learned = sensors
-                .by_channel
-                .iter()
-                .filter_map(|(channel, sensor)| Some((channel.clone(), sensor.diagnosis.learned()?)));
-            learned.chain(sensors.stored.clone()).collect()
+            sensors.models()
         };
         let levels = self.levels().clone();
-        store.write(Saved { sensors, levels }, self.node.clock().now().mono).await;
+
+        store.write(Saved { sensors: models, levels }, self.node.clock().now().mono).await;
     }
 
     /// Sets up a sensor for its first reading, a changed unit or interval, or a battery reading.
     fn set_up_sensor<'a>(
         &self,
-        Sensors { by_channel: sensors, stored, .. }: &'a mut Sensors,
+        sensors: &'a mut Sensors,
         channel: &Channel,
         reading: &Reading,
         value: f64,
         now: Now,
     ) -> &'a mut Sensor {
-        let known = sensors.get(channel).filter(|sensor| {
-            sensor.diagnosis.unit() == reading.unit.as_deref() && sensor.setup.interval_s == reading.interval_s
-        });
-        let setup = known
-            .map_or_else(|| self.setup(channel, reading.unit.as_deref(), reading.interval_s), |sensor| sensor.setup);
+        let setup = match sensors.by_channel.get(channel) {
+            Some(sensor) if sensor.has_unit_and_interval_of(reading) => sensor.setup,
+            _ => self.setup(channel, reading.unit.as_deref(), reading.interval_s),
+        };
         if setup.is_battery {
-            note_battery(sensors, channel, reading, value < self.config.battery_min);
+            note_battery(&mut sensors.by_channel, channel, reading, value < self.config.battery_min);
         }
-        let active = setup.observation(channel, reading, value, now);
-        let sensor = sensors.entry(channel.clone()).or_insert_with(|| {
-            let resume = |learned| Diagnosis::resume(&active, learned);
-            let diagnosis = stored.remove(channel).map_or_else(|| Diagnosis::new(&active), resume);
+
+        let first = setup.observation(channel, reading, value, now);
+        let sensor = sensors.by_channel.entry(channel.clone()).or_insert_with(|| {
+            let diagnosis = match sensors.restored.remove(channel) {
+                Some(model) => Diagnosis::resume(&first, model),
+                None => Diagnosis::new(&first),
+            };
             let fault = diagnosis.lasting_fault();
-            Box::new(Sensor { diagnosis, sigma: None, setup, read_at: now.mono, compared: None, group: None, fault })
+            Box::new(Sensor {
+                diagnosis,
+                sigma: None,
+                setup,
+                read_at: now.mono,
+                last_compared: None,
+                group: None,
+                fault,
+            })
         });
         sensor.setup = setup;
         sensor
     }
 
+    /// Derives a sensor's kind and limits from the current rules.
     #[inline(never)]
     fn setup(&self, channel: &Channel, unit: Option<&str>, interval_s: Option<u32>) -> Setup {
         let params = self.node.params();
         let rules = self.node.rules().get();
-        let known = rules.sensor(&params.region, &params.node, channel);
+
+        let rule = rules.sensor(&params.region, &params.node, channel);
         let limits = Limits {
-            sigma: known.and_then(|rule| rule.sigma),
-            spread: known.and_then(|rule| rule.spread).unwrap_or(0.0),
-            min: known.and_then(|rule| rule.min),
-            max: known.and_then(|rule| rule.max),
+            sigma: rule.and_then(|rule| rule.sigma),
+            spread: rule.and_then(|rule| rule.spread).unwrap_or(0.0),
+            min: rule.and_then(|rule| rule.min),
+            max: rule.and_then(|rule| rule.max),
             drift_after_ms: self.config.drift_after.as_millis() as u64,
             silent_after_ms: rules.ttl_of(&params.region, &params.node, channel, interval_s).saturating_mul(3),
         };
+
         let is_battery = self.config.battery_min > 0.0 && quantity(channel) == self.config.battery_quantity;
         Setup {
             kind: rules.kind(&params.region, &params.node, channel, unit),
@@ -460,23 +544,34 @@ impl Shared {
     }
 }
 
+/// Whether the node has no reading of this local channel.
+fn is_gone(node: &Node, channel: &Channel) -> bool {
+    node.replica().get(&Key::new(node.params().node.clone(), channel.clone())).is_none()
+}
+
 /// Propagates a battery's low-voltage state to its sibling sensors.
-fn note_battery(sensors: &mut BTreeMap<Channel, Box<Sensor>>, voltage: &Channel, reading: &Reading, is_low: bool) {
-    let folder = &voltage.as_str()[..voltage.as_str().rfind('/').map_or(0, |slash| slash + 1)];
+fn note_battery(sensors: &mut BTreeMap<Channel, Box<Sensor>>, battery: &Channel, reading: &Reading, is_low: bool) {
+    let name = battery.as_str();
+    let parent = &name[..name.rfind('/').map_or(0, |slash| slash + 1)];
+
     // Channels with the same parent path are contiguous, interleaved with those of nested paths.
-    let within = sensors.range_mut::<str, _>((Bound::Included(folder), Bound::Unbounded));
-    let within = within.take_while(|(other, _)| other.as_str().starts_with(folder));
-    for (_, sensor) in within.filter(|(other, _)| *other != voltage && !other.as_str()[folder.len()..].contains('/')) {
-        sensor.diagnosis.note_battery(reading.time, is_low);
+    for (channel, sensor) in sensors.range_mut::<str, _>((Bound::Included(parent), Bound::Unbounded)) {
+        let Some(rest) = channel.as_str().strip_prefix(parent) else { break };
+        let is_sibling = channel != battery && !rest.contains('/');
+        if is_sibling {
+            sensor.diagnosis.note_battery(reading.time, is_low);
+        }
     }
 }
 
-/// The note starts with the fault's name, which estimates use as the reason for rejecting the reading.
+/// Makes a reading uncertain, with the verdict as its note. The note starts with the fault's name, which estimates use
+/// as the reason for rejecting the reading.
 fn mark_faulty(reading: &mut Reading, verdict: &Verdict) {
     let mut note = Note::Diagnosed(verdict.fault, &verdict.why).to_string();
     while note.len() > NOTE_BYTES_MAX {
         note.pop();
     }
+
     reading.quality = Quality::Uncertain;
     reading.note = Some(note);
 }
@@ -509,6 +604,7 @@ mod tests {
         let fusion = FusionParams { groups: groups.to_vec(), ..FusionParams::default() };
         params.fusion = Rules::new(fusion).unwrap();
         params.initial_voters = BTreeMap::from([(region, vec![node])]);
+
         let listener = Listener { tcp: Some(tcp), memory: None };
         let (clock, opened) = (Clock::default(), Storage::in_memory());
         let (node, _) = runner::start(Start {
@@ -522,6 +618,7 @@ mod tests {
             notifier: None,
             observer: None,
         });
+
         while node.view().await.unwrap().cluster.is_none() {
             tokio::task::yield_now().await;
         }
@@ -548,9 +645,11 @@ mod tests {
         put(&node, &[("a/temp", 20.0, "°C"), ("b/temp", 68.36, "°F"), ("c/temp", 19.8, "°C"), ("d/temp", 20.1, "°C")])
             .await;
         put(&node, &[("a/wind", 3.0, "m/s")]).await;
+
         let own = [("a/temp", "°C"), ("b/temp", "°F"), ("a/wind", "m/s"), ("e/temp", "°C")];
         let own = own.map(|(name, unit)| (Channel::new(name).unwrap(), Some(unit.to_owned())));
         let peers = fuser.peers_of(&own).await.unwrap();
+
         assert!(peers[0].is_some_and(|peers| (peers.value - 20.0).abs() < 0.2), "{peers:?}");
         assert!(peers[1].is_some_and(|peers| (peers.value - 68.0).abs() < 0.4), "{peers:?}");
         assert_eq!((peers[2], peers[3]), (None, None), "one wind alone, and one that never spoke");
@@ -562,9 +661,11 @@ mod tests {
         let node = node(&[]).await;
         let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), FusionConfig::default());
         node.stop().await;
+
         let now = node.clock().now().wall;
         let mut readings = vec![reading("a/temp", 20.0, "°C", now), reading("b/temp", -127.0, "°C", now)];
         diagnoser.mark(&mut readings);
+
         assert!(readings[0].1.quality.is_good());
         assert!(diagnoser.0.sensors().by_channel.contains_key(&readings[0].0));
         let note = readings[1].1.note.as_deref().unwrap();
@@ -584,8 +685,12 @@ mod tests {
             diagnoser.mark(&mut readings);
             readings.map(|(_, reading)| !reading.quality.is_good())
         };
-        (0..40).for_each(|i| assert_eq!(marked(i, [50.0 + 0.1 * f64::from(i % 2); 3]), [false; 3]));
+
+        for i in 0..40 {
+            assert_eq!(marked(i, [50.0 + 0.1 * f64::from(i % 2); 3]), [false; 3]);
+        }
         diagnoser.0.compare(&diagnoser.0.active_sensors().unwrap()).await.unwrap();
+
         assert_eq!(marked(40, [70.0, 71.0, 69.5]), [false; 3]);
         assert_eq!(marked(41, [70.1, 71.1, 95.0]), [false, false, true]);
         node.stop().await;
@@ -616,10 +721,13 @@ mod tests {
             let values = [21.0, 21.0625, 21.125, 21.0625, 21.0625];
             let mut readings: Vec<_> =
                 (1..).zip(values).map(|(s, v)| reading(name, v, "°C", now + SECOND * s)).collect();
-            readings.iter_mut().for_each(|(_, reading)| reading.sigma = sigma);
+            for (_, reading) in &mut readings {
+                reading.sigma = sigma;
+            }
             diagnoser.mark(&mut readings);
             readings.last().unwrap().1.step
         };
+
         assert_eq!((reported(None), reported(Some(0.5))), (Some(0.0625), None));
         node.stop().await;
     }

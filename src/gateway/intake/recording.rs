@@ -62,16 +62,21 @@ pub fn read_rows(
         }
         parsed.is_none_or(&mut take)
     })?;
-    let list = |names: Vec<&str>| names.join(", ");
-    match (is_played, others.is_empty()) {
-        (true, _) => Ok(()),
-        (false, true) => Err("it has a header and no rows".to_owned()),
-        (false, false) => Err(format!(
-            "no row matches {}, listed in `nodes`; the recording has {}",
-            list(config.nodes.keys().map(String::as_str).collect()),
-            list(others.iter().map(String::as_str).collect())
-        )),
+
+    if is_played {
+        return Ok(());
     }
+    if others.is_empty() {
+        return Err("it has a header and no rows".to_owned());
+    }
+
+    let configured: Vec<&str> = config.nodes.keys().map(String::as_str).collect();
+    let recorded = Vec::from_iter(others);
+    Err(format!(
+        "no row matches {}, listed in `nodes`; the recording has {}",
+        configured.join(", "),
+        recorded.join(", ")
+    ))
 }
 
 /// Whether a table has the columns of a recording, and times as [`read_rows`] knows them.
@@ -88,8 +93,11 @@ pub fn is_recording(path: &Path) -> bool {
 
 /// Looks a name up in a setting, ignoring differences in Unicode normalization.
 fn lookup<'a>(setting: &'a BTreeMap<String, String>, name: &str) -> Option<&'a String> {
-    let in_other_spelling = || setting.iter().find(|(key, _)| composed(key) == name).map(|(_, text)| text);
-    setting.get(name).or_else(|| if name.is_ascii() { None } else { in_other_spelling() })
+    let exact = setting.get(name);
+    if exact.is_some() || name.is_ascii() {
+        return exact;
+    }
+    setting.iter().find(|(key, _)| composed(key) == name).map(|(_, text)| text)
 }
 
 /// Why a row of a recording is skipped.
@@ -121,6 +129,7 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
             return Err(RowError::EmptyColumn { column });
         }
     }
+
     let prefix = if config.nodes.is_empty() {
         part(&node)
     } else {
@@ -129,6 +138,7 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
             None => return Ok(None),
         }
     };
+
     let recorded_ms = millis(&time).ok_or_else(|| RowError::Timestamp { text: time.to_string() })?;
     let text = row.number(3).map_err(RowError::SplitDecimals)?;
     let unit = lookup(&config.units, &sensor).cloned();
@@ -144,10 +154,11 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
         },
     };
     reading.check()?;
+
     let name = if prefix.is_empty() { part(&sensor) } else { format!("{prefix}/{}", part(&sensor)) };
     // Nodes configured with the same prefix count as one node.
-    let of = if config.nodes.is_empty() { &*node } else { &prefix };
-    let name = names.apart(&format!("{of}\n{sensor}"), name);
+    let owner = if config.nodes.is_empty() { &*node } else { &prefix };
+    let name = names.apart(&format!("{owner}\n{sensor}"), name);
     let channel = Channel::new(&name)?;
     Ok(Some(Row { recorded_ms, channel, reading, node: node.into_owned(), sensor: sensor.into_owned() }))
 }
