@@ -140,20 +140,23 @@ pub(super) fn warn(
                    when = \"unhealthy\" in this file or in the agreed rules";
         f.warn(&["send", &index.to_string(), "heartbeat"], why);
     }
+
     for (index, alarm) in alarms.iter().enumerate() {
+        let index = index.to_string();
         for why in alarm.send.iter().filter_map(|name| receivers::unknown(name, sends)) {
-            f.warn(&["alarm", &index.to_string(), "send"], why);
+            f.warn(&["alarm", &index, "send"], why);
         }
         for why in alarm.escalate.iter().filter_map(|name| receivers::unknown(name, sends)) {
-            f.warn(&["alarm", &index.to_string(), "escalate"], why);
+            f.warn(&["alarm", &index, "escalate"], why);
         }
         if let Some(time) = receivers::time_without(&alarm.send, sends) {
             let why =
                 format!("has no receiver in this file on {time}: an alarm then waits until a receiver's `hours` begin");
-            f.warn(&["alarm", &index.to_string(), "send"], why);
+            f.warn(&["alarm", &index, "send"], why);
         }
+
         if let Some(why) = alarm.group.as_deref().and_then(|group| unknown_group(group, fusion, regions)) {
-            f.warn(&["alarm", &index.to_string(), "group"], why);
+            f.warn(&["alarm", &index, "group"], why);
         }
     }
 }
@@ -162,12 +165,15 @@ pub(super) fn warn(
 fn unknown_group(group: &str, fusion: &RawFusion, regions: &[&str]) -> Option<String> {
     let derived = fusion.derived.iter().map(|rule| rule.name.as_str());
     let known: Vec<&str> = fusion.group.iter().map(|rule| rule.name.as_str()).chain(derived).collect();
-    let is_templated =
-        |name: &&str| name.contains('{') || group.strip_prefix(*name).is_some_and(|it| it.starts_with('/'));
-    let is_region = regions.contains(&group);
-    let may_match =
-        group.contains(['*', '?', '[']) || is_region || known.contains(&group) || known.iter().any(is_templated);
+
+    let is_pattern = group.contains(['*', '?', '[']);
+    let may_be_generated = known
+        .iter()
+        .any(|name| name.contains('{') || group.strip_prefix(*name).is_some_and(|rest| rest.starts_with('/')));
+    if is_pattern || may_be_generated || regions.contains(&group) || known.contains(&group) {
+        return None;
+    }
+
     let hint = did_you_mean(group, &known);
-    (!may_match)
-        .then(|| format!("is {group:?}, which is not a group in this file: it must be among the agreed rules{hint}"))
+    Some(format!("is {group:?}, which is not a group in this file: it must be among the agreed rules{hint}"))
 }

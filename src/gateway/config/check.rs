@@ -137,62 +137,71 @@ pub(super) fn node(
 
 /// The API's advertised address. A wildcard listen address is replaced by the node's advertised host.
 fn reached(api: &str, advertise: &str) -> String {
-    let host_of = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
-    let is_wildcard = |host: &str| host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-    match (api.rsplit_once(':'), host_of(advertise)) {
-        (Some((host, port)), Some(reached)) if is_wildcard(host) => format!("{reached}:{port}"),
-        _ => api.to_owned(),
+    if let Some((host, port)) = api.rsplit_once(':')
+        && let Some((advertised, _)) = advertise.rsplit_once(':')
+        && host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+    {
+        return format!("{advertised}:{port}");
     }
+    api.to_owned()
 }
 
 fn voters(raw: &RawNode, f: &mut Findings<'_>) -> BTreeMap<RegionId, Vec<NodeId>> {
     let mut voters = BTreeMap::new();
     let mut seen = BTreeSet::new();
     for (region, names) in &raw.cluster.voters {
+        let path = ["cluster", "voters", region];
         let region_id = match RegionId::new(region) {
             Ok(region_id) => region_id,
             // Already reported for `node.region`.
             Err(_) if *region == raw.node.region => continue,
             Err(error) => {
-                f.add(&["cluster", "voters", region], format!("is refused: {error}"));
+                f.add(&path, format!("is refused: {error}"));
                 continue;
             }
         };
         if names.is_empty() {
-            f.add(&["cluster", "voters", region], "is empty; a region needs a voter, three or five are usual");
+            f.add(&path, "is empty; a region needs a voter, three or five are usual");
         }
+
         let mut ids = Vec::new();
         for name in names {
             match NodeId::new(name) {
                 Ok(id) if seen.insert(id.clone()) => ids.push(id),
-                Ok(id) => f.add(&["cluster", "voters", region], format!("names {id}, which is listed already")),
+                Ok(id) => f.add(&path, format!("names {id}, which is listed already")),
                 // Already reported for `node.id`.
                 Err(_) if *name == raw.node.id => {}
-                Err(error) => f.add(&["cluster", "voters", region], format!("is refused: {error}")),
+                Err(error) => f.add(&path, format!("is refused: {error}")),
             }
         }
         voters.insert(region_id, ids);
     }
+
     // With a token, the gateway receives the missing settings when it joins.
-    if !raw.access.token.is_empty() {
-        return voters;
+    if raw.access.token.is_empty() && raw.cluster.bootstrap.is_empty() {
+        check_without_bootstrap(raw, &voters, f);
     }
-    if raw.cluster.voters.is_empty() && raw.cluster.bootstrap.is_empty() {
+    voters
+}
+
+/// Checks that a gateway with neither a token nor bootstrap addresses can found its cluster alone.
+fn check_without_bootstrap(raw: &RawNode, voters: &BTreeMap<RegionId, Vec<NodeId>>, f: &mut Findings<'_>) {
+    if raw.cluster.voters.is_empty() {
         let why = "must list the cluster's initial voters, for instance main = [\"gw-1\", \"gw-2\", \"gw-3\"]; \
                    or name cluster.bootstrap addresses to join a cluster that exists, or an access.token to join a closed one";
         f.add(&["cluster", "voters"], why);
     }
+
     // A region that was added later is not among the initial ones: its nodes find the cluster by an address.
-    let listed = voters.is_empty() || raw.cluster.voters.contains_key(&raw.node.region);
-    if !listed && raw.cluster.bootstrap.is_empty() {
+    if !voters.is_empty() && !raw.cluster.voters.contains_key(&raw.node.region) {
         let why = "has no voters for this node's region";
         f.add(&["cluster", "voters"], format!("{why} {}", raw.node.region));
     }
-    let others = voters.values().flatten().any(|voter| voter.as_str() != raw.node.id);
-    if others && raw.cluster.bootstrap.is_empty() {
+
+    let has_other_voters = voters.values().flatten().any(|voter| voter.as_str() != raw.node.id);
+    if has_other_voters {
         f.add(&["cluster", "bootstrap"], "is empty, so the other voters cannot be found; name their peer addresses");
     }
-    voters
 }
 
 fn addresses(raw: &mut RawNode, f: &mut Findings<'_>) {
@@ -265,13 +274,16 @@ fn access(raw: &RawNode, f: &mut Findings<'_>) -> AccessConfig {
         let why = "has \"admin\": whoever reaches the API of a closed cluster can change it";
         f.warn(&["access", "anyone"], why);
     }
+
     let certificate = (!a.certificate.is_empty()).then(|| PathBuf::from(&a.certificate));
     if let Some(Err(why)) = certificate.as_deref().map(certificate::read) {
         f.add(&["access", "certificate"], why);
     }
+
     let token = TokenSource::of(&a.token);
     // A token that was already used may stay in place, even if malformed.
-    if let Some(Err(why)) = token.as_ref().filter(|token| matches!(token, TokenSource::Text(_))).map(TokenSource::read)
+    if let Some(text @ TokenSource::Text(_)) = &token
+        && let Err(why) = text.read()
     {
         f.warn(&["access", "token"], why);
     }
@@ -279,12 +291,14 @@ fn access(raw: &RawNode, f: &mut Findings<'_>) -> AccessConfig {
         let why = "needs a data directory: without one the gateway needs a new token at each start";
         f.add(&["access", "token"], why);
     }
+
     for wrong in a.embed_in.iter().filter(|origin| !is_origin(origin)) {
         f.add(
             &["access", "embed_in"],
             format!("has {wrong:?}, which is not an origin; write it as \"https://HOST:PORT\", without a path"),
         );
     }
+
     let local = a.local.clone();
     let anyone = a.anyone.clone();
     let embed_in = a.embed_in.clone();
@@ -298,6 +312,7 @@ pub(super) fn mqtt_and_sources(
     f: &mut Findings<'_>,
 ) -> Option<MqttConfig> {
     let mqtt = mqtt::check(&resolved.mqtt, &resolved.cluster.name, f);
+
     f.source_names = resolved.sources.iter().map(|source| source.name().to_owned()).collect();
     let mut names = BTreeSet::new();
     for (index, source) in resolved.sources.iter_mut().enumerate() {
@@ -306,8 +321,11 @@ pub(super) fn mqtt_and_sources(
         if !names.insert(source.name().to_owned()) {
             add("name", "is used by another source; give each a name of its own".to_owned());
         }
-        source.findings().into_iter().for_each(|(key, why)| add(key, why));
+        for (key, why) in source.findings() {
+            add(key, why);
+        }
         source.prepare(mqtt.as_ref().map(|mqtt| &mqtt.broker), &mut add);
+
         for (key, why) in folder.map(|folder| source.warnings(folder)).unwrap_or_default() {
             f.warn(&["sources", &index, key], why);
         }

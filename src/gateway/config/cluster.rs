@@ -123,6 +123,7 @@ impl ClusterConfig {
     ) -> Result<(Self, Vec<String>), ConfigError> {
         let config = Self { folder, ..file.parse()?.0 };
         let at = file.locator();
+
         let mut ids = BTreeSet::new();
         for (i, node) in config.nodes.iter().enumerate() {
             if !ids.insert(&node.id) {
@@ -133,6 +134,7 @@ impl ClusterConfig {
         if config.nodes.is_empty() {
             return Err(file.error("a cluster needs nodes: write [[nodes]] with an id each"));
         }
+
         let warnings = config.check(&at, file.folder.is_some(), missing)?;
         Ok((config, warnings))
     }
@@ -143,6 +145,7 @@ impl ClusterConfig {
         let mut warnings = at.hidden();
         let mut reported = BTreeSet::new();
         let common = Self { nodes: Vec::new(), ..self.clone() };
+
         // Validate each node alone first, so that its errors are not also reported for nodes that refer to it.
         for (i, node) in self.nodes.iter().enumerate() {
             let alone = Self { nodes: vec![ClusterNode { voter: true, ..node.clone() }], ..common.clone() };
@@ -152,6 +155,7 @@ impl ClusterConfig {
             // Report warnings about shared settings only once.
             warnings.extend(own.into_iter().filter(|warning| reported.insert(warning.replacen(&note, "", 1))));
         }
+
         for (i, node) in self.nodes.iter().enumerate() {
             self.check_node(i, at.under(roots(i), format!(": node {}", node.id)), None, missing)?;
         }
@@ -179,37 +183,21 @@ impl ClusterConfig {
     /// a rate that the machine can replicate, and readings stay in their region. Beyond [`CROWD`] nodes, timeouts and
     /// the checkpoint interval grow in proportion.
     pub fn regions(name: &str, regions: &[String], each: usize) -> Self {
-        let mut nodes = Vec::new();
         let total = regions.len() * each;
         let many = total > MANY;
+
         let mut defaults = Table::new();
         if many && regions.len() > 1 {
             let state = Table::from_iter([("scope".to_owned(), Value::from("region"))]);
             defaults.insert("state".to_owned(), state.into());
         }
         if total > CROWD {
-            let LivenessParams { keepalive_interval, silence_max, suspicion_timeout } = LivenessParams::of_crowd(total);
-            let timing = [
-                ("keepalive_interval", keepalive_interval),
-                ("silence_max", silence_max),
-                ("suspicion_timeout", suspicion_timeout),
-            ];
-            let span = |(name, time): (&str, Duration)| (name.to_owned(), Value::from(Span(time).to_string()));
-            defaults.insert("liveness".to_owned(), Table::from_iter(timing.map(span)).into());
-            let own = ConsensusParams::default().of_crowd(total);
-            let own = [
-                ("heartbeat_interval", own.heartbeat_interval),
-                ("election_timeout", own.election_timeout),
-                ("checkpoint_interval", own.checkpoint_wait),
-                ("checkpoint_wait", own.checkpoint_wait),
-            ];
-            let own = own.map(span);
-            defaults.insert("consensus".to_owned(), Table::from_iter(own).into());
-            let top = span(("checkpoint_interval", ConsensusParams::top().of_crowd(total).checkpoint_interval));
-            defaults.insert("hierarchy".to_owned(), Table::from_iter([top]).into());
+            Self::add_crowd_timing(&mut defaults, total);
         }
+
         let holders = if regions.len() > 1 { each } else { total };
         let interval = Span::millis(((total * holders) as u64 * 1_000 / STORED_PER_SECOND).max(1_000));
+        let mut nodes = Vec::new();
         for region in regions {
             for i in 0..each {
                 let number = nodes.len() + 1;
@@ -231,7 +219,40 @@ impl ClusterConfig {
                 });
             }
         }
+
         Self { name: name.to_owned(), base_port: BASE_PORT, defaults, nodes, folder: PathBuf::new() }
+    }
+
+    /// Adds the timeouts and intervals that suit `total` nodes on one machine.
+    fn add_crowd_timing(defaults: &mut Table, total: usize) {
+        let mut add_section = |section: &str, times: &[(&str, Duration)]| {
+            let settings = times.iter().map(|&(key, time)| (key.to_owned(), Value::from(Span(time).to_string())));
+            defaults.insert(section.to_owned(), Table::from_iter(settings).into());
+        };
+
+        let LivenessParams { keepalive_interval, silence_max, suspicion_timeout } = LivenessParams::of_crowd(total);
+        add_section(
+            "liveness",
+            &[
+                ("keepalive_interval", keepalive_interval),
+                ("silence_max", silence_max),
+                ("suspicion_timeout", suspicion_timeout),
+            ],
+        );
+
+        let region = ConsensusParams::default().of_crowd(total);
+        add_section(
+            "consensus",
+            &[
+                ("heartbeat_interval", region.heartbeat_interval),
+                ("election_timeout", region.election_timeout),
+                ("checkpoint_interval", region.checkpoint_wait),
+                ("checkpoint_wait", region.checkpoint_wait),
+            ],
+        );
+
+        let top = ConsensusParams::top().of_crowd(total);
+        add_section("hierarchy", &[("checkpoint_interval", top.checkpoint_interval)]);
     }
 
     /// Peer address of a node.
@@ -253,15 +274,18 @@ impl ClusterConfig {
         let mut table = Table::new();
         overlay(&mut table, &self.defaults);
         overlay(&mut table, &node.settings);
+
         let mut voters: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for voter in self.nodes.iter().filter(|node| node.voter) {
             voters.entry(voter.region.clone()).or_default().push(voter.id.clone().into());
         }
+
         // A cluster founded on other machines has its initial voters and bootstrap peers there.
         let elsewhere = table.get("cluster").and_then(|cluster| cluster.get("bootstrap")).and_then(Value::as_array);
         let elsewhere = elsewhere.cloned().unwrap_or_default().into_iter();
         let here = self.bootstrap(i).into_iter().map(|other| Value::from(self.listen(other)));
         let bootstrap: Vec<Value> = elsewhere.chain(here).collect();
+
         let identity = Table::from_iter([
             ("id".to_owned(), Value::from(node.id.clone())),
             ("region".to_owned(), node.region.clone().into()),
@@ -279,10 +303,12 @@ impl ClusterConfig {
         }
         let own = Table::from_iter([("node".to_owned(), identity.into()), ("cluster".to_owned(), cluster.into())]);
         overlay(&mut table, &own);
+
         if !node.sources.is_empty() {
             let sources = Value::try_from(&node.sources).expect("the value serializes to TOML");
             table.insert("sources".into(), sources);
         }
+
         resolve_paths(&mut table, &self.folder);
         toml::to_string_pretty(&table).expect("tables are TOML")
     }
@@ -312,6 +338,7 @@ impl ClusterConfig {
             .find(|n| !self.nodes.iter().any(|node| node.id == format!("gw-{n}")))
             .expect("the range has a free value");
         let region = region.map_or_else(|| self.nodes[0].region.clone(), str::to_owned);
+
         // Give it explicit ports, since those of the other nodes must not change.
         let taken: VecSet<String> = (0..self.nodes.len()).flat_map(|i| [self.listen(i), self.api(i)]).collect();
         let apis = (API_OFFSET as usize).max(self.nodes.len().next_multiple_of(100));
@@ -321,12 +348,14 @@ impl ClusterConfig {
             self.nodes[i].listen = Some(listen);
             self.nodes[i].api = Some(api);
         }
+
         let free = |from: usize| {
             let mut ports = (from + 1..65_536).map(|port| format!("127.0.0.1:{port}"));
             ports.find(|addr| !taken.contains(addr)).unwrap_or_else(|| "127.0.0.1:0".into())
         };
         let listen = free(self.base_port as usize);
         let api = free(self.base_port as usize + apis);
+
         self.nodes.push(ClusterNode {
             id: format!("gw-{number}"),
             region,

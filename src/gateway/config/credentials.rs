@@ -73,7 +73,8 @@ impl Credentials<'_> {
 
     /// Checks that there is at most one way to log in, and that it is complete.
     pub(super) fn check_login(&self) -> Option<Mistake> {
-        if !self.token_file.is_empty() && (!self.user.is_empty() || !self.password_file.is_empty()) {
+        let has_user_login = !self.user.is_empty() || !self.password_file.is_empty();
+        if has_user_login && !self.token_file.is_empty() {
             return Some(("token_file", "conflicts with a user or a password; use only one way to log in".to_owned()));
         }
         self.check_pair()

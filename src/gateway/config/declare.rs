@@ -57,6 +57,6 @@ pub(super) fn outside<T: PartialOrd + Display>(
     value: &T,
     range: RangeInclusive<T>,
 ) -> Option<(&'static str, String)> {
-    let why = || format!("is {value}; it must be between {} and {}", range.start(), range.end());
-    (!range.contains(value)).then(|| (key, why()))
+    (!range.contains(value))
+        .then(|| (key, format!("is {value}; it must be between {} and {}", range.start(), range.end())))
 }

@@ -92,8 +92,8 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let positive = |span: SignedDuration| Duration::try_from(span).map_err(|_| format!("{text:?} is negative"));
-        parse(text).map_err(|error| error.to_string()).and_then(positive).map(Self)
+        let span = parse(text).map_err(|error| error.to_string())?;
+        Duration::try_from(span).map(Self).map_err(|_| format!("{text:?} is negative"))
     }
 }
 

@@ -61,12 +61,12 @@ fn shortened(finding: String) -> String {
 /// All settings are read this way: each other deserializer would add a megabyte of code.
 pub(super) fn typed<T: DeserializeOwned>(table: Table) -> Result<T, (Vec<String>, String)> {
     serde_path_to_error::deserialize(Value::Table(table)).map_err(|error| {
-        let step = |segment: &Segment| match segment {
+        let path = error.path().iter().map_while(|segment| match segment {
             Segment::Seq { index } => Some(index.to_string()),
             Segment::Map { key } | Segment::Enum { variant: key } => Some(key.clone()),
             Segment::Unknown => None,
-        };
-        (error.path().iter().map_while(step).collect(), error.inner().message().to_owned())
+        });
+        (path.collect(), error.inner().message().to_owned())
     })
 }
 

@@ -22,10 +22,12 @@ impl Destination {
                        \"s3://BUCKET/PATH\"";
             return if path.is_absolute() { Ok(Self::Folder(path)) } else { Err(why.to_owned()) };
         };
+
         let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
         let path = path.trim_end_matches('/');
-        let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-        if bucket.is_empty() || !bucket.chars().all(is_name) {
+        let is_valid_bucket =
+            !bucket.is_empty() && bucket.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
+        if !is_valid_bucket {
             return Err(
                 "names no bucket; write s3://BUCKET/PATH. Another service than AWS is named by s3_endpoint, and \
                         keys by user and password_file"
@@ -35,6 +37,7 @@ impl Destination {
         if !path.is_empty() && path.split('/').any(|part| matches!(part, "" | "." | "..")) {
             return Err("has a path with an empty name, \".\" or \"..\" in it; write s3://BUCKET/PATH".to_owned());
         }
+
         Ok(Self::S3 { bucket: bucket.to_owned(), path: path.to_owned() })
     }
 }

@@ -57,6 +57,7 @@ pub(super) fn check(
     if !r.battery_min.is_finite() || r.battery_min < 0.0 {
         f.add(&["fusion", "battery_min"], format!("is {}; it must not be negative", r.battery_min));
     }
+
     let params = FusionParams {
         edition: Edition::NEWEST,
         ttl_ms: r.ttl.0.as_millis() as u64,
@@ -82,6 +83,7 @@ pub(super) fn check(
     for why in incompatible(node, sources, &rules) {
         f.add(&["fusion", "group"], why);
     }
+
     let config = FusionConfig {
         diagnose: r.diagnose,
         drift_after: r.drift_after.0,
@@ -100,6 +102,7 @@ pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
             format!("fusion.{}", warning.text),
         );
     }
+
     for (index, group) in r.group.iter().enumerate() {
         for text in &group.nodes {
             if let Some(character) = impossible(text, |character| NodeId::new(character).is_ok()) {
@@ -111,6 +114,7 @@ pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
             }
         }
     }
+
     let is_channel = |character: &str| Channel::new(character).is_ok();
     for (index, rule) in r.sensor.iter().enumerate() {
         let channel = rule.sensors.split_once(':').map_or(rule.sensors.as_str(), |(_, channel)| channel);
@@ -118,7 +122,10 @@ pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
             let why = format!("fusion.sensor: no channel has {character:?}, so {:?} matches none", rule.sensors);
             f.warn_at(&["fusion", "sensor", &index.to_string(), "sensors"], why);
         }
-        if let Some(date) = rule.date.as_ref().filter(|_| rule.has_record() && rule.holds_from().is_none()) {
+        if let Some(date) = &rule.date
+            && rule.has_record()
+            && rule.holds_from().is_none()
+        {
             let why = format!(
                 "fusion.sensor {:?}: {date:?} is not a date, so the calibration applies to all times; write 2026-01-31",
                 rule.sensors
@@ -126,6 +133,7 @@ pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
             f.warn_at(&["fusion", "sensor", &index.to_string(), "date"], why);
         }
     }
+
     for (index, text) in r.exclude.iter().enumerate() {
         if let Some(character) = impossible(text, is_channel) {
             let why = format!("fusion.exclude: no channel has {character:?}, so {text:?} excludes none");
@@ -155,17 +163,19 @@ fn impossible(glob: &str, is_allowed: impl Fn(&str) -> bool) -> Option<char> {
 
 /// The list that contains a rejected rule, and its index there.
 fn position_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
-    // If two groups have the same name, the second is the rejected one.
-    let group = fusion.group.iter().rposition(|group| rule == format!("group {:?}", group.name));
-    let sensor = || fusion.sensor.iter().position(|sensor| rule == format!("sensors {:?}", sensor.sensors));
     if let Some(index) = fusion.derived.iter().rposition(|derived| rule == format!("derived {:?}", derived.name)) {
         return ("derived", index);
     }
-    match group {
-        Some(index) => ("group", index),
-        None if rule == "exclude" => ("exclude", 0),
-        None => ("sensor", sensor().unwrap_or_default()),
+    // If two groups have the same name, the second is the rejected one.
+    if let Some(index) = fusion.group.iter().rposition(|group| rule == format!("group {:?}", group.name)) {
+        return ("group", index);
     }
+    if rule == "exclude" {
+        return ("exclude", 0);
+    }
+
+    let index = fusion.sensor.iter().position(|sensor| rule == format!("sensors {:?}", sensor.sensors));
+    ("sensor", index.unwrap_or_default())
 }
 
 /// Local sources that feed a group in a unit that does not convert to the group's.

@@ -57,10 +57,14 @@ impl Hours {
         let local = self.zone.to_datetime(moment);
         let minute = u32::from(local.hour().unsigned_abs()) * 60 + u32::from(local.minute().unsigned_abs());
         let today = usize::from(local.weekday().to_monday_zero_offset().unsigned_abs());
+
         if self.from < self.until {
             self.days[today] && (self.from..self.until).contains(&minute)
         } else {
-            (self.days[today] && minute >= self.from) || (self.days[(today + 6) % 7] && minute < self.until)
+            // The hours pass midnight, and belong to the day on which they begin.
+            let began_today = self.days[today] && minute >= self.from;
+            let began_yesterday = self.days[(today + 6) % 7] && minute < self.until;
+            began_today || began_yesterday
         }
     }
 }

@@ -28,11 +28,13 @@ impl ExplicitSettings {
     /// Collects the settings given in a parseable file and in its overrides.
     pub(super) fn new(file: &str, overrides: &Overrides) -> Self {
         let table: Table = file.parse().unwrap_or_default();
-        let has = |path: &str| {
+        let explicit = SETTINGS.into_iter().filter(|path| {
             let (section, key) = path.split_once('.').expect("the keys were inserted above");
-            table.get(section).and_then(Value::as_table).is_some_and(|section| section.contains_key(key))
-        };
-        Self(SETTINGS.into_iter().filter(|path| has(path) || overrides.sets(path)).collect())
+            let is_in_file =
+                table.get(section).and_then(Value::as_table).is_some_and(|section| section.contains_key(key));
+            is_in_file || overrides.sets(path)
+        });
+        Self(explicit.collect())
     }
 
     /// Whether the user set this setting explicitly.
@@ -48,11 +50,13 @@ pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path)
     if fs::metadata(&path).is_err_and(|error| absent.contains(&error.kind())) {
         return Ok(());
     }
+
     let table = text::read(&path)?.parse::<Table>().map_err(|error| error.message().to_owned());
     let assigned = table.and_then(|table| typed::<RawNode>(table).map_err(|(_, why)| why)).map_err(|why| {
         let path = path.display();
         ConfigError::new(format!("{path} is damaged: {why}. Delete it, and write {} yourself", SETTINGS.join(", ")))
     })?;
+
     let node = &mut raw.node;
     let cluster = &mut raw.cluster;
     let RawCluster { name, bootstrap, voters } = assigned.cluster;

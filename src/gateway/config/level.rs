@@ -30,14 +30,15 @@ pub(super) fn filter(text: &str) -> Result<String, InvalidFilter> {
         text.to_owned()
     } else {
         let parts: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-        let is_valid = |part: &&str| {
+        let has_valid_part = parts.iter().any(|part| {
             level(part).is_some() || part.contains(['=', ':']) || CRATES.iter().any(|name| name.starts_with(part))
-        };
-        if !parts.is_empty() && !parts.iter().any(is_valid) {
+        });
+        if !parts.is_empty() && !has_valid_part {
             return Err(wrong());
         }
         parts.into_iter().map(normalize).collect::<Vec<_>>().join(",")
     };
+
     EnvFilter::try_new(&filter).map(|_| filter).map_err(|_| wrong())
 }
 

@@ -29,13 +29,16 @@ impl NodeConfig {
             Some(folder) if !overrides.sets("node.data_dir") => folder,
             _ => Path::new(""),
         };
+
         let (raw, f) = file.parse()?;
         let mut raw = overrides.apply(&file.text, &file.name, raw)?;
+
         let configured = ExplicitSettings::new(&file.text, overrides);
         let in_memory = raw.node.data_dir == IN_MEMORY;
         if !in_memory && let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok() {
             joined::fill(&mut raw, &configured, &dir)?;
         }
+
         let mut config = Self { explicit: configured, ..check::node(raw, f.with(missing), data_dir, file.folder)? };
         config.access.file_with_secrets = access::has_secrets(&file.text).then(|| path.to_owned());
         config.origin = Some(Origin::new(path, overrides, file.text));

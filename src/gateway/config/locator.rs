@@ -121,11 +121,17 @@ impl<'a> Locator<'a> {
 /// Visits all keys and strings of a value, each with its byte offset.
 fn texts(value: &DeValue<'_>, show: &mut impl FnMut(&str, usize)) {
     match value {
-        DeValue::Table(table) => table.iter().for_each(|(key, value)| {
-            show(key.get_ref(), key.span().start);
-            texts_at(value, show);
-        }),
-        DeValue::Array(list) => list.iter().for_each(|value| texts_at(value, show)),
+        DeValue::Table(table) => {
+            for (key, value) in table.iter() {
+                show(key.get_ref(), key.span().start);
+                texts_at(value, show);
+            }
+        }
+        DeValue::Array(list) => {
+            for value in list.iter() {
+                texts_at(value, show);
+            }
+        }
         _ => {}
     }
 }

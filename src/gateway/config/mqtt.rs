@@ -70,6 +70,7 @@ pub(super) fn check(mqtt: &RawMqtt, cluster: &str, f: &mut Findings<'_>) -> Opti
         "" => None,
         text => Pattern::parse(text).map_err(|error| add("sensors", format!("is refused: {error}"))).ok(),
     };
+
     let prefix = match mqtt.prefix.trim_end_matches('/') {
         "" => format!("sensorctl/{}", topic_part(cluster)),
         text => text.to_owned(),
@@ -82,6 +83,7 @@ pub(super) fn check(mqtt: &RawMqtt, cluster: &str, f: &mut Findings<'_>) -> Opti
     if mqtt.server.is_empty() && !mqtt.sensors.is_empty() {
         add("sensors", "is set without mqtt.server, the broker that it is for".to_owned());
     }
+
     let discovery = (!mqtt.discovery.is_empty()).then(|| mqtt.discovery.clone());
     let RawMqtt { server, user, password_file, ca_file, .. } = mqtt;
     let broker = broker(server, Credentials { user, password_file, ca_file, ..Credentials::default() }, add)?;
@@ -96,13 +98,14 @@ pub(super) fn broker(
 ) -> Option<Broker> {
     let Credentials { user, password_file, ca_file, .. } = credentials;
     if server.is_empty() {
-        for (key, _) in
-            [("user", user), ("password_file", password_file)].iter().filter(|(_, settings)| !settings.is_empty())
-        {
-            add(key, "is set without server, the broker that it is for".to_owned());
+        for (key, setting) in [("user", user), ("password_file", password_file)] {
+            if !setting.is_empty() {
+                add(key, "is set without server, the broker that it is for".to_owned());
+            }
         }
         return None;
     }
+
     if let Some((key, why)) = credentials.check_user() {
         add(key, why);
     }
@@ -110,6 +113,7 @@ pub(super) fn broker(
     if let Some((key, why)) = credentials.check_tls(tls, "server", "mqtts") {
         add(key, why);
     }
+
     let file = |text: &str| (!text.is_empty()).then(|| PathBuf::from(text));
     let user = (!user.is_empty()).then(|| user.to_owned());
     Some(Broker { host, port, tls, user, password_file: file(password_file), ca_file: file(ca_file) })
@@ -157,12 +161,10 @@ fn prefix_error(topic: &str) -> Option<&'static str> {
 
 /// Escapes a name for use as a topic level, where `+` and `#` are wildcards.
 pub fn topic_part(name: &str) -> String {
-    let plain = |c: char| match c {
-        '%' | '+' | '#' => format!("%{:02X}", c as u32),
-        c if c.is_control() => format!("%{:02X}", c as u32),
-        c => c.to_string(),
-    };
-    name.chars().map(plain).collect()
+    let escaped = name.chars().map(|c| {
+        if matches!(c, '%' | '+' | '#') || c.is_control() { format!("%{:02X}", c as u32) } else { c.to_string() }
+    });
+    escaped.collect()
 }
 
 #[cfg(test)]

@@ -101,15 +101,15 @@ const NAME_BYTES_MAX: usize = 64;
 /// The name of each output. Those without one are `influx`, `influx-2` and so on, in the order of the file.
 pub(crate) fn names(outputs: &[OutputConfig]) -> Vec<String> {
     let mut used: BTreeSet<String> = outputs.iter().map(|output| output.name.clone()).collect();
-    let name = |output: &OutputConfig| {
+    let names = outputs.iter().map(|output| {
         if !output.name.is_empty() {
             return output.name.clone();
         }
         let kind = output.kind.as_str();
         let mut candidates = [kind.to_owned()].into_iter().chain((2..).map(|number| format!("{kind}-{number}")));
         candidates.find(|name| used.insert(name.clone())).expect("some number is unused")
-    };
-    outputs.iter().map(name).collect()
+    });
+    names.collect()
 }
 
 /// The kind of an output's target.
@@ -153,61 +153,75 @@ const SECRETS: [&str; 6] = ["u", "p", "user", "password", "token", "access_token
 
 /// Validates all outputs.
 pub(super) fn check(outputs: &mut [OutputConfig], has_history: bool, f: &mut Findings<'_>) {
-    let mut seen = BTreeSet::new();
+    let mut urls = BTreeSet::new();
     let mut names = BTreeSet::from([MQTT_NAME.to_owned()]);
     for (index, output) in outputs.iter_mut().enumerate() {
         let index = index.to_string();
         let mut add = |key: &str, why: String| f.add(&["outputs", &index, key], why);
+
         let is_plain = output.name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
         if !is_plain || output.name.len() > NAME_BYTES_MAX {
             add("name", format!("must be at most {NAME_BYTES_MAX} of the characters a-z, A-Z, 0-9, - and _"));
         } else if !output.name.is_empty() && !names.insert(output.name.clone()) {
             add("name", "is used by another output or by [mqtt]; choose another".to_owned());
         }
+
         if let Err(why) = proxy::check(&output.proxy) {
             add("proxy", why.to_string());
         } else if !output.proxy.is_empty() && output.kind == OutputKind::Nats {
             add("proxy", "is for HTTP, which NATS does not use; remove it".to_owned());
         }
+
         check_destination(output, has_history, &mut add);
-        if let Some(Err(why)) = (output.kind != OutputKind::Parquet)
-            .then(|| output.urls().try_for_each(|url| address(output.kind, url)).map_err(|error| error.to_string()))
+        if output.kind != OutputKind::Parquet
+            && let Err(error) = output.urls().try_for_each(|url| address(output.kind, url))
         {
-            add("url", why);
-        } else if !seen.insert(output.url.clone()) {
+            add("url", error.to_string());
+        } else if !urls.insert(output.url.clone()) {
             add("url", "appears twice; one entry is enough".to_owned());
         }
+
         if let Some((key, why)) = output.credentials().check_login() {
             add(key, why);
         }
-        if let Some(Err(error)) = (!output.sensors.is_empty()).then(|| Pattern::parse(&output.sensors)) {
-            add("sensors", format!("is refused: {error}"));
-        } else if !output.sensors.is_empty() && !has_history {
-            add(
-                "sensors",
-                "requires the history, because readings are sent from it; set history.keep = true".to_owned(),
-            );
-        }
-        for (key, is_set) in
-            [("credentials_file", !output.credentials_file.is_empty()), ("stream", output.stream.is_some())]
-        {
-            if is_set && output.kind != OutputKind::Nats {
-                add(key, "requires kind = \"nats\"".to_owned());
+
+        if !output.sensors.is_empty() {
+            if let Err(error) = Pattern::parse(&output.sensors) {
+                add("sensors", format!("is refused: {error}"));
+            } else if !has_history {
+                add(
+                    "sensors",
+                    "requires the history, because readings are sent from it; set history.keep = true".to_owned(),
+                );
             }
         }
-        let has_login = !output.user.is_empty() || !output.token_file.is_empty();
-        for (key, is_set) in [("credentials_file", !output.credentials_file.is_empty()), ("s3_role", output.s3_role)] {
-            if is_set && has_login {
-                add(key, "conflicts with user or token_file; choose one".to_owned());
-            }
+
+        check_connection(output, add);
+    }
+}
+
+/// Validates the settings that only NATS takes, conflicting kinds of login, and TLS.
+fn check_connection(output: &OutputConfig, mut add: impl FnMut(&str, String)) {
+    let has_credentials_file = !output.credentials_file.is_empty();
+    for (key, is_set) in [("credentials_file", has_credentials_file), ("stream", output.stream.is_some())] {
+        if is_set && output.kind != OutputKind::Nats {
+            add(key, "requires kind = \"nats\"".to_owned());
         }
-        let [_, secure] = output.kind.schemes();
-        let url =
-            if output.s3_endpoint.is_empty() { output.urls().next().unwrap_or_default() } else { &output.s3_endpoint };
-        let is_secure = url.parse().is_ok_and(|url: Url| url.scheme() == secure || url.scheme() == "s3");
-        if let Some((key, why)) = output.credentials().check_tls(is_secure, "url", secure) {
-            add(key, why);
+    }
+
+    let has_login = !output.user.is_empty() || !output.token_file.is_empty();
+    for (key, is_set) in [("credentials_file", has_credentials_file), ("s3_role", output.s3_role)] {
+        if is_set && has_login {
+            add(key, "conflicts with user or token_file; choose one".to_owned());
         }
+    }
+
+    let [_, secure] = output.kind.schemes();
+    let url =
+        if output.s3_endpoint.is_empty() { output.urls().next().unwrap_or_default() } else { &output.s3_endpoint };
+    let is_secure = url.parse().is_ok_and(|url: Url| url.scheme() == secure || url.scheme() == "s3");
+    if let Some((key, why)) = output.credentials().check_tls(is_secure, "url", secure) {
+        add(key, why);
     }
 }
 
@@ -222,18 +236,20 @@ fn check_destination(output: &mut OutputConfig, has_history: bool, mut add: impl
             add(key, "requires kind = \"parquet\" with a url that begins with s3://".to_owned());
         }
     }
+
     let Some(destination) = destination else { return };
     if !has_history {
         add("kind", "is \"parquet\", which needs the history; set history.keep = true".to_owned());
     }
-    let endpoint = output.s3_endpoint.parse::<Url>().ok();
-    let is_address = |url: &Url| {
+
+    let is_valid_endpoint = output.s3_endpoint.parse().is_ok_and(|url: Url| {
         matches!(url.scheme(), "http" | "https")
             && url.has_host()
             && url.username().is_empty()
             && url.password().is_none()
-    };
-    if !output.s3_endpoint.is_empty() && !endpoint.is_some_and(|url| is_address(&url) && url.query().is_none()) {
+            && url.query().is_none()
+    });
+    if has_endpoint && !is_valid_endpoint {
         add("s3_endpoint", "is not a valid address; write http://HOST:PORT or https://HOST:PORT".to_owned());
     }
     if !output.s3_region.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_')) {
@@ -242,6 +258,7 @@ fn check_destination(output: &mut OutputConfig, has_history: bool, mut add: impl
     if !output.token_file.is_empty() {
         add("token_file", "does not apply to files; S3 takes user and password_file".to_owned());
     }
+
     match destination {
         Err(why) => add("url", why),
         Ok(Destination::Folder(path)) => {
@@ -271,8 +288,9 @@ fn address(kind: OutputKind, text: &str) -> Result<(), AddressError> {
     let schemes @ [plain, secure] = kind.schemes();
     let url = text.parse::<Url>().ok().filter(|url| schemes.contains(&url.scheme()) && url.has_host());
     let url = url.ok_or(AddressError::Malformed { plain, secure })?;
-    let is_secret = |key: &str| SECRETS.contains(&key.to_ascii_lowercase().as_str());
-    if !url.username().is_empty() || url.password().is_some() || url.query_pairs().any(|(key, _)| is_secret(&key)) {
+
+    let has_secret_in_query = url.query_pairs().any(|(key, _)| SECRETS.contains(&key.to_ascii_lowercase().as_str()));
+    if !url.username().is_empty() || url.password().is_some() || has_secret_in_query {
         return Err(AddressError::HasCredentials);
     }
     Ok(())

@@ -37,6 +37,7 @@ impl Overrides {
             }) else {
                 continue;
             };
+
             let key = &rest[section.len() + 1..];
             if !keys.iter().any(|known| known == key) {
                 if is_of_kubernetes(key, &value) {
@@ -48,6 +49,7 @@ impl Overrides {
                     "environment {name}: unknown setting `{key}` in [{section}]{hint}"
                 )));
             }
+
             overrides.set.push(Setting {
                 from: format!("environment {name}"),
                 path: format!("{section}.{key}"),
@@ -62,8 +64,11 @@ impl Overrides {
     /// # Errors
     /// If it has another form or names no setting.
     pub fn add_flag(&mut self, flag: &str) -> Result<(), ConfigError> {
-        let form = || ConfigError::new(format!("--set {flag}: write section.key=value, for instance log.level=debug"));
-        let (path, value) = flag.split_once('=').ok_or_else(form)?;
+        let Some((path, value)) = flag.split_once('=') else {
+            return Err(ConfigError::new(format!(
+                "--set {flag}: write section.key=value, for instance log.level=debug"
+            )));
+        };
         if path == "access.token" && is_token(value) {
             return Err(ConfigError::new(
                 "--set access.token: all users of this machine can read a command line; put the token into the environment \
@@ -142,6 +147,7 @@ fn known() -> Vec<(String, Vec<String>)> {
     all.node.public_url.push('/');
     all.hierarchy.set_checkpoint_interval = Some(all.hierarchy.checkpoint_interval);
     all.fusion.set_walk = Some(all.fusion.walk);
+
     let table: Table = all.to_toml().parse().expect("serialized settings parse again");
     let sections = table.into_iter().filter_map(|(section, value)| match value {
         Value::Table(keys) => Some((section, keys.into_iter().map(|(key, _)| key).collect())),

@@ -98,6 +98,7 @@ fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (Setting
     if found.is_empty() {
         found.push(first);
     }
+
     found.sort_by_key(|(path, _)| at.start(path));
     let mut findings: Vec<String> = found
         .iter()
@@ -136,9 +137,11 @@ fn check_alone(
             return;
         }
     };
+
     if check(path, wrap(empty)) {
         return;
     }
+
     for (step, inner) in inner.into_iter().filter(|(step, _)| step != "sources") {
         path.push(step.clone());
         let wrap: &dyn Fn(Value) -> Table = match value {
@@ -161,6 +164,7 @@ fn broken_lines<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, error: &toml:
         let why = text::misleading(at.line_text(start)).unwrap_or_else(|| error.message().to_owned());
         (start, format!("{}: {}", at.line(start), words(&why)))
     };
+
     let (mut start, first) = finding(error);
     let mut findings = vec![first.clone()];
     let mut rest = blanked(toml, start);
@@ -173,6 +177,7 @@ fn broken_lines<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, error: &toml:
         findings.push(text);
         rest = blanked(&rest, start);
     }
+
     let Ok(file) = rest.parse::<Table>() else { return findings };
     if let Some(first) = typed::<T>(file.clone()).err().filter(|(_, why)| !is_missing(why)) {
         findings.extend(mistakes::<T>(&file, &at.of_text(&rest), first));
@@ -197,6 +202,7 @@ fn source_mistakes(file: &Table) -> Vec<(SettingPath, String)> {
     let of_nodes =
         of_nodes.filter_map(|(i, node)| Some((at(&["nodes", &i.to_string(), "sources"]), node.get("sources")?)));
     let lists = file.get("sources").map(|own| (at(&["sources"]), own)).into_iter().chain(of_nodes);
+
     let sources = lists.flat_map(|(path, list)| {
         let sources = list.as_array().into_iter().flatten().enumerate();
         sources.map(move |(i, source)| ([path.clone(), vec![i.to_string()]].concat(), source))
@@ -207,18 +213,21 @@ fn source_mistakes(file: &Table) -> Vec<(SettingPath, String)> {
 fn errors_of(path: SettingPath, source: &Value) -> Vec<(SettingPath, String)> {
     let read = |source: Value| source.try_into::<SourceConfig>().err().map(|error| error.message().to_owned());
     let Some(error_text) = read(source.clone()) else { return Vec::new() };
+
     // All settings except `kind` are optional, so each can be deserialized alone to find the invalid one.
     let kind = source.get("kind").cloned();
     if let Some(why) = kind.clone().and_then(|kind| read(Table::from_iter([("kind".to_owned(), kind)]).into())) {
         return vec![([path, vec!["kind".to_owned()]].concat(), why)];
     }
-    let alone = |key: &String, value: &Value| {
-        let both = [("kind".to_owned(), kind.clone()?), (key.clone(), value.clone())];
-        read(Table::from_iter(both).into())
-    };
-    let settings = source.as_table().into_iter().flatten();
-    let found: Vec<(SettingPath, String)> = settings
-        .filter_map(|(key, value)| Some(([&path[..], std::slice::from_ref(key)].concat(), alone(key, value)?)))
-        .collect();
+
+    let mut found = Vec::new();
+    if let Some(kind) = kind {
+        for (key, value) in source.as_table().into_iter().flatten() {
+            let alone = Table::from_iter([("kind".to_owned(), kind.clone()), (key.clone(), value.clone())]);
+            if let Some(why) = read(alone.into()) {
+                found.push(([&path[..], std::slice::from_ref(key)].concat(), why));
+            }
+        }
+    }
     if found.is_empty() { vec![(path, error_text)] } else { found }
 }

@@ -129,8 +129,13 @@ impl<'a> PathSetting<'a> {
 
     /// Whether it names a token file that has no token, or several lines. No server accepts either.
     pub(super) fn has_malformed_token(&self) -> bool {
-        let is_malformed = |token: String| token.contains('\n') || (token.is_empty() && self.kind == PathKind::Secret);
-        self.key == "token_file" && SecretFormat::Trimmed.read(&*self.text).is_ok_and(is_malformed)
+        if self.key != "token_file" {
+            return false;
+        }
+
+        let Ok(token) = SecretFormat::Trimmed.read(&*self.text) else { return false };
+        let is_missing = token.is_empty() && self.kind == PathKind::Secret;
+        is_missing || token.contains('\n')
     }
 }
 
@@ -148,12 +153,14 @@ pub(super) fn of_credentials<'a>(
 
 /// The path of the executable with this name.
 pub(super) fn program(name: &str) -> Option<PathBuf> {
-    let can_start = |path: &PathBuf| {
-        std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
-    };
     if name.contains('/') {
-        return Some(PathBuf::from(name)).filter(can_start);
+        return Some(PathBuf::from(name)).filter(|path| is_executable(path));
     }
+
     let folders = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&folders).map(|folder| folder.join(name)).find(can_start)
+    std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| is_executable(path))
+}
+
+fn is_executable(path: &Path) -> bool {
+    std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }

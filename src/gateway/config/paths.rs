@@ -76,10 +76,14 @@ pub fn of_source(text: &str, folder: &Path) -> Result<PathBuf, String> {
 /// [`of_source`], with a typed error.
 pub(super) fn find(text: &str, folder: &Path) -> Result<PathBuf, ExpandError> {
     let here = resolve(text, Path::new(""))?;
+    if here.exists() {
+        return Ok(here);
+    }
+
     let beside = folder.join(&here);
     // A service starts in `/`, an unlikely place for readings, so expect a missing file beside the configuration.
-    let is_service = || std::env::current_dir().is_ok_and(|dir| dir.parent().is_none());
-    Ok(if !here.exists() && (beside.exists() || is_service()) { beside } else { here })
+    let is_beside = beside.exists() || std::env::current_dir().is_ok_and(|dir| dir.parent().is_none());
+    Ok(if is_beside { beside } else { here })
 }
 
 /// Expands a command-line path that the shell left unexpanded, as in `--data-dir=~/data`.

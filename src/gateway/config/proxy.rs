@@ -8,8 +8,8 @@ pub(super) struct InvalidProxy;
 
 /// Checks the address of a proxy. An empty one means none.
 pub(super) fn check(proxy: &str) -> Result<(), InvalidProxy> {
-    let is_valid = |url: Url| url.scheme() == "http" && url.has_host() && url.path() == "/";
-    if proxy.is_empty() || proxy.parse().is_ok_and(is_valid) { Ok(()) } else { Err(InvalidProxy) }
+    let is_valid = proxy.parse().is_ok_and(|url: Url| url.scheme() == "http" && url.has_host() && url.path() == "/");
+    if proxy.is_empty() || is_valid { Ok(()) } else { Err(InvalidProxy) }
 }
 
 /// The address without its user and password.

@@ -60,6 +60,7 @@ impl RawNode {
         let mut add = |table: &[&str], settings: Vec<_>| {
             all.extend(settings.into_iter().map(|setting| PathSetting::within(setting, table)));
         };
+
         add(&["access"], self.access.paths());
         add(&["mqtt"], self.mqtt.paths());
         for (index, source) in self.sources.iter_mut().enumerate() {
@@ -76,7 +77,9 @@ impl RawNode {
 
     /// The same settings with the paths that they mean in a file in `folder`.
     pub(super) fn resolved(mut self, folder: Option<&Path>) -> Self {
-        self.paths().iter_mut().for_each(|setting| setting.resolve(folder.unwrap_or(Path::new(""))));
+        for mut setting in self.paths() {
+            setting.resolve(folder.unwrap_or(Path::new("")));
+        }
         self
     }
 

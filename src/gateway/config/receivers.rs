@@ -164,8 +164,12 @@ impl SendConfig {
             }
         }
         self.proxy = proxy::without_login(&self.proxy);
-        let secret = self.headers.iter_mut().filter(|(name, _)| !name.eq_ignore_ascii_case("content-type"));
-        secret.for_each(|(_, value)| HIDDEN.clone_into(value));
+
+        for (name, value) in &mut self.headers {
+            if !name.eq_ignore_ascii_case("content-type") {
+                HIDDEN.clone_into(value);
+            }
+        }
         self
     }
 
@@ -189,6 +193,7 @@ impl SendConfig {
             "proxy",
         ];
         const SCHEDULE: &[&str] = &["hours", "days", "time_zone", "test_at", "send_resolved"];
+
         let (what, keys): (_, &[&[&str]]) = match self.kind {
             Some(Service::Email) => {
                 ("e-mail", &[SCHEDULE, &["server", "from", "to", "user", "password_file", "ca_file"]])
@@ -233,6 +238,7 @@ pub(super) fn check(sends: &[SendConfig], f: &mut Findings<'_>) {
     for (index, send) in sends.iter().enumerate() {
         let index = index.to_string();
         let mut add = |key: &str, why: &str| f.add(&["send", &index, key], why);
+
         match send.name.trim() {
             "" => add("name", "is missing; alarms refer to receivers by name"),
             name if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) => {
@@ -241,6 +247,7 @@ pub(super) fn check(sends: &[SendConfig], f: &mut Findings<'_>) {
             _ if !names.insert(send.name.clone()) => add("name", "appears twice; give each a name of its own"),
             _ => {}
         }
+
         let (what, allowed) = send.allowed();
         for key in send.given().filter(|key| !allowed.contains(&key.as_str())) {
             match key.as_str() {
@@ -251,6 +258,7 @@ pub(super) fn check(sends: &[SendConfig], f: &mut Findings<'_>) {
                 _ => add(&key, &format!("is not for {what}; leave it out, or write another kind")),
             }
         }
+
         match (send.kind, send.command.first()) {
             (Some(Service::Email), _) => check_mail(send, &mut add),
             (None, Some(program)) if program.is_empty() => {
@@ -262,6 +270,7 @@ pub(super) fn check(sends: &[SendConfig], f: &mut Findings<'_>) {
         if let Some((key, why)) = send.credentials().check_pair() {
             add(key, &why);
         }
+
         if let Err((key, why)) = Hours::parse(&send.hours, &send.days, &send.time_zone) {
             add(key, &why);
         } else if !send.test_at.is_empty() && send.test_minute().is_none() {
@@ -276,6 +285,7 @@ pub(super) fn check(sends: &[SendConfig], f: &mut Findings<'_>) {
 fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
     let is_telegram = send.kind == Some(Service::Telegram);
     let is_pagerduty = send.kind == Some(Service::PagerDuty);
+
     match (send.webhook.as_str(), send.webhook_file.as_str()) {
         ("", "") if !is_telegram && !is_pagerduty => {
             add("webhook", "is missing; write an address, a webhook_file, or a command")
@@ -292,18 +302,23 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
         }
         _ => add("webhook_file", "conflicts with webhook; write one of them"),
     }
-    for (key, _) in [("token_file", &send.token_file), ("chat", &send.chat)].iter().filter(|(_, it)| it.is_empty()) {
-        if is_telegram {
+
+    for (key, setting) in [("token_file", &send.token_file), ("chat", &send.chat)] {
+        if is_telegram && setting.is_empty() {
             add(key, "is missing; Telegram needs the bot's token in a token_file, and the id of a chat");
         }
     }
+
     for (key, headers) in [("headers", &send.headers), ("header_files", &send.header_files)] {
         for (name, value) in headers {
-            if name.parse::<HeaderName>().is_err() || (key == "headers" && value.parse::<HeaderValue>().is_err()) {
+            // The values of `header_files` are paths.
+            let has_bad_value = key == "headers" && value.parse::<HeaderValue>().is_err();
+            if name.parse::<HeaderName>().is_err() || has_bad_value {
                 add(key, &format!("has {name:?}, whose name or value cannot be sent as a header"));
             }
         }
     }
+
     for (key, body) in [("body", &send.body), ("body_resolved", &send.body_resolved)] {
         if let Err(why) = body_template::check(body) {
             add(key, &why.to_string());
@@ -315,12 +330,14 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
     if send.body.is_empty() && !send.body_resolved.is_empty() {
         add("body_resolved", "requires `body`, the template for active alarms");
     }
+
     if is_pagerduty && send.token_file.is_empty() {
         add("token_file", "is missing; PagerDuty needs the integration key of a service in a file");
     }
     if send.kind == Some(Service::Alertmanager) && send.send_resolved == Some(false) {
         add("send_resolved", "would leave alerts firing in Alertmanager; set it on the receivers there");
     }
+
     if let Err(why) = proxy::check(&send.proxy) {
         add("proxy", &why.to_string());
     }
@@ -389,8 +406,8 @@ pub(super) fn unknown(name: &str, sends: &[SendConfig]) -> Option<String> {
 
 /// A time of the week at which none of the named receivers gets alarms. An empty list means all receivers.
 pub(super) fn time_without(names: &[String], sends: &[SendConfig]) -> Option<String> {
-    let matching =
-        sends.iter().filter(|send| send.heartbeat.is_none() && (names.is_empty() || names.contains(&send.name)));
+    let receivers = sends.iter().filter(|send| send.heartbeat.is_none());
+    let matching = receivers.filter(|send| names.is_empty() || names.contains(&send.name));
     let hours: Vec<Hours> = matching.map(SendConfig::active_hours).collect::<Option<_>>()?;
     first_gap(&hours, jiff::Timestamp::now())
 }

@@ -63,6 +63,7 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     if alarms > ALARMS_MAX {
         return Err(ConfigError::new(format!("{file}: {ALARM} {}", too_many(alarms))));
     }
+
     let settings = SettingsFile::of_text(text, file);
     let (mut written, mut f) = settings.table()?;
     let scopes = take_regions(&mut written, &mut f);
@@ -70,11 +71,13 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
         f.add(&path.iter().map(String::as_str).collect::<Vec<_>>(), format!("is refused: {}", error::words(&why)));
         RawNode::default()
     });
+
     let (rules, _) = fusion::check(&raw.fusion, "", &[], &mut f);
     let tables = tables(&raw, scopes);
     check_alarms(&raw, &tables, &mut f);
     f.finish()?;
     check_size(render(&tables).len(), file)?;
+
     // The inputs of a derived value are not checked: they may be groups in the gateways' files.
     fusion::warn(&raw.fusion, &rules, &mut f);
     Ok(RulesFile { tables, doubts: f.finish()?, complete_at: saved::complete_at(text) })
@@ -119,11 +122,13 @@ fn take_regions(written: &mut toml::Table, f: &mut Findings<'_>) -> Scopes {
             f.add(path, LOCAL);
             return false;
         };
+
         let tables = list.iter_mut().filter_map(toml::Value::as_table_mut).enumerate();
         let regions = tables.map(|(index, table)| {
             let Some(regions) = table.remove(REGIONS) else { return BTreeSet::new() };
-            let name = |name: &toml::Value| RegionId::new(name.as_str()?).ok();
-            let names = regions.as_array().and_then(|names| names.iter().map(name).collect::<Option<BTreeSet<_>>>());
+            let names: Option<BTreeSet<_>> = regions
+                .as_array()
+                .and_then(|names| names.iter().map(|name| RegionId::new(name.as_str()?).ok()).collect());
             names.filter(|names| !names.is_empty()).unwrap_or_else(|| {
                 let why = "must be a list of names of regions; without it a rule applies in all";
                 f.add(&[path, &[&index.to_string(), REGIONS]].concat(), why);
@@ -133,6 +138,7 @@ fn take_regions(written: &mut toml::Table, f: &mut Findings<'_>) -> Scopes {
         scopes.push((path.join("."), regions.collect()));
         true
     };
+
     written.retain(|key, value| match (key, value) {
         ("fusion", toml::Value::Table(fusion)) => {
             fusion.retain(|key, list| take(&["fusion", key], list));
@@ -148,24 +154,28 @@ fn tables(raw: &RawNode, mut scopes: Scopes) -> Vec<Table> {
     let fusion = serde_json::to_value(&raw.fusion).unwrap_or_default();
     let alarms = serde_json::to_value(raw.alarm.iter().map(RawAlarm::rule).collect::<Vec<_>>()).unwrap_or_default();
     scopes.sort_by_key(|(kind, _)| (kind == ALARM, kind.clone()));
-    let of_kind = |(kind, regions): (String, Vec<BTreeSet<RegionId>>)| {
+
+    let mut tables = Vec::new();
+    for (kind, regions) in scopes {
         let list = kind.strip_prefix("fusion.").map_or(&alarms, |key| &fusion[key]);
-        let keys = list.as_array().into_iter().flatten().filter_map(Value::as_object);
-        keys.zip(regions)
-            .map(|(keys, regions)| Table { kind: kind.clone(), regions, keys: keys.clone(), saved: None })
-            .collect::<Vec<_>>()
-    };
-    scopes.into_iter().flat_map(of_kind).collect()
+        let rules = list.as_array().into_iter().flatten().filter_map(Value::as_object);
+        for (keys, regions) in rules.zip(regions) {
+            tables.push(Table { kind: kind.clone(), regions, keys: keys.clone(), saved: None });
+        }
+    }
+    tables
 }
 
 fn check_alarms(raw: &RawNode, tables: &[Table], f: &mut Findings<'_>) {
     if raw.alarm.len() > ALARMS_MAX {
         return f.add(&[ALARM], too_many(raw.alarm.len()));
     }
+
     let tables: Vec<&Table> = tables.iter().filter(|table| table.kind == ALARM).collect();
     let by_name = ByName::new(tables.iter().copied());
     for (at, (alarm, table)) in raw.alarm.iter().zip(&tables).enumerate() {
-        let overlaps = |other: &Table| table.regions.is_empty() || table.regions.iter().any(|it| other.applies_in(it));
+        let overlaps =
+            |other: &Table| table.regions.is_empty() || table.regions.iter().any(|region| other.applies_in(region));
         if let Err(error) = alarm.rule().check() {
             f.add(&[ALARM, &at.to_string(), error.key], error.why);
         } else if by_name.find(table, overlaps).is_some_and(|(other, _)| other < at) {
@@ -246,13 +256,16 @@ impl Difference<'_> {
 pub fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Difference<'a>> {
     let lacking = |tables: &'a [Table], others: &'a [Table]| {
         let others = ByName::new(others);
-        tables.iter().filter(move |table| others.find(table, |it| it.is_same(table)).is_none())
+        tables.iter().filter(move |table| others.find(table, |other| other.is_same(table)).is_none())
     };
+
     let mut all: Vec<_> = lacking(after, before).map(|table| Difference { before: None, after: Some(table) }).collect();
     let mut added = BTreeMap::<_, VecDeque<usize>>::new();
     for (at, table) in all.iter().filter_map(|difference| difference.after).enumerate() {
         added.entry((table.name(), &table.kind)).or_default().push_back(at);
     }
+
+    // A removed and an added rule of the same name and kind are one change.
     for table in lacking(before, after) {
         match added.get_mut(&(table.name(), &table.kind)).and_then(VecDeque::pop_front) {
             Some(at) => all[at].before = Some(table),

@@ -182,7 +182,9 @@ impl SourceConfig {
     /// A copy with its files expanded to full paths, if they are in `folder` and not in the working directory.
     pub fn settled(&self, folder: &Path) -> Self {
         let mut settled = self.clone();
-        settled.paths().iter_mut().for_each(|setting| setting.resolve(folder));
+        for mut setting in settled.paths() {
+            setting.resolve(folder);
+        }
         // Errors are reported when the node's file is validated.
         let _ = settled.load_profiles();
         settled

@@ -126,6 +126,7 @@ fn every_field_is_documented_at_its_default() {
     };
     let text = text.lines().map(in_use).collect::<Vec<_>>().join("\n");
     let written: RawNode = parse::parse(&text, &Locator::new(&text, "configs/node.toml")).unwrap();
+
     let defaults = RawNode {
         cluster: raw::RawCluster {
             bootstrap: written.cluster.bootstrap.clone(),
@@ -137,6 +138,7 @@ fn every_field_is_documented_at_its_default() {
         ..RawNode::default()
     };
     assert_eq!(written, defaults, "configs/node.toml shows something else than the defaults");
+
     for source in &written.sources {
         let table = toml::Table::try_from(source).unwrap();
         let kind = format!("kind = \"{}\"", source.kind());
@@ -147,6 +149,7 @@ fn every_field_is_documented_at_its_default() {
     }
     let kinds: Vec<&str> = written.sources.iter().map(SourceConfig::kind).collect();
     assert_eq!(kinds, SourceConfig::KINDS);
+
     let table: toml::Table = RawNode::default().to_toml().parse().unwrap();
     for (section, value) in &table {
         let documented =

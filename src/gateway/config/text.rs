@@ -98,9 +98,10 @@ fn hidden_name(c: char) -> Option<String> {
     if c.is_ascii() {
         return None;
     }
+
     let known = HIDDEN.iter().find(|(hidden, _)| *hidden == c).map(|(_, name)| *name);
-    let other = || (c.is_whitespace() && !c.is_ascii()).then_some("an unusual space");
-    Some(format!("{} (U+{:04X})", known.or_else(other)?, u32::from(c)))
+    let name = known.or(c.is_whitespace().then_some("an unusual space"))?;
+    Some(format!("{name} (U+{:04X})", u32::from(c)))
 }
 
 /// Finds what makes an invalid TOML line look valid: a hidden character, a curly quote, or another non-ASCII character

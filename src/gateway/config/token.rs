@@ -107,6 +107,7 @@ pub(super) fn masked(text: &str) -> String {
         if start < done || is_name {
             continue;
         }
+
         let secret = start + START.len();
         let end = text[secret..].find(|c: char| c.is_ascii_whitespace() || "\"'`".contains(c));
         masked_text.push_str(&text[done..secret]);

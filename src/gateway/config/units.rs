@@ -52,12 +52,14 @@ pub(super) fn check(units: &[RawUnitRule], f: &mut Findings<'_>) -> UnitRules {
     let mut rules = Vec::new();
     for (index, rule) in units.iter().enumerate() {
         let mut add = |key, why: String| f.add(&["units", &index.to_string(), key], why);
-        if (rule.unit.trim().is_empty() && !rule.replace) || rule.unit.len() > UNIT_BYTES_MAX {
+        let lacks_unit = rule.unit.trim().is_empty() && !rule.replace;
+        if lacks_unit || rule.unit.len() > UNIT_BYTES_MAX {
             add("unit", format!("must have 1 to {UNIT_BYTES_MAX} bytes; write \"°C\", for instance"));
         }
         if rule.channels.is_empty() {
             add("channels", "is missing; write [\"**/temp\"], for instance".to_owned());
         }
+
         for text in &rule.channels {
             match Pattern::parse(text) {
                 Ok(_) if text.contains(':') => {

@@ -4,7 +4,6 @@
 //! saved rules up to then, so any that it lacks were removed on purpose.
 
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::config::rules::{RulesFile, render};
 use sensorctl_core::fusion::calibration::{KEYS, is_of_command};
@@ -37,22 +36,23 @@ fn saved_at(table: &Table) -> Option<Wall> {
 }
 
 fn calibrated_at(table: &Table) -> Option<Wall> {
-    let text = |key: &str| table.keys.get(key).and_then(Value::as_str);
-    let origin = text("origin")?;
-    let time: Timestamp = text("date")?.parse().ok()?;
+    let origin = table.keys.get("origin")?.as_str()?;
+    let time: Timestamp = table.keys.get("date")?.as_str()?.parse().ok()?;
     is_of_command(origin).then(|| Wall::from_millis(time.as_millisecond().unsigned_abs()))
 }
 
 /// Whether one table takes the place of the other. A sensor has a table for each of its records.
 fn replaces(a: &Table, b: &Table) -> bool {
-    let overlaps = || a.regions.is_empty() || a.regions.iter().any(|region| b.applies_in(region));
-    a.kind == b.kind
-        && a.name() == b.name()
-        && match a.kind.as_str() {
-            SENSOR => overlaps() && a.keys.get("date") == b.keys.get("date"),
-            ALARM => overlaps(),
-            _ => true,
-        }
+    if a.kind != b.kind || a.name() != b.name() {
+        return false;
+    }
+
+    let overlaps = a.regions.is_empty() || a.regions.iter().any(|region| b.applies_in(region));
+    match a.kind.as_str() {
+        SENSOR => overlaps && a.keys.get("date") == b.keys.get("date"),
+        ALARM => overlaps,
+        _ => true,
+    }
 }
 
 /// The tables after an edit. Those that it adds are saved rules.
@@ -60,8 +60,11 @@ pub(crate) fn after_edit(base: &[Table], tables: &[Table], at: Wall) -> Vec<Tabl
     // Later than any header so far, even if the clock of the last leader was ahead.
     let at = newest(base).map_or(at, |newest| at.max(Wall::from_millis(newest.as_millis() + 1)));
     let base = ByName::new(base);
-    let saved = |table| base.find(table, |old| replaces(old, table)).map_or(Some(at), |(_, old)| old.saved);
-    tables.iter().map(|table| Table { saved: saved(table), ..table.clone() }).collect()
+    let edited = tables.iter().map(|table| {
+        let saved = base.find(table, |old| replaces(old, table)).map_or(Some(at), |(_, old)| old.saved);
+        Table { saved, ..table.clone() }
+    });
+    edited.collect()
 }
 
 /// The saved rules that the file never contained, and that applying it therefore keeps.
@@ -85,18 +88,21 @@ pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
 
 /// Warns of a file's undated calibration records, which end where a retained record begins.
 pub(crate) fn superseded(file: &[Table], retained: &[Table]) -> Vec<String> {
-    let has = |table: &Table, key: &str| table.kind == SENSOR && table.keys.contains_key(key);
-    let undated = file.iter().filter(|table| (has(table, "offset") || has(table, "gain")) && !has(table, "date"));
+    let undated = file.iter().filter(|Table { kind, keys, .. }| {
+        let is_calibration = keys.contains_key("offset") || keys.contains_key("gain");
+        kind == SENSOR && is_calibration && !keys.contains_key("date")
+    });
+
     let retained = ByName::new(retained);
-    let warning = |table| {
+    let warnings = undated.filter_map(|table| {
         let (_, dated) = retained.find(table, |other| other.keys.contains_key("date"))?;
         let (name, date) = (dated.name(), &dated.keys["date"]);
         Some(format!(
             "the calibration of {name:?} is superseded by the one saved for {date}; give it a later `date` \
              to use it now"
         ))
-    };
-    undated.filter_map(warning).collect()
+    });
+    warnings.collect()
 }
 
 /// Kind and name of each table, for people.

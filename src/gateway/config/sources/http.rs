@@ -2,7 +2,9 @@
 
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};
+use super::source::{
+    Finding, ReadingDefaults, Source, channel_twice, interval, picked_channels, picks, prefix, timeout,
+};
 use crate::config::credentials::{Credentials, SecretFormat};
 use crate::config::duration::Span;
 use crate::config::path_settings::{self, PathSetting};
@@ -55,11 +57,8 @@ impl Source for HttpSource {
         let of_topic = self.pick.iter().find(|pick| pick.channel.contains('{'));
         let of_topic = of_topic
             .map(|pick| ("pick", format!("has {:?}; topic placeholders work only in MQTT sources", pick.channel)));
-        let is_twice =
-            |(index, pick): &(usize, &Pick)| self.pick[..*index].iter().any(|other| other.channel == pick.channel);
-        let twice = self.pick.iter().enumerate().find(is_twice);
-        let twice =
-            twice.map(|(_, pick)| ("pick", format!("has {} twice; each needs a channel of its own", pick.channel)));
+        let twice = channel_twice("pick", self.pick.iter().map(|pick| &pick.channel));
+
         vec![
             interval(self.interval),
             timeout(self.timeout),

@@ -36,13 +36,14 @@ impl Source for ExecSource {
     shared_accessors!(sigma);
 
     fn findings(&self) -> Vec<Finding> {
-        let why = || "is empty; write for instance [\"cat\", \"/proc/loadavg\"]".to_owned();
         let timeout = self.timeout;
         let is_short = timeout.0 < Duration::from_millis(10);
         vec![
             interval(self.interval),
             channel(&self.channel),
-            self.command.is_empty().then(|| ("command", why())),
+            self.command
+                .is_empty()
+                .then(|| ("command", "is empty; write for instance [\"cat\", \"/proc/loadavg\"]".to_owned())),
             is_short.then(|| ("timeout", format!("is {timeout}; it must be 10ms or more"))),
         ]
     }
@@ -185,14 +186,14 @@ impl Source for ReplaySource {
     }
 
     fn channels(&self) -> Vec<(String, String)> {
-        let of_prefix = |prefix: &String| {
-            let prefix = prefix.clone();
-            self.units.iter().map(move |(sensor, unit)| {
+        let mut channels = Vec::new();
+        for prefix in self.nodes.values() {
+            for (sensor, unit) in &self.units {
                 let channel = if prefix.is_empty() { sensor.clone() } else { format!("{prefix}/{sensor}") };
-                (channel, unit.clone())
-            })
-        };
-        self.nodes.values().flat_map(of_prefix).collect()
+                channels.push((channel, unit.clone()));
+            }
+        }
+        channels
     }
 }
 
@@ -211,20 +212,23 @@ fn command_warnings(command: &[String], folder: &Path) -> Option<String> {
             _ => format!("names {name:?}, and there is no such program; write its whole path"),
         });
     }
+
     let is_shell = matches!(name.rsplit('/').next(), Some("sh" | "bash" | "dash" | "zsh" | "ash" | "busybox"));
     if is_shell {
-        None
-    } else {
-        rest.iter().find_map(|word| {
-            let path = Path::new(word);
-            if matches!(word.as_str(), "|" | ">" | "<" | "&&" | ";") || word.starts_with("~/") || word.starts_with("$")
-            {
-                return Some(format!("has {word:?}, which only a shell knows; write [\"sh\", \"-c\", \"...\"]"));
-            }
-            let is_beside = !word.starts_with('-') && !path.exists() && folder.join(path).is_file();
-            is_beside.then(|| {
-                format!("looks for {word:?} where the gateway is started, not beside this file; write its whole path")
-            })
-        })
+        return None;
     }
+
+    rest.iter().find_map(|word| {
+        let needs_shell =
+            matches!(word.as_str(), "|" | ">" | "<" | "&&" | ";") || word.starts_with("~/") || word.starts_with("$");
+        if needs_shell {
+            return Some(format!("has {word:?}, which only a shell knows; write [\"sh\", \"-c\", \"...\"]"));
+        }
+
+        let path = Path::new(word);
+        let is_beside = !word.starts_with('-') && !path.exists() && folder.join(path).is_file();
+        is_beside.then(|| {
+            format!("looks for {word:?} where the gateway is started, not beside this file; write its whole path")
+        })
+    })
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative};
+use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, missing_root, not_negative};
 use crate::config::duration::Span;
 
 source_settings! {
@@ -68,10 +68,10 @@ impl Source for SimulatedSource {
     fn findings(&self) -> Vec<Finding> {
         let rates =
             [("spike_rate", self.spike_rate), ("dropout_rate", self.dropout_rate), ("stuck_rate", self.stuck_rate)];
-        let rate = |(key, rate): (&'static str, f64)| {
-            let why = || (key, format!("is {rate}; a probability is between 0 and 1"));
-            (!(0.0..=1.0).contains(&rate)).then(why)
-        };
+        let rates = rates.map(|(key, rate)| {
+            (!(0.0..=1.0).contains(&rate)).then(|| (key, format!("is {rate}; a probability is between 0 and 1")))
+        });
+
         let period = self.period;
         let is_short = period.0 < Duration::from_secs(1);
         let others = [
@@ -81,7 +81,7 @@ impl Source for SimulatedSource {
             self.drift_max.and_then(|most| not_negative("drift_max", most)),
             is_short.then(|| ("period", format!("is {period}; it must be a second or more"))),
         ];
-        rates.into_iter().map(rate).chain(others).collect()
+        rates.into_iter().chain(others).collect()
     }
 
     fn channels(&self) -> Vec<(String, String)> {
@@ -112,7 +112,6 @@ impl Source for HwmonSource {
     }
 
     fn doubts(&self, _folder: &Path) -> Vec<Setting> {
-        let why = || ("root", format!("names {:?}, and there is no such folder", self.root));
-        (!Path::new(&self.root).is_dir()).then(why).into_iter().collect()
+        missing_root(&self.root)
     }
 }

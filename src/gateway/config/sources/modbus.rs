@@ -1,6 +1,5 @@
 //! Settings of a Modbus device.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout};
+use super::source::{Finding, ReadingDefaults, Setting, Source, channel, channel_twice, interval, prefix, timeout};
 use crate::config::address;
 use crate::config::declare::settings;
 use crate::config::duration::Span;
@@ -124,13 +123,16 @@ settings! {
 
 impl Register {
     fn addresses(&self) -> impl Iterator<Item = (Table, u32)> {
-        let address = |table| match table {
-            Table::Coil => self.coil,
-            Table::Discrete => self.discrete,
-            Table::Holding => self.holding,
-            Table::Input => self.input,
-        };
-        Table::ALL.into_iter().filter_map(move |table| Some((table, address(table)?)))
+        let addresses = Table::ALL.map(|table| {
+            let address = match table {
+                Table::Coil => self.coil,
+                Table::Discrete => self.discrete,
+                Table::Holding => self.holding,
+                Table::Input => self.input,
+            };
+            Some((table, address?))
+        });
+        addresses.into_iter().flatten()
     }
 
     /// The table and the address of the register.
@@ -152,6 +154,7 @@ impl Register {
                 format!("a channel that {why}")
             });
         }
+
         let mut addresses = self.addresses();
         let name = &self.channel;
         let Some((table, first)) = addresses.next() else {
@@ -166,6 +169,7 @@ impl Register {
             let meant = meant(table, first).map(|meant| format!("; write {meant}")).unwrap_or_default();
             return Some(format!("{name} at {} {first}, and the last address is 65535{meant}", table.as_str()));
         }
+
         if table.has_bits() && (self.kind, self.order) != (Type::default(), Order::default()) {
             return Some(format!("{name}, a {} with a type or an order; it is 0 or 1", table.as_str()));
         }
@@ -179,11 +183,12 @@ impl Register {
                 16 * self.count() - 1
             ));
         }
+
         if self.unit.len() > UNIT_BYTES_MAX {
             return Some(format!("{name} with a unit of more than {UNIT_BYTES_MAX} bytes"));
         }
-        let is_odd = !self.scale.is_finite() || self.scale == 0.0 || !self.offset.is_finite();
-        is_odd.then(|| format!("{name}, whose value would always be the same: look at its scale and offset"))
+        let is_degenerate = !self.scale.is_finite() || self.scale == 0.0 || !self.offset.is_finite();
+        is_degenerate.then(|| format!("{name}, whose value would always be the same: look at its scale and offset"))
     }
 }
 
@@ -194,6 +199,7 @@ impl ModbusSource {
         if let Some((key, pause)) = pauses.into_iter().find(|(_, pause)| pause.0 > Duration::from_secs(60)) {
             return Some((key, format!("is {pause}; it must be a minute or less")));
         }
+
         let is_rtu = self.framing == Framing::Rtu || !self.serial.is_empty();
         match self {
             _ if is_rtu && self.unit == 0 => Some(("unit", "is 0, which no device answers in RTU".to_owned())),
@@ -210,18 +216,17 @@ impl Source for ModbusSource {
     shared_accessors!(sigma);
 
     fn findings(&self) -> Vec<Finding> {
-        let missing = || ("read", "is missing; write [{ input = 0, channel = \"boiler/temp\", unit = \"°C\" }]".into());
         let wrong = self.read.iter().find_map(Register::wrong).map(|why| ("read", format!("has {why}")));
-        let mut names = BTreeSet::new();
-        let twice = self.read.iter().find(|register| !names.insert(&register.channel));
-        let twice =
-            twice.map(|register| ("read", format!("has {} twice; each needs a channel of its own", register.channel)));
+        let twice = channel_twice("read", self.read.iter().map(|register| &register.channel));
+
         vec![
             interval(self.interval),
             self.connection(),
             timeout(self.timeout),
             prefix(&self.prefix),
-            (self.read.is_empty() && !self.sunspec).then(missing),
+            (self.read.is_empty() && !self.sunspec).then(|| {
+                ("read", "is missing; write [{ input = 0, channel = \"boiler/temp\", unit = \"°C\" }]".into())
+            }),
             wrong.or(twice),
         ]
     }
@@ -237,15 +242,16 @@ impl Source for ModbusSource {
     fn doubts(&self, _folder: &Path) -> Vec<Setting> {
         // Warn only if the number suggests the same table: many inverters really have holding registers from address
         // 30000 on.
-        let warning = |register: &Register| {
+        let misnumbered = self.read.iter().filter_map(|register| {
             let (table, first) = register.place()?;
             let meant = meant(table, first).filter(|meant| meant.starts_with(table.as_str()))?;
             let start = first / 10_000 * 10_000 + 1;
             Some(("read", format!("has {} {first}; if the manual counts from {start}, write {meant}", table.as_str())))
-        };
+        });
+
         let is_missing = !self.serial.is_empty() && !Path::new(&self.serial).exists();
         let port = is_missing.then(|| ("serial", format!("names {:?}, and there is no such port", self.serial)));
-        self.read.iter().filter_map(warning).chain(port).collect()
+        misnumbered.chain(port).collect()
     }
 
     fn channels(&self) -> Vec<(String, String)> {

@@ -130,10 +130,9 @@ pub(crate) fn without_share(subscription: &str) -> &str {
 /// Whether a broker understands a filter of topics.
 fn is_filter(filter: &str) -> bool {
     let levels: Vec<&str> = filter.split('/').collect();
-    let is_good = |(index, level): (usize, &&str)| match *level {
+    levels.iter().enumerate().all(|(index, level)| match *level {
         "+" => true,
         "#" => index + 1 == levels.len(),
         level => !level.contains(['+', '#']),
-    };
-    levels.iter().enumerate().all(is_good)
+    })
 }

@@ -1,9 +1,7 @@
 //! Settings of an OPC UA server.
 
-use std::collections::BTreeSet;
-
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Source, channel, interval};
+use super::source::{Finding, ReadingDefaults, Source, channel, channel_twice, interval};
 use crate::config::credentials::Credentials;
 use crate::config::declare::settings;
 use crate::config::duration::Span;
@@ -85,19 +83,18 @@ impl Source for OpcuaSource {
                 "is opcua, which this program was built without; build it with cargo build --features opcua".into(),
             )
         });
-        let missing =
-            || ("read", "is missing; write [{ node = \"ns=2;s=Boiler.Temp\", channel = \"boiler/temp\" }]".to_owned());
+        let missing = self.read.is_empty().then(|| {
+            ("read", "is missing; write [{ node = \"ns=2;s=Boiler.Temp\", channel = \"boiler/temp\" }]".to_owned())
+        });
         let wrong = self.read.iter().find_map(Variable::wrong).map(|why| ("read", format!("has {why}")));
-        let mut names = BTreeSet::new();
-        let twice = self.read.iter().find(|variable| !names.insert(&variable.channel));
-        let twice =
-            twice.map(|variable| ("read", format!("has {} twice; each needs a channel of its own", variable.channel)));
+        let twice = channel_twice("read", self.read.iter().map(|variable| &variable.channel));
+
         vec![
             lacks,
             interval(self.interval),
             server(&self.server).err().map(|error| ("server", error.to_string())),
             self.credentials().check_login(),
-            self.read.is_empty().then(missing),
+            missing,
             wrong.or(twice),
         ]
     }

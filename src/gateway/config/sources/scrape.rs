@@ -47,10 +47,13 @@ impl Source for ScrapeSource {
     shared_accessors!(unit, sigma);
 
     fn findings(&self) -> Vec<Finding> {
-        let missing = || "is missing; write [\"node_hwmon_temp_celsius\"], or [\"*\"] for everything".to_owned();
-        let wrong =
-            self.metrics.iter().find_map(|text| Some(format!("has {text:?}: {}", Pattern::new(text).err()?.msg)));
-        let metrics = self.metrics.is_empty().then(missing).or(wrong).map(|why| ("metrics", why));
+        let wrong = if self.metrics.is_empty() {
+            Some("is missing; write [\"node_hwmon_temp_celsius\"], or [\"*\"] for everything".to_owned())
+        } else {
+            self.metrics.iter().find_map(|text| Some(format!("has {text:?}: {}", Pattern::new(text).err()?.msg)))
+        };
+        let metrics = wrong.map(|why| ("metrics", why));
+
         let web = self.web();
         vec![interval(self.interval), web.url("http://HOST:PORT/metrics"), metrics, prefix(&self.prefix), web.login()]
     }

@@ -124,8 +124,10 @@ pub(super) fn prefix(text: &str) -> Finding {
 
 /// The address on which a source takes connections.
 pub(super) fn listen(text: &str) -> Finding {
-    let why = || format!("is {text:?}; write ADDRESS:PORT, with the address 0.0.0.0 for devices on the network");
-    text.parse::<std::net::SocketAddr>().is_err().then(|| ("listen", why()))
+    let is_invalid = text.parse::<std::net::SocketAddr>().is_err();
+    is_invalid.then(|| {
+        ("listen", format!("is {text:?}; write ADDRESS:PORT, with the address 0.0.0.0 for devices on the network"))
+    })
 }
 
 /// How long a device may take to answer.
@@ -136,12 +138,27 @@ pub(super) fn timeout(timeout: Span) -> Finding {
 
 /// What is wrong with the entries of `pick`.
 pub(super) fn picks(picks: &[Pick]) -> Finding {
-    let wrong = |pick: &Pick| match pick.channel.as_str() {
+    let why = picks.iter().find_map(|pick| match pick.channel.as_str() {
         "" => Some("has an entry without a channel; name the channel for this value".to_owned()),
         _ if pick.unit.len() > UNIT_BYTES_MAX => Some(format!("has a unit of more than {UNIT_BYTES_MAX} bytes")),
         name => channel(&name.replace(['{', '}'], "")).map(|(_, why)| format!("has a channel that {why}")),
-    };
-    picks.iter().find_map(wrong).map(|why| ("pick", why))
+    })?;
+    Some(("pick", why))
+}
+
+/// The first channel that the list `key` names a second time.
+pub(super) fn channel_twice<'a>(key: &'static str, mut channels: impl Iterator<Item = &'a String>) -> Finding {
+    let mut seen = std::collections::BTreeSet::new();
+    let channel = channels.find(|channel| !seen.insert(*channel))?;
+    Some((key, format!("has {channel} twice; each needs a channel of its own")))
+}
+
+/// A warning if `root` is not a folder.
+pub(super) fn missing_root(root: &str) -> Vec<Setting> {
+    if Path::new(root).is_dir() {
+        return Vec::new();
+    }
+    vec![("root", format!("names {root:?}, and there is no such folder"))]
 }
 
 /// The channels and units of the picks that have a unit and whose channel does not depend on the topic.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::profiles::ProfileFiles;
 use super::shared::{shared_accessors, source_settings};
-use super::source::{Finding, ReadingDefaults, Setting, Source, interval};
+use super::source::{Finding, ReadingDefaults, Setting, Source, interval, missing_root};
 use crate::config::duration::Span;
 use crate::config::path_settings::{PathKind, PathSetting};
 
@@ -49,8 +49,7 @@ macro_rules! bus {
             }
 
             fn doubts(&self, _folder: &Path) -> Vec<Setting> {
-                let why = || ("root", format!("names {:?}, and there is no such folder", self.root));
-                (!Path::new(&self.root).is_dir()).then(why).into_iter().collect()
+missing_root(&self.root)
             }
         }
     };
