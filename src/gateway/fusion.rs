@@ -16,7 +16,6 @@ use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::fusion::smooth::Smoother;
 use sensorctl_core::id::RegionId;
-use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
@@ -110,8 +109,11 @@ impl Fuser {
 
     /// The wanted estimates as of now, in order of quantity, unit and group.
     pub async fn estimates(&self, wanted: &EstimateFilter, explained: bool) -> Result<Vec<EstimateView>, AskError> {
-        let takes = |(key, region): &(GroupKey, Option<RegionId>)| wanted.takes(&key.subject(region.as_ref(), None));
-        self.chosen(|_, subjects| subjects.retain(takes), explained).await
+        self.chosen(
+            |_, subjects| subjects.retain(|(key, region)| wanted.takes(&key.subject(region.as_ref(), None))),
+            explained,
+        )
+        .await
     }
 
     /// The estimates of the subjects that `choose` selects.
@@ -137,12 +139,13 @@ impl Fuser {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
         let following = state.as_mut().expect("the state was just updated");
+
         let subjects = subjects(&following.groups);
-        let show = |(key, region): &(GroupKey, Option<RegionId>)| {
-            show(&following.groups, key, region.as_ref(), now, explained)
-        };
-        let views: Vec<EstimateView> = subjects.iter().map(show).collect();
-        Ok(views.into_iter().map(|views| following.smooth(views, self.smoothing, now)).collect())
+        let views: Vec<EstimateView> = subjects
+            .iter()
+            .map(|(key, region)| show(&following.groups, key, region.as_ref(), now, explained))
+            .collect();
+        Ok(views.into_iter().map(|view| following.smooth(view, self.smoothing, now)).collect())
     }
 
     /// The sensors of the wanted estimates.
@@ -150,10 +153,11 @@ impl Fuser {
         let mut state = self.state.lock().await;
         self.catch_up(&mut state).await?;
         let groups = &state.as_ref().expect("the state was just updated").groups;
-        let is_wanted = |sensor: &Sensor| {
+
+        let sensors = groups.sensors().map(|(sensor, _)| sensor).filter(|sensor| {
             groups.of(sensor).iter().any(|(key, region)| wanted.takes(&key.subject(Some(region), None)))
-        };
-        Ok(groups.sensors().map(|(sensor, _)| sensor).filter(|sensor| is_wanted(sensor)).cloned().collect())
+        });
+        Ok(sensors.cloned().collect())
     }
 
     /// Calls `inspect` with the groups and the node's wall time.
@@ -193,18 +197,20 @@ impl Fuser {
     async fn read_all(&self, following: &mut Subscribed) -> Result<(), AskError> {
         // Subscribe first, so that a concurrent change is read twice rather than missed.
         let changes = self.node.watch(|_| true);
-        let readings = |node: &Node, _| {
+        let snapshot = self.node.inspect(|node, _| {
             let stored =
                 node.replica().iter().filter(|(key, _)| !key.channel.is_system() && node.gets_readings_of(key.origin));
             (Regions::known_to(node), stored.map(|(key, entry)| (key.to_key(), entry.clone())).collect::<Vec<_>>())
-        };
-        let (regions, readings) = self.node.inspect(readings).await?;
+        });
+        let (regions, readings) = snapshot.await?;
+
         following.regions = regions;
         let own = &self.node.params().region;
         let mut count = 0;
         for (key, entry) in &readings {
             count += usize::from(following.put(key, entry, own));
         }
+
         following.forgets |= following.groups.known().len() > count;
         following.changes = Some(changes);
         Ok(())
@@ -213,14 +219,17 @@ impl Fuser {
     /// Takes out sensors whose readings the node has dropped.
     async fn drop_gone(&self, groups: &mut Groups) -> Result<(), AskError> {
         let known_sensors: Vec<Sensor> = groups.known().cloned().collect();
-        let is_gone = |node: &Node, sensor: &Sensor| {
-            !node.gets_readings_of(&sensor.node)
-                || node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone())).is_none()
-        };
-        let gone = self
-            .node
-            .inspect(move |node, _| known_sensors.into_iter().filter(|s| is_gone(node, s)).collect::<Vec<_>>());
-        gone.await?.iter().for_each(|sensor| groups.remove(sensor));
+        let gone = self.node.inspect(move |node, _| {
+            let gone = known_sensors.into_iter().filter(|sensor| {
+                !node.gets_readings_of(&sensor.node)
+                    || node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone())).is_none()
+            });
+            gone.collect::<Vec<_>>()
+        });
+
+        for sensor in gone.await? {
+            groups.remove(&sensor);
+        }
         Ok(())
     }
 
@@ -299,16 +308,17 @@ impl Subscribed {
         true
     }
 
-    fn smooth(&mut self, mut views: EstimateView, smoothing: f64, now: Wall) -> EstimateView {
-        let estimate = &views.estimate;
-        if let (true, Status::Ok, Some(value), Some(sigma)) =
-            (smoothing > 0.0, estimate.status, estimate.value, estimate.sigma)
+    fn smooth(&mut self, mut view: EstimateView, smoothing: f64, now: Wall) -> EstimateView {
+        let estimate = &view.estimate;
+        if smoothing > 0.0
+            && estimate.status == Status::Ok
+            && let (Some(value), Some(sigma)) = (estimate.value, estimate.sigma)
         {
-            let fresh = || Smoother::new(smoothing * sigma);
-            let smoother = self.smoothers.entry(estimate.subject.clone()).or_insert_with(fresh);
-            views.smoothed = Some(smoother.update(now, value, sigma));
+            let smoother =
+                self.smoothers.entry(estimate.subject.clone()).or_insert_with(|| Smoother::new(smoothing * sigma));
+            view.smoothed = Some(smoother.update(now, value, sigma));
         }
-        views
+        view
     }
 }
 
@@ -320,7 +330,10 @@ pub fn fuse<'a>(
     now: Wall,
 ) -> Vec<EstimateView> {
     let mut groups = Groups::new(rules);
-    readings.for_each(|(region, sensor, reading)| groups.put(region, &sensor.node, &sensor.channel, &reading));
+    for (region, sensor, reading) in readings {
+        groups.put(region, &sensor.node, &sensor.channel, &reading);
+    }
+
     let subjects = groups.subjects();
     let wanted = subjects.iter().filter(|(key, region)| wanted.takes(&key.subject(region.as_ref(), None)));
     wanted.map(|(key, region)| show(&groups, key, region.as_ref(), now, false)).collect()

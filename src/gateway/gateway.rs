@@ -124,7 +124,7 @@ pub struct Gateway {
     stop: CancellationToken,
     /// The API's listening socket, kept open for the gateway's lifetime.
     port: Option<OwnedFd>,
-    door: Shutdown,
+    shutdown: Shutdown,
     serving: Option<JoinHandle<()>>,
 }
 
@@ -151,11 +151,13 @@ impl Gateway {
         })
     }
 
+    /// Binds the ports, opens the store, and then starts the node, its sources and outputs, and the API.
     async fn open(mut config: NodeConfig, host: Host<'_>) -> Result<Self, StartError> {
         let process = match host {
             Host::Shared(process) => Some(process),
             Host::OwnProcess | Host::Embedded => None,
         };
+
         if matches!(host, Host::OwnProcess) {
             ports::close_outdated(&config.listen, config.api_listen.as_deref());
         }
@@ -165,11 +167,13 @@ impl Gateway {
             None => None,
         };
         let port = api_listener.as_ref().and_then(|listener| listener.as_fd().try_clone_to_owned().ok());
+
         let depth = process.map_or(Depth::Disk, |all| all.depth);
         // Readings of sources are written to both the store and the history.
         let interval = config.params.store_interval.max(config.params.history.keep_interval);
         // Do this before opening the store, whose modification time shows since when the sources have not been read.
         let positions = config.data_dir.as_deref().map(|dir| Positions::open(dir, interval)).unwrap_or_default();
+
         let mut opened = match &config.data_dir {
             Some(dir) => Storage::open_to(dir, depth)?,
             None => Storage::in_memory(),
@@ -178,6 +182,7 @@ impl Gateway {
         if let Some(dir) = &config.data_dir {
             merge_seed(dir, &mut opened)?;
         }
+
         let (identity, old_key) = match &config.data_dir {
             Some(dir) => rekey::identity(dir, &opened.recovered.roster)?,
             None => (Identity::in_memory(), None),
@@ -186,11 +191,13 @@ impl Gateway {
         let keyring = Arc::new(Keyring::new(identity, opened.recovered.roster.clone()));
         let memory = process.map(|all| all.net.listen_as(config.params.addr.clone(), Some(keyring.key())));
         let listener = Listener { tcp: Some(tcp), memory };
+
         let set_aside = opened.set_aside.clone();
         let last_run = opened.recovered.clock_mark.wall();
         if let Some((path, why)) = &set_aside {
             warn!(path = %path.display(), err = %why, "the store was corrupt and has been set aside");
         }
+
         let me = Voter { node: config.params.node.clone(), store: opened.identity.id };
         let history = config.history_bytes_max.map(|bytes_max| {
             let dir = config.data_dir.as_deref();
@@ -198,6 +205,7 @@ impl Gateway {
             opened.recovered.history = Some(found);
             history
         });
+
         let clock = Clock::new(config.clock_offset_ms);
         info!(
             id = %config.params.node, region = %config.params.region, peers = %config.listen,
@@ -207,6 +215,7 @@ impl Gateway {
         if let Some(why) = reasons::openness(closed, &config.params.addr, config.params.api.as_ref()) {
             warn!("{why}");
         }
+
         let settings = config.clone();
         let scheme = if closed.api { "https" } else { "http" };
         let page = config.params.api.as_ref().map(|api| format!("{scheme}://{api}/"));
@@ -222,6 +231,7 @@ impl Gateway {
             notifier: Some(Box::new(receivers.clone())),
             observer: None,
         });
+
         if let Some(old) = old_key {
             task::spawn(rekey::finish(node.clone(), keyring.clone(), old));
         }
@@ -230,9 +240,11 @@ impl Gateway {
         task::spawn(async move {
             watch.await;
         });
+
         let fuser = Fuser::new(node.clone(), config.fusion.smoothing);
         let diagnoser = Diagnoser::open(node.clone(), fuser.clone(), config.fusion.clone(), config.data_dir.as_deref());
         let intake = Intake::new(node.clone(), diagnoser).with_units(config.units);
+
         let (out, sensed) = mpsc::channel(SENSED_MAX);
         let (admit, admission) = tokio::sync::watch::channel(None);
         let problems = Problems::default();
@@ -246,18 +258,21 @@ impl Gateway {
             sensed: out,
         };
         let tasks = Tasks::start(wiring, settings);
+
         // The tasks hold the API through `admission`, so the API must not hold them.
         let weak = Arc::downgrade(&tasks);
         let sources_status: SourcesStatus =
             Arc::new(move || weak.upgrade().map(|tasks| tasks.sources()).unwrap_or_default());
         let health =
             Health::new(node.clone(), sources_status.clone(), intake.clone(), problems.clone(), node.storage().loss());
+
         let events = Events::open(config.data_dir.as_deref());
         events.note_downtime(&node.params().node, last_run, node.clock().now().wall);
         task::spawn(store_loss::watch(node.clone(), problems, receivers, events.clone()));
+
         let shutdown =
             if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
-        let mut output_progress = None;
+        let mut serving = None;
         if let Some(listener) = api_listener {
             let origin_check = OriginCheck::new(own_names(node.params()), config.api_hosts);
             let node = node.clone();
@@ -267,20 +282,24 @@ impl Gateway {
             if process.is_none_or(|all| all.net.listeners() <= WATCHERS_MAX) {
                 task::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
             }
+
             let beginning = begun(node.clone());
             let api = Api::new(node, sources_status, health, fuser, intake, auth, events);
             api.use_tasks(&tasks);
             admit.send_replace(Some(crate::http::admission::of(&api)));
+
             let stop = stop.clone();
-            output_progress = Some(task::spawn(async move {
+            serving = Some(task::spawn(async move {
                 beginning.await;
                 server::serve(listener, api, stop).await;
             }));
         }
+
         task::spawn(health.publish());
         if process.is_none() {
             task::spawn(new_regions::run(node.clone()));
         }
+
         let stopped = stop.clone();
         let running = intake.clone();
         let owned = tasks.clone();
@@ -288,6 +307,7 @@ impl Gateway {
             stopped.run_until_cancelled(running.run(sensed)).await;
             owned.stop().await;
         });
+
         Ok(Self {
             node,
             set_aside: set_aside.map(|(path, _)| path),
@@ -297,8 +317,8 @@ impl Gateway {
             outcome: None,
             stop,
             port,
-            door: shutdown,
-            serving: output_progress,
+            shutdown,
+            serving,
         })
     }
 
@@ -325,14 +345,14 @@ impl Gateway {
 
     /// The handle that ends its API, and through which clients ask to restart the process.
     pub fn door(&self) -> Shutdown {
-        self.door.clone()
+        self.shutdown.clone()
     }
 
     /// Leaves the cluster once in-flight requests are answered. [`Gateway::run`] then returns.
     pub async fn leave(&mut self) {
-        self.door.close();
-        if let Some(output_progress) = &mut self.serving {
-            let _ = tokio::time::timeout(ANSWERED_WITHIN, output_progress).await;
+        self.shutdown.close();
+        if let Some(serving) = &mut self.serving {
+            let _ = tokio::time::timeout(ANSWERED_WITHIN, serving).await;
         }
         self.serving = None;
         self.tasks.leave().await;

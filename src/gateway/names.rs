@@ -89,17 +89,19 @@ impl<'a> Names<'a> {
         let mut found = Vec::new();
         for group in &self.groups {
             for name in group.rooms(self.readings) {
-                let selection = || Selection {
-                    pattern: group.pattern(),
-                    room: Some((name.clone(), group.clone())),
-                    others: BTreeSet::new(),
-                };
-                if name == text {
-                    return vec![selection()];
+                let is_exact = name == text;
+                if !is_exact
+                    && !group.rules.label_of(&name).iter().chain([&name]).any(|known| known.to_lowercase() == lower)
+                {
+                    continue;
                 }
-                if group.rules.label_of(&name).iter().chain([&name]).any(|known| known.to_lowercase() == lower) {
-                    found.push(selection());
+
+                let selection =
+                    Selection { pattern: group.pattern(), room: Some((name, group.clone())), others: BTreeSet::new() };
+                if is_exact {
+                    return vec![selection];
                 }
+                found.push(selection);
             }
         }
         found
@@ -108,8 +110,9 @@ impl<'a> Names<'a> {
     /// The indexes of the readings that match.
     fn matching(&self, pattern: &str) -> Vec<usize> {
         let Ok(pattern) = Pattern::parse(pattern) else { return Vec::new() };
-        let is_match = |row: &ReadingRow| pattern.matches(&row.region, &row.node, &row.channel);
-        self.readings.iter().enumerate().filter(|(_, row)| is_match(row)).map(|(index, _)| index).collect()
+        let matching =
+            self.readings.iter().enumerate().filter(|(_, row)| pattern.matches(&row.region, &row.node, &row.channel));
+        matching.map(|(index, _)| index).collect()
     }
 }
 
@@ -139,10 +142,13 @@ impl Selection {
 
     /// Whether a sensor that matches the pattern is selected.
     pub fn includes(&self, region: &str, node: &str, channel: &str) -> bool {
-        self.room.as_ref().is_none_or(|(name, group)| {
-            group.room_of(region, node, channel).is_some_and(|room| room == *name || group.name() == name)
-                && (self.others.is_empty() || !self.others.contains(&(node.to_owned(), channel.to_owned())))
-        })
+        let Some((name, group)) = &self.room else { return true };
+        let is_in_room = group.room_of(region, node, channel).is_some_and(|room| room == *name || group.name() == name);
+        if !is_in_room {
+            return false;
+        }
+
+        self.others.is_empty() || !self.others.contains(&(node.to_owned(), channel.to_owned()))
     }
 
     pub fn includes_reading(&self, row: &ReadingRow) -> bool {

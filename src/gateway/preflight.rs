@@ -60,9 +60,13 @@ pub fn check_name(current: &str, new: &NodeConfig) -> Result<(), PreflightError>
 /// If the gateway would start without its data.
 pub fn check_data_dir(current: Option<&Path>, new: Option<&Path>) -> Result<(), PreflightError> {
     let Some(current) = current else { return Ok(()) };
-    let is_same = |new: &Path| !current.exists() || new.canonicalize().ok() == current.canonicalize().ok();
-    if new.is_some_and(|new| Identity::exists(new) && is_same(new)) {
-        return Ok(());
+    if let Some(new) = new
+        && Identity::exists(new)
+    {
+        let is_renamed = !current.exists();
+        if is_renamed || new.canonicalize().ok() == current.canonicalize().ok() {
+            return Ok(());
+        }
     }
     Err(PreflightError::DataDir(current.to_owned()))
 }

@@ -1,7 +1,7 @@
 //! Aggregation spans: of a fixed length, or days, weeks and months of a time zone.
 
 use jiff::civil::{DateTime, date};
-use jiff::tz::{Offset, TimeZone};
+use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::config::Span;
@@ -57,15 +57,17 @@ impl Spans {
                 _ => return Err(SpansError::Length),
             },
         };
+
         let zone = zone.map(zone_named).transpose().map_err(SpansError::Zone)?;
         // Other lengths do not align with a calendar, and all zones are a whole number of quarter hours apart.
-        let is_civil = |millis: u64| {
-            (millis.is_multiple_of(DAY) || DAY.is_multiple_of(millis)) && !(HOUR / 4).is_multiple_of(millis)
+        let follows_calendar = match length {
+            Length::Months(_) => true,
+            Length::Millis(millis) => {
+                let fits_days = millis.is_multiple_of(DAY) || DAY.is_multiple_of(millis);
+                fits_days && !(HOUR / 4).is_multiple_of(millis)
+            }
         };
-        Ok(Self {
-            length,
-            zone: if matches!(length, Length::Millis(millis) if !is_civil(millis)) { None } else { zone },
-        })
+        Ok(Self { length, zone: if follows_calendar { zone } else { None } })
     }
 
     /// The zone in which the spans are counted.
@@ -83,10 +85,10 @@ impl Spans {
 
     /// The parameters of a request for these spans, each after a `&`.
     pub fn query(&self) -> String {
-        let name = |zone: &TimeZone| {
-            zone.iana_name().map_or_else(|| zone.to_offset(Timestamp::now()).to_string(), str::to_owned)
-        };
-        let zone = self.zone.as_ref().map(|zone| format!("&tz={}", sensorctl_core::spelling::encode(&name(zone))));
+        let zone = self.zone.as_ref().map(|zone| {
+            let name = zone.iana_name().map_or_else(|| zone.to_offset(Timestamp::now()).to_string(), str::to_owned);
+            format!("&tz={}", sensorctl_core::spelling::encode(&name))
+        });
         match self.length {
             Length::Millis(millis) => format!("&every={millis}ms{}", zone.unwrap_or_default()),
             Length::Months(months) => format!("&every={months}mo{}", zone.unwrap_or_default()),
@@ -108,28 +110,33 @@ impl Spans {
         let zone = self.zone.as_ref().unwrap_or(&TimeZone::UTC).clone();
         let at = Timestamp::from_millisecond(time.as_millis().try_into().ok()?).ok()?;
         let wall = |millis: i64| Wall::from_millis(millis.max(0).unsigned_abs());
+
         let local: [Option<DateTime>; 2] = match self.length {
             Length::Months(months) => {
                 let now = zone.to_datetime(at);
                 let months = months as i32;
                 let first = (i32::from(now.year()) * 12 + i32::from(now.month()) - 1) / months * months;
-                let of =
-                    |month: i32| jiff::civil::Date::new((month / 12).try_into().ok()?, (month % 12 + 1) as i8, 1).ok();
-                [first, first + months].map(|month| of(month).map(DateTime::from))
+                [first, first + months].map(|month| {
+                    let first_day = jiff::civil::Date::new((month / 12).try_into().ok()?, (month % 12 + 1) as i8, 1);
+                    first_day.ok().map(DateTime::from)
+                })
             }
             Length::Millis(millis) => {
                 let offset = i64::from(zone.to_offset(at).seconds()) * 1000;
                 let length = millis as i64;
                 let origin = if millis.is_multiple_of(7 * DAY) { MONDAY } else { 0 };
                 let first = (at.as_millisecond() + offset - origin).div_euclid(length) * length + origin;
+
                 // The hour that repeats when clocks are set back is two spans.
                 if millis <= HOUR {
                     return Some((wall(first - offset), wall(first - offset + length)));
                 }
+
                 let epoch = DateTime::from(date(1970, 1, 1));
                 [first, first + length].map(|millis| epoch.checked_add(SignedDuration::from_millis(millis)).ok())
             }
         };
+
         let [start, end] = local.map(|local| Some(wall(zone.to_timestamp(local?).ok()?.as_millisecond())));
         // At a clock change, a span may begin in the skipped hour or end in the repeated hour.
         Some((start?.min(time), end?.max(Wall::from_millis(time.as_millis() + 1))))
@@ -137,16 +144,17 @@ impl Spans {
 
     /// True if all spans from one time until another begin at a multiple of `millis` in UTC.
     pub(crate) fn begin_at_multiples_of(&self, millis: u64, since: Wall, until: Wall) -> bool {
-        let at = |time: Wall| {
+        if matches!(self.length, Length::Millis(length) if !length.is_multiple_of(millis)) {
+            return false;
+        }
+        let Some(zone) = &self.zone else { return true };
+
+        let [since, until] = [since, until].map(|time| {
             Timestamp::from_millisecond(time.as_millis().try_into().unwrap_or(i64::MAX)).unwrap_or(Timestamp::MAX)
-        };
-        let fits = |offset: Offset| (u64::from(offset.seconds().unsigned_abs()) * 1000).is_multiple_of(millis);
-        let zone_fits = |zone: &TimeZone| {
-            let changes = zone.following(at(since)).take_while(|change| change.timestamp() < at(until)).take(200);
-            changes.map(|change| change.offset()).chain([zone.to_offset(at(since))]).all(fits)
-        };
-        !matches!(self.length, Length::Millis(length) if !length.is_multiple_of(millis))
-            && self.zone.as_ref().is_none_or(zone_fits)
+        });
+        let changes = zone.following(since).take_while(|change| change.timestamp() < until).take(200);
+        let mut offsets = changes.map(|change| change.offset()).chain([zone.to_offset(since)]);
+        offsets.all(|offset| (u64::from(offset.seconds().unsigned_abs()) * 1000).is_multiple_of(millis))
     }
 }
 

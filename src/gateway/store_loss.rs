@@ -24,10 +24,12 @@ pub(crate) async fn watch(node: NodeHandle, problems: Problems, receivers: Recei
     let Some(why) = node.storage().loss() else { return };
     let name = node.params().node.to_string();
     let started = node.clock().now();
+
     let text = format!("{name} has lost its store: {why}. Check its disk");
     let event =
         Event { level: "bad".into(), kind: "store_lost".into(), gateway: Some(name.clone()), text, ..Event::default() };
     events.note(event, started.wall);
+
     let mut next_notification = started.mono;
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     while let Some(progress) = progress(&node).await {
@@ -40,8 +42,10 @@ pub(crate) async fn watch(node: NodeHandle, problems: Problems, receivers: Recei
             info!("has recovered from the loss of its store");
             return problems.end(PROBLEM);
         }
+
         let reason = reason(&why, progress);
         problems.show_until(PROBLEM, reason.clone(), Mono::NEVER);
+
         let now = node.clock().now().mono;
         let may_recover =
             matches!(progress, Progress::AwaitsPeers | Progress::OnlyOfHub) && now < started.mono + RECOVERS_WITHIN;
@@ -49,14 +53,17 @@ pub(crate) async fn watch(node: NodeHandle, problems: Problems, receivers: Recei
             next_notification = now + NOTIFY_RETRY;
             receivers.current().notify_lost_store(&name, &reason, node.storage().dir()).await;
         }
+
         ticks.tick().await;
     }
 }
 
 /// `None` once the node has stopped.
 async fn progress(node: &NodeHandle) -> Option<Progress> {
-    let look = |node: &Node, _| (node.cluster(), node.identity().clone(), is_taken_back(node), without_ledger(node));
-    let (cluster, me, is_taken_back, waiting) = node.inspect(look).await.ok()?;
+    let state =
+        node.inspect(|node, _| (node.cluster(), node.identity().clone(), is_taken_back(node), without_ledger(node)));
+    let (cluster, me, is_taken_back, waiting) = state.await.ok()?;
+
     let genesis = cluster.and_then(|id| node.storage().document(&id).ok().flatten());
     let is_founder = genesis.is_some_and(|genesis| genesis.header().voters.iter().any(|voter| *voter == me));
     Some(if is_founder {

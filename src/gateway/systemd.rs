@@ -51,6 +51,7 @@ impl Manager {
         if self.0.is_none() {
             return;
         }
+
         let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
         let mut notified = String::new();
         loop {
@@ -61,6 +62,7 @@ impl Manager {
                 Some(why) => status(why),
                 None => format!("READY=1\n{}", status(&format!("in cluster {}", node.params().cluster))),
             };
+
             // A failed notification is retried at the next poll.
             if message != notified && self.notify(&message) {
                 if waits.is_none() {

@@ -53,6 +53,7 @@ pub async fn closed(access: &str) -> Closed {
     );
     let config = NodeConfig::parse(&text, "node.toml", &Overrides::default()).unwrap();
     let gateway = Gateway::start(config.clone(), None).await.unwrap();
+
     let keyring = Arc::new(Keyring::new(Identity::in_memory(), Roster::default()));
     let node = gateway.node.clone();
     let fuser = Fuser::new(node.clone(), 0.0);
@@ -66,10 +67,12 @@ pub async fn closed(access: &str) -> Closed {
         door: Shutdown::default(),
     };
     let api = Api::new(node, sources, health, fuser, intake, auth, Events::default());
+
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let stop = CancellationToken::new();
     task::spawn(server::serve(listener, api, stop.clone()));
+
     let mut closed = Closed { addr, keyring, tokens: BTreeMap::new(), gateway, stop };
     closed.admit(closed.keyring.key(), "gw-1");
     for role in [Role::Read, Role::Write, Role::Admin] {

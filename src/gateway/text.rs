@@ -21,12 +21,14 @@ pub fn chain(error: &dyn Error) -> String {
 
 /// The first error of type `E` among an error and its causes.
 pub fn cause<'a, E: Error + 'static>(error: &'a (dyn Error + 'static)) -> Option<&'a E> {
-    // `source` of an I/O error skips the error that it wraps.
-    let next = |error: &&'a (dyn Error + 'static)| match error.downcast_ref().and_then(io::Error::get_ref) {
-        Some(inner) => Some(inner as &dyn Error),
-        None => (*error).source(),
-    };
-    std::iter::successors(Some(error), next).find_map(|error| error.downcast_ref())
+    let mut chain = std::iter::successors(Some(error), |error| {
+        // `source` of an I/O error skips the error that it wraps.
+        match error.downcast_ref().and_then(io::Error::get_ref) {
+            Some(inner) => Some(inner as &dyn Error),
+            None => (*error).source(),
+        }
+    });
+    chain.find_map(|error| error.downcast_ref())
 }
 
 /// `a, b and 3 more`: the first `listed_max` names, and how many others there are.

@@ -69,8 +69,11 @@ impl<'a> Page<'a> {
     /// Why there is no page. The address is not repeated, since it may hold a key.
     pub(crate) async fn fetch(&mut self) -> Result<Vec<u8>, FetchError> {
         // Rebuild the client after a failure: the server's certificate may have a new CA by then.
-        let new = || http::device_client(self.settings.url, self.settings.credentials.ca_file, self.timeout);
-        let client = self.client.take().map_or_else(new, Ok)?;
+        let client = match self.client.take() {
+            Some(client) => client,
+            None => http::device_client(self.settings.url, self.settings.credentials.ca_file, self.timeout)?,
+        };
+
         let mut response = self.send(&client).await?;
         if is_refusal(response.status()) && !self.settings.credentials.user.is_empty() {
             self.scheme =
@@ -84,6 +87,7 @@ impl<'a> Page<'a> {
                 advice: self.advice(&response),
             });
         }
+
         let mut page = Vec::new();
         while let Some(part) = response.chunk().await.map_err(|error| self.failed(error))? {
             page.extend(part);
@@ -91,6 +95,7 @@ impl<'a> Page<'a> {
                 return Err(FetchError::TooLarge { server_label: self.server_label });
             }
         }
+
         self.client = Some(client);
         Ok(page)
     }
@@ -224,12 +229,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let base = format!("http://{}", listener.local_addr().unwrap());
         task::spawn(async { axum::serve(listener, Router::new().route("/{kind}", axum::routing::get(device))).await });
+
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("secret").display().to_string();
         std::fs::write(&file, "pw\r\n").unwrap();
         let nobody = Credentials::default();
         let (user, token) =
             (Credentials { user: "me", password_file: &file, ..nobody }, Credentials { token_file: &file, ..nobody });
+
         for (path, login, part) in [
             ("basic", user, "Basic bWU6cHc="),
             ("basic", token, "Bearer pw"),

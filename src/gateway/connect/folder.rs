@@ -58,6 +58,7 @@ impl Folder {
         let unresponsive =
             || format!("{} does not answer; is its disk on a machine that is offline?", self.dir.display());
         let permit = self.free.clone().try_acquire_owned().map_err(|_| unresponsive())?;
+
         let working = task::spawn_blocking(move || {
             let done = work();
             drop(permit);

@@ -186,17 +186,19 @@ impl Server {
         if let Some(until) = late {
             sleep_until(until).await;
         }
+
         let mut line = self.line.lock().await;
         // Take the connection, so that cancellation in the middle of a response drops it.
-        let mut old = line.link.take().filter(|link| link.endpoint == *endpoint);
+        let mut reused = line.link.take().filter(|link| link.endpoint == *endpoint);
         loop {
-            let is_old = old.is_some();
-            let mut link = match old.take() {
+            let is_reused = reused.is_some();
+            let mut link = match reused.take() {
                 Some(link) => link,
                 None => {
                     Link::open(endpoint, timing).await.map_err(|error| ReadError::Unreachable(error.to_string()))?
                 }
             };
+
             if let Some(used) = line.used {
                 sleep_until(used + timing.pause.max(endpoint.gap())).await;
             }
@@ -204,12 +206,14 @@ impl Server {
             if let Err(error) = line.check_alone(link.take_answers(), header) {
                 return line.keep(link, Err(error));
             }
+
             let requested_at = Instant::now();
             let answer = timeout(timing.timeout, link.query(unit, range)).await;
             if endpoint.is_rtu() && matches!(answer, Ok(Ok(Ok(_)))) {
-                if !is_old || line.foreign.contains_key(&header) {
+                if !is_reused || line.foreign.contains_key(&header) {
                     sleep(SECOND_ANSWER_WAIT + requested_at.elapsed()).await;
                 }
+
                 let mut others = link.take_answers();
                 if let Some(own) = others.iter().position(|other| *other == header) {
                     others.remove(own);
@@ -224,6 +228,7 @@ impl Server {
                 }
             }
             line.used = Some(Instant::now());
+
             let why = match answer {
                 Ok(Ok(Ok(words))) => return line.keep(link, Ok(words)),
                 // Exception codes 10 and 11 mean that a Modbus converter cannot reach the device behind it.
@@ -233,11 +238,13 @@ impl Server {
                 }
                 Ok(Ok(Err(code))) => return line.keep(link, Err(ReadError::Refused(Refusal(code)))),
                 // Servers close idle connections.
-                Ok(Err(LinkError::Closed)) if is_old => continue,
+                Ok(Err(LinkError::Closed)) if is_reused => continue,
                 Ok(Err(LinkError::Closed)) => "the connection has ended before the answer".to_owned(),
                 Ok(Err(LinkError::Unexpected(why))) => why,
                 Err(_) => format!("device {unit} does not answer in {} s", timing.timeout.as_secs_f64()),
             };
+
+            // The device may still answer, so its next request waits for another timeout.
             if endpoint.is_rtu() {
                 line.late.insert(unit, Instant::now() + timing.timeout);
             }
@@ -371,6 +378,7 @@ impl Link {
             Table::Holding => Request::ReadHoldingRegisters(first, quantity),
             Table::Input => Request::ReadInputRegisters(first, quantity),
         };
+
         self.context.set_slave(Slave(unit));
         let why = match self.context.call(request).await {
             Ok(Ok(Response::ReadHoldingRegisters(words) | Response::ReadInputRegisters(words)))

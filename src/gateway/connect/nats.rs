@@ -189,6 +189,7 @@ impl Link {
             }
             std::future::ready(())
         };
+
         // Passwords go to the servers of the configuration, and to no others.
         let options = ConnectOptions::new().name(name).ignore_discovered_servers().max_reconnects(servers.len());
         let mut options = options.connection_timeout(CONNECT_TIMEOUT).event_callback(on_event);
@@ -201,11 +202,13 @@ impl Link {
             (None, Login::User(user, password)) => options.user_and_password(user, password),
             (None, Login::Token(token)) => options.token(token),
         };
-        let addr = |Server { host, port, .. }: &Server| {
-            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-        };
-        let client =
-            options.connect(servers.iter().map(addr).collect::<Vec<_>>()).await.map_err(ConnectError::Server)?;
+
+        let mut addrs = Vec::new();
+        for Server { host, port, .. } in servers {
+            addrs.push(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") });
+        }
+        let client = options.connect(addrs).await.map_err(ConnectError::Server)?;
+
         let inbox = client.new_inbox();
         let answers = client.subscribe(format!("{inbox}.*")).await?;
         Ok(Self { client, answers, errors, inbox, number: 0, streams: Streams::Unknown, plain: BTreeSet::new() })
@@ -263,15 +266,19 @@ impl Link {
             published.await?;
             round.unacked.insert(self.number, subject);
         }
+
         while round.unacked.values().any(|subject| !self.plain.contains(*subject)) {
             let Ok(received) = timeout(QUICK_ACK, self.receive(round)).await else { break };
             received?;
         }
+
+        // Only subjects with a stream are acknowledged, so do not wait for the others.
         self.look_up_streams(round).await?;
         round.unacked.retain(|_, subject| !self.plain.contains(*subject));
         if let Some(subject) = round.no_responders.iter().find(|subject| !self.plain.contains(**subject)) {
             return Err(RoundError::StreamSilent { subject: (*subject).to_owned() });
         }
+
         while !round.unacked.is_empty() {
             self.receive(round).await?;
         }
@@ -289,9 +296,11 @@ impl Link {
             self.client.publish_with_reply(STREAMS, to, request.into()).await?;
             round.requests.insert(self.number, subject);
         }
+
         while !round.requests.is_empty() {
             self.receive(round).await?;
         }
+
         // Server errors are forwarded by another task, so let it run first.
         tokio::task::yield_now().await;
         std::iter::from_fn(|| self.errors.try_recv().ok()).try_for_each(|why| on_error(round, why))
@@ -306,17 +315,19 @@ impl Link {
         let Some(number) = message.subject.rsplit('.').next().and_then(|number| number.parse().ok()) else {
             return Ok(());
         };
+
         let has_responder = message.status != Some(StatusCode::NO_RESPONDERS);
         let answer = has_responder.then(|| serde_json::from_slice::<Answer>(&message.payload).unwrap_or_default());
         if let Some(subject) = round.requests.remove(&number) {
             return self.on_streams(subject, answer);
         }
+
         match answer {
             None => round.no_responders.extend(round.unacked.remove(&number)),
             Some(Answer { error: Some(error), .. }) if error.code == BAD_REQUEST => {
-                round
-                    .refused
-                    .extend(round.unacked.remove(&number).map(|_| format!("its stream says: {}", error.description)));
+                if round.unacked.remove(&number).is_some() {
+                    round.refused.push(format!("its stream says: {}", error.description));
+                }
             }
             Some(Answer { error: Some(error), .. }) => return Err(RoundError::Stream(error.description)),
             Some(Answer { stream: Some(_), .. }) if self.streams != Streams::Ignored => {
@@ -335,8 +346,11 @@ impl Link {
 
     /// Handles the result of a stream lookup; `None` if JetStream is absent.
     fn on_streams(&mut self, subject: &str, answer: Option<Answer>) -> Result<(), RoundError> {
-        let is_off = |answer: &Answer| answer.error.as_ref().is_some_and(|error| OFF.contains(&error.err_code));
-        let is_plain = match (answer.filter(|answer| !is_off(answer)), self.streams) {
+        let is_off =
+            answer.as_ref().and_then(|answer| answer.error.as_ref()).is_some_and(|error| OFF.contains(&error.err_code));
+        let answer = if is_off { None } else { answer };
+
+        let is_plain = match (answer, self.streams) {
             (_, Streams::Ignored) | (None, Streams::Unknown) => true,
             (None, Streams::Expected) => {
                 return Err(RoundError::JetStreamSilent);
@@ -346,6 +360,7 @@ impl Link {
             }
             (Some(answer), _) => answer.streams.is_none_or(|streams| streams.is_empty()),
         };
+
         if is_plain {
             self.plain.insert(subject.to_owned())
         } else {

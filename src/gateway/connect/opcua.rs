@@ -77,6 +77,7 @@ impl Link {
         // The library does not say in words why it cannot connect.
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await.map_err(late)?;
         drop(connected.map_err(|error| error.to_string())?);
+
         // The library complains about a missing certificate, although it needs none.
         let entering = timeout(CONNECT_TIMEOUT, Self::enter(url, login)).with_subscriber(NoSubscriber::default());
         entering.await.map_err(late)?
@@ -91,6 +92,7 @@ impl Link {
             .session_retry_limit(0)
             .request_timeout(ANSWER_TIMEOUT);
         let mut client = made.client().map_err(|wrong| wrong.join("; "))?;
+
         let token = login.map_or(IdentityToken::Anonymous, |(user, password)| {
             IdentityToken::new_user_name(user, Password::new(password))
         });
@@ -98,6 +100,7 @@ impl Link {
         let connected = client.connect_to_matching_endpoint(endpoint, token).await;
         let (session, events) = connected.map_err(|error| error.to_string())?;
         let session = session.close_on_drop();
+
         let mut task = task::spawn(events.run().with_subscriber(NoSubscriber::default()));
         tokio::select! {
             ended = &mut task => return Err(end(ended)),
@@ -117,6 +120,7 @@ impl Link {
     async fn subscribe(&self, nodes: &[String], every: Duration) -> Result<Vec<MonitoredItem>, String> {
         let wrong = |error: opcua::types::Error| error.to_string();
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.parse().unwrap_or_default()).collect();
+
         let news = self.news.clone();
         let note = DataChangeCallback::new(move |value, item| {
             // Client handles start at 1, since the library treats 0 as unset.
@@ -124,10 +128,12 @@ impl Link {
             news.values.lock().unwrap_or_else(PoisonError::into_inner).insert(index, value);
             news.has_some.notify_one();
         });
+
         let published = every.min(PUBLISHED_EVERY);
         let quiet = (KEEP_ALIVE.as_secs_f64() / published.as_secs_f64()).ceil() as u32;
         let watching = self.session.create_subscription(published, 3 * quiet, quiet, 0, 0, true, note);
         let subscription = watching.await.map_err(wrong)?;
+
         let request = |(index, id): (usize, &NodeId)| {
             let wanted = MonitoringParameters {
                 client_handle: index as u32 + 1,
@@ -141,6 +147,7 @@ impl Link {
         let requests = ids.iter().enumerate().map(request).collect();
         let made = self.session.create_monitored_items(subscription, TimestampsToReturn::Both, requests).await;
         let refused = made.map_err(wrong)?.into_iter().map(|item| item.result.status_code);
+
         let units = units(&self.session, &ids).await;
         let index =
             |(status, unit): (StatusCode, _)| MonitoredItem { refused: status.is_bad().then(|| why(status)), unit };
@@ -168,13 +175,16 @@ async fn units(session: &Session, ids: &[NodeId]) -> Vec<Option<String>> {
         |id: &NodeId| BrowsePath { starting_node: id.clone(), relative_path: UNIT.try_into().expect("it is a path") };
     let paths: Vec<BrowsePath> = ids.iter().map(path).collect();
     let found = session.translate_browse_paths_to_node_ids(&paths).await.unwrap_or_default();
+
     let target = |index: usize| Some(found.get(index)?.targets.as_ref()?.first()?.target_id.node_id.clone());
     let indices: Vec<(usize, NodeId)> = (0..ids.len()).filter_map(|index| Some((index, target(index)?))).collect();
     let wanted: Vec<ReadValueId> = indices.iter().map(|(_, id)| ReadValueId::new_value(id.clone())).collect();
+
     let mut units = vec![None; ids.len()];
     if wanted.is_empty() {
         return units;
     }
+
     let read = session.read(&wanted, TimestampsToReturn::Neither, 0.0).await.unwrap_or_default();
     for ((index, _), value) in indices.iter().zip(read) {
         if let Some(Variant::ExtensionObject(object)) = value.value
@@ -199,6 +209,7 @@ fn data_change(value: DataValue) -> DataChange {
         Some(_) if status.is_uncertain() => (Quality::Uncertain, Some(why(status))),
         Some(_) => (Quality::Good, None),
     };
+
     let time = value.source_timestamp.or(value.server_timestamp).map(|time| time.as_chrono().timestamp_millis());
     let time = time.and_then(|millis| u64::try_from(millis).ok()).filter(|millis| *millis > 0).map(Wall::from_millis);
     DataChange { value: number, quality, note, time }

@@ -109,13 +109,17 @@ fn readings_file<'a>(
     extras: &dyn Fn(&Source, &Sample) -> Extras,
 ) -> Result<Vec<u8>> {
     let mut file = writer(SCHEMA)?;
-    let names_of = |source: &Source| [source.0.as_str(), &source.1.to_string(), region(source)].map(ByteArray::from);
-    let names: Vec<[ByteArray; 3]> = samples.keys().map(names_of).collect();
+
+    let names: Vec<[ByteArray; 3]> = samples
+        .keys()
+        .map(|source| [source.0.as_str(), &source.1.to_string(), region(source)].map(ByteArray::from))
+        .collect();
     let mut all = names
         .iter()
         .zip(samples)
-        .flat_map(|(name, (source, all))| all.iter().map(move |it| (name, it, extras(source, it))))
+        .flat_map(|(name, (source, samples))| samples.iter().map(move |sample| (name, sample, extras(source, sample))))
         .peekable();
+
     while all.peek().is_some() {
         let rows: Vec<Row> = all.by_ref().take(ROWS).collect();
         let mut group = file.next_row_group()?;
@@ -132,6 +136,7 @@ fn readings_file<'a>(
         column::<DoubleType, _>(&mut group, &rows, |(.., extras)| extras.calibrated)?;
         group.close()?;
     }
+
     file.into_inner()
 }
 

@@ -89,18 +89,20 @@ impl Bucket {
 
     /// A client with the current credentials. A metadata service is queried only with `s3_role`.
     fn store(&self) -> Result<AmazonS3, StoreError> {
-        let build = |builder: AmazonS3Builder| builder.build().map_err(StoreError::Settings);
         let builder = self.builder.clone();
         if self.config.s3_role {
-            let store = self.with_role.get().cloned().map_or_else(|| build(builder), Ok)?;
+            let store =
+                self.with_role.get().cloned().map_or_else(|| builder.build(), Ok).map_err(StoreError::Settings)?;
             return Ok(self.with_role.get_or_init(|| store).clone());
         }
-        build(match Login::from_config(&self.config)? {
+
+        let builder = match Login::from_config(&self.config)? {
             Login::User(id, secret) => builder.with_access_key_id(id).with_secret_access_key(secret),
             Login::Nobody | Login::Token(_) => {
                 builder.with_access_key_id("").with_secret_access_key("").with_skip_signature(true)
             }
-        })
+        };
+        builder.build().map_err(StoreError::Settings)
     }
 }
 
@@ -119,8 +121,11 @@ impl HttpService for Connector {
         &'a self,
         request: HttpRequest,
     ) -> Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'b>> {
-        let failed = |why: ExchangeError| HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(why));
-        Box::pin(async move { self.exchange(request).await.map_err(failed) })
+        Box::pin(async move {
+            self.exchange(request)
+                .await
+                .map_err(|why| HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(why)))
+        })
     }
 }
 

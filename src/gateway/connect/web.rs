@@ -63,8 +63,13 @@ impl Target {
 /// The requested delay: `Retry-After` in seconds or as a date (RFC 9110, section 10.2.3), at most an hour.
 pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    let until = || Some(jiff::fmt::rfc2822::parse(text).ok()?.timestamp().duration_since(jiff::Timestamp::now()));
-    let seconds = text.parse::<f64>().ok().or_else(|| Some(until()?.as_secs_f64()))?;
+    let seconds: f64 = match text.parse() {
+        Ok(seconds) => seconds,
+        Err(_) => {
+            let date = jiff::fmt::rfc2822::parse(text).ok()?;
+            date.timestamp().duration_since(jiff::Timestamp::now()).as_secs_f64()
+        }
+    };
     Duration::try_from_secs_f64(seconds.clamp(0.0, 3600.0)).ok()
 }
 

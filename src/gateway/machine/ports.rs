@@ -41,6 +41,7 @@ pub(crate) fn close_outdated(listen: &str, api: Option<&str>) {
         if api.contains(&own) {
             return true;
         }
+
         if resolve(listen).chain(api).any(|wanted| overlap(own, wanted)) {
             // This frees the port even if the service manager holds a duplicate. If it fails, binding reports that.
             let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Read);
@@ -51,8 +52,13 @@ pub(crate) fn close_outdated(listen: &str, api: Option<&str>) {
 
 /// Whether a listener at one address rules out a listener at the other.
 pub(crate) fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
-    let covers = |a: SocketAddr, b: SocketAddr| a.ip().is_unspecified() && (a.is_ipv6() || b.is_ipv4());
-    a.port() != 0 && a.port() == b.port() && (a.ip() == b.ip() || covers(a, b) || covers(b, a))
+    let shares_address = a.ip() == b.ip() || covers(a, b) || covers(b, a);
+    a.port() != 0 && a.port() == b.port() && shares_address
+}
+
+/// Whether `wildcard` is a wildcard address that includes `other`. That of IPv6 includes IPv4 too.
+fn covers(wildcard: SocketAddr, other: SocketAddr) -> bool {
+    wildcard.ip().is_unspecified() && (wildcard.is_ipv6() || other.is_ipv4())
 }
 
 fn given_by_environment() -> Vec<TcpListener> {

@@ -9,11 +9,11 @@ use std::time::Duration;
 use tracing::info;
 
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
-use sensorctl_core::id::{Hash, NodeId, RegionId, Voter};
+use sensorctl_core::id::{Hash, NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::roster::Grant;
 use sensorctl_core::time::Now;
-use sensorctl_core::view::{Liveness, MemberView, RegionView};
+use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Interval for checking the roster for regions to add, recover or clean up.
@@ -28,6 +28,7 @@ pub async fn run(node: NodeHandle) {
     let mut stranded = Vec::new();
     let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
     poll_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         poll_timer.tick().await;
         let Ok((about, now_stranded)) =
@@ -38,6 +39,7 @@ pub async fn run(node: NodeHandle) {
         if !about.is_empty() {
             let _ = node.ask(Command::Revoke { about }, TIMEOUT).await;
         }
+
         // Act only on the second poll: the report of a region's voters may lag behind that of its gateways.
         for region in now_stranded.iter().filter(|region| stranded.contains(*region)) {
             if let Ok(Reply::Done) = node.ask(Command::RecoverRegion { region: region.clone() }, TIMEOUT).await {
@@ -45,11 +47,13 @@ pub async fn run(node: NodeHandle) {
             }
         }
         stranded = now_stranded;
+
         let Ok((found, has_top)) = node.inspect(|node, now| (first_gateways(node, now), node.top().is_some())).await
         else {
             return;
         };
         let Some((region, first)) = found.into_iter().find(|(region, _)| !removed.contains(region)) else { continue };
+
         let command =
             if has_top { Command::AddRegion { region: region.clone(), voters: vec![first] } } else { Command::Grow };
         match node.ask(command, TIMEOUT).await {
@@ -65,17 +69,19 @@ pub async fn run(node: NodeHandle) {
 /// The gateways that were let in for a region which the cluster lacks, if this node leads the cluster.
 fn first_gateways(node: &Node, now: Now) -> Vec<(RegionId, NodeId)> {
     let roster = node.roster();
-    if !node.top().or(node.group()).is_some_and(|group| group.is_leader()) || !roster.is_closed() {
+    let leads_cluster = node.top().or(node.group()).is_some_and(|group| group.is_leader());
+    if !leads_cluster || !roster.is_closed() {
         return Vec::new();
     }
+
     let view = node.view(now);
-    let is_first = |member: &&MemberView| {
+    let first = view.members.iter().filter(|member| {
         let assigned = member.key.filter(|key| !roster.is_outpost(key)).and_then(|key| roster.gateway(&key));
         member.liveness == Liveness::Alive
             && assigned.is_some_and(|assigned| assigned.region.as_ref() == Some(&member.region))
             && view.regions.iter().all(|region| region.id != member.region)
-    };
-    view.members.iter().filter(is_first).map(|member| (member.region.clone(), member.node.clone())).collect()
+    });
+    first.map(|member| (member.region.clone(), member.node.clone())).collect()
 }
 
 /// True if the top has removed this region.
@@ -112,14 +118,17 @@ fn stranded_regions(node: &Node, now: Now) -> Vec<RegionId> {
     if !leads_closed_top(node) {
         return Vec::new();
     }
+
     let view = node.view(now);
     let removed = node.roster().removed_names();
-    let is_stranded = |region: &&RegionView| {
-        let is_gone = |voter: &&Voter| {
+    let stranded = view.regions.iter().filter(|region| {
+        let gone = region.voters.iter().filter(|voter| {
             let member = view.members.iter().find(|member| member.node == voter.node);
-            removed.contains(&voter.node) || member.is_some_and(|it| it.store != voter.store || it.region != region.id)
-        };
-        region.leader.is_none() && 2 * region.voters.iter().filter(is_gone).count() >= region.voters.len()
-    };
-    view.regions.iter().filter(is_stranded).map(|region| region.id.clone()).collect()
+            let is_replaced_or_moved =
+                member.is_some_and(|member| member.store != voter.store || member.region != region.id);
+            removed.contains(&voter.node) || is_replaced_or_moved
+        });
+        region.leader.is_none() && 2 * gone.count() >= region.voters.len()
+    });
+    stranded.map(|region| region.id.clone()).collect()
 }

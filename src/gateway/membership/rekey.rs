@@ -48,15 +48,19 @@ pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey) {
         // The node has stopped; the rotation resumes at its next start.
         let Ok(view) = node.view().await else { return };
         let roster = keyring.roster();
+
         let is_alone = !roster.lines().any(|(_, line)| line.holds() && line.place().is_some_and(|at| at.node != me));
-        if is_alone || view.members.iter().any(|member| member.node != me && member.last_heard.is_some()) {
+        let has_heard_peer = view.members.iter().any(|member| member.node != me && member.last_heard.is_some());
+        if is_alone || has_heard_peer {
             break;
         }
     }
+
     let removed = node.ask(Command::Revoke { about: vec![old.key] }, TIMEOUT).await;
     if !matches!(removed, Ok(Reply::Done)) {
         return warn!(answer = ?removed, "the gateway's old key is still valid; it is removed after the next start");
     }
+
     match Identity::take_next(&old.dir) {
         Ok(()) => info!(key = %keyring.key().short(), "the new key is in use, and the old one counts no more"),
         Err(error) => warn!(err = %error, "the new key is in use, and stays in its own file until the next start"),

@@ -139,6 +139,8 @@ impl Deliverer {
             return Ok(());
         };
         let deadline = self.clock.now().mono + TIME_SLICE;
+
+        // A stack of the ends of the parts to send. Bisection pushes the middle of a refused part.
         let mut ends = vec![end];
         while let Some(&end) = ends.last() {
             if end <= attempt.done {
@@ -148,6 +150,7 @@ impl Deliverer {
             if attempt.is_boundary(attempt.done) && self.clock.now().mono >= deadline {
                 break;
             }
+
             let end = end.min(attempt.done + self.request_size);
             let indexes: Vec<usize> = (attempt.done..end).filter(|at| !attempt.settled.contains_key(at)).collect();
             match self.send_part(attempt, &indexes).await? {
@@ -156,15 +159,18 @@ impl Deliverer {
                 Next::Continue => attempt.finish(end),
             }
         }
+
         self.failures = 0;
         Ok(())
     }
 
+    /// Sends the attempt's points at `indexes` in one request, and accounts for the outcome.
     async fn send_part(&mut self, attempt: &mut Attempt<'_>, indexes: &[usize]) -> Result<Next, Down> {
         let part: Vec<Point> = indexes.iter().map(|index| attempt.points[*index].clone()).collect();
         if part.is_empty() {
             return Ok(Next::Continue);
         }
+
         let began = self.clock.now().mono;
         match self.output.send(&part).await {
             Outcome::Accepted => {
@@ -192,6 +198,7 @@ impl Deliverer {
         Ok(Next::Continue)
     }
 
+    /// Decides how to go on after the target has refused `part`, the attempt's points at `indexes`.
     async fn on_refused(
         &mut self,
         attempt: &mut Attempt<'_>,
@@ -228,6 +235,9 @@ impl Deliverer {
                 return Ok(Next::Repeat);
             }
             _ if part.len() > 1 => return Ok(Next::Bisect),
+
+            // From here on, `part` is a single point.
+            //
             // Checkpoints share a millisecond while the leader's stamps are ahead of its clock. The target keeps the
             // first one's estimate, and the others count as duplicates.
             Refusal::Conflict if part[0].what == PointKind::Estimate => attempt.tally.repeated += 1,

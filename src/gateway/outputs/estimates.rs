@@ -11,7 +11,7 @@ use crate::outputs::points::{Point, of_estimates};
 use sensorctl_core::archive::THINNED_AFTER;
 use sensorctl_core::fusion::document::Fused;
 use sensorctl_core::fusion::estimate::Estimate;
-use sensorctl_core::fusion::groups::{GroupKey, Groups};
+use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::fusion::params::{Rules, SensorRule};
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Index, RegionId};
@@ -70,33 +70,38 @@ impl Batch {
         let storage = node.storage();
         let group = GroupId::Region(node.params().region.clone());
         let mut next = request.after.next();
+
         let mut positions = storage.positions(&group, next, Index(u64::MAX))?;
-        let newest = positions.last().map(|position| position.index);
-        let Some(first) = positions.first() else { return Ok(Self::default()) };
+        let (Some(first), Some(last)) = (positions.first(), positions.last()) else { return Ok(Self::default()) };
+        let newest = last.index;
         if request.for_file {
             let end = Index(first.index.get().next_multiple_of(CHECKPOINTS_IN_A_FILE));
-            if newest < Some(end) {
+            if newest < end {
                 return Ok(Self::default());
             }
             positions.retain(|position| position.index <= end);
         }
+
+        // An estimate that only the previous checkpoint has gets an end marker.
         let mut before = Vec::new();
         if let Some(position) = storage.position(&group, request.after)?
             && let Some(document) = storage.document(&position.hash)?
         {
             (before, _) = estimates(node, &document)?;
         }
+
         let mut batch = Self::default();
         let now = node.clock().now().wall;
         for (offset, position) in positions.iter().enumerate() {
             // Right after a commit, the document may still be on its way to the disk.
             let Some(document) = storage.document(&position.hash)? else { break };
             let at = document.header().taken_at.time.wall();
-            let follows = position.index == next || position.index == position.index.epoch_start();
-            if !follows && now < at + THINNED_AFTER && !request.skips_holes {
+            let is_consecutive = position.index == next || position.index == position.index.epoch_start();
+            if !is_consecutive && now < at + THINNED_AFTER && !request.skips_holes {
                 batch.has_hole = true;
                 break;
             }
+
             let mut lost = 0;
             if request.times.contains(&at) {
                 let current;
@@ -110,19 +115,24 @@ impl Batch {
                         Some(last_without_body(node, &positions[offset..])?.unwrap_or(position.index));
                     break;
                 }
+
                 batch.points.extend(of_estimates(&node.params().cluster, at, &current, &before));
                 before = current;
             }
+
             batch.checkpoints.push(Checkpoint { index: position.index, end: batch.points.len(), lost });
             next = position.index.next();
-            if !request.for_file && (batch.points.len() >= POINTS_MAX || batch.checkpoints.len() >= CHECKPOINTS_MAX) {
+            let is_full = batch.points.len() >= POINTS_MAX || batch.checkpoints.len() >= CHECKPOINTS_MAX;
+            if is_full && !request.for_file {
                 break;
             }
         }
-        if request.for_file && batch.lacks_bodies_until.is_none() && batch.checkpoints.len() < positions.len() {
+
+        let is_incomplete = batch.lacks_bodies_until.is_none() && batch.checkpoints.len() < positions.len();
+        if request.for_file && is_incomplete {
             return Ok(Self { has_hole: batch.has_hole, ..Self::default() });
         }
-        batch.has_more = batch.checkpoints.last().is_some_and(|last| Some(last.index) < newest);
+        batch.has_more = batch.checkpoints.last().is_some_and(|last| last.index < newest);
         Ok(batch)
     }
 }
@@ -145,10 +155,13 @@ fn estimates(node: &NodeHandle, document: &Document) -> Result<(Vec<Estimate>, u
     let header = document.header();
     let Some(fused) = &header.fused else { return Ok((Vec::new(), 0)) };
     let expected = fused.params.derived.len() + fused.omitted as usize;
+    let needs_readings =
+        expected > 0 || fused.members.is_some() || fused.params.sensors.iter().any(SensorRule::has_record);
+
     let mut all = Vec::new();
     let mut lost = 0;
     if let Some(hash) = &header.body
-        && (expected > 0 || fused.members.is_some() || fused.params.sensors.iter().any(SensorRule::has_record))
+        && needs_readings
     {
         let entries = node.storage().body(hash)?.and_then(|body| body.entries().ok());
         let readings: Option<Vec<_>> = entries.map(|all| all.into_iter().map(KeyedEntry::into_parts).collect());
@@ -160,6 +173,7 @@ fn estimates(node: &NodeHandle, document: &Document) -> Result<(Vec<Estimate>, u
             None => lost = expected.max(1),
         }
     }
+
     // For duplicate subjects, the later estimate wins.
     all.extend(fused.estimates.iter().cloned());
     Ok((all, lost))
@@ -176,11 +190,12 @@ fn compute(fused: &Fused, rules: &Rules, readings: Vec<(Key, Entry)>, region: &R
             calibrated.insert((key.origin, key.channel));
         }
     }
-    let is_lacking = |key: &GroupKey| match (&key.rule, groups.lone(key, Some(region))) {
+
+    let keys = groups.subjects().into_iter().map(|(key, _)| key);
+    let lacking = keys.filter(|key| match (&key.rule, groups.lone(key, Some(region))) {
         (Some(name), _) => rules.is_derived(name) || fused.omitted > 0,
         (None, Some(lone)) => calibrated.contains(&(lone.sensor.node.clone(), lone.sensor.channel.clone())),
         (None, None) => fused.omitted > 0,
-    };
-    let keys = groups.subjects().into_iter().map(|(key, _)| key).filter(is_lacking);
-    keys.map(|key| groups.estimate(&key, Some(region), at)).collect()
+    });
+    lacking.map(|key| groups.estimate(&key, Some(region), at)).collect()
 }

@@ -78,12 +78,16 @@ impl Device<'_> {
         let id = entity.id();
         let component = if entity.shows == Shows::Value { "sensor" } else { "binary_sensor" };
         let topic = format!("{}/{component}/{}/{id}/config", self.discovery, self.id());
-        let status = |gateway| json!({"topic": format!("{}/status/{gateway}", self.prefix)});
+
+        let availability: Vec<_> = gateways
+            .take(GATEWAYS_MAX)
+            .map(|gateway| json!({"topic": format!("{}/status/{gateway}", self.prefix)}))
+            .collect();
         let mut config = json!({
             "name": entity.name,
             "unique_id": format!("{}-{id}", self.id()),
             "state_topic": entity.topic,
-            "availability": gateways.take(GATEWAYS_MAX).map(status).collect::<Vec<_>>(),
+            "availability": availability,
             "availability_mode": "any",
             "expire_after": EXPIRE_AFTER_S,
             "device": {
@@ -93,6 +97,7 @@ impl Device<'_> {
             },
             "origin": {"name": "sensorctl", "sw_version": env!("CARGO_PKG_VERSION")},
         });
+
         let fields = config.as_object_mut().expect("the value was built as an object");
         fields.extend(match entity.shows {
             Shows::Value => value(entity),
@@ -108,6 +113,7 @@ impl Device<'_> {
             fields
                 .insert("availability".into(), json!([{ "topic": entity.topic, "value_template": "{{ 'offline' }}" }]));
         }
+
         (topic, config.to_string())
     }
 }

@@ -25,12 +25,14 @@ pub(super) async fn exchange(request: Result<RequestBuilder, SecretError>, bytes
     let failed = |error: reqwest::Error| Down { timed_out: error.is_timeout(), ..explain(&error.without_url()).into() };
     let request = request.map_err(|error| Down::from(error.to_string()))?;
     let mut response = request.send().await.map_err(failed)?;
+
     let mut body = Vec::new();
     while body.len() < bytes_max
         && let Some(part) = response.chunk().await.map_err(failed)?
     {
         body.extend(part);
     }
+
     let body = String::from_utf8_lossy(&body).trim().to_owned();
     Ok(Reply { status: response.status(), body, retry_after: retry_after(response.headers()) })
 }

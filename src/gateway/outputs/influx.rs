@@ -63,10 +63,12 @@ impl Influx {
             let request = self.target.authenticated_post(self.write.clone())?.body(body.clone());
             Ok(if is_compressed { request.header(CONTENT_ENCODING, "gzip") } else { request })
         };
+
         let began = self.clock.now().mono;
         let reply = exchange(request(), ANSWER_BYTES_MAX).await;
         self.is_slow.fetch_or(self.clock.now().mono.since(began) > SLOW, Ordering::Relaxed);
         let reply = reply?;
+
         if let Some(url) = &self.make
             && lacks_database(&reply)
             && exchange(self.target.authenticated_post(url.clone()), ANSWER_BYTES_MAX).await?.status.is_success()
@@ -83,6 +85,7 @@ fn addresses(url: &Url) -> (Url, Option<Url>) {
     let path = url.path().trim_end_matches('/');
     let is_v3 = path.ends_with("/api/v3/write_lp");
     write.set_path(&if is_v3 { path.to_owned() } else { format!("{}/write", path.trim_end_matches("/write")) });
+
     // Times are always sent in milliseconds.
     write.query_pairs_mut().clear().extend_pairs(url.query_pairs().filter(|(key, _)| key != "precision"));
     let database = url.query_pairs().find(|(key, _)| key == "db" || key == "bucket").map(|(_, name)| name.into_owned());
@@ -90,9 +93,11 @@ fn addresses(url: &Url) -> (Url, Option<Url>) {
         write.query_pairs_mut().append_pair("db", DATABASE);
     }
     write.query_pairs_mut().append_pair("precision", if is_v3 { "millisecond" } else { "ms" });
+
     if is_v3 || write.path().ends_with("/api/v2/write") {
         return (write, None);
     }
+
     let mut make = write.clone();
     make.set_path(&format!("{}/query", write.path().trim_end_matches("/write")));
     let name = database.unwrap_or_else(|| DATABASE.to_owned());
@@ -113,9 +118,11 @@ impl Output for Influx {
 
 /// Classifies the answer to a write of so many lines.
 fn classify(reply: &Reply, lines: usize) -> Outcome {
-    if reply.status == StatusCode::NO_CONTENT || (lines == 0 && reply.objects(&NO_POINTS)) {
+    let is_empty_write = lines == 0 && reply.objects(&NO_POINTS);
+    if reply.status == StatusCode::NO_CONTENT || is_empty_write {
         return Outcome::Accepted;
     }
+
     match dropped(reply) {
         Some(dropped) if (1..lines).contains(&dropped) => Outcome::PartlyAccepted(dropped, reply.summary()),
         // An "Upper Bound" violation means that the point is too far in the future, not too old.
@@ -159,6 +166,7 @@ fn lines(points: &[Point]) -> String {
         if fields.peek().is_none() {
             continue;
         }
+
         text.push_str(match point.what {
             PointKind::Estimate => ESTIMATE,
             PointKind::Reading => READING,

@@ -97,6 +97,7 @@ pub fn start(
         Monitor::new(status, problems.clone(), node.clock())
     };
     let mut running = Outputs { handles: Vec::new(), tasks: Vec::new(), stop: CancellationToken::new() };
+
     if let Some(config) = mqtt {
         let monitor = monitor(MQTT_NAME, "mqtt", format!("{}:{}", config.broker.host, config.broker.port));
         report_missing_secret(&monitor, &config.broker.password_file);
@@ -105,11 +106,13 @@ pub fn start(
         running.tasks.push(task::spawn(async { _ = sending.await }.instrument(tracing::info_span!("mqtt"))));
         running.handles.push(OutputHandle { monitor, sender: None });
     }
+
     let configured: BTreeSet<Channel> = outputs.iter().map(|config| channel(config, node)).collect();
     for (config, name) in outputs.iter().zip(names(&outputs)) {
         let monitor = monitor(&name, config.kind.as_str(), address(config));
         let secrets = [&config.password_file, &config.token_file, &config.credentials_file];
         report_missing_secret(&monitor, secrets.into_iter().filter(|file| !file.is_empty()));
+
         // The configuration was checked, so an error means that a file has changed since.
         let target = open(config, node).inspect_err(|why| monitor.on_denied(&format!("{why}; correct it and restart")));
         let sender = target.ok().map(|target| {
@@ -119,6 +122,7 @@ pub fn start(
         running.tasks.extend(sender.clone().map(|sender| task::spawn(sender.run(configured.clone()))));
         running.handles.push(OutputHandle { monitor, sender });
     }
+
     running
 }
 
@@ -134,7 +138,9 @@ impl Outputs {
     pub(crate) async fn stop(mut self) {
         self.stop.cancel();
         if tokio::time::timeout(STOP_TIMEOUT, join_all(&mut self.tasks)).await.is_err() {
-            self.tasks.iter().for_each(JoinHandle::abort);
+            for task in &self.tasks {
+                task.abort();
+            }
         }
         for sender in self.handles.iter().filter_map(|handle| handle.sender.as_ref()) {
             sender.finish().await;
@@ -149,8 +155,12 @@ impl Outputs {
 impl Drop for Outputs {
     fn drop(&mut self) {
         self.stop.cancel();
-        self.tasks.iter().for_each(JoinHandle::abort);
-        self.handles.iter().for_each(|handle| handle.monitor.clear_all());
+        for task in &self.tasks {
+            task.abort();
+        }
+        for handle in &self.handles {
+            handle.monitor.clear_all();
+        }
     }
 }
 

@@ -24,7 +24,6 @@ use crate::outputs::published::{LastPublished, Publication};
 use crate::outputs::sender::{Claim, Table};
 use crate::status::rules::Reports;
 use sensorctl_core::ledger::rules::ALARM;
-use sensorctl_core::node::Node;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Mono;
 use sensorctl_core::vec_map::VecSet;
@@ -108,6 +107,7 @@ impl<'a> Session<'a> {
         // The broker closes any previous connection with this id, and publishes its will before accepting the new one.
         let id = format!("{prefix}/{me}");
         let link = Link::open(&config.broker, &id, Some((&status, "offline")), INBOX).await?;
+
         let subscribe = async {
             if let Some(discovery) = &config.discovery {
                 // With QoS 1, the retained messages of a large house would overflow the broker's queue.
@@ -123,6 +123,7 @@ impl<'a> Session<'a> {
                 }
                 link.listen(&format!("{discovery}/status")).await?;
             }
+
             // The claim comes last, since it starts the sending.
             for topic in [format!("{prefix}/status/+"), format!("{prefix}/sender")] {
                 link.listen(&topic).await?;
@@ -133,6 +134,7 @@ impl<'a> Session<'a> {
         if subscribed.is_err() {
             return Err(link.why().await);
         }
+
         let table = Table::new(me, node.clock().now().mono);
         let mut rights = Rights::default();
         rights.on_published(&status, node.clock().now().mono);
@@ -176,6 +178,7 @@ impl<'a> Session<'a> {
         if !received.is_retained {
             self.rights.on_received(&received.topic);
         }
+
         let text = String::from_utf8_lossy(&received.payload);
         let discovery = self.config.discovery.as_deref().unwrap_or_default();
         let below = received.topic.strip_prefix(&self.config.prefix).and_then(|rest| rest.strip_prefix('/'));
@@ -231,18 +234,21 @@ impl<'a> Session<'a> {
         let now = self.node.clock().now().mono;
         let is_sender = self.table.is_mine();
         self.monitor.update(|status| status.sends_estimates = is_sender);
+
         let Some(topic) = self.rights.denied(now) else {
             if self.rights.is_confirmed() {
                 self.monitor.on_success();
             }
             return Ok(());
         };
-        let discovery = self.config.discovery.as_ref().map(|it| format!(" and {it}/#")).unwrap_or_default();
+
+        let discovery = self.config.discovery.as_ref().map(|prefix| format!(" and {prefix}/#")).unwrap_or_default();
         self.monitor.on_denied(&format!(
             "the broker does not pass on {topic}; unless the link is too slow, give this gateway's user the rights to \
              read and write {}/#{discovery}",
             self.config.prefix
         ));
+
         if self.rights.retry_if_due(now) {
             self.last_published = LastPublished::default();
             self.announced.clear();
@@ -284,6 +290,7 @@ impl<'a> Session<'a> {
         self.meters.hold_back_jumps(&mut sensors, self.node.clock().now().wall);
         let mut all = topics::all(views, &sensors, &self.config.prefix, &self.node.rules().get(), &self.of_others);
         all.extend(self.alarms().await?);
+
         let now = self.node.clock().now().mono;
         if let Some(discovery) = &self.config.discovery {
             let entities = all.iter().flat_map(|(entities, _)| entities);
@@ -298,11 +305,13 @@ impl<'a> Session<'a> {
             }
             self.announce(configs, now).await?;
         }
+
         for publication in self.last_published.due(all.into_iter().map(|(_, publication)| publication).collect(), now) {
             let kind = publication.topic[self.config.prefix.len()..].split('/').nth(1).unwrap_or_default();
             self.publish(kind, &publication.topic, publication.payload).await?;
             self.monitor.update(|status| status.sent += 1);
         }
+
         for topic in self.last_published.take_abandoned(now) {
             self.link.keep(&topic, "").await?;
         }
@@ -323,6 +332,7 @@ impl<'a> Session<'a> {
             self.link.keep(&topic, "").await?;
             self.announced.remove(&topic);
         }
+
         for (topic, config) in configs {
             if self.announced.get(&topic).is_none_or(|(last, _)| *last != config) {
                 let component = topic.rsplit('/').nth(3).unwrap_or_default();
@@ -335,16 +345,17 @@ impl<'a> Session<'a> {
 
     /// The number of firing alarms in the cluster, per rule.
     async fn alarms(&self) -> Result<Vec<Topic>, AskError> {
-        let known = |node: &Node, now| (node.view(now), node.alarm_rules(), node.rules_in_use().clone());
-        let (view, rules, agreed) = self.node.inspect(known).await?;
+        let rules = self.node.inspect(|node, now| (node.view(now), node.alarm_rules(), node.rules_in_use().clone()));
+        let (view, rules, agreed) = rules.await?;
         let of_others = agreed.tables.iter().filter(|table| table.kind == ALARM).map(|table| table.name());
         let names: VecSet<&str> = rules.iter().map(|rule| rule.rule().name.as_str()).chain(of_others).collect();
         if names.is_empty() {
             return Ok(Vec::new());
         }
+
         let reports = Reports::of(&view);
         let (firing, is_complete) = reports.ringing();
-        let topic = |name: &str| {
+        let topics = names.into_iter().map(|name| {
             let firing = firing.get(name).copied().or(is_complete.then_some(0));
             // Other characters are encoded, so that no two names share a topic.
             let topic = format!("{}/alarm/{}", self.config.prefix, encode(name).replace('/', "%2F"));
@@ -358,8 +369,8 @@ impl<'a> Session<'a> {
                 ..Entity::default()
             };
             (vec![entity], Publication { topic, state: payload.clone(), payload })
-        };
-        Ok(names.into_iter().map(topic).collect())
+        });
+        Ok(topics.collect())
     }
 }
 

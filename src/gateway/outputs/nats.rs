@@ -127,24 +127,26 @@ fn message(point: &Point) -> Option<Message> {
 /// `sensorctl.<cluster>.reading.<region>.<gateway>.<channel>`. Only the last name may span several subject tokens, so
 /// the others have fixed positions for wildcards.
 fn subject(point: &Point) -> String {
-    let label = |name| point.label(name);
     let (what, of, last) = match point.what {
         PointKind::Estimate => ("estimate", "group", "quantity"),
         PointKind::Reading => ("reading", "node", "channel"),
     };
-    let [cluster, region, of] = ["cluster", "region", of].map(|name| token(label(name)));
-    let last: Vec<String> = label(last).split('/').map(token).collect();
+    let [cluster, region, of] = ["cluster", "region", of].map(|name| token(point.label(name)));
+    let last: Vec<String> = point.label(last).split('/').map(token).collect();
     format!("sensorctl.{cluster}.{what}.{region}.{of}.{}", last.join("."))
 }
 
 /// Escapes a name for use as one token of a NATS subject.
 fn token(name: &str) -> String {
-    let plain = |c: char| match c {
-        '%' | '.' | '*' | '>' => format!("%{:02X}", c as u32),
-        c if c.is_ascii_whitespace() || c.is_ascii_control() => format!("%{:02X}", c as u32),
-        c => c.to_string(),
-    };
-    if name.is_empty() { "_".to_owned() } else { name.chars().map(plain).collect() }
+    if name.is_empty() {
+        return "_".to_owned();
+    }
+
+    let escaped = name.chars().map(|c| {
+        let is_reserved = matches!(c, '%' | '.' | '*' | '>') || c.is_ascii_whitespace() || c.is_ascii_control();
+        if is_reserved { format!("%{:02X}", c as u32) } else { c.to_string() }
+    });
+    escaped.collect()
 }
 
 #[cfg(test)]

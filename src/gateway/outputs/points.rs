@@ -174,6 +174,7 @@ type Numbers = [Option<f64>; 3];
 pub(crate) fn of_estimates(cluster: &str, at: Wall, now: &[Estimate], before: &[Estimate]) -> Vec<Point> {
     let now = numbers(now);
     let mut before = numbers(before);
+
     let point = |subject: &Subject, now: Numbers, before: Numbers| {
         let [value, sigma, quality] = std::array::from_fn(|index| Field::of(now[index], before[index]));
         let word = if quality == Field::Is(1.0) { Quality::Good } else { Quality::Bad };
@@ -188,6 +189,7 @@ pub(crate) fn of_estimates(cluster: &str, at: Wall, now: &[Estimate], before: &[
             calibrated: Field::Absent,
         }
     };
+
     let mut points: Vec<Point> =
         now.iter().map(|(subject, now)| point(subject, *now, before.remove(*subject).unwrap_or_default())).collect();
     points.extend(before.into_iter().map(|(subject, before)| point(subject, Numbers::default(), before)));
@@ -202,37 +204,44 @@ fn numbers(estimates: &[Estimate]) -> BTreeMap<&Subject, Numbers> {
 
 fn numbers_of(estimate: &Estimate) -> Numbers {
     let is_ok = estimate.status == Status::Ok;
-    let if_ok = |number: Option<f64>| number.filter(|number| is_ok && number.is_finite());
-    [if_ok(estimate.value), if_ok(estimate.sigma), Some(f64::from(is_ok))]
+    let [value, sigma] =
+        [estimate.value, estimate.sigma].map(|number| number.filter(|number| is_ok && number.is_finite()));
+    [value, sigma, Some(f64::from(is_ok))]
+}
+
+/// The labels of a sensor's series in one unit. Empty ones are left out.
+fn sensor_labels(origin: &Origin, source: &Source, unit: &str) -> Labels {
+    let node = source.0.to_string();
+    let channel = source.1.to_string();
+    let all = [
+        ("channel", &*channel),
+        ("cluster", &*origin.cluster),
+        ("node", &*node),
+        ("region", origin.region_of(&source.0).as_str()),
+        ("unit", unit),
+    ];
+    all.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.to_owned())).collect()
 }
 
 /// The samples of a sensor.
 pub(super) fn of_samples(origin: &Origin, source: &Source, samples: Vec<Sample>) -> Vec<Point> {
-    let named = |unit: &str| {
-        let node = source.0.to_string();
-        let channel = source.1.to_string();
-        let all = [
-            ("channel", &*channel),
-            ("cluster", &*origin.cluster),
-            ("node", &*node),
-            ("region", origin.region_of(&source.0).as_str()),
-            ("unit", unit),
-        ];
-        Labels::from_iter(
-            all.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.to_owned())),
-        )
-    };
     let mut labels: Option<(Option<SmolStr>, Labels)> = None;
     let mut points = Vec::with_capacity(samples.len());
     for sample in samples {
         let calibrated = origin.calibrated(source, &sample).map_or(Field::Absent, Field::Is);
         let Sample { time, value, sigma, unit, quality, .. } = sample;
+
         // A unit that changes makes another series.
         let labels = match &labels {
-            Some((of, labels)) if *of == unit => Arc::clone(labels),
-            _ => Arc::clone(&labels.insert((unit.clone(), named(unit.as_deref().unwrap_or_default()))).1),
+            Some((last_unit, labels)) if *last_unit == unit => Arc::clone(labels),
+            _ => {
+                let new = sensor_labels(origin, source, unit.as_deref().unwrap_or_default());
+                Arc::clone(&labels.insert((unit, new)).1)
+            }
         };
-        let (quality, word) = (Field::Is(f64::from(u8::from(quality.is_good()))), quality);
+
+        let word = quality;
+        let quality = Field::Is(f64::from(u8::from(word.is_good())));
         let sigma = sigma.map_or(Field::Absent, Field::Is);
         let value = value.map_or(Field::Ended, Field::Is);
         points.push(Point { what: PointKind::Reading, labels, at: time, value, sigma, quality, word, calibrated });

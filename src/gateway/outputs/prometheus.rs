@@ -90,6 +90,7 @@ fn classify(reply: &Reply) -> Outcome {
     if reply.status.is_success() && (reply.status != StatusCode::OK || is_receipt) {
         return Outcome::Accepted;
     }
+
     let with_hint =
         || format!("{}; to accept older samples, raise out_of_order_time_window on the server", reply.summary());
     if reply.objects(&["in the future"]) {
@@ -126,13 +127,18 @@ fn selector(points: &[Point]) -> String {
     let names: BTreeSet<&str> = points.iter().filter_map(key_sample).map(|(name, _)| name).collect();
     let labels = ["cluster", "region", "node", "channel", "group"];
     let labels = labels.map(|name| (name, points.iter().map(|point| point.label(name)).collect::<BTreeSet<_>>()));
-    let matcher = |(name, values): (&str, BTreeSet<&str>)| {
-        let escape = |c: char| c.is_ascii_punctuation().then_some('\\').into_iter().chain([c]);
-        let values: Vec<String> = values.iter().map(|value| value.chars().flat_map(escape).collect()).collect();
-        format!("{name}=~{}", serde_json::Value::from(values.join("|")))
-    };
+
     let short = [("__name__", names)].into_iter().chain(labels).filter(|(_, values)| values.len() <= LABEL_VALUES_MAX);
-    format!("{{{}}}", short.map(matcher).collect::<Vec<_>>().join(","))
+    let matchers = short.map(|(name, values)| {
+        let alternatives: Vec<String> = values.into_iter().map(escape_regex).collect();
+        format!("{name}=~{}", serde_json::Value::from(alternatives.join("|")))
+    });
+    format!("{{{}}}", matchers.collect::<Vec<_>>().join(","))
+}
+
+/// A regular expression that matches exactly this text.
+fn escape_regex(text: &str) -> String {
+    text.chars().flat_map(|c| c.is_ascii_punctuation().then_some('\\').into_iter().chain([c])).collect()
 }
 
 /// For each point whether the answer to a query has it.
@@ -150,9 +156,13 @@ fn find_in(answer: &str, points: &[Point]) -> Option<Vec<bool>> {
         metric: BTreeMap<String, String>,
         values: Vec<(f64, String)>,
     }
+
     let all = serde_json::from_str::<Answer>(answer).ok()?.data.result;
-    let by_labels: HashMap<Vec<(&str, &str)>, &Stored> =
-        all.iter().map(|it| (it.metric.iter().map(|(name, value)| (&**name, &**value)).collect(), it)).collect();
+    let by_labels: HashMap<Vec<(&str, &str)>, &Stored> = all
+        .iter()
+        .map(|series| (series.metric.iter().map(|(name, value)| (&**name, &**value)).collect(), series))
+        .collect();
+
     let is_stored = |point: &Point| {
         let (name, value) = key_sample(point)?;
         let labels = [("__name__", name)].into_iter().chain(point.labels.iter().map(|(name, text)| (*name, &**text)));
@@ -184,12 +194,13 @@ fn series(points: &[Point]) -> Vec<Series> {
             all.entry((name, &point.labels)).or_default().push((value, timestamp(point)));
         }
     }
-    let to_series = |((name, labels), samples): (Name<'_>, _)| {
+
+    let series = all.into_iter().map(|((name, labels), samples)| {
         let name = ("__name__".to_owned(), name.to_owned());
         let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
         Series { labels: [name].into_iter().chain(labels).collect(), samples }
-    };
-    all.into_iter().map(to_series).collect()
+    });
+    series.collect()
 }
 
 #[cfg(test)]

@@ -42,13 +42,15 @@ impl LastPublished {
     pub(super) fn due(&mut self, publications: Vec<Publication>, now: Mono) -> Vec<Publication> {
         let repeated: VecSet<String> =
             self.repeats.extract_if(.., |(at, _)| *at <= now).map(|(_, topic)| topic).collect();
-        let is_due = |publication: &Publication| match self.messages.get(&publication.topic) {
+
+        let due = publications.into_iter().filter(|publication| match self.messages.get(&publication.topic) {
             None => true,
             Some(_) if repeated.contains(&publication.topic) => true,
             Some((last, at)) if last.payload == publication.payload => now.since(*at) >= REFRESH_INTERVAL,
             Some((last, at)) => last.state != publication.state || now.since(*at) >= INTERVAL_MIN,
-        };
-        let due: Vec<Publication> = publications.into_iter().filter(is_due).collect();
+        });
+        let due: Vec<Publication> = due.collect();
+
         self.messages.extend(due.iter().map(|publication| (publication.topic.clone(), (publication.clone(), now))));
         due
     }

@@ -63,8 +63,11 @@ impl Reader {
 
     fn is_wanted(&self, node: &NodeId, channel: &Channel) -> bool {
         let region = self.origin.region_of(node);
-        let matches = |wanted: &Pattern| wanted.matches(region.as_str(), node.as_str(), &channel.written());
-        !channel.is_system() && self.wanted.as_ref().is_some_and(matches)
+        !channel.is_system()
+            && self
+                .wanted
+                .as_ref()
+                .is_some_and(|wanted| wanted.matches(region.as_str(), node.as_str(), &channel.written()))
     }
 
     /// Fills a queue with the next points of a chain.
@@ -75,15 +78,15 @@ impl Reader {
             earlier(self.now, LIVE_AGE)
         };
         let request_size = deliverer.request_size();
+
         let mut filled = std::mem::take(queue);
         let mut advanced = task.clone();
         (*queue, *task) = offload(async move {
             let is_wanted = |node: &NodeId, channel: &Channel| self.is_wanted(node, channel);
             let selection = Selection { sensors: &is_wanted, times: self.times.clone() };
-            let points = |series: Series| {
+            filled.fill(&mut advanced, &self, &selection, (live_from, request_size), |series: Series| {
                 series.into_iter().flat_map(|(source, samples)| of_samples(&self.origin, &source, samples)).collect()
-            };
-            filled.fill(&mut advanced, &self, &selection, (live_from, request_size), points);
+            });
             (filled, advanced)
         })
         .await;
@@ -101,6 +104,7 @@ impl Reader {
         if task.progress.block == 0 {
             task.progress.block = self.history.first(&chain).map_or(0, |first| first - 1);
         }
+
         let mut pending = std::mem::take(&mut queue.pending);
         let reader = self.clone();
         let current = task.clone();
@@ -109,24 +113,24 @@ impl Reader {
             pending
         })
         .await;
-        let mut tally = None;
-        if let Some(info) = self.next_block(queue, task) {
-            let reader = self.clone();
-            let mut counted = Tally::default();
-            match offload(async move { reader.read_block(&chain, info.number) }).await {
-                Ok((_, samples)) if samples.is_empty() => {}
-                Ok((block, samples)) => {
-                    counted.accepted = samples.values().map(Vec::len).sum();
-                    files.put_readings(self.origin.clone(), block, samples).await?;
-                }
-                Err(Unavailable::Repairing) => return Ok(None),
-                Err(Unavailable::Gone) => counted.skip(info.count as usize, DELETED),
+
+        let Some(info) = self.next_block(queue, task) else { return Ok(None) };
+        let reader = self.clone();
+        let mut tally = Tally::default();
+        match offload(async move { reader.read_block(&chain, info.number) }).await {
+            Ok((_, samples)) if samples.is_empty() => {}
+            Ok((block, samples)) => {
+                tally.accepted = samples.values().map(Vec::len).sum();
+                files.put_readings(self.origin.clone(), block, samples).await?;
             }
-            queue.written.insert(info.number);
-            self.next_block(queue, task);
-            tally = Some(counted);
+            Err(Unavailable::Repairing) => return Ok(None),
+            Err(Unavailable::Gone) => tally.skip(info.count as usize, DELETED),
         }
-        Ok(tally)
+
+        queue.written.insert(info.number);
+        // Called only to move the progress past this block.
+        self.next_block(queue, task);
+        Ok(Some(tally))
     }
 
     /// Moves the progress past the files that are written, and chooses the next block.
@@ -137,6 +141,7 @@ impl Reader {
             !is_selected || queue.written.contains(&block.number)
         };
         queue.pending.pass_stored(&mut task.progress, is_done);
+
         let waiting = || queue.pending.iter().filter(|block| !is_done(block));
         let first = waiting().next();
         queue.oldest = first.map(|block| block.times.start);

@@ -1,6 +1,6 @@
 //! Sends a time span again, beside the regular delivery. A restart of the gateway ends it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::api::outputs::{CheckpointGap, OutputState, Resend, ResendRequest};
@@ -9,7 +9,7 @@ use crate::outputs::output::{Down, Tally};
 use crate::outputs::run::Sender;
 use crate::outputs::transfer::{Recorder, Target, Transfer};
 use sensorctl_core::delivery::{ChainTask, PLAN_INTERVAL};
-use sensorctl_core::id::{Index, Voter};
+use sensorctl_core::id::{Index, NodeId, Voter};
 use sensorctl_core::node::Node;
 use sensorctl_core::system::ChainProgress;
 use sensorctl_core::time::Wall;
@@ -40,6 +40,7 @@ pub(super) fn start(sender: Sender, request: &ResendRequest) -> Result<Resend, R
         }
         Ok(status.resend.insert(Resend { id: now.as_millis(), ..Resend::default() }).clone())
     })?;
+
     // A file of estimates that is written again could have fewer rows, since the ledger is pruned.
     let with_estimates = request.estimates && matches!(sender.target, Target::Points(_));
     let mut progress = Progress {
@@ -50,6 +51,7 @@ pub(super) fn start(sender: Sender, request: &ResendRequest) -> Result<Resend, R
         skips_until: Index(request.skip_until.unwrap_or(u64::MAX)),
     };
     let times = Wall::from_millis(request.from_ms).min(now)..Wall::from_millis(request.to_ms).min(now);
+
     task::spawn(async move {
         let Some(result) = sender.stop.run_until_cancelled(run(&sender, times, &mut progress)).await else { return };
         progress.update(|resend| {
@@ -75,26 +77,38 @@ async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Re
     if !settings.sensors.is_empty() {
         owners.insert(node.params().node.clone());
     }
+
     let mut transfer = Transfer::new(node.clone(), target, settings.sensors, times, stop);
     loop {
-        let mut known = progress.chains.clone();
+        let known = progress.chains.clone();
         let owners = owners.clone();
-        let tasks = move |node: &Node, _| {
-            let Some(history) = node.history() else { return Vec::new() };
-            // Include the chains of offline gateways, since no sender may have claimed them yet.
-            let is_offline = |owner| history.members().all(|member| member != owner);
-            let chains =
-                history.held().into_iter().filter(|chain| owners.contains(&chain.node) || is_offline(&chain.node));
-            chains.map(|chain| ChainTask::again(history, chain, known.remove(chain))).collect()
+        let tasks = if progress.with_readings {
+            node.inspect(move |node, _| chain_tasks(node, &owners, known)).await?
+        } else {
+            Vec::new()
         };
-        let tasks = if progress.with_readings { node.inspect(tasks).await? } else { Vec::new() };
-        if !transfer.round(tasks, progress.estimates_after, progress).await.map_err(Interruption::Target)? {
-            if !transfer.is_behind() {
-                return Ok(());
-            }
-            tokio::time::sleep(PLAN_INTERVAL).await;
+
+        let has_more = transfer.round(tasks, progress.estimates_after, progress).await.map_err(Interruption::Target)?;
+        if has_more {
+            continue;
         }
+        if !transfer.is_behind() {
+            return Ok(());
+        }
+        tokio::time::sleep(PLAN_INTERVAL).await;
     }
+}
+
+/// The tasks that resend the chains of `owners`, each from its `known` progress.
+fn chain_tasks(node: &Node, owners: &BTreeSet<NodeId>, mut known: BTreeMap<Voter, ChainProgress>) -> Vec<ChainTask> {
+    let Some(history) = node.history() else { return Vec::new() };
+
+    // Include the chains of offline gateways, since no sender may have claimed them yet.
+    let chains = history
+        .held()
+        .into_iter()
+        .filter(|chain| owners.contains(&chain.node) || history.members().all(|member| *member != chain.node));
+    chains.map(|chain| ChainTask::again(history, chain, known.remove(chain))).collect()
 }
 
 struct Progress {

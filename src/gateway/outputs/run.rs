@@ -13,7 +13,6 @@ use crate::text::duration;
 use crate::text::first_few;
 use sensorctl_core::delivery::{Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, unsent};
 use sensorctl_core::id::{Channel, Index, NodeId};
-use sensorctl_core::node::Node;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::system::{ChainProgress, OutputSettings};
 use sensorctl_core::time::{Mono, Wall};
@@ -128,6 +127,7 @@ impl Task {
         if let Some((at, why)) = node.inspect(move |node, _| sender.delivery().last_skip(node)).await? {
             self.sender.monitor.restore_skip(at, &why);
         }
+
         let mut transfer = Transfer::new(node, target, settings.sensors, ChainProgress::ALL_TIMES, stop.clone());
         let mut has_published = false;
         while !stop.is_cancelled() {
@@ -137,6 +137,7 @@ impl Task {
                 tokio::time::sleep(FIRST_INTERVAL).await;
                 continue;
             }
+
             self.compare_with_others(&plan.table).await?;
             if !self.send(&mut transfer, plan).await {
                 stop.run_until_cancelled(self.idle()).await;
@@ -154,12 +155,14 @@ impl Task {
             output.expect_acks();
         }
         self.can_hand_over = !plan.table.is_stuck();
+
         let is_sender = plan.estimates_after.is_some() || !plan.chains.is_empty();
         let claims = self.sender.delivery().claims();
         monitor.update(|status| {
             status.sends_estimates = plan.estimates_after.is_some();
             status.sends_readings_of = claims.iter().map(ToString::to_string).collect();
         });
+
         let began = self.now();
         if !plan.chains.is_empty()
             && began.since(*self.first_task.get_or_insert(began)) < RETURN_DELAY
@@ -167,10 +170,12 @@ impl Task {
         {
             plan.chains.clear();
         }
+
         let result = transfer.round(plan.chains, plan.estimates_after, self).await;
         if matches!(&target, Target::Points(output) if output.has_acked()) {
             self.sender.delivery().on_acknowledged();
         }
+
         // While the target is down, the lag of the last attempt stays.
         if is_sender || self.next_test == Mono::NEVER {
             let now = node.clock().now();
@@ -181,6 +186,7 @@ impl Task {
             monitor.update(|status| status.lag_ms = lag_ms.max(is_slow.then_some(elapsed.as_millis() as u64)));
             self.track_backlog(result.is_ok() && (is_slow || transfer.is_behind()), now.mono);
         }
+
         result.unwrap_or_else(|down| {
             let again = self.now() + self.backoff.next_delay().max(down.retry_after.unwrap_or_default());
             self.on_down(&down, again);
@@ -236,15 +242,16 @@ impl Task {
 
         let Sender { node, channel, settings, monitor, .. } = self.sender.clone();
         let table = table.clone();
-        let compare = move |node: &Node, _| {
+        let comparison = node.inspect(move |node, _| {
             if table.sender.as_ref() != Some(&node.params().node) {
                 return (Vec::new(), Vec::new());
             }
             let wanted = if settings.sensors.is_empty() { None } else { Pattern::parse(&settings.sensors).ok() };
             let unsent = wanted.map(|wanted| unsent(node, &table, &wanted)).unwrap_or_default();
             (differing_settings(node, &channel, &settings), unsent)
-        };
-        let (differing, unsent) = node.inspect(compare).await?;
+        });
+        let (differing, unsent) = comparison.await?;
+
         match list(differing.iter().map(|(node, setting)| format!("{node} ({setting})"))) {
             Some(names) => {
                 let predicate = format!("has different settings on {names}; write the same on all gateways");
@@ -252,6 +259,7 @@ impl Task {
             }
             None => monitor.clear(Problem::Settings),
         }
+
         match list(unsent.iter().map(ToString::to_string)) {
             Some(names) => {
                 let predicate = format!("lacks the readings of {names}; write its [[outputs]] there, too");

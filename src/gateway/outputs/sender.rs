@@ -70,16 +70,20 @@ impl Table {
     /// The claim to publish now, if this gateway is or should be the sender. It sees `hears` gateways.
     pub(super) fn claims(&mut self, hears: usize, now: Mono) -> Option<Claim> {
         let own = Claim { gateway: self.me.clone(), hears };
+        let has_waited_for_retained = now.since(self.connected) >= RETAINED_WAIT;
         let Some((claim, published)) = &self.claim else {
-            return (now.since(self.connected) >= RETAINED_WAIT).then_some(own);
+            return has_waited_for_retained.then_some(own);
         };
         if claim.gateway == self.me {
             return (*claim != own || now.since(*published) >= CLAIM_INTERVAL).then_some(own);
         }
+
         let is_gone = self.online.get(&claim.gateway) == Some(&false) || now.since(*published) >= SILENT;
+        let is_vacant = is_gone && has_waited_for_retained;
+
         self.better_since = (hears > claim.hears).then(|| self.better_since.unwrap_or(now));
         let is_better = self.better_since.is_some_and(|since| now.since(since) >= TAKEOVER_DELAY);
-        ((is_gone && now.since(self.connected) >= RETAINED_WAIT) || is_better).then_some(own)
+        (is_vacant || is_better).then_some(own)
     }
 }
 

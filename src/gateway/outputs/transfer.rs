@@ -115,6 +115,7 @@ impl Transfer {
             }
         }
         self.oldest_estimate = None;
+
         let mut has_more = false;
         for task in &mut tasks {
             has_more |= self.send_readings(task, Lane::Live, recorder).await?;
@@ -122,11 +123,14 @@ impl Transfer {
         if let Some(after) = estimates_after {
             has_more |= self.send_estimates(after, recorder).await?;
         }
+
         // The backlogs of all chains advance together, since a target's newest time may limit how old a point can be.
-        let backlog = |task: &ChainTask| {
+        let oldest_in_backlog = |task: &ChainTask| {
             self.chains.get(&task.progress.chain())?.points.waiting(Lane::Backlog).first().map(|point| point.at)
         };
-        if let Some(task) = tasks.iter_mut().filter(|task| backlog(task).is_some()).min_by_key(|task| backlog(task)) {
+        if let Some(task) =
+            tasks.iter_mut().filter(|task| oldest_in_backlog(task).is_some()).min_by_key(|task| oldest_in_backlog(task))
+        {
             has_more |= self.send_readings(task, Lane::Backlog, recorder).await?;
         }
         Ok(has_more)
@@ -163,6 +167,7 @@ impl Transfer {
         if task.is_done() || self.stop.is_cancelled() {
             return Ok(false);
         }
+
         let origin = Origin::of(&self.node, task.progress.chain().node).await.map_err(|error| error.to_string())?;
         let reader = Reader::new(&self.node, origin, task, &self.sensors, self.times.clone());
         let deliverer = match &mut self.sink {
@@ -175,6 +180,7 @@ impl Transfer {
                 return Ok(has_more);
             }
         };
+
         let before = task.progress.clone();
         if lane == Lane::Live {
             reader.fill(&mut chain.points, task, deliverer).await;
@@ -182,6 +188,7 @@ impl Transfer {
         let points = chain.points.waiting(lane);
         let mut attempt = Attempt::new(points, maybe_sent);
         let result = deliverer.deliver(&mut attempt).await;
+
         let Attempt { done, mut tally, .. } = attempt;
         if tally.accepted > 0 {
             task.progress.newest = task.progress.newest.max(Some(points[done - 1].at.min(now)));
@@ -189,6 +196,7 @@ impl Transfer {
         chain.points.on_sent(lane, done, &mut task.progress);
         tally.skip(chain.points.take_lost() as usize, DELETED);
         recorder.on_readings(&task.progress, tally);
+
         let has_advanced = done > 0 || task.progress != before;
         result.map(|()| has_advanced && (chain.points.has_backlog() || chain.points.oldest().is_some()))
     }
@@ -197,6 +205,7 @@ impl Transfer {
         if self.stop.is_cancelled() {
             return Ok(false);
         }
+
         let node = self.node.clone();
         let now = node.clock().now().mono;
         let is_resend = self.is_resend();
@@ -214,6 +223,7 @@ impl Transfer {
         {
             recorder.hand_over(after, last);
         }
+
         // Estimates are sent in order, so one that is out of order was sent before.
         let maybe_sent = if is_resend { Range::default() } else { ChainProgress::ALL_TIMES };
         let mut attempt = Attempt::new(&batch.points, maybe_sent);
@@ -224,6 +234,7 @@ impl Transfer {
                 attempt.tally.accepted = attempt.done;
             }),
         };
+
         let Attempt { done, mut tally, .. } = attempt;
         self.oldest_estimate = batch.points.get(done).map(|point| point.at);
         let sent = &batch.checkpoints[..batch.checkpoints.partition_point(|checkpoint| checkpoint.end <= done)];
@@ -232,6 +243,7 @@ impl Transfer {
         if let Some(last) = sent.last() {
             recorder.on_estimates(last.index, tally);
         }
+
         result.map(|()| batch.has_more || done < batch.points.len())
     }
 }

@@ -124,10 +124,11 @@ impl Fuser {
             let mut estimated: BTreeMap<&GroupKey, Estimate> = BTreeMap::new();
             let peers = sensors.iter().map(|(channel, unit)| {
                 let memberships = groups.of(&Sensor { node: node.clone(), channel: channel.clone() });
+                let underived = memberships
+                    .iter()
+                    .filter(|(key, _)| !key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name)));
                 // A rule's group is stronger evidence of being peers than a shared name.
-                let is_derived =
-                    |key: &GroupKey| key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
-                memberships.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
+                underived.rev().find_map(|(key, region)| {
                     let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
                     // Two accepted sensors suffice, so that a faulty sensor in a group of three is compared with the other
                     // two.

@@ -50,12 +50,14 @@ async fn classify(mut answer: Response) -> Answer {
     if status.is_success() {
         return Answer::Taken;
     }
+
     let mut content = Vec::new();
     while let (true, Ok(Some(part))) = (content.len() < EXCERPT_MAX, answer.chunk().await) {
         content.extend(part);
     }
     let content: String = String::from_utf8_lossy(&content).trim().chars().take(EXCERPT_MAX).collect();
     let why = format!("it answers {status}: {content}");
+
     match status {
         // The operator may correct a wrong password, so keep the data and retry.
         StatusCode::UNAUTHORIZED

@@ -87,7 +87,9 @@ impl Tasks {
         let mut running = self.running();
         running.sources.clear();
         running.outputs = None;
-        running.receiver_tasks.drain(..).for_each(|task| task.abort());
+        for task in running.receiver_tasks.drain(..) {
+            task.abort();
+        }
     }
 
     /// Stops the outputs in order, and then lets the node leave, which stores their final progress.
@@ -200,12 +202,16 @@ impl Tasks {
 
     async fn replace_receivers(&self, config: &NodeConfig) {
         let Wiring { node, receivers, problems, .. } = &self.wiring;
-        self.running().receiver_tasks.drain(..).for_each(|task| task.abort());
+        for task in self.running().receiver_tasks.drain(..) {
+            task.abort();
+        }
+
         let notifier = receivers.current().with_receivers(&config.sends);
         for name in notifier.stopped_targets() {
             problems.end(&name);
         }
         receivers.replace(notifier);
+
         // The task that follows the hours of receivers runs only if one has any. A node that has stopped needs no update.
         if config.sends.iter().all(|send| send.active_hours().is_none()) {
             let _ = node.order(Command::OffHours { receivers: BTreeSet::new() }).await;

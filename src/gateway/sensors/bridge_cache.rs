@@ -35,7 +35,10 @@ impl BridgeCache {
         let Some((started, topics)) = origin.bridge.as_ref().and_then(|bridge| self.0.get_mut(bridge)) else {
             return false;
         };
-        now < *started + SENDING && (topics.len() >= TOPICS_MAX || topics.insert(origin.topic.clone()))
+        if now >= *started + SENDING {
+            return false;
+        }
+        topics.len() >= TOPICS_MAX || topics.insert(origin.topic.clone())
     }
 }
 

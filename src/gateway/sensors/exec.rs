@@ -73,6 +73,7 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
         .process_group(0)
         .spawn();
     let mut group = ProcessGroup(child.map_err(|error| CommandError::Spawn { program: program.to_owned(), error })?);
+
     let mut text = Vec::new();
     let mut stderr_text = Vec::new();
     let child = &mut group.0;
@@ -94,15 +95,12 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
     let status =
         status.map_err(|_| CommandError::Timeout { program: program.to_owned(), limit_ms: limit.as_millis() })?;
     let status = status?;
+
     if !status.success() {
         let stderr_text = String::from_utf8_lossy(&stderr_text);
-        let stderr_text =
-            stderr_text.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {}", excerpt(line)));
-        return Err(CommandError::Failed {
-            program: program.to_owned(),
-            status,
-            detail: stderr_text.unwrap_or_default(),
-        });
+        let last_line = stderr_text.lines().rfind(|line| !line.trim().is_empty());
+        let detail = last_line.map(|line| format!(": {}", excerpt(line))).unwrap_or_default();
+        return Err(CommandError::Failed { program: program.to_owned(), status, detail });
     }
     if text.len() > OUTPUT_BYTES_MAX {
         Err(CommandError::TooMuchOutput { program: program.to_owned() })
@@ -174,6 +172,7 @@ fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<
     if !text.trim_start().starts_with(['{', '[']) {
         return Ok((vec![parse_number(text, config, now)?], Vec::new()));
     }
+
     let mut readings = Readings::new();
     let mut refused = Vec::new();
     for one in split(text).map_err(OutputError::Json)? {
@@ -182,6 +181,7 @@ fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<
             Err(why) => refused.push(why),
         }
     }
+
     match refused.first() {
         Some(why) if readings.is_empty() => Err(OutputError::Json(why.clone())),
         _ => Ok((readings, refused)),
@@ -197,14 +197,15 @@ fn parse_number(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, 
             .ok_or_else(|| OutputError::NoField { printed: excerpt(text), field })?,
         None => text,
     };
-    let refuse = |error| match config.field {
-        Some(_) => OutputError::FieldNotANumber { printed: excerpt(content), error },
-        None => OutputError::NotANumber { printed: excerpt(content), error },
-    };
+
     if content.contains(',') && value::parse(content).is_ok() {
         return Err(OutputError::AmbiguousComma { printed: excerpt(content) });
     }
-    let (value, unit) = match value::parse(content).map_err(refuse)? {
+    let parsed = value::parse(content).map_err(|error| match config.field {
+        Some(_) => OutputError::FieldNotANumber { printed: excerpt(content), error },
+        None => OutputError::NotANumber { printed: excerpt(content), error },
+    })?;
+    let (value, unit) = match parsed {
         ParsedValue::Value(value, unit) => (value, unit),
         ParsedValue::Nothing(word) if word.is_empty() => return Err(OutputError::Empty),
         ParsedValue::Nothing(word) if word.trim_start_matches('-').eq_ignore_ascii_case("nan") => {
@@ -212,6 +213,7 @@ fn parse_number(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, 
         }
         ParsedValue::Nothing(word) => return Err(OutputError::NoValue { word }),
     };
+
     let reading = match (unit, &config.unit) {
         (Some(printed), Some(wanted)) => {
             let conversion = Conversion::between(Some(&printed), wanted)
@@ -221,6 +223,7 @@ fn parse_number(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, 
         (printed, wanted) => Reading { unit: printed.or_else(|| wanted.clone()), ..Reading::new(value, now) },
     };
     reading.check()?;
+
     let channel = Channel::new(&config.channel)?;
     Ok((channel, reading))
 }

@@ -155,10 +155,13 @@ impl Feed {
 
     async fn send_with_query(&self, mut readings: Readings, refused: Vec<String>, question: Option<SourceQuery>) {
         let is_complete = refused.is_empty();
-        refused.into_iter().for_each(|why| self.complain(why));
+        for why in refused {
+            self.complain(why);
+        }
         if readings.is_empty() {
             return;
         }
+
         self.complete(&mut readings);
         self.record(&readings);
         let at = self.clock.now().mono;
@@ -171,6 +174,7 @@ impl Feed {
             state.readings += readings.len() as u64;
             state.last = Some(at);
         }
+
         // A node that has stopped stops its sources too.
         let _ = self.out.send(Sensed { at, readings, question }).await;
     }
@@ -188,7 +192,9 @@ impl Feed {
 
     fn record(&self, readings: &Readings) {
         let mut tracker = self.tracker();
-        readings.iter().for_each(|(channel, reading)| tracker.record(channel, reading));
+        for (channel, reading) in readings {
+            tracker.record(channel, reading);
+        }
         if tracker.is_changed() {
             self.state_changed.notify_one();
         }
@@ -197,11 +203,15 @@ impl Feed {
     /// Sends a device message's readings, and records its skipped and refused fields. `now` is the arrival time.
     pub(super) async fn send_message(&self, mut message: Decoded, now: Wall) {
         let readings = self.tracker().take(&mut message, self.interval, now);
-        message.skipped.iter().for_each(|(what, why)| self.skip(what, why));
+        for (what, why) in &message.skipped {
+            self.skip(what, why);
+        }
+
         let ahead = readings.iter().map(|(_, reading)| reading.time.millis_after(now)).max().unwrap_or(0);
         if ahead >= AHEAD_MAX_MS {
             tokio::time::sleep(Duration::from_millis(ahead.unsigned_abs())).await;
         }
+
         self.send_partial(readings, message.refused).await;
     }
 
@@ -330,25 +340,28 @@ impl Feed {
         quantities.extend(stated.map(to_entry));
         let mut channels: Vec<String> = tracker.fed().map(|(channel, _)| channel.to_string()).collect();
         channels.sort();
-        let skipped = |(what, (why, count)): (&String, &(String, u64))| SkippedInput {
+
+        let skipped = state.skipped.iter().map(|(what, (why, count))| SkippedInput {
             what: what.clone(),
             why: why.clone(),
             count: *count,
-        };
+        });
+        let error = state.error.clone().or_else(|| state.fault.clone()).or_else(|| {
+            let why = state.refused.as_ref()?;
+            Some(if state.refusals == 1 { why.clone() } else { format!("{why} ({} refused)", state.refusals) })
+        });
+
         SourceStatus {
             name: self.name.clone(),
             kind: self.kind.to_owned(),
             ok: state.error.is_none() && state.fault.is_none() && !state.is_refusing,
-            error: state.error.clone().or_else(|| state.fault.clone()).or_else(|| {
-                let why = state.refused.as_ref()?;
-                Some(if state.refusals == 1 { why.clone() } else { format!("{why} ({} refused)", state.refusals) })
-            }),
+            error,
             readings: state.readings,
             failures: state.failures,
             channels,
             quantities,
             copies: tracker.copies().map(Channel::to_string).collect(),
-            skipped: state.skipped.iter().map(skipped).collect(),
+            skipped: skipped.collect(),
             last_reading_ms: state.last.map(|last| self.clock.now().mono.since(last).as_millis() as u64),
         }
     }

@@ -10,7 +10,6 @@ use crate::connect::device_page::{FetchError, Page};
 use crate::formats::description::{Description, Identity};
 use crate::formats::payload::{BrokenJson, Decoded};
 use crate::formats::profile::{Content, Envelope, Origin, Transport};
-use crate::formats::topics::Pick;
 use crate::formats::{payload, value};
 use crate::sensors::feed::Feed;
 use sensorctl_core::time::Wall;
@@ -45,6 +44,7 @@ pub(super) async fn run(config: HttpSource, feed: &Feed) {
     let mut page = Page::new(config.web(), "the device", "application/json", config.timeout.0);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let page = page.fetch().await.map_err(PageError::Fetch);
@@ -57,12 +57,13 @@ pub(super) async fn run(config: HttpSource, feed: &Feed) {
             Err(error) => {
                 let why = error.to_string();
                 feed.lose(&why);
+
                 // Picked channels are known before the device has ever answered.
-                let failed = |pick: &Pick| {
+                let failed = config.pick.iter().filter_map(|pick| {
                     let sensor = Description::new(identity.below(&pick.path.replace('.', "/")), &pick.unit);
                     Some((pick.channel.parse().ok()?, sensor.reading(Err(&why), now)))
-                };
-                feed.all_offline(config.pick.iter().filter_map(failed).collect(), &why).await;
+                });
+                feed.all_offline(failed.collect(), &why).await;
             }
         }
     }
@@ -78,6 +79,7 @@ fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall, feed: 
         return Err(PageError::Markup);
     }
     let message = payload::parse(&text).map_err(PageError::Json)?;
+
     let url = config.url.parse::<Url>().map_err(PageError::Url)?;
     let envelope = Envelope::new(Transport::Http, url.path().trim_matches('/'));
     let (_, Content::Data(Origin { profile, path, is_lowercase, .. })) =
@@ -85,6 +87,7 @@ fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall, feed: 
     else {
         return Err(PageError::Ignored);
     };
+
     let prefix = if config.prefix.is_empty() { &config.name } else { &config.prefix };
     // A page is the whole state of its device: what is missing there has gone, and a pick that is missing is a mistake.
     let origin =
@@ -94,6 +97,7 @@ fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall, feed: 
     } else {
         payload::pick(&config.pick, &[], &origin, "the page", &message, now)
     };
+
     if decoded.values.is_empty() {
         return Err(decoded.refused.pop().map_or(PageError::NoNumber, PageError::Refused));
     }

@@ -63,8 +63,11 @@ fn devices(root: &Path) -> Vec<PathBuf> {
         .into_iter()
         .flat_map(|(folder, prefix)| {
             let entries = fs::read_dir(root.join(folder)).into_iter().flatten().flatten();
-            let is_match = move |name: &str| name.strip_prefix(prefix).is_some_and(is_number);
-            entries.filter(move |entry| entry.file_name().to_str().is_some_and(is_match)).map(|entry| entry.path())
+            entries
+                .filter(move |entry| {
+                    entry.file_name().to_str().and_then(|name| name.strip_prefix(prefix)).is_some_and(is_number)
+                })
+                .map(|entry| entry.path())
         })
         .collect()
 }
@@ -72,16 +75,17 @@ fn devices(root: &Path) -> Vec<PathBuf> {
 /// Readings in the order of the devices' stable paths, by which equal names are told apart.
 fn readings(mut sensors: Vec<Sensor>, names: &mut Names, time: Wall) -> Readings {
     sensors.sort_by(|a, b| a.id.cmp(&b.id));
+
     let profiles = Profiles::default();
-    let reading = |sensor: Sensor| {
+    let readings = sensors.into_iter().filter_map(|sensor| {
         let description = match &sensor.serial {
             Some(serial) => w1::describe(&profiles, serial),
             None => profiles.describe(Transport::Hwmon, [&sensor.chip, sensor.kind], None),
         };
         let reading = Reading { machine: true, ..description.reading(sensor.value, time) };
         Some((Channel::new(&names.apart(&sensor.id, sensor.channel)).ok()?, reading))
-    };
-    sensors.into_iter().filter_map(reading).collect()
+    });
+    readings.collect()
 }
 
 /// The types of files that are read.
@@ -92,6 +96,7 @@ fn read_device(device: &Path) -> Vec<Sensor> {
     let stable = fs::canonicalize(device.join("device")).or_else(|_| fs::canonicalize(device));
     let stable = stable.unwrap_or_else(|_| device.to_owned()).display().to_string();
     let number = file_name(device);
+
     if number.starts_with("thermal_zone") {
         let name = first_line(&device.join("type")).unwrap_or(number);
         let channel = format!("thermal/{}", part(&name));
@@ -104,17 +109,20 @@ fn read_device(device: &Path) -> Vec<Sensor> {
             value: sysfs::number(&device.join("temp")),
         }];
     }
+
     let chip = first_line(&device.join("name")).unwrap_or(number);
     // All 1-Wire thermometers have the same chip and the same file: their serial numbers tell them apart.
     let serial = Some(file_name(Path::new(&stable))).filter(|name| w1::is_thermometer(name));
     // Older drivers have their files one folder further down.
     let folders = [device.to_owned(), device.join("device")];
     let found = folders.iter().map(|folder| inputs(folder)).find(|inputs| !inputs.is_empty()).unwrap_or_default();
+
     let sensors = found.into_iter().filter_map(|(file, stem, kind)| {
         let beside = |what: &str| first_line(&file.with_file_name(format!("{stem}_{what}")));
         if beside("enable").as_deref() == Some("0") {
             return None;
         }
+
         let label = serial.clone().or_else(|| beside("label")).unwrap_or_else(|| stem.clone());
         let value = match beside("fault").as_deref() {
             Some("1") => Err(SensorError::Fault { stem: stem.clone() }),

@@ -4,7 +4,7 @@
 //! `(in_NAME_raw + offset) * scale`; offset and scale belong to one input, or to all of its type.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::MissedTickBehavior;
@@ -38,12 +38,14 @@ pub(super) async fn run(config: IioSource, feed: &Feed) {
     let mut reader = Reader::new(read_device);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let devices =
             sysfs::entries(&config.folder()).into_iter().filter(|path| file_name(path).starts_with("iio:device"));
         let (inputs, silent) = reader.read(devices.collect(), ANSWER_TIMEOUT).await;
-        let reading = |input: Input| {
+
+        let readings = inputs.into_iter().map(|input| {
             let mut sensor = Description::default();
             if input.has_unit {
                 sensor = config.profiles.loaded.describe(
@@ -54,8 +56,8 @@ pub(super) async fn run(config: IioSource, feed: &Feed) {
             }
             sensor.identity = input.identity;
             (input.channel, sensor.reading(input.value, feed.now()))
-        };
-        sysfs::send(feed, (inputs.into_iter().map(reading).collect(), silent), "iio", config.none()).await;
+        });
+        sysfs::send(feed, (readings.collect(), silent), "iio", config.none()).await;
     }
 }
 
@@ -63,13 +65,15 @@ fn read_device(device: &Path) -> Vec<Input> {
     let chip = first_line(&device.join("name")).unwrap_or_else(|| "unknown".to_owned());
     let serial = ["serialnumber", "serial_number"].iter().find_map(|file| first_line(&device.join(file)));
     let own = serial.clone().or_else(|| first_line(&device.join("label"))).unwrap_or_else(|| bus_address(device));
-    let input = |file: PathBuf| {
+
+    let inputs = sysfs::entries(device).into_iter().filter_map(|file| {
         let file_name = file_name(&file);
         let (name, form) = file_name.strip_prefix("in_")?.rsplit_once('_')?;
         let is_raw = form == "raw" && !device.join(format!("in_{name}_input")).exists();
         if form != "input" && !is_raw {
             return None;
         }
+
         let kind = name.split(|c: char| !c.is_ascii_alphabetic()).next().unwrap_or_default();
         let (offset, scale) = if is_raw {
             (setting(device, name, kind, "offset"), setting(device, name, kind, "scale"))
@@ -77,8 +81,10 @@ fn read_device(device: &Path) -> Vec<Input> {
             (None, Some(Ok(1.0)))
         };
         let has_unit = scale.is_some();
+
         let value = (1..TRIES).fold(number(&file), |read, _| read.or_else(|_| number(&file)));
         let value = value.and_then(|number| Ok((number + offset.unwrap_or(Ok(0.0))?) * scale.unwrap_or(Ok(1.0))?));
+
         let identity = serial.as_ref().map(|serial| Identity::worldwide(&format!("iio/{chip}/{serial}/{name}")));
         Some(Input {
             channel: channel_of(["iio", &chip, &own, name]),
@@ -88,8 +94,8 @@ fn read_device(device: &Path) -> Vec<Input> {
             has_unit,
             value,
         })
-    };
-    sysfs::entries(device).into_iter().filter_map(input).collect()
+    });
+    inputs.collect()
 }
 
 /// The offset or scale of an input, from the most specific file that exists: for the input itself, for its number, for

@@ -103,6 +103,7 @@ pub(crate) async fn run<F: Future<Output = ()> + Send + 'static>(
         return feed.lose("takes its access rules from the API, and this gateway has none; set node.api");
     };
     let admission: Arc<dyn Admission> = if admits_anyone { Arc::new(Everybody(Some(admission))) } else { admission };
+
     let port = loop {
         match TcpListener::bind(addr).await {
             Ok(port) => break port,
@@ -111,6 +112,7 @@ pub(crate) async fn run<F: Future<Output = ()> + Send + 'static>(
         sleep(RETRY).await;
     };
     feed.find();
+
     let mut connections = JoinSet::new();
     loop {
         let (stream, addr, own) =
@@ -122,11 +124,14 @@ pub(crate) async fn run<F: Future<Output = ()> + Send + 'static>(
                     continue;
                 }
             };
+
+        // Reap the connections that have ended, so that they do not count.
         while connections.try_join_next().is_some() {}
         if connections.len() >= CONNECTIONS_MAX {
             feed.complain(format!("has {CONNECTIONS_MAX} connections, and takes no more; use several sources"));
             continue;
         }
+
         let _ = stream.set_nodelay(true);
         let admission = admission.clone();
         let serve = serve.clone();

@@ -115,6 +115,7 @@ impl Messages {
         feed.send_inferred(readings).await;
     }
 
+    /// Sends the readings of a message, after recording what it says about units and availability.
     pub(super) async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) {
         let topic = message.topic.as_str();
         let now = feed.now();
@@ -122,12 +123,14 @@ impl Messages {
         if self.bases.len() < BASES_MAX {
             self.bases.extend(base.map(str::to_owned));
         }
+
         if self.reads_units() && self.record_announcement(message, feed).await {
             return;
         }
         if topic.starts_with("sensorctl/") {
             return feed.skip("sensorctl/#", "no device publishes there");
         }
+
         let parsed = if message.payload.len() > MESSAGE_BYTES_MAX {
             Err(topics::PayloadError::TooLarge { topic: topic.to_owned(), bytes_max: MESSAGE_BYTES_MAX })
         } else {
@@ -143,6 +146,7 @@ impl Messages {
         if open.is_none() && !self.availability_topics.contains(topic) {
             return feed.skip(topic, "`topics` does not name it");
         }
+
         let profiles = self.profiles.clone();
         let envelope =
             Envelope { transport: Transport::Mqtt, topic, broker: Some(&self.broker), bridges: Some(&self.bases) };
@@ -154,8 +158,10 @@ impl Messages {
                 return;
             }
         }
+
         let Some(open) = open else { return };
-        if is_availability && !is_state && (json.is_string() || json.is_object() && self.picks.is_empty()) {
+        let is_only_availability = json.is_string() || (json.is_object() && self.picks.is_empty());
+        if is_availability && !is_state && is_only_availability {
             return;
         }
         let origin = match content {
@@ -163,17 +169,21 @@ impl Messages {
             Content::Ignored(why, _) if self.picks.is_empty() => return feed.skip(topic, why),
             Content::Data(origin) | Content::Ignored(_, origin) => origin,
         };
-        if message.is_retained && (parsed.is_err() || !origin.on_change && origin.bridge.is_none()) {
+        let may_hold_states = parsed.is_ok() && (origin.on_change || origin.bridge.is_some());
+        if message.is_retained && !may_hold_states {
             return feed.skip(topic, RETAINED);
         }
+
         let is_offline = origin.bridge.is_some() && self.presence.is_offline(&origin.device);
         let is_after_start = !message.is_retained && self.cache.is_first_since_start(&origin, now);
-        let parsed = if is_after_start || is_offline { parsed.map(bridge_cache::without_nulls) } else { parsed };
+        let may_be_cached = is_after_start || is_offline;
+        let parsed = if may_be_cached { parsed.map(bridge_cache::without_nulls) } else { parsed };
         let mut decoded = match parsed {
             Ok(json) if self.picks.is_empty() => payload::measurements(&origin, &json, now, feed),
             Ok(json) => payload::pick(&self.picks, &open, &origin, topic, &json, now),
             Err(error) => return feed.complain(error.to_string()),
         };
+
         if self.reads_units() {
             self.add_announced(&origin, &mut decoded, feed);
         }
@@ -181,6 +191,7 @@ impl Messages {
         decoded.client = delivery.client.map(str::to_owned);
         decoded.is_relayed |= delivery.is_relayed;
         decoded.is_at_most_once = delivery.is_at_most_once;
+
         if message.is_retained {
             retained::keep_states(&mut decoded, feed);
             if decoded.values.iter().all(|value| !value.on_change) {
@@ -188,11 +199,9 @@ impl Messages {
             }
             return self.presence.on_retained(decoded);
         }
-        let is_sign_of_life = if is_after_start || is_offline {
-            bridge_cache::drop_repeats(&mut decoded, is_after_start, is_offline, feed)
-        } else {
-            true
-        };
+
+        let is_sign_of_life =
+            !may_be_cached || bridge_cache::drop_repeats(&mut decoded, is_after_start, is_offline, feed);
         if self.has_returning_ids(&origin) {
             mark_uncertain(
                 &mut decoded.values,
@@ -200,17 +209,25 @@ impl Messages {
             );
         }
         if !decoded.has_time && !delivery.waited.is_zero() {
-            for value in decoded.values.iter_mut().filter(|value| value.reading.quality.is_good()) {
-                value.reading.queued_s = Some(delivery.waited.as_secs().try_into().unwrap_or(u32::MAX));
-            }
-            let late = decoded.values.iter_mut().filter(|value| delivery.waited > tolerated_wait(value));
-            mark_uncertain(late, "it has waited at the broker, and has the time of its arrival");
+            Self::mark_queued(&mut decoded.values, delivery.waited);
         }
+
         // Even a repeat shows that its bridge is online.
-        if !is_about_presence && (is_sign_of_life || !is_offline) {
+        let shows_presence = is_sign_of_life || !is_offline;
+        if shows_presence && !is_about_presence {
             self.presence.on_message(&decoded);
         }
         feed.send_message(decoded, now).await;
+    }
+
+    /// Notes how long values have `waited` at the broker, and makes those uncertain for which that is too long.
+    fn mark_queued(values: &mut [Measured], waited: Duration) {
+        for value in values.iter_mut().filter(|value| value.reading.quality.is_good()) {
+            value.reading.queued_s = Some(waited.as_secs().try_into().unwrap_or(u32::MAX));
+        }
+
+        let late = values.iter_mut().filter(|value| waited > tolerated_wait(value));
+        mark_uncertain(late, "it has waited at the broker, and has the time of its arrival");
     }
 
     fn matched<'a>(&self, topic: &'a str) -> Option<Vec<&'a str>> {
@@ -246,6 +263,7 @@ impl Messages {
             }
             std::mem::take(&mut announced.abandoned)
         };
+
         for topic in abandoned {
             if let (_, Content::Data(origin)) =
                 self.profiles.classify(&Envelope::new(Transport::Mqtt, &topic), &Value::Null)

@@ -148,7 +148,9 @@ impl Sources {
 
 impl Drop for Sources {
     fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
+        for task in &self.tasks {
+            task.abort();
+        }
     }
 }
 

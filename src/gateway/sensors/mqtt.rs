@@ -44,14 +44,17 @@ struct Session {
 pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Positions) {
     // Validation guarantees a broker.
     let Some(broker) = config.broker.clone() else { return };
+
     let file = StateFile::of(positions, &config.name, "session");
     let mut session = file.read().unwrap_or_else(|| Session { number: entropy::seed(), topics: config.topics.clone() });
     // Use a persistent session only if its client id is on disk. Otherwise it would be orphaned at the broker forever.
     let is_persistent = file.write(&session).await;
     let id = format!("sensorctl-{node}-{:016x}", session.number);
+
     let identity = Identity::of_server(&broker.host, broker.port).or_configured(&config.broker_name);
     let messages = Messages::new(&config.topics, config.pick.clone(), config.profiles.loaded.clone(), identity);
     let mut source = Source { topics: &config.topics, feed, messages, asks_for_units: config.pick.is_empty() };
+
     let mut connected_until = positions.last_read(&[]);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
@@ -61,17 +64,17 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
                 feed.tracker().on_connected(None, link.is_resumed);
                 source.messages.presence.on_broker_connected(feed.clocks().mono);
                 if session.topics != config.topics {
-                    session
-                        .topics
-                        .iter()
-                        .filter(|old| !config.topics.contains(old))
-                        .for_each(|old| link.unsubscribe(old));
+                    for old in session.topics.iter().filter(|old| !config.topics.contains(old)) {
+                        link.unsubscribe(old);
+                    }
                     session.topics.clone_from(&config.topics);
                     file.write(&session).await;
                 }
+
                 let opened = Instant::now();
                 let offline = Duration::from_millis(feed.now().millis_after(connected_until).max(0).unsigned_abs());
                 source.listen(&mut link, offline).await;
+
                 connected_until = feed.now();
                 if opened.elapsed() >= STABLE {
                     backoff.reset();
@@ -87,6 +90,7 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
                 error.to_string()
             }
         };
+
         feed.lose(&format!("the MQTT broker {}:{}: {why}", broker.host, broker.port));
         source.messages.presence.on_broker_lost(feed.clocks().mono);
         source.messages.review(feed).await;
@@ -109,12 +113,20 @@ impl Source<'_> {
         let mut is_late = link.is_resumed && offline > OUTAGE_MIN;
         // On a busy broker there is no pause that shows the end of the queue, but a short outage leaves a short one.
         let queue_max = (offline / 2).min(QUEUE_MAX);
+
         // Subscribe to announcements first, so that the first readings have their units.
-        let is_extra = |filter: &&str| self.asks_for_units && !self.topics.iter().any(|own| own == filter);
-        let mut unanswered: BTreeSet<&str> =
-            announced::TOPICS.into_iter().chain(announced::MORE_TOPICS).filter(is_extra).collect();
-        unanswered.iter().for_each(|filter| link.subscribe(filter, false));
-        self.topics.iter().for_each(|filter| link.subscribe(filter, true));
+        let mut unanswered = BTreeSet::new();
+        if self.asks_for_units {
+            let announcements = announced::TOPICS.into_iter().chain(announced::MORE_TOPICS);
+            unanswered.extend(announcements.filter(|filter| !self.topics.iter().any(|own| own == filter)));
+        }
+        for filter in &unanswered {
+            link.subscribe(filter, false);
+        }
+        for filter in self.topics {
+            link.subscribe(filter, true);
+        }
+
         let opened = Instant::now();
         let mut refused = BTreeSet::<String>::new();
         let mut retries = interval_at(opened + RETRY_MAX, RETRY_MAX);
@@ -124,16 +136,18 @@ impl Source<'_> {
         let mut drained_at = opened + QUEUE_GAP;
         loop {
             if self.asks_for_units && followed.len() < self.messages.availability_topics().len() {
-                self.messages
-                    .availability_topics()
-                    .difference(&followed)
-                    .for_each(|topic| link.subscribe(topic, false));
+                for topic in self.messages.availability_topics().difference(&followed) {
+                    link.subscribe(topic, false);
+                }
                 followed.clone_from(self.messages.availability_topics());
             }
+
             let batch = tokio::select! {
                 biased;
                 _ = retries.tick() => {
-                    refused.iter().for_each(|filter| link.subscribe(filter, true));
+                    for filter in &refused {
+                        link.subscribe(filter, true);
+                    }
                     continue;
                 }
                 _ = reviews.tick() => {
@@ -153,6 +167,7 @@ impl Source<'_> {
             if batch.is_empty() {
                 break;
             }
+
             is_late &= opened.elapsed() < queue_max;
             let mut receipts: Vec<Receipt> = Vec::new();
             for incoming in batch {
@@ -178,19 +193,29 @@ impl Source<'_> {
                         );
                     }
                     Incoming::Subscribed { filter, is_granted } => {
-                        _ = if is_granted { refused.remove(&filter) } else { refused.insert(filter) };
+                        if is_granted {
+                            refused.remove(&filter);
+                        } else {
+                            refused.insert(filter);
+                        }
                         self.feed.set_fault(refusal(&refused));
                     }
                 }
             }
+
             if !receipts.is_empty() && self.feed.confirm().await {
-                receipts.into_iter().for_each(|receipt| link.acknowledge(receipt));
+                for receipt in receipts {
+                    link.acknowledge(receipt);
+                }
             }
             drained_at = Instant::now() + QUEUE_GAP;
         }
+
         // Some brokers disconnect instead of refusing a subscription. So alternate connections omit the announcement
         // topics, until a connection lasts.
-        unanswered.iter().for_each(|filter| self.feed.skip(filter, "the broker closed the connection on subscribing"));
+        for filter in &unanswered {
+            self.feed.skip(filter, "the broker closed the connection on subscribing");
+        }
         self.asks_for_units = unanswered.is_empty() && self.messages.reads_units();
     }
 }

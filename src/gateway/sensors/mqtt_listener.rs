@@ -49,6 +49,7 @@ pub(super) async fn run(config: MqttListenerSource, feed: Arc<Feed>, admission: 
     let broker = Identity::on_this_machine(&config.listen);
     let messages = Mutex::new(Messages::new(&config.topics, config.pick, config.profiles.loaded, broker));
     let shared = Arc::new(Shared { feed: feed.clone(), messages, clients: Mutex::default(), count: AtomicU64::new(0) });
+
     let reviewed = shared.clone();
     let review = async {
         loop {
@@ -134,21 +135,26 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
         Err(End::Refused(why)) => return shared.feed.skip(&format!("the client at {}", peer.addr.ip()), &why),
         Err(End::Left | End::Lost) => return,
     };
+
+    // A new connection with the same client id replaces the earlier one.
     let number = shared.count.fetch_add(1, Ordering::Relaxed);
     let replaced = CancellationToken::new();
     let key = if connect.client_id.is_empty() { peer.addr.to_string() } else { connect.client_id.clone() };
     if let Some((_, earlier)) = shared.clients.lock().await.insert(key.clone(), (number, replaced.clone())) {
         earlier.cancel();
     }
+
     let name = if connect.client_id.is_empty() { peer.addr.ip().to_string() } else { connect.client_id };
     // The client itself keeps the messages that were not acknowledged.
     shared.feed.tracker().on_connected(Some(&name), true);
     shared.set_state(&name, State::Online).await;
     let end = client.answer_packets(&shared, &name, connect.keep_alive, &replaced).await;
+
     shared.clients.lock().await.retain(|_, (own, _)| *own != number);
     if let End::Refused(why) = &end {
         shared.feed.complain(format!("the client {name}: {why}"));
     }
+
     // The will of a device that has already reconnected would wrongly mark it offline.
     if replaced.is_cancelled() {
         return;
@@ -220,12 +226,14 @@ impl Client {
         // One and a half times the keep-alive: section 3.1.2.10 of the standard.
         let silence_max =
             if keep_alive_s == 0 { SILENCE_MAX } else { Duration::from_secs(keep_alive_s.into()) * 3 / 2 };
+
         let mut last_seen = Instant::now();
         loop {
             let next = timeout(RECHECK, self.link.next()).await;
             if !self.admission.is_still_allowed(self.peer, &self.headers) {
                 return End::Refused("its token was removed or has expired, or the API was closed".to_owned());
             }
+
             let packet = match next {
                 Ok(Some(Ok(packet))) => packet,
                 Ok(None | Some(Err(CodecError::Lost))) => return End::Lost,
@@ -236,6 +244,7 @@ impl Client {
                 Err(_) if last_seen.elapsed() > silence_max => return End::Lost,
                 Err(_) => continue,
             };
+
             if let Err(end) = self.on_packet(packet, shared, name).await {
                 return end;
             }

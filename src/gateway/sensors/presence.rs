@@ -125,12 +125,14 @@ impl Presence {
         if self.broker_back.is_some_and(|back| now.since(back) < BRIDGE_GRACE) {
             return Vec::new();
         }
-        let is_online = |_: &String, message: &mut Decoded| {
+
+        let online = self.retained.extract_if(.., |_, message| {
             let all = || subjects(&message.device, message.bridge.as_ref(), message.client.as_ref());
-            all().all(|it| !matches!(self.states.get(&it), Some(State::Offline { .. })))
-                && all().any(|it| matches!(it, Subject::Device(_)) && self.states.contains_key(&it))
-        };
-        self.retained.extract_if(.., is_online).map(|(_, message)| message).collect()
+            let is_any_offline = all().any(|subject| matches!(self.states.get(&subject), Some(State::Offline { .. })));
+            !is_any_offline
+                && all().any(|subject| matches!(subject, Subject::Device(_)) && self.states.contains_key(&subject))
+        });
+        online.map(|(_, message)| message).collect()
     }
 
     pub(super) fn on_broker_lost(&mut self, now: Mono) {
@@ -153,9 +155,11 @@ impl Presence {
             let heard = last_heard.entry(known.device.clone()).or_default();
             *heard = known.times.heard.max(*heard);
         }
+
         let offline_before = std::mem::take(&mut self.offline_since);
         let is_starting =
             self.broker_lost.is_some() || now.mono.since(*self.started.get_or_insert(now.mono)) < STARTUP_DELAY;
+
         let mut readings = Readings::new();
         for (channel, known) in tracker.sensors_mut() {
             let cause = self.cause(channel, known, announced);
@@ -164,6 +168,7 @@ impl Presence {
                 known.is_live = false;
                 self.offline_since.insert(channel.clone(), since);
             }
+
             let reading = match (self.broker_lost, cause) {
                 (Some(lost), _) if now.mono.since(lost) < BROKER_GRACE => None,
                 (Some(_), _) if known.is_fed || known.held.is_some() || known.interval_s.is_some() => {
@@ -185,9 +190,11 @@ impl Presence {
             };
             readings.extend(reading.map(|reading| (channel.clone(), reading)));
         }
+
         // A value that stayed in the file after its suspension would be resumed at the next start, however old.
         let suspended = Some(tracker.sensors_mut().filter(|(_, known)| !Held::is_not_stored(&known.held)).count());
-        let has_other_count = std::mem::replace(&mut self.suspended, suspended) != suspended;
+        let has_other_count = self.suspended != suspended;
+        self.suspended = suspended;
         if has_other_count || readings.iter().any(|(_, reading)| reading.value.is_none()) {
             tracker.mark_changed();
         }
@@ -199,10 +206,9 @@ impl Presence {
     pub(super) fn suspend_queued(&self, tracker: &mut Tracker, announced: &Announced, now: Wall) -> Readings {
         let mut readings = Readings::new();
         for (channel, known) in tracker.sensors_mut() {
-            let is_new = |held: &Held| held.queued_s.is_some() && now < held.time + BRIDGE_GRACE;
-            if known.held.as_ref().is_some_and(is_new)
-                && let Some(cause) = self.cause(channel, known, announced)
-            {
+            let is_just_dequeued =
+                known.held.as_ref().is_some_and(|held| held.queued_s.is_some() && now < held.time + BRIDGE_GRACE);
+            if is_just_dequeued && let Some(cause) = self.cause(channel, known, announced) {
                 readings.extend(suspend(known, why(cause), now).map(|reading| (channel.clone(), reading)));
             }
         }
@@ -223,7 +229,9 @@ impl Presence {
     /// What is offline, of all that a sensor depends on. A bridge that stops may call its devices offline too.
     fn cause(&self, channel: &Channel, known: &TrackedSensor, announced: &Announced) -> Option<Offline> {
         let sleeps = known.sleeps || announced.sleep_interval(&known.device).is_some();
-        let of_subject = |subject: Subject| {
+
+        let subjects = subjects(&known.device, known.bridge.as_ref(), known.client.as_ref());
+        let causes = subjects.filter_map(|subject| {
             let State::Offline { except } = self.states.get(&subject)? else { return None };
             match subject {
                 Subject::Bridge(_) => Some(Offline::Bridge),
@@ -232,9 +240,8 @@ impl Presence {
                 _ if known.is_relayed => Some(Offline::Bridge),
                 Subject::Device(_) | Subject::Client(_) => Some(Offline::Device),
             }
-        };
-        let subjects = subjects(&known.device, known.bridge.as_ref(), known.client.as_ref());
-        subjects.filter_map(of_subject).chain(announced.offline(channel)).max()
+        });
+        causes.chain(announced.offline(channel)).max()
     }
 
     fn has_lasted(&self, cause: Offline, since: Mono, now: Mono) -> bool {
@@ -247,21 +254,27 @@ impl Presence {
 
     /// The unchanged value of a sensor that reports only changes. `heard` is when its device last sent a measurement.
     fn repeat(&self, known: &mut TrackedSensor, heard: Option<Wall>, now: Wall) -> Option<Reading> {
-        if !known.on_change || known.may_lose_changes && !known.is_live {
+        let may_have_missed_change = known.may_lose_changes && !known.is_live;
+        if !known.on_change || may_have_missed_change {
             return None;
         }
+
         let held = known.held.as_mut()?;
         let age_ms = now.millis_after(held.time);
         let valid_ms = VALID_MIN_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
         // A change that has waited at the broker is uncertain only in its time.
         let due_ms = if held.quality.is_good() { REPEAT_AFTER_MS } else { 1 };
+        let is_due = (due_ms..valid_ms).contains(&age_ms);
+
         let is_heard = heard.is_some_and(|heard| heard > held.time && now.millis_after(heard) < REPEAT_AFTER_MS);
-        let is_said_online = |subject: Subject| matches!(self.states.get(&subject), Some(State::Online));
-        let is_online = subjects(&known.device, known.bridge.as_ref(), None).any(is_said_online)
-            && known.client.clone().map(Subject::Client).is_none_or(is_said_online);
-        if !(due_ms..valid_ms).contains(&age_ms) || !(is_online || is_heard) {
+        let is_reported_online = |subject: Subject| matches!(self.states.get(&subject), Some(State::Online));
+        let is_online = subjects(&known.device, known.bridge.as_ref(), None).any(is_reported_online)
+            && known.client.clone().map(Subject::Client).is_none_or(is_reported_online);
+        let is_alive = is_online || is_heard;
+        if !is_due || !is_alive {
             return None;
         }
+
         held.time = now;
         held.quality = Quality::Good;
         held.note = None;

@@ -34,6 +34,7 @@ pub(super) async fn run(mut config: ReplaySource, feed: Arc<Feed>) {
                 continue;
             }
         }
+
         let (rows, mut waiting) = mpsc::channel(AHEAD);
         let reading = config.clone();
         let refusing = feed.clone();
@@ -43,6 +44,7 @@ pub(super) async fn run(mut config: ReplaySource, feed: Arc<Feed>) {
             let _entered = span.enter();
             read(&reading, &rows, &refusing).map_err(|error| format!("{}: {error}", reading.path))
         });
+
         let mut pace = Pace::default();
         let mut has_rows = false;
         while let Some(row) = waiting.recv().await {
@@ -50,13 +52,16 @@ pub(super) async fn run(mut config: ReplaySource, feed: Arc<Feed>) {
             pace.wait(row.recorded_ms, config.speed).await;
             feed.send(vec![(row.channel, Reading { time: feed.now(), ..row.reading })]).await;
         }
+
         let Ok(end) = reader.await else { return };
         let is_broken = end.is_err();
         if let Err(why) = end {
             feed.fail("replay", why).await;
         }
+
         // A recording that breaks off has been played as far as it goes.
-        if !config.repeat && (has_rows || !is_broken) {
+        let was_played = has_rows || !is_broken;
+        if was_played && !config.repeat {
             return;
         }
         if is_broken || !has_rows {
@@ -78,6 +83,7 @@ fn read(config: &ReplaySource, rows: &mpsc::Sender<Row>, feed: &Feed) -> Result<
             }
         });
     }
+
     let mut sorted = Vec::new();
     let end = read_rows(path, config, |row| {
         match row {
@@ -89,6 +95,7 @@ fn read(config: &ReplaySource, rows: &mpsc::Sender<Row>, feed: &Feed) -> Result<
     if sorted.len() > SORTED_MAX {
         return Err(format!("its rows are not in order of time, and more than {SORTED_MAX}: sort them by timestamp"));
     }
+
     sorted.sort_by_key(|row| row.recorded_ms);
     // Ends early if the receiver is dropped.
     let _ = sorted.into_iter().all(|row| rows.blocking_send(row).is_ok());

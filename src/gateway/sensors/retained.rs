@@ -10,13 +10,19 @@ use sensorctl_core::state::entry::Key;
 /// Keeps the values of sensors that report changes. One that the broker already had before the sensor's last change may
 /// be left over from a time when the device retained its messages.
 pub(super) fn keep_states(message: &mut Decoded, feed: &Feed) {
-    message.values.retain(|value| value.on_change || value.is_switch && message.bridge.is_some());
+    message.values.retain(|value| {
+        let is_bridged_switch = value.is_switch && message.bridge.is_some();
+        value.on_change || is_bridged_switch
+    });
+
     message.values.retain(|value| {
         let is_new = feed.announced().record_retained(&value.channel, value.reading.value);
         let mut tracker = feed.tracker();
         let Some((_, known)) = tracker.sensor_of(value) else { return true };
+
         let differs = known.held.as_ref().is_some_and(|held| Some(held.value) != value.reading.value);
-        known.is_contradicted = differs && (known.is_contradicted || is_new && !known.is_live);
+        let is_unconfirmed = known.is_contradicted || (is_new && !known.is_live);
+        known.is_contradicted = differs && is_unconfirmed;
         is_new || !differs
     });
 }

@@ -83,13 +83,15 @@ impl Selection {
                 }
             }
         }
+
         self.name(&samples);
-        let reading = |(series, sample): (&String, &Sample)| {
+        let readings = samples.iter().filter_map(|(series, sample)| {
             let (channel, unit) = self.series.get(series)?.clone();
             let device = Some(self.address.item(series).id());
             Some((channel, Reading { unit, device, ..reading(sample, now) }))
-        };
-        let readings: Readings = samples.iter().filter_map(reading).collect();
+        });
+        let readings: Readings = readings.collect();
+
         if readings.len() < samples.len() {
             refused.push(format!("feeds {CHANNELS_MAX} channels, and takes no more; name fewer metrics"));
         }
@@ -106,17 +108,20 @@ impl Selection {
         if self.series.len() >= CHANNELS_MAX || samples.keys().all(|series| self.series.contains_key(series)) {
             return;
         }
-        let uses = |with_unit| {
+
+        let [short_uses, long_uses] = [false, true].map(|with_unit| {
             let mut uses: BTreeMap<Channel, usize> = BTreeMap::new();
-            samples.values().for_each(|sample| *uses.entry(self.channel(sample, with_unit)).or_default() += 1);
+            for sample in samples.values() {
+                *uses.entry(self.channel(sample, with_unit)).or_default() += 1;
+            }
             uses
-        };
-        let short_uses = uses(false);
-        let long_uses = uses(true);
+        });
+
         for (series, sample) in samples {
             if self.series.len() >= CHANNELS_MAX || self.series.contains_key(series) {
                 continue;
             }
+
             let is_free =
                 |channel: &Channel, uses: &BTreeMap<_, usize>| uses[channel] == 1 && !self.channels.contains(channel);
             let short = self.channel(sample, false);
@@ -128,6 +133,7 @@ impl Selection {
                 (false, true) => (long, label.or_else(|| sample.unit_in_name())),
                 (false, false) => (beside(&long, series), sample.unit()),
             };
+
             self.channels.insert(own.0.clone());
             self.series.insert(series.clone(), own);
         }
@@ -135,8 +141,12 @@ impl Selection {
 
     /// The channel name: the metric, then its labels. The unit label is omitted unless `with_unit` is set.
     fn channel(&self, sample: &Sample, with_unit: bool) -> Channel {
-        let is_left_out = |name: &str| name == "unit" && !with_unit && sample.unit_label().is_some();
-        let labels = sample.labels.iter().filter(|(name, value)| !is_left_out(name) && !value.is_empty());
+        let omits_unit = !with_unit && sample.unit_label().is_some();
+        let labels = sample.labels.iter().filter(|(name, value)| {
+            let is_omitted = omits_unit && *name == "unit";
+            !is_omitted && !value.is_empty()
+        });
+
         let prefix = self.prefix.split('/').filter(|part| !part.is_empty());
         let name = channel_of(std::iter::once(&*sample.metric).chain(labels.map(|(_, value)| &**value)));
         let parts: Vec<&str> = prefix.chain([name.as_str()]).collect();

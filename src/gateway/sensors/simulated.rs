@@ -55,6 +55,7 @@ impl Simulated {
         let drift_max = c.drift_max.unwrap_or(f64::INFINITY).abs();
         let drifted = (c.drift * hours).max(-drift_max).min(drift_max);
         let mut value = truth + c.bias + drifted + c.noise * gauss(&mut self.rng);
+
         // Draw all random numbers every time, so that one fault's rate does not affect the other faults.
         let spike = self.rng.chance(c.spike_rate);
         let dropout = self.rng.chance(c.dropout_rate);
@@ -69,6 +70,7 @@ impl Simulated {
         } else {
             self.stuck = None;
         }
+
         let sigma = c.sigma.or((c.noise > 0.0).then_some(c.noise));
         let value = (value * 1e6).round() / 1e6;
         let reading = Reading { unit: Some(c.unit.clone()), sigma, ..Reading::new(value, now) };

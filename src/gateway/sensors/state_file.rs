@@ -80,14 +80,16 @@ async fn restore_values(node: &NodeHandle, feed: &Feed) {
     if channels.is_empty() {
         return;
     }
+
     let latest = node.inspect(|node, _| {
-        let with_reading = |channel: Channel| {
+        let readings = channels.into_iter().filter_map(|channel| {
             let entry = node.replica().get(&Key::new(node.params().node.clone(), channel.clone()))?;
             Some((channel, entry.value.reading()?))
-        };
-        channels.into_iter().filter_map(with_reading).collect::<BTreeMap<_, _>>()
+        });
+        readings.collect::<BTreeMap<_, _>>()
     });
     let latest = latest.await.unwrap_or_default();
+
     for (channel, known) in feed.tracker().sensors_mut() {
         if let Some(reading) = latest.get(channel)
             && let Some(value) = reading.usable_value()

@@ -30,8 +30,9 @@ impl<T: Send + 'static> Reader<T> {
         let known: VecSet<PathBuf> = self.late.keys().cloned().collect();
         let deadline = Instant::now() + within;
         let read = self.read;
-        let spawn_read = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read(&device)));
-        let polled: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(spawn_read).collect();
+        let idle = devices.into_iter().filter(|device| !known.contains(device));
+        let polled: Vec<_> = idle.map(|device| (device.clone(), task::spawn_blocking(move || read(&device)))).collect();
+
         let mut all = Vec::new();
         for (device, mut answer) in std::mem::take(&mut self.late).into_iter().chain(polled) {
             if known.contains(&device) && !answer.is_finished() {
@@ -45,6 +46,7 @@ impl<T: Send + 'static> Reader<T> {
                 }
             }
         }
+
         (all, self.late.keys().map(|path| format!("{} does not answer", path.display())).collect())
     }
 }

@@ -37,6 +37,7 @@ pub(super) async fn run(config: SystemSource, feed: &Feed) {
 fn read(system: &System, components: &[Component], time: Wall) -> Readings {
     let own = |value: f64, unit: &str| Reading { unit: Some(unit.into()), machine: true, ..Reading::new(value, time) };
     let percent = |value: f64| own((value * 100.0).round() / 100.0, "%");
+
     let mut readings = Vec::new();
     // The first sample has nothing to compare with.
     let load = f64::from(system.global_cpu_usage());
@@ -47,6 +48,7 @@ fn read(system: &System, components: &[Component], time: Wall) -> Readings {
         let used = system.used_memory() as f64 / system.total_memory() as f64;
         readings.push(("memory/used".to_owned(), percent(used * 100.0)));
     }
+
     for component in components {
         // Round to the kernel's thousandths: the library's `f32` adds spurious digits.
         let celsius = component.temperature().map(|value| (f64::from(value) * 1000.0).round() / 1000.0);
@@ -55,6 +57,7 @@ fn read(system: &System, components: &[Component], time: Wall) -> Readings {
             readings.push((format!("temp/{}", part(component.label())), own(celsius, "°C")));
         }
     }
+
     let by_name = readings.into_iter().filter_map(|(name, reading)| Some((Channel::new(&name).ok()?, reading)));
     by_name.collect()
 }

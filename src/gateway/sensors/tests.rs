@@ -90,10 +90,12 @@ fn a_sysfs_tree_is_read_in_the_units_of_the_kernel() {
     write("class/hwmon/hwmon1/name", "nct6775\n");
     write("class/hwmon/hwmon1/temp1_input", "39000\n");
     write("class/hwmon/hwmon1/temp1_label", "CPU Temp\n");
+
     let readings: BTreeMap<String, Reading> = hwmon::read_tree(dir.path(), NOW)
         .into_iter()
         .map(|(channel, reading)| (channel.to_string(), reading))
         .collect();
+
     let value = |name: &str| readings[name].value;
     assert_eq!(value("thermal/x86_pkg_temp"), Some(45.123));
     assert_eq!(value("hwmon/nct6775/CPU_Temp"), Some(38.0));
@@ -133,16 +135,19 @@ async fn a_driver_that_does_not_answer_silences_no_other_and_its_sensor_is_bad()
     fs::create_dir_all(&chip).unwrap();
     fs::write(zone.join("temp"), "45000").unwrap();
     fs::write(chip.join("temp1_input"), "30000").unwrap();
+
     let root = dir.path().display().to_string();
     let config = SourceConfig::Hwmon(HwmonSource { root, interval: Span::millis(5), ..Default::default() });
     let (out, mut sensed) = mpsc::channel(16);
     let sources = start(&[config], &gateway(), Clock::default(), &out);
     assert_eq!(sensed.recv().await.unwrap().readings.len(), 2);
+
     // Opening a pipe without a writer blocks.
     let pipe = dir.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     fs::rename(&pipe, chip.join("temp1_input")).unwrap();
     fs::write(zone.join("temp"), "91000").unwrap();
+
     let seen = async {
         loop {
             let readings = sensed.recv().await.unwrap().readings;
@@ -157,6 +162,7 @@ async fn a_driver_that_does_not_answer_silences_no_other_and_its_sensor_is_bad()
     let (note, other) = tokio::time::timeout(TIMEOUT, seen).await.unwrap();
     assert!(note.contains("hwmon0 does not answer") && other == Some(91.0), "{note} {other:?}");
     assert!(!sources.status()[0].ok);
+
     drop(sources);
     // Unblocks the waiting thread.
     fs::write(chip.join("temp1_input"), "30000").unwrap();
@@ -433,6 +439,7 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
         (good.into_iter().map(value).collect::<Vec<_>>(), bad)
     };
     let row = |name: &str, value: f64| (1_709_510_400_000, name.to_owned(), value);
+
     for text in [
         "timestamp,node,sensor,value\n2024-03-04T00:00:00Z,a,temp,19.5\n",
         "\u{FEFF}sep=;\r\nTimestamp;Node;Sensor;Value\r\n2024-03-04 00:00:00;a;temp;19,5\r\n",
@@ -443,6 +450,7 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
     ] {
         assert_eq!(read(text.as_bytes()), (vec![row("a/temp", 19.5)], Vec::new()), "{text}");
     }
+
     let (good, bad) = read(
         b"timestamp,node,sensor,value\n1709510400,a,temp,1\n1709510400,,temp,2\n\n1709510400,a,temp,1,5\n\
         1709510400,a,temp,\"1,234\"\n",
@@ -451,6 +459,7 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
     assert_eq!((bad.len(), &bad[0][..]), (3, "line 3: its node is empty"));
     assert!(bad[1].starts_with("line 5: value 1 may be 1.5"), "{bad:?}");
     assert!(bad[2].starts_with("line 6: value \"1,234\": 1,234 may mean 1.234 or 1234"), "{bad:?}");
+
     // A row's line number counts blank lines and lines inside quotes, with any line ending.
     for end in ["\n", "\r\n"] {
         let lines = ["timestamp,node,sensor,value,note", "", "1,a,temp,1,\"x", "y\"", "1,,temp,1", "", "1,,temp,1"];
@@ -458,6 +467,7 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
         assert_eq!(read(lines.join(end).as_bytes()).1, expected_errors);
         assert_eq!(read((lines.join(end) + end).as_bytes()).1, expected_errors);
     }
+
     let names = "timestamp,node,sensor,value\n1709510400,Büro,温度,1\n1709510400,Büro,湿度,2\n".as_bytes();
     assert_eq!(read(names).0, [row("Büro/温度", 1.0), row("Büro/湿度", 2.0)]);
     // An ü may be decomposed into a u and a combining diaeresis.
@@ -468,15 +478,18 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
         let (good, _) = rows(&path, &ReplaySource { nodes, ..Default::default() });
         assert_eq!(good.iter().map(|row| row.channel.as_str()).collect::<Vec<_>>(), ["office/t", "office/t"]);
     }
+
     for time in ["04/03/2024 00:00:00", "20240304000000"] {
         let (good, bad) = read(format!("timestamp,node,sensor,value\n{time},a,t,1\n").as_bytes());
         let why = format!("line 2: timestamp {time:?} is not a date and time: write 2026-01-09 06:05:00");
         assert_eq!((good, bad), (Vec::new(), vec![why]));
     }
+
     fs::write(&path, "timestamp,node,sensor,value\n1,mote-1,t,1\n1,mote-2,t,1\n").unwrap();
     let nodes = BTreeMap::from([("mote-01".to_owned(), "lab".to_owned())]);
     let error = read_rows(&path, &ReplaySource { nodes, ..Default::default() }, |_| true).unwrap_err();
     assert_eq!(error, "no row matches mote-01, listed in `nodes`; the recording has mote-1, mote-2");
+
     for (text, why) in [
         (
             &b"TOA5,CR1000\nTIMESTAMP,RECORD,AirTC\n"[..],

@@ -158,11 +158,12 @@ impl TrackedSensor {
     }
 
     fn is_position_in(&self, lists: &[Channel]) -> bool {
-        let position = |list: &Channel| {
-            let below = self.named.as_ref()?.as_str().strip_prefix(list.as_str())?.strip_prefix('/')?;
-            below.split('/').next()?.parse::<usize>().ok()
-        };
-        !self.shape.is_empty() && lists.iter().any(|list| position(list).is_some())
+        let Some(named) = &self.named else { return false };
+        let mut positions = lists.iter().filter_map(|list| {
+            let below = named.as_str().strip_prefix(list.as_str())?.strip_prefix('/')?;
+            below.split('/').next()
+        });
+        !self.shape.is_empty() && positions.any(|position| position.parse::<usize>().is_ok())
     }
 
     fn is_below(&self, channels: &[Channel]) -> bool {
@@ -248,10 +249,13 @@ impl Tracker {
     /// Takes note of a reading that the source sends.
     pub(super) fn record(&mut self, channel: &Channel, reading: &Reading) {
         let known = self.known.entry(channel.clone()).or_default();
-        if (reading.value.is_some() || reading.unit.is_some()) && known.unit != reading.unit {
+        // A failed reading without a unit leaves the known unit as it is.
+        let states_unit = reading.value.is_some() || reading.unit.is_some();
+        if states_unit && known.unit != reading.unit {
             known.unit.clone_from(&reading.unit);
             self.is_changed = true;
         }
+
         known.reading_device.clone_from(&reading.device);
         known.quantity.clone_from(&reading.quantity);
         known.meaning = reading.meaning;
@@ -277,13 +281,17 @@ impl Tracker {
     /// The readings of a message that has arrived `now`, and bad ones for what it lacks. `interval` is the source's setting.
     pub(super) fn take(&mut self, message: &mut Decoded, interval: Option<Duration>, now: Wall) -> Readings {
         if message.is_copy && !message.is_picked {
-            let is_read = |value: &Measured| self.fed().any(|(_, known)| known.reading_device == value.reading.device);
-            message.skip("another topic has it too", |value| self.get(&value.channel).is_none() && is_read(value));
+            message.skip("another topic has it too", |value| {
+                self.get(&value.channel).is_none()
+                    && self.fed().any(|(_, known)| known.reading_device == value.reading.device)
+            });
         }
+
         let values = std::mem::take(&mut message.values);
         let has_listed = values.iter().any(|value| value.is_listed);
         let unlisted = values.iter().filter(|value| !value.is_listed);
         let unlisted = unlisted.fold(0, |hash, value| hash ^ xxh3_64(value.channel.as_str().as_bytes()));
+
         let count = values.len();
         let mut readings: Readings =
             values.into_iter().filter_map(|value| self.admit(value, message, unlisted, interval, now)).collect();
@@ -291,11 +299,14 @@ impl Tracker {
             let why = format!("feeds {CHANNELS_MAX} channels, and has no room for those of {}", message.device);
             message.refused.push(format!("{why}; select fewer, or use several sources"));
         }
+
+        // The device's other sensors get a bad reading if this message shows that they are gone.
         let given: VecSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         for (channel, known) in &mut self.known {
             if known.device != message.device || known.is_bad || given.contains(channel) {
                 continue;
             }
+
             let is_same_kind = known.came_with == Some(unlisted) && message.refused.is_empty();
             let why = if known.is_below(&message.empty) {
                 "the device sends no number for it"
@@ -309,6 +320,7 @@ impl Tracker {
             } else {
                 continue;
             };
+
             let retry_s = known.retry_s(interval, now);
             readings.push((channel.clone(), Reading { retry_s, ..known.fail(why, now) }));
         }
@@ -329,34 +341,42 @@ impl Tracker {
             self.claims.release(&channel);
             return None;
         }
+
         let known = self.known.entry(channel.clone()).or_default();
         if has_moved(known, &value) {
             let why =
                 "its list has changed, so this may be another sensor; pick it by FIELD=VALUE, or as a new channel";
             return Some((channel, known.fail(why, now)));
         }
+
         let Measured { channel: named, mut reading, key, entry_id, shape, is_listed, on_change, has_time, .. } = value;
-        self.is_changed |= known.profile.as_ref() != Some(&message.profile) || known.is_listed != is_listed;
-        self.is_changed |= known.entry_id != entry_id || known.on_change != on_change;
         let may_lose_changes = on_change && message.is_at_most_once;
-        self.is_changed |= known.may_lose_changes != may_lose_changes;
-        known.entry_id = entry_id;
-        known.on_change = on_change;
-        known.may_lose_changes = may_lose_changes;
-        known.is_live = true;
-        self.is_changed |= std::mem::take(&mut known.is_contradicted);
-        known.is_relayed = message.is_relayed;
-        known.profile = Some(message.profile.clone());
+        self.is_changed |= known.profile.as_ref() != Some(&message.profile)
+            || known.is_listed != is_listed
+            || known.entry_id != entry_id
+            || known.on_change != on_change
+            || known.may_lose_changes != may_lose_changes
+            || known.sleeps != message.sleeps
+            || known.is_contradicted;
+
         known.named = Some(named);
         known.key = Some(key);
+        known.entry_id = entry_id;
         known.shape = shape;
         known.is_listed = is_listed;
         known.came_with = is_listed.then_some(unlisted);
+        known.on_change = on_change;
+        known.may_lose_changes = may_lose_changes;
+        known.is_live = true;
+        known.is_contradicted = false;
+
+        known.profile = Some(message.profile.clone());
         known.device.clone_from(&message.device);
         known.bridge.clone_from(&message.bridge);
         known.client.clone_from(&message.client);
-        self.is_changed |= known.sleeps != message.sleeps;
+        known.is_relayed = message.is_relayed;
         known.sleeps = message.sleeps;
+
         if reading.value.is_none() && reading.unit.is_none() {
             reading.unit.clone_from(&known.unit);
         }
@@ -377,8 +397,10 @@ impl Tracker {
     /// up all channels.
     fn make_room(&mut self, now: Wall) -> Option<()> {
         if self.known.len() >= CHANNELS_MAX {
-            let limit_ms = |known: &TrackedSensor| SILENCE_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
-            let silent = self.known.iter().filter(|(_, known)| now.millis_after(known.times.heard) >= limit_ms(known));
+            let silent = self.known.iter().filter(|(_, known)| {
+                let limit_ms = SILENCE_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
+                now.millis_after(known.times.heard) >= limit_ms
+            });
             let oldest = silent.min_by_key(|(_, known)| known.times.heard)?.0.clone();
             self.known.remove(&oldest);
             self.claims.release(&oldest);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::formats::Readings;
 use crate::membership::regions::Regions;
 use crate::sensors::feed::Feed;
-use crate::sensors::tracker::{LOCAL, TEMPERATURE, TrackedSensor};
+use crate::sensors::tracker::{LOCAL, TEMPERATURE};
 use sensorctl_core::fusion::groups::{is_meant, quantity};
 use sensorctl_core::id::Channel;
 use sensorctl_core::node::Node;
@@ -19,15 +19,19 @@ pub(super) const REVIEW_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Chooses the quantity of each valve. Returns the last readings of those whose quantity has changed.
 pub(super) async fn review(feed: &Feed) -> Option<Readings> {
-    let of_valve = |(channel, known): (&Channel, &mut TrackedSensor)| {
-        (is_valve(channel) && matches!(known.quantity.as_deref(), Some(LOCAL | TEMPERATURE))).then(|| channel.clone())
-    };
-    let valves: BTreeSet<Channel> = feed.tracker().sensors_mut().filter_map(of_valve).collect();
+    let valves: BTreeSet<Channel> = feed
+        .tracker()
+        .sensors_mut()
+        .filter(|(channel, known)| is_valve(channel) && matches!(known.quantity.as_deref(), Some(LOCAL | TEMPERATURE)))
+        .map(|(channel, _)| channel.clone())
+        .collect();
     if valves.is_empty() {
         return None;
     }
+
     let all = valves.clone();
     let unneeded = feed.node.get()?.inspect(move |node, now| unneeded(all, node, now.wall)).await.ok()?;
+
     let mut readings = Readings::new();
     let mut tracker = feed.tracker();
     for (channel, known) in tracker.sensors_mut().filter(|(channel, _)| valves.contains(*channel)) {
@@ -40,6 +44,7 @@ pub(super) async fn review(feed: &Feed) -> Option<Readings> {
             readings.push((channel.clone(), known.label(reading)));
         }
     }
+
     if !readings.is_empty() {
         tracker.mark_changed();
     }
@@ -51,6 +56,7 @@ fn unneeded(mut valves: BTreeSet<Channel>, node: &Node, now: Wall) -> BTreeSet<C
     let rules = node.fusion_rules();
     let own = node.params();
     let regions = Regions::known_to(node);
+
     let mut with_thermometer = BTreeSet::new();
     for (key, entry) in node.replica().iter().filter(|(key, _)| !key.channel.is_system() && !is_valve(key.channel)) {
         let mut groups = rules.groups_of(key.origin, key.channel).peekable();
@@ -65,6 +71,7 @@ fn unneeded(mut valves: BTreeSet<Channel>, node: &Node, now: Wall) -> BTreeSet<C
             with_thermometer.extend(groups.map(|(name, _)| name.into_owned()));
         }
     }
+
     valves.retain(|valve| {
         let mut groups = rules.groups_of(&own.node, valve).peekable();
         groups.peek().is_some()

@@ -9,7 +9,6 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::W1Source;
-use crate::formats::Readings;
 use crate::formats::description::{Description, Identity};
 use crate::formats::names::channel_of;
 use crate::formats::profile::{Profiles, Transport};
@@ -25,20 +24,23 @@ pub(super) async fn run(config: W1Source, feed: &Feed) {
     let mut reader = Reader::new(|device| vec![(file_name(device), read(device))]);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let devices =
             sysfs::entries(&config.folder()).into_iter().filter(|path| !file_name(path).starts_with("w1_bus"));
         let (thermometers, others): (Vec<_>, Vec<_>) = devices.partition(|path| is_thermometer(&file_name(path)));
-        others.iter().for_each(|path| feed.skip(&file_name(path), "it is not a thermometer"));
+        for path in others {
+            feed.skip(&file_name(&path), "it is not a thermometer");
+        }
+
         let within = TIMEOUT_EACH * thermometers.len() as u32;
         let (values, silent) = reader.read(thermometers, within).await;
-        let reading = |(serial, value): (String, Result<f64, ProbeError>)| {
+        let readings = values.into_iter().map(|(serial, value)| {
             let reading = describe(&config.profiles.loaded, &serial).reading(value, feed.now());
             (channel_of(["w1", &serial, "temperature"]), reading)
-        };
-        let readings: Readings = values.into_iter().map(reading).collect();
-        sysfs::send(feed, (readings, silent), "w1", config.none()).await;
+        });
+        sysfs::send(feed, (readings.collect(), silent), "w1", config.none()).await;
     }
 }
 
@@ -85,10 +87,12 @@ fn measure(serial: &str, mut convert: impl FnMut() -> std::io::Result<String>) -
 fn millidegrees(serial: &str, text: &str) -> Result<f64, ProbeError> {
     let (first, second) = text.split_once('\n').unwrap_or_default();
     let bytes: Vec<&str> = first.split(' ').take(9).collect();
+
     // A MAX31850 has a fault bit in its first byte, and the kind of the fault in its third.
     let bits = |index: usize| bytes.get(index).and_then(|byte| u8::from_str_radix(byte, 16).ok()).unwrap_or(0);
     // The DS1825 has the same family code, but the top bit of its fifth byte is clear.
     let has_fault = serial.starts_with("3b-") && bits(4) & 0x80 != 0 && (bits(0) & 1 != 0 || bits(2) & 7 != 0);
+
     match second.split_once("t=").and_then(|(_, number)| number.trim().parse::<i32>().ok()) {
         None => Err(ProbeError::NoAnswer),
         Some(_) if !first.trim_end().ends_with("YES") => Err(ProbeError::Checksum),

@@ -56,9 +56,11 @@ async fn serve(stations: Arc<Stations>, connection: Connection) {
         *answer.status_mut() = status;
         Ok::<_, Infallible>(answer)
     });
+
     let Ok(Ok(stream)) = timeout(TIMEOUT, with_valid_path(stream)).await else {
         return stations.feed.skip(&client, "it has sent no request");
     };
+
     let mut http = http1::Builder::new();
     // Stations close their side as soon as they have sent.
     http.keep_alive(false).half_close(true).max_buf_size(UPLOAD_BYTES_MAX);
@@ -84,6 +86,7 @@ impl Stations {
                 "this port takes uploads of weather stations, not of browsers".to_owned(),
             ));
         }
+
         let too_long = format!("the upload broke off, or has more than {UPLOAD_BYTES_MAX} bytes");
         let body =
             to_bytes(Body::new(body), UPLOAD_BYTES_MAX).await.map_err(|_| (StatusCode::BAD_REQUEST, too_long))?;
@@ -92,16 +95,22 @@ impl Stations {
         let appended = ["PASSKEY=", "ID=", "wsid=", "id="].iter().find_map(|first| path.get(path.find(first)?..));
         let in_address = head.uri.query().or(appended).unwrap_or_default();
         let fields = weather::fields(&format!("{in_address}&{}", String::from_utf8_lossy(&body).trim()));
+
         if let Some((_, password)) = fields.iter().find(|(key, _)| key == "PASSWORD" || key == "wspw") {
             listener::add_password(&mut head.headers, password.as_bytes());
         }
         admission.check(peer, &head.headers).await.map_err(|why| (StatusCode::UNAUTHORIZED, why))?;
+
         let now = self.feed.now();
         let decoded = weather::read(&self.profiles, &self.prefix, &fields, now)
             .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
         self.feed.send_message(decoded, now).await;
-        let stops = || (StatusCode::SERVICE_UNAVAILABLE, "the gateway stops".to_owned());
-        self.feed.confirm().await.then_some(()).ok_or_else(stops)
+
+        if self.feed.confirm().await {
+            Ok(())
+        } else {
+            Err((StatusCode::SERVICE_UNAVAILABLE, "the gateway stops".to_owned()))
+        }
     }
 }
 

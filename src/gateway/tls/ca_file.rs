@@ -30,16 +30,19 @@ pub enum CaFileError {
 /// # Errors
 /// What is wrong with the file, as words that follow the name of the setting.
 pub fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, CaFileError> {
-    let file = || path.to_owned();
-    let text = fs::read(path).map_err(|error| CaFileError::Unreadable { file: file(), error })?;
-    let damaged = |error: Box<dyn Error + Send + Sync>| CaFileError::Damaged { file: file(), error };
+    let text = fs::read(path).map_err(|error| CaFileError::Unreadable { file: path.into(), error })?;
+
+    let damaged = |error: Box<dyn Error + Send + Sync>| CaFileError::Damaged { file: path.into(), error };
     let found: Vec<_> =
         CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|error| damaged(error.into()))?;
     if found.is_empty() {
-        return Err(CaFileError::NoCertificate { file: file() });
+        return Err(CaFileError::NoCertificate { file: path.into() });
     }
+
     let mut store = RootCertStore::empty();
-    found.iter().try_for_each(|certificate| store.add(certificate.clone())).map_err(|error| damaged(error.into()))?;
+    for certificate in &found {
+        store.add(certificate.clone()).map_err(|error| damaged(error.into()))?;
+    }
     Ok(found)
 }
 
@@ -71,17 +74,17 @@ const MAKE_ONE: &str = "`openssl req -x509 -addext basicConstraints=CA:FALSE -ad
 pub fn explain(error: &(dyn Error + 'static)) -> String {
     let Some(rustls::Error::InvalidCertificate(fault)) = cause(error) else { return chain(error) };
     // rustls passes these errors of its verifier on without a type that could be matched.
-    let is_named = |name: &str| format!("{fault:?}").contains(name);
+    let debug_text = format!("{fault:?}");
 
     match fault {
         CertificateError::UnknownIssuer => format!("{}; {UNKNOWN_ISSUER_HINT}", chain(error)),
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             format!("{}; use a name from its subjectAltName, or another certificate: {MAKE_ONE}", chain(error))
         }
-        CertificateError::Other(_) if is_named("UnsupportedCertVersion") => {
+        CertificateError::Other(_) if debug_text.contains("UnsupportedCertVersion") => {
             format!("its certificate is of X.509 version 1, which cannot name a server: {MAKE_ONE}")
         }
-        CertificateError::Other(_) if is_named("CaUsedAsEndEntity") => {
+        CertificateError::Other(_) if debug_text.contains("CaUsedAsEndEntity") => {
             format!(
                 "its certificate is not the one in ca_file, or this is mail, which takes none with CA:TRUE: {MAKE_ONE}"
             )

@@ -80,23 +80,27 @@ impl CertificateFile {
 pub(crate) fn own(identity: &Identity, node: &str, names: &[String], addrs: &[IpAddr]) -> Arc<CertifiedKey> {
     let pair = KeyPair::from_pkcs8_der_and_sign_algo(identity.pkcs8(), &PKCS_ECDSA_P256_SHA256);
     let pair = pair.expect("an identity holds a P-256 key");
+
     let mut root = params_for(&format!("sensorctl {}", identity.key().short()));
     root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     root.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+
     let mut leaf = params_for(node);
     leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     leaf.use_authority_key_identifier_extension = true;
-    let san = |name: &String| match name.trim_matches(['[', ']']).parse::<IpAddr>() {
+
+    let alt_names = names.iter().filter_map(|name| match name.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(addr) => Some(SanType::IpAddress(addr)),
         Err(_) => name.as_str().try_into().ok().map(SanType::DnsName),
-    };
-    leaf.subject_alt_names = names.iter().filter_map(san).collect();
+    });
+    leaf.subject_alt_names = alt_names.collect();
     for addr in addrs.iter().map(|addr| SanType::IpAddress(*addr)) {
         if !leaf.subject_alt_names.contains(&addr) {
             leaf.subject_alt_names.push(addr);
         }
     }
+
     let certificate = root.self_signed(&pair).expect("the key signs");
     let leaf = leaf.signed_by(&pair, &Issuer::from_params(&root, &pair)).expect("the key signs");
     Arc::new(CertifiedKey::new(vec![leaf.der().clone(), certificate.der().clone()], identity.signing().clone()))

@@ -42,6 +42,7 @@ enum Server {
 
 fn file_config(file: &Path, server: Server) -> Result<ClientConfig, TrustError> {
     load(file)?;
+
     let file = file.to_owned();
     let verifier = Verifier::new(Box::new(move |certificate, intermediates, name, ocsp, now| {
         let (certificates, authorities) = load(&file).map_err(|error| Error::General(error.to_string()))?;
@@ -57,6 +58,7 @@ fn file_config(file: &Path, server: Server) -> Result<ClientConfig, TrustError> 
             (verdict, _) => verdict,
         }
     }));
+
     let mut config = ca_file::trusting(RootCertStore::empty());
     config.dangerous().set_certificate_verifier(Arc::new(verifier));
     Ok(config)

@@ -30,8 +30,14 @@ pub(super) fn answers(mut bytes: &[u8]) -> Vec<Header> {
 
 /// CRC-16/MODBUS. That of a frame with its checksum is 0.
 fn crc(bytes: &[u8]) -> u16 {
-    let shift = |crc: u16, _| if crc & 1 == 1 { (crc >> 1) ^ 0xA001 } else { crc >> 1 };
-    bytes.iter().fold(0xFFFF, |crc, byte| (0..8).fold(crc ^ u16::from(*byte), shift))
+    let mut crc = 0xFFFF;
+    for byte in bytes {
+        crc ^= u16::from(*byte);
+        for _ in 0..8 {
+            crc = if crc & 1 == 1 { (crc >> 1) ^ 0xA001 } else { crc >> 1 };
+        }
+    }
+    crc
 }
 
 /// A line without the echo that some RS-485 adapters have. It keeps a copy of what is read.
@@ -54,6 +60,8 @@ impl<S> RtuLine<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for RtuLine<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { stream, sent, pending, received } = self.get_mut();
+
+        // Read until it is clear whether the input begins with an echo of the request, and drop that echo.
         while sent.starts_with(pending) {
             let mut bytes = [0; 512];
             let mut read = ReadBuf::new(&mut bytes);
@@ -68,8 +76,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for RtuLine<S> {
             }
         }
         sent.clear();
+
         let count = pending.len().min(out.remaining());
         out.put_slice(&pending[..count]);
+
         let mut received = received.lock().expect("the lock is not poisoned");
         received.extend(pending.drain(..count));
         received.truncate(RECEIVED_BYTES_MAX);

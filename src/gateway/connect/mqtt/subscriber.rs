@@ -122,6 +122,7 @@ async fn receive(
     mut requests: mpsc::UnboundedReceiver<String>,
     deliver: mpsc::Sender<Incoming>,
 ) -> String {
+    // The filters of the subscriptions that await their answer, by packet id.
     let mut unanswered = BTreeMap::new();
     loop {
         let incoming = match events.poll().await {
@@ -142,6 +143,7 @@ async fn receive(
             Ok(_) => continue,
             Err(error) => return chain(&error),
         };
+
         if deliver.send(incoming).await.is_err() {
             return "the receiving task has stopped".to_owned();
         }

@@ -23,6 +23,7 @@ async fn server() -> Server {
 async fn serve(stream: tokio::net::TcpStream) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
     stream.write_all(b"INFO {\"headers\":true,\"max_payload\":200}\r\n").await?;
+
     let mut line = String::new();
     while stream.read_line(&mut line).await? > 0 {
         let fields: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
@@ -35,6 +36,7 @@ async fn serve(stream: tokio::net::TcpStream) -> std::io::Result<()> {
             "PUB" | "HPUB" => {
                 let mut payload = vec![0; fields.last().unwrap().parse::<usize>().unwrap() + 2];
                 stream.read_exact(&mut payload).await?;
+
                 let answer = answer(&fields[1], &String::from_utf8(payload).unwrap());
                 let payload = match answer {
                     _ if fields[1].starts_with("denied") => {

@@ -25,7 +25,7 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Meaning, Quality, Reading};
 use sensorctl_core::series::is_jump;
 use sensorctl_core::spelling::written;
-use sensorctl_core::state::entry::{Entry, KeyRef};
+use sensorctl_core::state::entry::KeyRef;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
 
@@ -86,7 +86,9 @@ impl Meters {
 pub(super) fn sensors(node: &Node, selected: Option<&Pattern>, now: Wall) -> Sensors {
     let regions = Regions::known_to(node);
     let rules = node.fusion_rules();
-    let latest = |(key, entry): (KeyRef<'_>, &Entry)| {
+
+    let entries = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
+    let sensors = entries.filter_map(|(key, entry)| {
         let KeyRef { origin, channel, .. } = key;
         let region = regions.get(origin).unwrap_or(&node.params().region);
         let reading = entry.value.reading()?;
@@ -95,16 +97,18 @@ pub(super) fn sensors(node: &Node, selected: Option<&Pattern>, now: Wall) -> Sen
             Some(Meaning::Other) => Some(Kind::Amount),
             _ => Kind::told(channel.as_str(), reading.unit.as_deref()),
         });
+
         let latest = Latest {
             calibrated: rules.calibrated(region, origin, channel, &reading),
             kind: kind.unwrap_or_default(),
             is_stale: now.millis_after(reading.time) > rules.ttl_of(region, origin, channel, reading.interval_s) as i64,
-            is_selected: selected.is_some_and(|it| it.matches(region.as_str(), origin.as_str(), &channel.written())),
+            is_selected: selected
+                .is_some_and(|pattern| pattern.matches(region.as_str(), origin.as_str(), &channel.written())),
             reading,
         };
         Some((Sensor { node: origin.clone(), channel: channel.clone() }, latest))
-    };
-    node.replica().iter().filter(|(key, _)| !key.channel.is_system()).filter_map(latest).collect()
+    });
+    sensors.collect()
 }
 
 /// The topics of estimates, of selected sensors, and of meters, which have no fused value. `of_others` is what Home
@@ -129,6 +133,7 @@ fn single(prefix: &str, sensor: &Sensor, latest: &Latest, of_others: &Announced)
     let gateway = sensor.node.as_str();
     let channel = sensor.channel.written();
     let topic = format!("{prefix}/sensor/{gateway}/{}", topic_part(&channel));
+
     let quality = if is_stale { Quality::Bad } else { reading.quality };
     let value = if is_stale { None } else { reading.usable_value() };
     let payload = json!({
@@ -139,6 +144,7 @@ fn single(prefix: &str, sensor: &Sensor, latest: &Latest, of_others: &Announced)
         "quality": quality,
         "note": if is_stale { Some(format!("silent since {}", rfc3339(reading.time))) } else { reading.note.clone() },
     });
+
     let entity = Entity {
         topic: topic.clone(),
         name: format!("{gateway} {channel}"),
@@ -164,13 +170,15 @@ fn fused(
 ) -> Vec<Topic> {
     let has_value = |view: &EstimateView| view.estimate.kind != Kind::Counter;
     let mut in_groups: Vec<EstimateView> =
-        views.iter().filter(|it| has_value(it) && is_automatic(it)).cloned().collect();
+        views.iter().filter(|view| has_value(view) && is_automatic(view)).cloned().collect();
     let shown: Vec<EstimateView> = worthy(views, true).into_iter().filter(has_value).collect();
     let subjects: VecSet<_> = shown.iter().map(|view| &view.estimate.subject).collect();
     in_groups.retain(|view| !subjects.contains(&view.estimate.subject));
+
     let mut regions: BTreeSet<_> = subjects.iter().filter_map(|subject| subject.region.as_ref()).collect();
     let has_region_level = regions.len() > 1;
     regions.extend(in_groups.iter().filter_map(|view| view.estimate.subject.region.as_ref()));
+
     let mut all: BTreeMap<String, ((bool, u64), Topic)> = BTreeMap::new();
     for view in shown.iter().chain(&in_groups) {
         let subject = &view.estimate.subject;
@@ -184,12 +192,14 @@ fn fused(
         } else {
             format!("{} {quantity}", view.label(rules).unwrap_or_else(|| location.join(" ")))
         };
+
         // Sensors with no unit or a different unit form a separate group; only the larger group is published.
         let rank = (subjects.contains(subject), view.estimate.n + view.estimate.stale);
         if all.get(&topic).is_none_or(|(other, _)| *other < rank) {
             all.insert(topic.clone(), (rank, of_estimate(view, topic, name, sensors, of_others)));
         }
     }
+
     all.into_values().map(|(_, topic)| topic).collect()
 }
 
@@ -197,18 +207,20 @@ fn of_estimate(view: &EstimateView, topic: String, name: String, sensors: &Senso
     let estimate = &view.estimate;
     let size = estimate.n + estimate.stale;
     let members = || view.contributions.iter().filter_map(|part| sensors.get(&part.sensor));
-    let is_known = view.contributions.first().is_some_and(|part| of_others.covers(&part.sensor.channel));
-    let is_total = size == 1 && members().any(|it| it.kind == Kind::Counter);
+    let is_announced_by_others = view.contributions.first().is_some_and(|part| of_others.covers(&part.sensor.channel));
+    let is_total = size == 1 && members().any(|member| member.kind == Kind::Counter);
+    let is_published_as_sensor = size == 1 && members().any(|member| member.is_selected);
+
     let entity = Entity {
         topic: topic.clone(),
         name,
         shows: Shows::Value,
         unit: estimate.subject.unit.clone(),
-        quantity: common(members().map(|it| it.reading.quantity.clone())),
+        quantity: common(members().map(|member| member.reading.quantity.clone())),
         kind: if is_total { Kind::Counter } else { estimate.kind },
         is_difference: estimate.is_difference(),
         is_unavailable: estimate.status == Status::Insufficient && estimate.used == 0,
-        is_copy: is_automatic(view) && (is_known || size == 1 && members().any(|it| it.is_selected)),
+        is_copy: is_automatic(view) && (is_announced_by_others || is_published_as_sensor),
     };
     // A room keeps this entity while it has only one sensor.
     let doubted = (size > 1 || !is_automatic(view)).then(|| Entity {
@@ -217,9 +229,11 @@ fn of_estimate(view: &EstimateView, topic: String, name: String, sensors: &Senso
         is_unavailable: false,
         ..entity.clone()
     });
+
     let mut meaning = common(members().map(Latest::binary_meaning));
     // Only a count of the closed doors tells whether one of several is open.
-    meaning.take_if(|it| *it == Meaning::Closed && estimate.used > 1 && estimate.kind != Kind::State);
+    meaning.take_if(|meaning| *meaning == Meaning::Closed && estimate.used > 1 && estimate.kind != Kind::State);
+
     let (mut entities, publication) = with_binary_sensor(entity, publication(view, topic), meaning, estimate.value);
     entities.extend(doubted);
     (entities, publication)
@@ -259,12 +273,15 @@ fn publication(fused: &EstimateView, topic: String) -> Publication {
     let estimate = &fused.estimate;
     let valid = (estimate.status == Status::Ok).then_some(estimate);
     let interval = valid.and_then(|estimate| estimate.interval);
-    let round = |value| rounded(value, estimate.sigma);
-    let suspect_row = |sensor: &sensorctl_core::fusion::partial::Rejected| {
-        format!("{}:{} ({})", sensor.node, sensor.channel.written(), sensor.reason)
-    };
-    let rejected: Vec<String> = estimate.rejected.iter().map(suspect_row).collect();
+
+    let rejected: Vec<String> = estimate
+        .rejected
+        .iter()
+        .map(|sensor| format!("{}:{} ({})", sensor.node, sensor.channel.written(), sensor.reason))
+        .collect();
     let state = format!("{} {}", estimate.status.as_str(), rejected.join(" "));
+
+    let round = |value| rounded(value, estimate.sigma);
     let payload = json!({
         "value": valid.and_then(|estimate| estimate.value).map(round),
         "sigma": valid.and_then(|estimate| estimate.sigma).map(round),

@@ -76,6 +76,8 @@ impl Chunk {
                 Err(why) => parsed.refused.push(why),
             }
         }
+
+        // Spread each channel's untimed readings evenly over the chunk's span, with the last at its end.
         let length = self.to.millis_after(self.from).max(0) as u64;
         for indices in untimed.into_values() {
             for (later, index) in indices.iter().rev().enumerate() {

@@ -36,12 +36,14 @@ pub(super) async fn run(config: FileSource, feed: &Feed, positions: Positions) {
     let mut is_failing = false;
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let is_stream = tokio::fs::metadata(path)
             .await
             .is_ok_and(|metadata| metadata.file_type().is_fifo() || metadata.file_type().is_char_device());
         let done = if is_stream { listen(path, config.interval.0, feed).await } else { catch_up(&mut tail).await };
+
         match done {
             Ok(()) => is_failing = false,
             Err(error) if !is_failing => {

@@ -84,7 +84,10 @@ impl Positions {
         // The end may be torn.
         let text = fs::read(&file).unwrap_or_default();
         let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok());
-        lines.for_each(|line| current.learn(line));
+        for line in lines {
+            current.learn(line);
+        }
+
         Self(
             Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), state: Mutex::new(current) })),
             Owners::default(),
@@ -189,8 +192,9 @@ impl State {
         match line.update {
             Update::Files(all) => *positions = all,
             Update::Chunk(id, chunk) => {
-                let position = positions.iter_mut().rfind(|position| position.id == id);
-                position.into_iter().for_each(|position| position.chunks.push(chunk));
+                if let Some(position) = positions.iter_mut().rfind(|position| position.id == id) {
+                    position.chunks.push(chunk);
+                }
             }
         }
     }

@@ -123,18 +123,20 @@ impl Reading {
         interval: Duration,
     ) -> io::Result<usize> {
         let is_past = self.is_behind();
-        let (room, again) = self.room(is_past);
+        let (room, reread) = self.room(is_past);
         let mut file = File::open(&self.found.path).await?;
         file.seek(SeekFrom::Start(self.position)).await?;
         let mut bytes = Vec::new();
         let read = (&mut file).take(room).read_to_end(&mut bytes).await?;
-        let mut chunk = again.unwrap_or_else(|| self.next_chunk(read as u64, feed.now(), interval));
+
+        let mut chunk = reread.unwrap_or_else(|| self.next_chunk(read as u64, feed.now(), interval));
         self.position += read as u64;
         let metadata = file.metadata().await?;
         self.changed = if metadata.len() == self.position { metadata.modified().ok() } else { None };
         if self.head.0 < HEAD_BYTES_MAX && read > 0 {
             self.head = head(&self.found.path).await;
         }
+
         self.lines.add(&bytes);
         let mut lines: Vec<Line> = self.lines.by_ref().collect();
         // Some programs do not terminate the last line. It is complete if it has not grown since the last poll.
@@ -144,15 +146,19 @@ impl Reading {
         if lines.is_empty() {
             return Ok(read);
         }
-        if again.is_none() {
+
+        if reread.is_none() {
             chunk.make_room(lines.len());
         }
         let mut parsed = chunk.read(lines);
         if parsed.is_timed_here {
             self.last = self.last.max(chunk.to);
         }
-        if again.is_some() {
-            parsed.readings.iter_mut().for_each(|(_, reading)| reading.first_read = Some(chunk.read));
+
+        if reread.is_some() {
+            for (_, reading) in &mut parsed.readings {
+                reading.first_read = Some(chunk.read);
+            }
         } else if positions.are_kept() {
             // Record the chunk before sending its readings, so that a reread assigns the same times.
             let positions = positions.clone();
@@ -160,6 +166,7 @@ impl Reading {
             let id = self.found.id;
             let _ = task::spawn_blocking(move || positions.add_piece(&name, id, chunk)).await;
         }
+
         if is_past {
             feed.send_past(parsed.readings, parsed.refused).await
         } else {

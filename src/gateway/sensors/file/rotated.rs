@@ -53,9 +53,9 @@ pub(crate) fn files_since(
     positions: &[FilePosition],
     is_other: bool,
 ) -> Vec<(ExistingFile, Option<FilePosition>)> {
-    let inspect = |path: &Path| ExistingFile::new(path, &fs::metadata(path).ok()?).ok();
-    let current = inspect(path);
+    let current = fs::metadata(path).ok().and_then(|metadata| ExistingFile::new(path, &metadata).ok());
     let rotated = rotated(path);
+
     let mut files: Vec<(ExistingFile, Option<FilePosition>)> = Vec::new();
     for position in positions {
         let candidate = if is_other { None } else { current.as_ref() };
@@ -66,13 +66,17 @@ pub(crate) fn files_since(
         let same = known.clone().find(|file| file.id == position.id);
         files.extend(same.or_else(|| known.next()).map(|file| (file.clone(), Some(position.clone()))));
     }
-    let last = files.last().map(|(file, _)| (file.path != path, file.modified));
-    if let Some((true, modified)) = last {
-        let mut later: Vec<ExistingFile> = rotated.into_iter().filter(|file| file.modified > modified).collect();
+
+    // Files that were rotated after the last known one have not been read at all.
+    if let Some((last, _)) = files.last()
+        && last.path != path
+    {
+        let mut later: Vec<ExistingFile> = rotated.into_iter().filter(|file| file.modified > last.modified).collect();
         later.retain(|file| files.iter().all(|(taken, _)| taken.path != file.path));
         later.sort_by_key(|file| file.modified);
         files.extend(later.into_iter().map(|file| (file, None)));
     }
+
     if files.last().is_none_or(|(file, _)| file.path != path) {
         files.extend(current.map(|file| (file, None)));
     }
@@ -83,12 +87,12 @@ pub(crate) fn files_since(
 fn rotated(path: &Path) -> Vec<ExistingFile> {
     let Some(name) = path.file_name() else { return Vec::new() };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let is_rotated = |other: &[u8]| {
-        let more = other.strip_prefix(name.as_encoded_bytes()).unwrap_or_default();
-        more.len() > 1 && more.iter().all(|byte| byte.is_ascii_digit() || b".-_".contains(byte))
-    };
-    let beside = fs::read_dir(dir).into_iter().flatten().flatten();
-    let beside = beside.filter(|entry| is_rotated(entry.file_name().as_encoded_bytes()));
+
+    let beside = fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| {
+        let other = entry.file_name();
+        let suffix = other.as_encoded_bytes().strip_prefix(name.as_encoded_bytes()).unwrap_or_default();
+        suffix.len() > 1 && suffix.iter().all(|byte| byte.is_ascii_digit() || b".-_".contains(byte))
+    });
     let mut files: Vec<ExistingFile> =
         beside.filter_map(|entry| ExistingFile::new(&entry.path(), &entry.metadata().ok()?).ok()).collect();
     files.sort_by_key(|file| std::cmp::Reverse(file.modified));

@@ -74,18 +74,21 @@ impl<'a> Tail<'a> {
                 return Err(error);
             }
         };
+
         if self.files.is_empty() {
             self.begin(found.clone()).await;
         }
         if let [last] = self.files.make_contiguous() {
             // A new file may reuse the inode of a deleted one.
             let was_gone = std::mem::take(&mut self.was_gone);
-            if last.is_other(&found) || was_gone && !last.begins_like(&found).await {
+            let is_replaced = last.is_other(&found) || (was_gone && !last.begins_like(&found).await);
+            if is_replaced {
                 self.follow().await;
             } else {
                 last.found = found;
             }
         }
+
         let is_last = self.files.len() == 1;
         let Some(reading) = self.files.front_mut() else { return Ok(false) };
         let read = match reading.read(self.feed, &self.positions, self.name, self.interval).await {
@@ -95,6 +98,7 @@ impl<'a> Tail<'a> {
         };
         let is_behind = reading.is_behind();
         self.poll_disk(read > 0).await;
+
         if read == 0
             && !is_last
             && let Some(done) = self.files.pop_front()
@@ -133,6 +137,7 @@ impl<'a> Tail<'a> {
         let mut positions = self.positions.of(self.name);
         let former = positions.pop();
         let resumed = FilePosition { offset: last.whole(), ..last.place() };
+
         let written = last.last;
         let mut last = Some(last);
         for (found, position) in self.files_since(vec![resumed], true).await {
@@ -150,6 +155,7 @@ impl<'a> Tail<'a> {
             positions.push(former.map_or_else(|| reading.place(), |former| FilePosition { id, ..former }));
             self.files.push_back(reading);
         }
+
         if let Some(next) = self.files.front_mut() {
             next.follow(written);
         }
@@ -170,13 +176,13 @@ impl<'a> Tail<'a> {
     async fn keep(&self, files: Vec<FilePosition>, at_once: bool) {
         let positions = self.positions.clone();
         let name = self.name.to_owned();
-        let write = move || {
+        let write = task::spawn_blocking(move || {
             positions.set(&name, files);
             if at_once {
                 positions.save();
             }
-        };
-        let _ = task::spawn_blocking(write).await;
+        });
+        let _ = write.await;
     }
 
     /// Periodically checks whether the readings are durable, so that the next run need not reread them. That would
@@ -184,19 +190,9 @@ impl<'a> Tail<'a> {
     async fn poll_disk(&mut self, has_new_data: bool) {
         self.has_unchecked |= has_new_data;
         let Some(request) = &mut self.sync_request else {
-            if self.has_unchecked
-                && let Some(reading) = self.files.front()
-                && self.requested_at.elapsed() >= self.positions.interval()
-            {
-                let id = reading.found.id;
-                let position = reading.position;
-                let offset = reading.whole();
-                self.requested_at = Instant::now();
-                self.has_unchecked = false;
-                self.sync_request = Some(SyncRequest { id, position, offset, answer: self.feed.request_sync().await });
-            }
-            return;
+            return self.request_sync_if_due().await;
         };
+
         let is_persisted = match request.answer.try_recv() {
             Err(TryRecvError::Empty) => return,
             answer => answer.unwrap_or(false),
@@ -207,6 +203,7 @@ impl<'a> Tail<'a> {
             self.has_unchecked = true;
             return;
         }
+
         let Some(reached) = positions.iter().rposition(|saved_position| saved_position.id == id) else { return };
         positions.drain(..reached);
         positions[0].offset = offset;
@@ -215,6 +212,21 @@ impl<'a> Tail<'a> {
             positions[0].head = reading.head.clone();
         }
         self.keep(positions, true).await;
+    }
+
+    /// Asks whether the readings so far are durable, if there are new ones, and at most once per interval.
+    async fn request_sync_if_due(&mut self) {
+        if self.has_unchecked
+            && let Some(reading) = self.files.front()
+            && self.requested_at.elapsed() >= self.positions.interval()
+        {
+            let id = reading.found.id;
+            let position = reading.position;
+            let offset = reading.whole();
+            self.requested_at = Instant::now();
+            self.has_unchecked = false;
+            self.sync_request = Some(SyncRequest { id, position, offset, answer: self.feed.request_sync().await });
+        }
     }
 }
 

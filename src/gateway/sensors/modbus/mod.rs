@@ -39,12 +39,14 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
     let prefix = if config.prefix.is_empty() { &config.name } else { &config.prefix };
     let mut models = config.sunspec.then(|| Models::new(prefix, &identity, &config.profiles.loaded));
     let mut configured = ConfiguredRegisters::new(&config.read, &identity);
+
     let every = config.interval.0;
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut backoff = Backoff::new(every, RETRY_MAX);
     loop {
         ticks.tick().await;
+
         let mut readings = Readings::new();
         let mut refused = Vec::new();
         let now = feed.now();
@@ -55,6 +57,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
         {
             outcome = models.read(&device, feed, &mut readings, &mut refused).await.map_err(PollError::Sunspec);
         }
+
         match outcome {
             Err(why) if readings.is_empty() => {
                 let why = format!("{}{}: {why}", config.server, config.serial);
@@ -129,10 +132,11 @@ impl<'a> ConfiguredRegisters<'a> {
 
     /// A bad reading for each register.
     fn failed(&self, why: &str, now: Wall) -> Readings {
-        let failed = |(range, register, channel): &(ReadRange, &Register, Channel)| {
-            (channel.clone(), self.labelled(*range, register, bad(why, now)))
-        };
-        self.entries.iter().map(failed).collect()
+        let failed = self
+            .entries
+            .iter()
+            .map(|(range, register, channel)| (channel.clone(), self.labelled(*range, register, bad(why, now))));
+        failed.collect()
     }
 
     /// Adds the register's unit and sensor identity to a reading.
@@ -156,20 +160,23 @@ pub struct RegisterDump {
 /// Reads all registers that have several possible encodings, with those that follow them.
 pub async fn look(config: &ModbusSource) -> Vec<RegisterDump> {
     let Some((device, _)) = device(config) else { return Vec::new() };
-    let is_plain = |register: &&Register| register.bit.is_none() && register.scale_register.is_none();
+    let plain = config.read.iter().filter(|register| register.bit.is_none() && register.scale_register.is_none());
+
     let mut all = Vec::new();
-    for (ReadRange { table, first, .. }, register, _) in config.read.iter().filter(is_plain).filter_map(locate) {
-        if !table.has_bits() {
-            for count in [4, 2, 1].into_iter() {
-                match device.read(table, first, count).await {
-                    Ok(words) => {
-                        all.push(RegisterDump { register: register.clone(), table, words });
-                        break;
-                    }
-                    Err(ReadError::Refused(_)) => {}
-                    // Each further request could time out too.
-                    Err(ReadError::Unanswered(_) | ReadError::Unreachable(_)) => return all,
+    for (ReadRange { table, first, .. }, register, _) in plain.filter_map(locate) {
+        if table.has_bits() {
+            continue;
+        }
+
+        for count in [4, 2, 1] {
+            match device.read(table, first, count).await {
+                Ok(words) => {
+                    all.push(RegisterDump { register: register.clone(), table, words });
+                    break;
                 }
+                Err(ReadError::Refused(_)) => {}
+                // Each further request could time out too.
+                Err(ReadError::Unanswered(_) | ReadError::Unreachable(_)) => return all,
             }
         }
     }

@@ -78,6 +78,7 @@ impl Plan {
         {
             self.probe(device, range).await?;
         }
+
         let mut answers = VecMap::new();
         let mut requested = Vec::new();
         let mut is_any_good = false;
@@ -100,13 +101,16 @@ impl Plan {
                 }
                 Err(_) => {}
             }
+
             let (_, first, _) = request.range();
             for (index, range) in &request.0 {
-                let own = |words: &Vec<u16>| words[usize::from(range.first - first)..][..range.count].to_vec();
-                answers.insert(*index, answer.as_ref().map(own).map_err(Clone::clone));
+                let own =
+                    answer.as_ref().map(|words| words[usize::from(range.first - first)..][..range.count].to_vec());
+                answers.insert(*index, own.map_err(Clone::clone));
             }
             requested.push(request);
         }
+
         self.is_silent = unreachable.is_some();
         match unreachable {
             Some(error @ ReadError::Unreachable(_)) if !is_any_good => return Err(error),
@@ -121,6 +125,7 @@ impl Plan {
     async fn send(&mut self, device: &Device, request: &Request) -> Answer {
         let (table, first, count) = request.range();
         let (index, range) = request.0[0];
+
         let mut answer = device.read(table, first, count).await;
         if let Err(ReadError::Unanswered(why)) = &answer {
             let unreachable = || ReadError::Unreachable(why.clone());
@@ -131,6 +136,7 @@ impl Plan {
                 answer = device.read(table, first, count).await;
             }
         }
+
         match &answer {
             Ok(_) => {
                 self.answered = Some(range);

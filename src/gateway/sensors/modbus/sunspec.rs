@@ -72,6 +72,7 @@ impl<'a> Models<'a> {
         if self.found.is_empty() {
             self.found = self.discover(device, feed).await?;
         }
+
         let before = readings.len();
         let mut failures = Vec::new();
         for model in &self.found {
@@ -87,6 +88,7 @@ impl<'a> Models<'a> {
                 Err(error) => failures.push(SunspecError::Model { id: model.id, error }),
             }
         }
+
         if readings.len() == before {
             self.found.clear();
             return Err(failures.into_iter().next().unwrap_or(SunspecError::NoValues));
@@ -95,6 +97,7 @@ impl<'a> Models<'a> {
         Ok(())
     }
 
+    /// Walks the device's chain of models, and returns the supported ones.
     async fn discover(&self, device: &Device, feed: &Feed) -> Result<Vec<Model>, SunspecError> {
         let mut next = base(device).await?.checked_add(2);
         let mut found = Vec::<Model>::new();
@@ -109,6 +112,7 @@ impl<'a> Models<'a> {
             };
             let Some(first) = at.checked_add(2).filter(|first| first.checked_add(length).is_some()) else { break };
             next = Some(first + length);
+
             if id == sunspec::COMMON {
                 owner = sunspec::maker_and_serial(&registers(device, first, length).await?);
                 continue;
@@ -120,6 +124,7 @@ impl<'a> Models<'a> {
                 );
                 continue;
             };
+
             let (name, identity) = match &owner {
                 (_, serial) if serial.is_empty() => (format!("{}/{kind}", self.prefix), self.address.clone()),
                 (maker, serial) => {
@@ -137,6 +142,7 @@ impl<'a> Models<'a> {
                 maker: owner.0.clone(),
             });
         }
+
         if found.is_empty() { Err(SunspecError::NoKnownModel) } else { Ok(found) }
     }
 }

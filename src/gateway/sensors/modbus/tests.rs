@@ -159,6 +159,7 @@ fn mistakes_in_the_settings_are_named() {
         let found = settings(1, 1, read).findings().into_iter().flatten().next();
         found.map(|(key, why)| format!("{key} {why}")).unwrap_or_default()
     };
+
     assert_eq!(rendered("{ input = 0, channel = \"a\", none = 0x8000, scale = 2 }"), "");
     for (read, part) in [
         ("", "read is missing"),
@@ -174,14 +175,17 @@ fn mistakes_in_the_settings_are_named() {
     ] {
         assert!(rendered(read).contains(part), "{read}: {}", rendered(read));
     }
+
     let named: ModbusSource = toml::from_str("every = \"5s\"").unwrap();
     assert_eq!(named.interval, crate::config::Span::secs(5), "it has two names");
+
     let warnings = settings(1, 1, "{ holding = 40011, channel = \"a\" }").doubts(std::path::Path::new(""));
     assert_eq!(
         warnings,
         [("read", "has holding 40011; if the manual counts from 40001, write holding = 10".to_owned())]
     );
     assert_eq!(settings(1, 1, "{ holding = 32080, channel = \"a\" }").doubts(std::path::Path::new("")), []);
+
     for (text, expected) in
         [("plc", ("plc", 502)), ("plc:1502", ("plc", 1502)), ("[::1]:1502", ("::1", 1502)), ("::1", ("::1", 502))]
     {

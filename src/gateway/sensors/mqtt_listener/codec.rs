@@ -68,6 +68,7 @@ impl Codec {
             _ => return Err(malformed("the first packet is not CONNECT, or is too long")),
         };
         let Some(body) = input.get(start..start + length) else { return Ok(None) };
+
         let matching = body.strip_prefix(b"\0\x04MQTT").or_else(|| body.strip_prefix(b"\0\x06MQIsdp"));
         let (stated, rest) = matching.and_then(<[u8]>::split_first).ok_or(CodecError::Version)?;
         self.is_bridge = stated & BRIDGE != 0;
@@ -76,6 +77,8 @@ impl Codec {
             5 => 5,
             _ => return Err(CodecError::Version),
         };
+
+        // Write the packet back with the standard's protocol name and this level.
         let body = [&b"\0\x04MQTT"[..], &[level], rest].concat();
         let digits = match body.len() {
             short @ ..0x80 => vec![short as u8],

@@ -26,6 +26,7 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
     let channels: Vec<Channel> = config.read.iter().filter_map(channel).collect();
     let server = Identity::of_url(&config.server);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
+
     loop {
         let why = match open(&config).await {
             Ok((link, indices)) => {
@@ -42,6 +43,7 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
             }
             Err(why) => why,
         };
+
         let why = format!("{}: {why}", config.server);
         feed.lose(&why);
         let failed: Readings = channels.iter().map(|channel| (channel.clone(), bad(&why, feed.now()))).collect();
@@ -104,12 +106,15 @@ impl Watched<'_> {
         let variable = &self.config.read[index];
         let unit = Some(variable.unit.clone()).filter(|unit| !unit.is_empty());
         let unit = unit.or_else(|| self.items[index].unit.clone());
+
         // The first value may have an old timestamp and still be current. So may one from a server with a wrong clock.
         let is_of_now = |time: &Wall| (0..=self.recent_ms()).contains(&now.millis_after(*time));
         let time = data_change.time.filter(|time| self.last.contains_key(&index) && is_of_now(time)).unwrap_or(now);
+
         let value = data_change.value.map(|value| value * variable.scale + variable.offset);
         let DataChange { quality, note, .. } = data_change;
         let value = value.filter(|value| value.is_finite() && quality != Quality::Bad);
+
         let device = Some(self.server.item(&variable.node).id());
         let reading = Reading { value, unit, quality, note, device, ..Reading::new(0.0, time) };
         self.last.insert(index, (reading.clone(), Instant::now()));

@@ -30,6 +30,7 @@ impl Tracker {
         {
             return channel.clone();
         }
+
         let mut channel = value.channel.clone();
         if let Some(owner) = self.known.get(&channel).filter(|owner| owner.key.as_ref() != Some(&value.key)) {
             let other = beside(&channel, &value.key);
@@ -46,15 +47,18 @@ impl Tracker {
         if self.known.get(&channel).is_some_and(|known| has_moved(known, value)) {
             channel = beside(&value.channel, &format!("{}{:?}", value.key, value.shape));
         }
+
         if self.known.get(&channel).is_some_and(|known| known.profile.is_some()) {
             return channel;
         }
+
         let disambiguated = beside(&channel, &format!("{}:{}", self.claims.source, value.key));
         if !self.known.contains_key(&disambiguated)
             && self.claims.claim(&channel, value.reading.device.as_ref(), Some(&value.key))
         {
             return channel;
         }
+
         self.known.remove(&channel);
         if self.known.get(&disambiguated).is_some_and(|known| has_moved(known, value)) {
             beside(&disambiguated, &format!("{:?}", value.shape))
