@@ -1,6 +1,6 @@
 //! Everything that a node asks its driver to do. Effects are carried out in order.
 
-use crate::alarm::post::Notification;
+use crate::alarm::notification::Notification;
 use crate::event::Reply;
 use crate::hard_state::Record;
 use crate::id::{Hash, LinkId, PersistSeq, RequestId, Voter};

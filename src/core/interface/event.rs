@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::post::Notification;
+use crate::alarm::notification::Notification;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
 use crate::keeping::Block;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::alarm::look::{ARCHIVE_AGE, Findings, Scene, add_expired, excursions, look_with_units};
+use crate::alarm::evaluation::{ARCHIVE_AGE, Findings, Scene, add_expired, evaluate_with_units, excursions};
 use crate::alarm::queued;
 use crate::alarm::rule::Checked;
 use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
@@ -216,7 +216,7 @@ impl Sights {
         let scene = Scene { at: *at, region, rules, readings: &readings, gateways, regions };
 
         let mut rules = self.rules.to_vec();
-        let mut found = look_with_units(&mut rules, &scene);
+        let mut found = evaluate_with_units(&mut rules, &scene);
         if !self.expired.is_empty() {
             let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
             let mut expired = recent_readings(&self.expired);

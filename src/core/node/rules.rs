@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::alarm::judge::{Alarms, State};
 use crate::alarm::rule::Checked;
+use crate::alarm::state::{Alarms, State};
 use crate::alerting::{Alerting, Room};
 use crate::archive::Archive;
 use crate::consensus::Group;
@@ -279,7 +279,7 @@ impl RuleState {
             refused: self.refused.as_ref().map(|(_, why)| why.clone()),
             file: self.file.clone(),
             receivers: alerting.receiver_states(now.mono),
-            flaws: alerting.flaws().cloned(),
+            flaws: alerting.warnings().cloned(),
             ringing: firing_by_rule(alerting.evaluated().or(led)),
             firing: alerting
                 .evaluated()

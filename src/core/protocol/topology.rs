@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::access::Access;
-use crate::alarm::judge::Alarms;
+use crate::alarm::state::Alarms;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::RefusedCommand;

@@ -33,7 +33,7 @@ use crate::storage::{Opened, WriteError};
 use crate::telemetry::Metrics;
 use crate::transport::{LinkHandle, Listener, MemoryNet, Sink};
 use crate::{task, transport};
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
 use sensorctl_core::id::{Hash, LinkId, PersistSeq};

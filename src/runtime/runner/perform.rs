@@ -14,7 +14,7 @@ use crate::storage::{Storage, Writer};
 use crate::telemetry::{Metrics, log_notice};
 use crate::transport::LinkHandle;
 use crate::{task, transport};
-use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::effect::{Effect, StopReason};
 use sensorctl_core::event::{Event, Reply};
 use sensorctl_core::id::{Hash, LinkId, NodeId, RequestId};

@@ -285,8 +285,6 @@ fn of_regions(names: &Names, scene: &Scene<'_>) -> impl Iterator<Item = (About, 
     })
 }
 
-pub(crate) use evaluate_with_units as look_with_units;
-
 /// Like [`evaluate`]. A rule that states no unit first takes that of the values it is compared with, and keeps it.
 #[doc(hidden)]
 pub fn evaluate_with_units(rules: &mut [Checked], scene: &Scene<'_>) -> Findings {

@@ -50,5 +50,3 @@ pub mod silence;
 pub use contradiction::SEEN_WITHIN;
 #[doc(hidden)]
 pub use gap::RETRY_MAX;
-#[doc(hidden)]
-pub use {evaluation as look, notification as post, state as judge};

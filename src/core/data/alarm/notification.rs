@@ -16,8 +16,6 @@ use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::time::Wall;
 use crate::vec_map::VecMap;
 
-pub(crate) use {Delegations as Letters, Receipts as Marks};
-
 /// Maximum number of rules of all gateways together.
 const RULES_MAX: usize = 256;
 /// Maximum number of pending notifications delegated to other regions. Together they fit into one value.

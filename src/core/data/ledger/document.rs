@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::judge::Alarms;
+use crate::alarm::state::Alarms;
 use crate::fusion::document::Fused;
 use crate::hlc::{Hlc, Stamp};
 use crate::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::alarm::judge::Alarms;
+use crate::alarm::state::Alarms;
 use crate::hlc::Stamp;
 use crate::id::epoch::SPAN;
 use crate::id::{GroupId, Hash, Index, RegionId, Voter};

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::alarm::incident::Incident;
-use crate::alarm::judge::is_zero;
-use crate::alarm::post::ReceiverStates;
+use crate::alarm::notification::ReceiverStates;
 use crate::alarm::rule::{NAME_BYTES_MAX, Rule};
+use crate::alarm::state::is_zero;
 use crate::fusion::params::{FusionParams, Rules};
 use crate::id::{Hash, NodeId, RegionId};
 use crate::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::alarm::post::{AlarmConfig, Letters, Marks};
+use crate::alarm::notification::{AlarmConfig, Delegations, Receipts};
 use crate::fusion::document::Summary;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
@@ -370,9 +370,9 @@ pub const HEALTH: &str = "@health";
 pub const HISTORY: &str = "@history";
 /// Channel of [`AlarmConfig`].
 pub const ALARMS: &str = "@alarms";
-/// Channel of [`Marks`].
+/// Channel of [`Receipts`].
 pub const TOLD: &str = "@told";
-/// Channel of [`Letters`].
+/// Channel of [`Delegations`].
 pub const TELL: &str = "@tell";
 /// Channel of the episodes that the writer has found.
 pub(crate) const MISSED: &str = "@missed";
@@ -470,9 +470,9 @@ pub enum SystemValue {
     /// `@alarms`.
     Alarms(AlarmConfig),
     /// `@told`.
-    Told(Marks),
+    Told(Receipts),
     /// `@tell`.
-    Tell(Letters),
+    Tell(Delegations),
     /// `@waiting`.
     Waiting(Waiting),
     /// `@shared-tree`.

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::alarm::post::{AlarmConfig, Letters, Marks, ReceiverStates};
+use crate::alarm::notification::{AlarmConfig, Delegations, Receipts, ReceiverStates};
 use crate::ledger::rules_report::{self, RulesReport};
 use crate::system::{self, BorderClaim, Chains, CheckpointRef, Health, LeaderClaim, Turn, UplinkReport};
 
@@ -27,8 +27,8 @@ system_channels! {
     CheckpointRef => system::CHECKPOINT,
     Health => system::HEALTH,
     LeaderClaim => system::LEADER,
-    Letters => system::TELL,
-    Marks => system::TOLD,
+    Delegations => system::TELL,
+    Receipts => system::TOLD,
     // A part of the report, which is cheaper to decode.
     ReceiverStates => rules_report::CHANNEL,
     RulesReport => rules_report::CHANNEL,

@@ -2,8 +2,8 @@
 
 use super::top::{names, region};
 use super::*;
-use crate::alarm::judge::State;
 use crate::alarm::rule::Rule;
+use crate::alarm::state::State;
 use crate::hard_state::{HardState, Recovered, StoreIdentity};
 use crate::id::{GroupId, StoreId, Voter};
 use crate::keeping::MemoryHistory;

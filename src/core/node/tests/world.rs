@@ -1,7 +1,7 @@
 //! A test harness: nodes, their disks, and the network between them.
 
 use super::*;
-use crate::alarm::post::Notification;
+use crate::alarm::notification::Notification;
 use crate::message::{GossipMessage, QueryMessage};
 use crate::state::entry::KeyedEntry;
 

@@ -354,7 +354,7 @@ impl Alerting {
     }
 
     /// Warnings about ineffective rules, while this gateway leads. Without a leader, only about undelivered alarms.
-    pub(crate) fn flaws(&self) -> Option<&RuleWarnings> {
+    pub(crate) fn warnings(&self) -> Option<&RuleWarnings> {
         self.evaluator.warnings()
     }
 

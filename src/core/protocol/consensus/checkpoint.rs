@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::alarm::judge::Alarms;
+use crate::alarm::state::Alarms;
 use crate::consensus::membership::without_voting;
 use crate::consensus::{AfterWrite, Documents, Fact, Group, Part};
 use crate::cx::Cx;

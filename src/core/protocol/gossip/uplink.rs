@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::post::Marks;
+use crate::alarm::notification::Receipts;
 use crate::cx::Cx;
 use crate::hlc::Hlc;
 use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
@@ -70,7 +70,7 @@ struct Uplink {
 /// The regions for which an entry of `@told` has receipts. These regions wait for the receipts before they send their
 /// next notifications.
 fn regions_with_receipts(replica: &Replica, key: &Key) -> BTreeSet<RegionId> {
-    let marks: Marks = replica.held(key).and_then(|entry| entry.value.read().ok()).unwrap_or_default();
+    let marks: Receipts = replica.held(key).and_then(|entry| entry.value.read().ok()).unwrap_or_default();
     marks.marks.into_iter().chain(marks.unconfirmed).filter_map(|mark| mark.region).collect()
 }
 

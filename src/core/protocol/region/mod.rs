@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::judge::Alarms;
+use crate::alarm::state::Alarms;
 use crate::archive::Archive;
 use crate::consensus::{Contents, Documents, Group, Member, Snapshot};
 use crate::cx::Cx;

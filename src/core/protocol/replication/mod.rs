@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::post::AlarmConfig;
+use crate::alarm::notification::AlarmConfig;
 use crate::consensus::Member;
 use crate::cx::Cx;
 use crate::gossip::Gossip;

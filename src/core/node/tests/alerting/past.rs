@@ -63,7 +63,7 @@ fn a_probe_whose_late_readings_begin_first_is_outvoted_too() {
 
 #[test]
 #[ignore = "long"]
-fn backlogs_do_not_outvote_each_other() {
+fn uploads_do_not_outvote_each_other() {
     for (probes, pause_s) in [(ONE_GATEWAY, 0), (ONE_GATEWAY, 6), (THREE_GATEWAYS, 0), (THREE_GATEWAYS, 6)] {
         let mut fleet = room(probes, [3.0, 3.1, 3.0]);
         for (node, channel) in probes {

@@ -143,7 +143,7 @@ fn notified_around_downtime(
 
 #[test]
 #[ignore = "long"]
-fn an_excursion_of_a_group_counts_from_its_start_in_the_backlog() {
+fn an_excursion_of_a_group_counts_from_its_start_in_the_upload() {
     let rule = Rule { for_ms: 30_000, ..warm_room() };
     // The time between lines, the seconds in which it is too warm, and those in which the alarm is expected.
     let cases = [
@@ -164,7 +164,7 @@ fn an_excursion_of_a_group_counts_from_its_start_in_the_backlog() {
 }
 
 #[test]
-fn a_good_line_in_the_backlog_restarts_the_delay_of_a_group() {
+fn a_good_line_in_the_upload_restarts_the_delay_of_a_group() {
     let rule = Rule { for_ms: 30_000, ..warm_room() };
     for warm_s in [[5..20, 55..80], [5..20, 66..90], [40..63, 66..90]] {
         assert_eq!(notified_around_downtime(SINGLE, rule.clone(), 1, &warm_s), [], "{warm_s:?}");
@@ -175,7 +175,7 @@ fn a_good_line_in_the_backlog_restarts_the_delay_of_a_group() {
 
 #[test]
 #[ignore = "long"]
-fn a_good_line_in_the_backlog_of_a_follower_restarts_the_delay_of_a_group() {
+fn a_good_line_in_the_upload_of_a_follower_restarts_the_delay_of_a_group() {
     let rule = Rule { for_ms: 67_000, ..warm_room() };
     assert_eq!(notified_around_downtime(FLAT, rule.clone(), 1, &[5..20, 68..100]), []);
     let notified = notified_around_downtime(FLAT, rule, 1, &[0..3, 5..100]);
@@ -183,7 +183,7 @@ fn a_good_line_in_the_backlog_of_a_follower_restarts_the_delay_of_a_group() {
 }
 
 #[test]
-fn an_excursion_of_a_group_that_goes_on_is_not_merged_with_an_earlier_one_in_the_backlog() {
+fn an_excursion_of_a_group_that_goes_on_is_not_merged_with_an_earlier_one_in_the_upload() {
     let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 20_000, ..warm_room() });
     fleet.put("gw-1", 1.0);
     fleet.states(70);
@@ -197,7 +197,7 @@ fn an_excursion_of_a_group_that_goes_on_is_not_merged_with_an_earlier_one_in_the
 }
 
 #[test]
-fn a_pending_alarm_of_a_group_without_a_backlog_fires_on_the_first_reading_after_a_start() {
+fn a_pending_alarm_of_a_group_without_an_upload_fires_on_the_first_reading_after_a_start() {
     let mut fleet = Fleet::retaining(SINGLE, Rule { for_ms: 20_000, ..warm_room() });
     fleet.put("gw-1", 1.0);
     fleet.states(30);
@@ -233,7 +233,7 @@ fn late_readings_of_a_group_do_not_shorten_its_delay() {
 }
 
 #[test]
-fn the_backlog_repeats_no_excursion_that_the_leader_has_notified_and_has_the_others() {
+fn the_upload_repeats_no_excursion_that_the_leader_has_notified_and_has_the_others() {
     let [first, second] = [&[(9.0, 50), (1.0, 45)][..], &[(9.0, 35), (1.0, 20)]];
     for (upload, expected) in [([first, &[]], &[None][..]), ([first, second], &[None, Some(Ending::Past)])] {
         let mut fleet = Fleet::retaining(FLAT, Rule { for_ms: 6000, ..warm() });
