@@ -107,6 +107,7 @@ fn imports_of_runtime_gateway_and_command_line_point_down_only() {
 fn modules_never_import_each_other_in_a_cycle() {
     let others = ["values", "fusion", "fusion/params", "core", "core/node", "sim", "sim/cluster", "lab"];
     let others = others.into_iter().chain(["formats", "cli/client", "cli/local", "cli/print", "cli/verbs"]);
+    let others = others.chain(["runtime/storage", "runtime/history", "lab/bench", "lab/bench/convergence"]);
     let gateway = ["api", "config", "connect", "http/auth", "http/routes", "outputs", "sensors", "status"];
     for folder in gateway.map(|folder| format!("gateway/{folder}")).iter().map(String::as_str).chain(others) {
         let cycles = in_cycles(imports(folder));
