@@ -37,7 +37,7 @@ pub struct NodeArgs {
 enum End {
     /// It stays stopped.
     Stopped,
-    /// The process restarts and inherits the API socket. Before that it leaves its cluster, if that `is_superseded`.
+    /// The process restarts and inherits the API socket. With `is_superseded`, it first leaves its old cluster.
     Restart { port: Option<OwnedFd>, is_superseded: bool },
 }
 
@@ -66,7 +66,7 @@ fn environment() -> Result<Vec<(String, String)>, CliError> {
 }
 
 pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
-    let own = Program::own();
+    let program = Program::own();
     process::forget_earlier_children();
 
     let overrides = overrides(&args.set)?;
@@ -106,12 +106,13 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
             {
                 error!(err = %error.message, "cannot leave the cluster that was restored");
             }
-            let error = own.begin_anew(port.as_ref().map(AsFd::as_fd));
+            let error = program.begin_anew(port.as_ref().map(AsFd::as_fd));
             Err(CliError::because("the gateway has ended, and its program cannot be started again", &error))
         }
     }
 }
 
+/// Runs the gateway until a signal stops it, or it has to restart.
 async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySignals) -> Result<End, CliError> {
     let address = OwnAddress::apply(&mut config);
     let mut gateway = Gateway::start(config, None).await.map_err(|error| match error {
@@ -126,6 +127,7 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
     let api = gateway.door();
     let node = gateway.node.clone();
     let mut terminated = std::pin::pin!(signals.terminated());
+    // Completes when a restart is due, with true if the reason is a restore of the cluster.
     let mut restart_needed = std::pin::pin!(async {
         let has_moved = async {
             match &address {
@@ -153,49 +155,50 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
     });
 
     let mut is_leaving = false;
-    let mut restarts = false;
+    let mut will_restart = false;
     let mut is_superseded = false;
     loop {
         tokio::select! {
-                    outcome = gateway.run() => {
-                        return match outcome {
-                            Ok(_) if restarts => {
-                                info!("begins anew");
-                                let port = gateway.port().and_then(|port| port.try_clone_to_owned().ok());
-                                Ok(End::Restart { port, is_superseded })
-                            }
-                            Ok(_) => {
-                                info!("stopped");
-                                Ok(End::Stopped)
-                            }
-                            Err(why) => {
-                                error!(err = %why, "stopped");
-                                Err(CliError::failed(chain(&why)))
-                            }
-                        };
+            outcome = gateway.run() => {
+                return match outcome {
+                    Ok(_) if will_restart => {
+                        info!("begins anew");
+                        let port = gateway.port().and_then(|port| port.try_clone_to_owned().ok());
+                        Ok(End::Restart { port, is_superseded })
                     }
-                    was_restored = &mut restart_needed, if !is_leaving => {
-        is_leaving = true;
-                        restarts = true;
-                        is_superseded = was_restored;
-                        info!("leaving, to restart");
-                        manager.status("begins anew");
-                        gateway.leave().await;
+                    Ok(_) => {
+                        info!("stopped");
+                        Ok(End::Stopped)
                     }
-                    () = signals.reload() => gateway.reload(),
-                    () = &mut terminated => {
-                        terminated.set(signals.terminated());
-                        if is_leaving && !restarts {
-                            return Err(CliError::silent(Kind::Interrupted));
-                        }
-                        info!("leaving; a second signal stops at once");
-                        manager.stopping();
-                        if !is_leaving {
-                            gateway.leave().await;
-                        }
-                        is_leaving = true;
-                        restarts = false;
+                    Err(why) => {
+                        error!(err = %why, "stopped");
+                        Err(CliError::failed(chain(&why)))
                     }
+                };
+            }
+            was_restored = &mut restart_needed, if !is_leaving => {
+                is_leaving = true;
+                will_restart = true;
+                is_superseded = was_restored;
+                info!("leaving, to restart");
+                manager.status("begins anew");
+                gateway.leave().await;
+            }
+            () = signals.reload() => gateway.reload(),
+            () = &mut terminated => {
+                terminated.set(signals.terminated());
+                // During a restart, the first signal only turns it into a stop.
+                if is_leaving && !will_restart {
+                    return Err(CliError::silent(Kind::Interrupted));
                 }
+                info!("leaving; a second signal stops at once");
+                manager.stopping();
+                if !is_leaving {
+                    gateway.leave().await;
+                }
+                is_leaving = true;
+                will_restart = false;
+            }
+        }
     }
 }

@@ -13,7 +13,7 @@ use crate::system::Addr;
 pub enum Notice {
     /// This node belongs to a cluster from now on. `founded` is true for a first voter.
     Joined { cluster: ClusterId, founded: bool },
-    /// This node has left the cluster `ours` that only it had founded, since others have founded `theirs` (T8).
+    /// This node has left the cluster `ours`, which it had founded alone, because others have founded `theirs` (T8).
     LetGo { ours: ClusterId, theirs: ClusterId },
     /// A link to a peer is ready for use.
     PeerUp { link: LinkId, peer: NodeId, addr: Addr },

@@ -112,12 +112,14 @@ impl RestartLeases {
         self.election_timeout * count
     }
 
+    /// Requests, takes or releases the lease of this gateway.
     fn tick_own_lease(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         let now = cx.now.mono;
         let own = lease_of(replication, &self.me);
-        let valid = self.timeouts(EXPIRES_AFTER);
-        self.requests.retain(|(_, at)| now < *at + valid);
+        let lifetime = self.timeouts(EXPIRES_AFTER);
+        self.requests.retain(|(_, at)| now < *at + lifetime);
 
+        // A grant to anybody shows that the queue moves, so the timeouts of our clients begin again.
         let given = region.leader().and_then(|leader| lease_of(replication, leader).given);
         if given.is_some() && given != self.last_grant {
             for (_, since) in &mut self.waiting {
@@ -129,7 +131,7 @@ impl RestartLeases {
             cx.refuse(request, RefusedCommand::NoTurn);
         }
 
-        if self.acquired_at.is_some_and(|acquired_at| now < acquired_at + valid) {
+        if self.acquired_at.is_some_and(|acquired_at| now < acquired_at + lifetime) {
             // This gateway has the lease, and is about to shut down.
             return;
         }
@@ -190,16 +192,16 @@ impl RestartLeases {
             }
         }
 
-        let is_awaited = leader.missing.values().any(|since| now < *since + TURN_MAX);
+        let awaits_offline_gateway = leader.missing.values().any(|since| now < *since + TURN_MAX);
         let is_alone = members.len() == 1;
         let have_earlier_grants_expired = now >= leader.since + self.election_timeout * FIRST_GRANT_AFTER;
-        let may_grant = !is_awaited && (is_alone || have_earlier_grants_expired);
+        let may_grant = !awaits_offline_gateway && (is_alone || have_earlier_grants_expired);
 
         // The remaining voters must form a majority. If they cannot even when all are alive, the order does not matter.
         let alive = voters.iter().filter(|voter| is_alive(&voter.node)).count();
         let leaves_quorum = |node: &NodeId| {
-            let votes = voters.iter().any(|voter| voter.node == *node);
-            alive == voters.len() || 2 * (alive - usize::from(votes)) > voters.len()
+            let is_voter = voters.iter().any(|voter| voter.node == *node);
+            alive == voters.len() || 2 * (alive - usize::from(is_voter)) > voters.len()
         };
 
         let candidates = members.iter().filter(|member| member.alive).map(|member| &member.voter.node);
@@ -207,7 +209,7 @@ impl RestartLeases {
             .filter(|node| may_grant && leaves_quorum(node))
             .filter_map(|node| Some((*node == self.me, node.clone(), lease_of(replication, node).asks?)))
             .collect();
-        // The leader comes last, so that it hands over once.
+        // The flag sorts the leader last, so that it hands over only once.
         candidates.sort();
         let next = candidates.into_iter().next().map(|(_, to, number)| (to, number));
 

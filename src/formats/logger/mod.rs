@@ -168,7 +168,7 @@ pub struct Logger {
     spellings: Lookup<RawCells, Spelling>,
     /// The column or sensor of each channel.
     origins: BTreeMap<Channel, String>,
-    /// It has no columns after the survey.
+    /// The columns that may hold labels. Used by the survey, and empty after it.
     labels: Labels,
     mixed_labels: Option<MixedLabels>,
 }
@@ -274,6 +274,7 @@ impl Logger {
         self.fields(|field| match field {
             Field::Cell { content: Content::Nothing(_), .. } if !is_recording => true,
             Field::Cell { line, time_ms, series, unit, content, quality } => {
+                // Usually only the value differs from the last reading, which is then reused.
                 let last = &mut series.row.reading;
                 match content {
                     Content::Number { value, unit: None, .. }
@@ -315,6 +316,7 @@ impl Logger {
         let (numbers, words): (Vec<usize>, Vec<usize>) =
             differ.partition(|i| cell::is_value(&a[*i]) || cell::is_value(&b[*i]));
 
+        // Names are likelier to identify a sensor than integers are, and a counter is least likely.
         let integers = numbers.into_iter().filter(|i| a[*i].parse::<u64>().is_ok() && b[*i].parse::<u64>().is_ok());
         let mut likely = if words.is_empty() { integers.collect() } else { words };
         likely.sort_by_key(|i| columns::is_count(&names[*i]));
@@ -446,8 +448,10 @@ impl Logger {
         if matches!(self.header.kind, Kind::Logger) {
             self.labels = Labels::new(&self.header, &census);
         }
-        let all = DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
-        self.marks = marks.into_iter().map(|marks| marks.or(all)).collect();
+
+        let of_all_columns =
+            DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
+        self.marks = marks.into_iter().map(|marks| marks.or(of_all_columns)).collect();
         self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {
             None => dates.order().map_err(LoggerError::DateOrder)?,
             order => order,
@@ -458,8 +462,8 @@ impl Logger {
     /// Counts what each column holds and the rows that yield nothing, and detects the order of the rows.
     fn survey(&mut self) -> Result<(), LoggerError> {
         let mut last = None;
-        let mut later = 0u64;
-        let mut earlier = 0u64;
+        let mut steps_forward = 0u64;
+        let mut steps_back = 0u64;
         let mut period_ms = [i64::MAX, i64::MIN];
         let mut is_empty = true;
         let mut skipped = SkippedRows { above_header: self.header.readings_above, ..SkippedRows::default() };
@@ -470,8 +474,8 @@ impl Logger {
             match field {
                 Field::Cell { line, series, content, time_ms, .. } => {
                     if rows.add(line) {
-                        later += u64::from(last.is_some_and(|last| last < time_ms));
-                        earlier += u64::from(last.is_some_and(|last| last > time_ms));
+                        steps_forward += u64::from(last.is_some_and(|last| last < time_ms));
+                        steps_back += u64::from(last.is_some_and(|last| last > time_ms));
                         last = Some(time_ms);
                         period_ms = [period_ms[0].min(time_ms), period_ms[1].max(time_ms)];
                     }
@@ -499,7 +503,7 @@ impl Logger {
         }
         self.skipped = skipped;
         self.period_ms = last.and(Some(period_ms));
-        self.newest_first = earlier > later;
+        self.newest_first = steps_back > steps_forward;
         self.mixed_labels = std::mem::take(&mut self.labels).finish(&self.header.names);
         Ok(())
     }

@@ -14,13 +14,13 @@ pub(super) struct Series {
     pub header: String,
     /// Whether `N` and `E` are points of the compass here.
     pub may_be_direction: bool,
-    /// Whether its cells have turned out to be no readings, so that further passes skip them.
+    /// Whether its cells have turned out not to be readings, so that further passes skip them.
     pub is_left_out: bool,
     numbers: u64,
     switches: u64,
     words: u64,
     /// Why the first text is not a number.
-    odd: Option<String>,
+    text_error: Option<String>,
     /// How many integers are rounded; the first as it is written, and its value.
     rounded: Option<(u64, String, f64)>,
 }
@@ -38,7 +38,7 @@ impl Series {
             numbers: 0,
             switches: 0,
             words: 0,
-            odd: None,
+            text_error: None,
             rounded: None,
         }
     }
@@ -57,7 +57,7 @@ impl Series {
             Content::Nothing(_) => {}
             Content::Text { why, is_word } => {
                 self.words += u64::from(is_word);
-                self.odd.get_or_insert(why);
+                self.text_error.get_or_insert(why);
             }
         }
     }
@@ -75,7 +75,7 @@ impl Series {
 
     /// Why the cells cannot be imported as readings, if so.
     pub(super) fn fault(&self) -> Option<String> {
-        (!self.is_read()).then(|| self.odd.clone().unwrap_or_else(|| "it is empty".to_owned()))
+        (!self.is_read()).then(|| self.text_error.clone().unwrap_or_else(|| "it is empty".to_owned()))
     }
 
     /// What to tell the user, if integers are rounded.

@@ -80,7 +80,7 @@ pub(super) fn check(
             Rules::default()
         }
     };
-    for why in incompatible(node, sources, &rules) {
+    for why in unit_conflicts(node, sources, &rules) {
         f.add(&["fusion", "group"], why);
     }
 
@@ -105,7 +105,7 @@ pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
 
     for (index, group) in r.group.iter().enumerate() {
         for text in &group.nodes {
-            if let Some(character) = impossible(text, |character| NodeId::new(character).is_ok()) {
+            if let Some(character) = impossible_character(text, |character| NodeId::new(character).is_ok()) {
                 let why = format!(
                     "fusion.group {:?}: no gateway has {character:?} in its name, so {text:?} matches none",
                     group.name
@@ -118,7 +118,7 @@ pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
     let is_channel = |character: &str| Channel::new(character).is_ok();
     for (index, rule) in r.sensor.iter().enumerate() {
         let channel = rule.sensors.split_once(':').map_or(rule.sensors.as_str(), |(_, channel)| channel);
-        if let Some(character) = impossible(channel, is_channel) {
+        if let Some(character) = impossible_character(channel, is_channel) {
             let why = format!("fusion.sensor: no channel has {character:?}, so {:?} matches none", rule.sensors);
             f.warn_at(&["fusion", "sensor", &index.to_string(), "sensors"], why);
         }
@@ -135,14 +135,14 @@ pub(super) fn warn(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
     }
 
     for (index, text) in r.exclude.iter().enumerate() {
-        if let Some(character) = impossible(text, is_channel) {
+        if let Some(character) = impossible_character(text, is_channel) {
             let why = format!("fusion.exclude: no channel has {character:?}, so {text:?} excludes none");
             f.warn_at(&["fusion", "exclude", &index.to_string()], why);
         }
     }
 }
 
-/// Warns of derived values whose inputs are no groups of the same file.
+/// Warns of derived values whose inputs are not groups of the same file.
 pub(super) fn warn_of_inputs(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>) {
     // Rejected rules have no groups to look up.
     for (index, rule) in r.derived.iter().enumerate().filter(|(_, rule)| rules.params().derived.contains(rule)) {
@@ -157,7 +157,7 @@ pub(super) fn warn_of_inputs(r: &RawFusion, rules: &Rules, f: &mut Findings<'_>)
 }
 
 /// The first literal character of a glob that `is_allowed` rejects, and that therefore no name can match.
-fn impossible(glob: &str, is_allowed: impl Fn(&str) -> bool) -> Option<char> {
+fn impossible_character(glob: &str, is_allowed: impl Fn(&str) -> bool) -> Option<char> {
     glob.chars().find(|character| !"*?[]!".contains(*character) && !is_allowed(&character.to_string()))
 }
 
@@ -179,7 +179,7 @@ fn position_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
 }
 
 /// Local sources that feed a group in a unit that does not convert to the group's.
-fn incompatible(node: &str, sources: &[SourceConfig], rules: &Rules) -> Vec<String> {
+fn unit_conflicts(node: &str, sources: &[SourceConfig], rules: &Rules) -> Vec<String> {
     let Ok(node) = NodeId::new(node) else { return Vec::new() };
     let mut found = Vec::new();
     for source in sources {

@@ -137,6 +137,7 @@ impl RawHierarchy {
         }
         check_election("hierarchy", self.election_timeout, self.heartbeat_interval, f);
         check_silence("hierarchy", self.silence_max, self.keepalive_interval, f);
+
         let least = self.election_timeout;
         let most = self.election_timeout_max;
         if most.0 < least.0.saturating_add(least.0 / 10) || most.0 > least.0.saturating_mul(4) {

@@ -27,9 +27,14 @@ pub(super) async fn json(request: Request, next: Next) -> Response {
     let (mut head, body) = answer.into_parts();
     let is_json = head.headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
     let is_plain = !head.headers.contains_key(CONTENT_ENCODING) && !head.headers.contains_key(ETAG);
-    let Some(length) = body.size_hint().exact().filter(|bytes| *bytes >= BYTES_MIN && is_json && is_plain) else {
+    if !is_json || !is_plain {
+        return Response::from_parts(head, body);
+    }
+    let Some(length) = body.size_hint().exact().filter(|bytes| *bytes >= BYTES_MIN) else {
         return Response::from_parts(head, body);
     };
+
+    // Caches need this on the uncompressed variant too.
     head.headers.append(VARY, HeaderValue::from_static("accept-encoding"));
     if !is_wanted {
         return Response::from_parts(head, body);

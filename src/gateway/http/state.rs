@@ -37,10 +37,10 @@ use sensorctl_runtime::runner::NodeHandle;
 
 const HISTORY_QUERIES_MAX: usize = 256;
 
-/// Interval for polling for changes to record.
+/// Interval at which changes of the roster and uses of tokens are recorded.
 const RECORDS_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What the handlers share. Each request clones it many times over, so that is cheap.
+/// What the handlers share. Cheap to clone, since each request clones it many times.
 #[derive(Clone)]
 pub struct Api(Arc<Parts>);
 
@@ -63,9 +63,11 @@ pub struct Parts {
     pub(super) links: Arc<Links>,
     pub(super) tls: Arc<Tls>,
     pub(super) past: ChartCache,
-    /// What sites have last answered, and when charts may next be computed across a metered uplink.
+    /// The alarms that each site has last answered with.
     pub(super) site_alarms: RegionCache<AlarmList>,
+    /// The rooms that each site has last answered with.
     pub(super) site_rooms: RegionCache<Overview>,
+    /// When charts may next be computed across a metered uplink.
     pub(super) metered_charts: Throttle,
     /// Permits for the history queries in flight. A query of a whole fleet takes one at each gateway that it asks.
     pub(super) history_queries: Arc<Semaphore>,

@@ -42,13 +42,14 @@ impl Nats {
         Ok(Self { config, servers, name, link: Mutex::default(), has_stream: AtomicBool::new(false) })
     }
 
-    /// Returns an open connection.
+    /// Returns the `old` connection if it still answers, or else a new one.
     async fn link(&self, old: Option<Link>) -> Result<Link, ConnectError> {
         if let Some(mut link) = old
             && link.ping().await.is_ok()
         {
             return Ok(link);
         }
+
         let file = Some(&self.config.credentials_file).filter(|file| !file.is_empty());
         let credentials = file.map(|file| SecretFormat::Whole.read(file)).transpose()?;
         Link::open_any(&self.servers, &Login::from_config(&self.config)?, credentials.as_deref(), &self.name).await
@@ -60,6 +61,7 @@ impl Nats {
             Ok(link) => link,
             Err(error) => return Outcome::RetryLater(error.to_string().into()),
         };
+
         link.streams = match (self.config.stream, self.has_stream.load(Ordering::Relaxed)) {
             (Some(false), _) => Streams::Ignored,
             (Some(true), _) | (None, true) => Streams::Expected,
@@ -69,10 +71,12 @@ impl Nats {
         if link.streams == Streams::Expected {
             self.expect_acks();
         }
+
         let refused = match published {
             Ok(refused) => refused,
             Err(PublishError::Later(why, _) | PublishError::Refused(why)) => return Outcome::RetryLater(why.into()),
         };
+
         // A mere connectivity test does not keep the connection.
         *current = (!points.is_empty()).then_some(link);
         refused.first().map_or(Outcome::Accepted, |why| Outcome::PartlyAccepted(refused.len(), why.clone()))
@@ -93,7 +97,7 @@ impl Output for Nats {
     }
 }
 
-/// Where a server is.
+/// Parses the URL of a server.
 fn server(url: &str, ca_file: &str) -> Option<Server> {
     let url: Url = url.parse().ok()?;
     Some(Server {
@@ -107,12 +111,15 @@ fn server(url: &str, ca_file: &str) -> Option<Server> {
 /// The message for a point; `None` if its estimate no longer exists.
 fn message(point: &Point) -> Option<Message> {
     point.quality.number()?;
+
     let labels = point.labels.iter().map(|(name, value)| ((*name).to_owned(), json!(value)));
     let mut fields: Map<String, Value> = labels.collect();
     fields.insert("time".to_owned(), json!(rfc3339(point.at)));
     fields.insert("value".to_owned(), json!(point.value.number()));
-    // Two readings of one moment are two messages.
+
+    // The id includes the value, so that a stream keeps two different readings of one moment.
     let id = Hash::of(format!("{:?} {fields:?}", point.what).as_bytes()).to_string();
+
     fields.insert("sigma".to_owned(), json!(point.sigma.number()));
     fields.insert("quality".to_owned(), json!(point.word.as_str()));
     fields.extend(point.calibrated.number().map(|value| ("calibrated".to_owned(), json!(value))));
@@ -127,13 +134,13 @@ fn message(point: &Point) -> Option<Message> {
 /// `sensorctl.<cluster>.reading.<region>.<gateway>.<channel>`. Only the last name may span several subject tokens, so
 /// the others have fixed positions for wildcards.
 fn subject(point: &Point) -> String {
-    let (what, of, last) = match point.what {
+    let (kind, owner_label, last_label) = match point.what {
         PointKind::Estimate => ("estimate", "group", "quantity"),
         PointKind::Reading => ("reading", "node", "channel"),
     };
-    let [cluster, region, of] = ["cluster", "region", of].map(|name| token(point.label(name)));
-    let last: Vec<String> = point.label(last).split('/').map(token).collect();
-    format!("sensorctl.{cluster}.{what}.{region}.{of}.{}", last.join("."))
+    let [cluster, region, owner] = ["cluster", "region", owner_label].map(|name| token(point.label(name)));
+    let last: Vec<String> = point.label(last_label).split('/').map(token).collect();
+    format!("sensorctl.{cluster}.{kind}.{region}.{owner}.{}", last.join("."))
 }
 
 /// Escapes a name for use as one token of a NATS subject.

@@ -4,7 +4,7 @@
 //! and own entries. A store keeps its layout until the operator finishes the upgrade, so that the version that created
 //! it can still open it.
 
-use std::fs::{self};
+use std::fs;
 use std::io;
 use std::path::Path;
 
@@ -51,7 +51,7 @@ impl Storage {
 
         match self.meta(dir, tables::JOURNAL)? {
             Some(round) => writing.journal = Some(self.replay_journal(dir, round, depth)?),
-            // The layout file is written after the commit that begins the journal. So redb has fallen back behind that commit.
+            // The layout file is written only after the commit that begins the journal, so redb has lost that commit.
             None if read_layout(dir).is_some_and(|recorded| recorded > PLAIN) => {
                 return Err(OpenFailure::Corrupt(JournalError::StoreIsOlder.to_string()));
             }
@@ -62,12 +62,14 @@ impl Storage {
         write_layout(dir, writing.layout).map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
     }
 
+    /// Reads a value of the metadata table.
     fn meta<T: DeserializeOwned>(&self, dir: &Path, name: &str) -> Result<Option<T>, OpenFailure> {
         let read = || Ok::<_, redb::Error>(self.db().begin_read()?.open_table(tables::META)?.get(name)?);
         let stored = read().map_err(|error| open_failure(dir, error))?;
         Ok(stored.map(|stored| unseal(name, stored.value())).transpose()?)
     }
 
+    /// Applies the changes in the journal to the database, and returns the restarted journal.
     fn replay_journal(&self, dir: &Path, round: u64, depth: Depth) -> Result<Journal, OpenFailure> {
         // An older version leaves this value as it is when it begins a round.
         let recorded: Option<(u64, u64)> = self.meta(dir, tables::JOURNAL_LEN)?;

@@ -25,7 +25,7 @@ use sensorctl_core::id::{Channel, Hash, NodeId, Voter};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::roster::Roster;
 use sensorctl_core::series;
-use sensorctl_core::series::{Header, Kind as Sort};
+use sensorctl_core::series::{Header, Kind as BlockKind};
 use sensorctl_core::system::CORRECTION;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
@@ -176,6 +176,7 @@ impl Selection {
         header.from < self.until && header.to >= self.since
     }
 
+    /// Whether a sensor is selected. Records a match in `has_matched`.
     fn names(&self, node: &NodeId, channel: &Channel) -> bool {
         let region = self.regions.get(node.as_str()).unwrap_or(&self.home);
         let written = channel.written();
@@ -220,15 +221,17 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
     };
     verified.checkpoint = verify_region(cx, &client, None, &wanted, &mut verified).await?;
 
+    // Then the other regions that the pattern can match.
     let home = wanted.home.clone();
-    let only = wanted.pattern.only_node().and_then(|node| wanted.regions.get(node)).cloned();
+    let only_region = wanted.pattern.only_node().and_then(|node| wanted.regions.get(node)).cloned();
     for region in status.regions.iter().map(|region| &region.id).filter(|region| **region != home) {
-        if !wanted.pattern.matches_region(region) || only.as_ref().is_some_and(|only| only != region) {
+        if !wanted.pattern.matches_region(region) || only_region.as_ref().is_some_and(|only| only != region) {
             continue;
         }
         wanted.home.clone_from(region);
         match verify_region(cx, &client.of_region(&status, region), Some(region), &wanted, &mut verified).await {
             Err(error) if error.kind == Kind::Unreachable => {
+                // A region that was closed before the period is not missed.
                 let closed = region.parse().ok().and_then(|region| roster.closed_since(&region));
                 if closed.is_none_or(|closed| wanted.since < closed) {
                     verified.silent.push(Gap::Region(region).to_string());
@@ -297,6 +300,7 @@ async fn verify_region(
             .hint("`sensorctl checkpoint verify --node` asks another gateway for its ledger")
     })?;
 
+    // Collect the chains that are stored, and those that checkpoints reference.
     let mut chains: BTreeMap<Voter, BlockIds> = BTreeMap::new();
     for chain in found.chains {
         chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
@@ -316,6 +320,7 @@ async fn verify_region(
         ids.entry(chain.number).or_default().push((chain.id, by));
     }
 
+    // Prove the blocks of each chain, and keep their payloads for the search for replaced readings.
     let mut payloads = BTreeMap::<&NodeId, Vec<Payload>>::new();
     for (chain, references) in &chains {
         if !stored.contains(chain) {
@@ -324,7 +329,7 @@ async fn verify_region(
         }
         match headers(client, chain).await {
             Ok(headers) => {
-                let raw = headers.iter().filter(|header| header.kind == Sort::Raw && wanted.overlaps(header));
+                let raw = headers.iter().filter(|header| header.kind == BlockKind::Raw && wanted.overlaps(header));
                 payloads.entry(&chain.node).or_default().extend(raw.map(Payload::block));
                 let proof = prove(chain, headers, references);
                 let row = check(client, wanted, chain, proof, verified).await?;
@@ -389,6 +394,7 @@ pub(crate) async fn payload_of(client: &Client, chain: &Voter, number: u64) -> R
     client.get_unless_pruned(&endpoints::BLOCK.at(&chain.node).at(chain.store).at(number), TIMEOUT).await
 }
 
+/// All block headers of a chain, fetched page by page.
 pub(crate) async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header>, CliError> {
     let mut headers = Vec::new();
     let mut after = Some(0);
@@ -414,7 +420,7 @@ async fn check(
     let (blocks, others): (Vec<_>, Vec<_>) = proof.blocks.into_iter().partition(|(header, _)| wanted.overlaps(header));
 
     // A correction is recorded when it is made, which is after the period that it corrects.
-    for (header, _) in others.iter().filter(|(header, _)| header.kind == Sort::Raw && header.to >= wanted.since) {
+    for (header, _) in others.iter().filter(|(header, _)| header.kind == BlockKind::Raw && header.to >= wanted.since) {
         let payload = payload_of(client, chain, header.number).await?;
         listed.extend(payload.iter().filter(|payload| header.holds(payload)).flat_map(|payload| corrections(payload)));
     }
@@ -428,7 +434,7 @@ async fn check(
     for (done, (header, by)) in (1..).zip(blocks) {
         progress.show(&format!("verifying {} {} {done} of {all}", chain.node, bar(done, all)));
         let Some(payload) = payload_of(client, chain, header.number).await? else {
-            row.headers_only += u64::from(header.kind == Sort::Raw);
+            row.headers_only += u64::from(header.kind == BlockKind::Raw);
             continue;
         };
         if !header.holds(&payload) {
@@ -439,7 +445,7 @@ async fn check(
             ));
             continue;
         }
-        if header.kind != Sort::Raw {
+        if header.kind != BlockKind::Raw {
             continue;
         }
 

@@ -13,10 +13,10 @@ use crate::verbs::status::fleet;
 use sensorctl_gateway::api::model::{NodeStatus, RegionStatus, Status};
 use sensorctl_gateway::text::{and_more, counted};
 
-/// Maximum faulty sensors listed; `sensorctl sensors` lists all of a gateway.
-const FAULTS_LISTED: usize = 8;
+/// Maximum names in a note about faulty sensors, rejected sensors or alarms.
+const NAMES_LISTED: usize = 8;
 /// Maximum gateways listed per region. Larger regions list only the leader and gateways with problems.
-const LISTED: usize = 12;
+const GATEWAYS_LISTED: usize = 12;
 /// Maximum neighbours listed; `-o json` lists all.
 const NEIGHBOURS_LISTED: usize = 8;
 
@@ -113,9 +113,10 @@ fn rejected(status: &Status) -> Option<String> {
     Some(format!("{count} rejected: {}; see `sensorctl fuse --explain`", first_of(&status.rejected)))
 }
 
+/// The first few names, with an ellipsis if there are more.
 fn first_of(names: &[String]) -> String {
-    let more = if names.len() > FAULTS_LISTED { ", …" } else { "" };
-    format!("{}{more}", names[..names.len().min(FAULTS_LISTED)].join(", "))
+    let more = if names.len() > NAMES_LISTED { ", …" } else { "" };
+    format!("{}{more}", names[..names.len().min(NAMES_LISTED)].join(", "))
 }
 
 fn faults(status: &Status) -> Option<String> {
@@ -139,7 +140,7 @@ fn tree(status: &Status, wide: bool) -> String {
 
         let mut listed: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region.id).collect();
         let all = listed.len();
-        if !wide && all > LISTED {
+        if !wide && all > GATEWAYS_LISTED {
             listed.retain(|node| Some(&node.id) == region.leader.as_ref() || !node.is_alive());
         }
         for line in table(status, listed.iter().copied(), wide).lines() {
@@ -151,6 +152,7 @@ fn tree(status: &Status, wide: bool) -> String {
         let _ = writeln!(text);
     }
 
+    // Gateways that claim a region which the cluster does not have.
     let mut others: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
     others.retain(|region| status.regions.iter().all(|known| known.id != *region));
     for region in others {
@@ -189,7 +191,7 @@ fn region_heading(region: &RegionStatus, is_asked_at_site: bool, wide: bool) -> 
     )
 }
 
-/// The leader, since when it leads, and the progress of consensus and repair.
+/// The first lines: the cluster and its leader, the newest checkpoint and the versions, and the extent of the history.
 fn summary(status: &Status, wide: bool) -> String {
     let id = status.cluster.id.as_ref().map_or_else(|| "not formed yet".to_owned(), |id| short(id).to_owned());
     let hierarchical = status.mode == "hierarchical";
@@ -209,9 +211,9 @@ fn summary(status: &Status, wide: bool) -> String {
         status.nodes.iter().map(|node| node.version.as_str()).filter(|version| !version.is_empty()).collect();
     let version =
         (!versions.is_empty()).then(|| format!("version {}", printable(&Vec::from_iter(versions).join(" and "))));
-    let second: Vec<String> = checkpoint.into_iter().chain(converged).chain(version).collect();
-    if !second.is_empty() {
-        let _ = write!(text, "\n{}", second.join(", "));
+    let second_line: Vec<String> = checkpoint.into_iter().chain(converged).chain(version).collect();
+    if !second_line.is_empty() {
+        let _ = write!(text, "\n{}", second_line.join(", "));
     }
 
     if let Some(history) = &status.history

@@ -22,7 +22,7 @@ impl Alarms {
     pub(super) fn backlogs(&self) -> BTreeMap<BacklogKey<'_>, Vec<&Alarm>> {
         let mut backlogs = BTreeMap::<_, Vec<&Alarm>>::new();
         for alarm in self.alarms.iter().filter(|alarm| alarm.number.is_some()) {
-            // The end of a silenced alarm is still sent.
+            // A silence holds back an alarm only while it is active. Its end is still sent.
             if alarm.silenced && alarm.is_on() {
                 continue;
             }

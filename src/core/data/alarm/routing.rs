@@ -123,10 +123,12 @@ fn update_escalation(alarm: &mut Alarm, rule: &Rule, now: Wall) -> bool {
         return false;
     }
     if !alarm.is_firing() {
+        // An alarm that has ended escalates only if a failing receiver has never heard of it.
         return undelivered(alarm, now).any(|(_, delivery)| delivery.news == 0);
     }
 
     let from_now = rule.escalate_after_ms.map(|after| now + Duration::from_millis(after));
+    // A running timer is kept, but never ends later than a new one would.
     alarm.escalates = alarm.escalates.or(from_now).min(from_now);
     let is_nobody_on_duty = alarm.told.is_empty();
     is_nobody_on_duty || alarm.escalates.is_some_and(|at| at <= now) || undelivered(alarm, now).next().is_some()

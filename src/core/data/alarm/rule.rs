@@ -262,6 +262,7 @@ impl Rule {
         Ok(())
     }
 
+    /// Checks the number and the length of names and patterns.
     fn check_texts(&self) -> Result<(), RuleError> {
         if self.name.trim().is_empty() {
             return Err(refuse("name", "is missing; people will see it when the alarm rings"));
@@ -432,6 +433,7 @@ impl Checked {
         match &*self.selector {
             Selector::Sensors(pattern) => pattern.matches(region.as_str(), key.origin.as_str(), &key.channel.written()),
             Selector::Groups(names) => {
+                // Any sensor counts if the rule may watch a derived value, or the group that is named after the region.
                 fusion.params().derived.iter().any(|rule| names.matches(&rule.name))
                     || names.one.as_deref().map_or(fusion.has_derived_placeholders(), |name| fusion.is_derived(name))
                     || names.one.as_deref() == Some(region.as_str())

@@ -19,8 +19,9 @@ use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::{Mono, Now};
 
-/// The parts of an entry that the log may fill, and the ended episodes with it. The rest is for the open ones.
+/// The part of an entry that the log may fill.
 const LOG_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;
+/// The part that the log and the other ended episodes may fill together. The rest is for ongoing episodes.
 const ENDED_BYTES_MAX: usize = VALUE_BYTES_MAX * 3 / 4;
 /// Room for the names of an entry's fields.
 const FRAME_BYTES: usize = 384;
@@ -33,13 +34,15 @@ const REFRESHED_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Listing {
-    /// The records by their ids. That of a start has its own id as `start`.
+    /// The records by their ids. The record of a start has its own id in `start`.
     log: BTreeMap<u64, Episode>,
+    /// The highest id given out so far.
     last: u64,
     /// Ended episodes without room in the log.
     waiting: Vec<Episode>,
     /// The episodes that this gateway's branch has delivered.
     pub delivered: BTreeSet<(u64, NodeId)>,
+    /// The entry as it was last published.
     published: EpisodeList,
     published_at: Mono,
     /// Whether the disk has to get the entry at the next tick, and not only with the next readings.
@@ -85,6 +88,7 @@ impl Listing {
             self.drop_delivered(inputs, finder);
         }
 
+        // Move the waiting episodes into the log, as far as they fit with the longest possible id.
         let mut room = Room(LOG_BYTES_MAX.saturating_sub(Value::of(&Vec::from_iter(&self.log)).as_str().len()));
         let mut next_id = || {
             self.last = now.wall.as_millis().max(self.last.max(adopted).saturating_add(1));
@@ -104,7 +108,7 @@ impl Listing {
         }
     }
 
-    /// The next leader would send again what a minority has delivered.
+    /// Drops the ended episodes that a minority has delivered. The next leader would send them again.
     fn drop_delivered(&mut self, inputs: &Inputs<'_>, finder: &Finder) {
         let sent = inputs.replica.system_values::<EpisodeList>().flat_map(|(_, list)| list.sent);
         let mut done: BTreeSet<u64> = sent.filter(|(_, node)| node == inputs.me()).map(|(id, _)| id).collect();
@@ -141,7 +145,7 @@ impl Listing {
 
     fn publish(&mut self, now: Mono, entry: EpisodeList, facts: &mut Vec<Fact>) {
         let before = &self.published;
-        // The start of an episode too: a checkpoint may store its readings, and they are not checked again after a crash.
+        // A new episode is urgent too: a checkpoint may store its readings, and nobody checks them after a crash.
         let has_more = entry.open.len() > before.open.len() || entry.ongoing.len() > before.ongoing.len();
         self.is_urgent |= entry.last != before.last || has_more || entry.interrupts(before);
 
@@ -150,7 +154,7 @@ impl Listing {
         self.published_at = now;
     }
 
-    /// What fits into the entry: first the log, then the ended episodes outside it, then the open ones.
+    /// What fits into the entry: first the log, then the ended episodes outside it, then the ongoing ones.
     fn entry(&self, finder: &Finder) -> EpisodeList {
         let mut room = Room(ENDED_BYTES_MAX);
         // A log that was restored from two entries may be too long for one.
@@ -161,7 +165,7 @@ impl Listing {
         let open = std::iter::from_fn(|| unlisted.next_if(|episode| room.take(episode)));
         let mut open: Vec<Episode> = open.cloned().collect();
 
-        // Those that have not fit are only counted.
+        // The rest of the entry is available from here on. Ended episodes that did not fit are only counted.
         room.0 += VALUE_BYTES_MAX - ENDED_BYTES_MAX - FRAME_BYTES;
         open.extend(room.fill(overflows(unlisted.filter(|episode| episode.start.is_none())).values()));
 

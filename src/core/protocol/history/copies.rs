@@ -33,6 +33,7 @@ pub(super) struct Copy {
     covered: TailPosition,
     /// For all incarnations before this one, the gateway has reported what it recovered.
     settled: Hlc,
+    /// The earliest time for the next request to its gateway.
     ask_due: Mono,
     /// No segment of its incarnation is missing up to this one.
     contiguous: TailPosition,
@@ -40,6 +41,7 @@ pub(super) struct Copy {
     is_whole: bool,
     /// True if it was found on disk, and its gateway has sent nothing since.
     is_recovered: bool,
+    /// The segments that are not on disk yet.
     unwritten: BTreeSet<TailPosition>,
     /// The newest block known to cover no further segments of this copy.
     compared: u64,
@@ -97,7 +99,9 @@ impl Copy {
 
     /// The last segment before the first gap in this incarnation. `before` is the last one of earlier incarnations.
     fn gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
-        if before.life < incarnation && before > self.covered && !self.pieces.contains_key(&before) {
+        let lacks_earlier_end =
+            before.life < incarnation && before > self.covered && !self.pieces.contains_key(&before);
+        if lacks_earlier_end {
             return Some(self.covered);
         }
 
@@ -201,7 +205,7 @@ impl History {
         !self.reconnected.contains(node) && self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_whole)
     }
 
-    /// A gateway sends segments of its tail.
+    /// Stores segments that a gateway sends of its own tail, asks for missing ones, and confirms them if it wants that.
     pub(super) fn on_tail(&mut self, cx: &mut Cx<'_>, from: &NodeId, tail: HistoryTail) {
         let HistoryTail { chain, before, pieces, confirm, last: is_last } = tail;
         if chain.node != *from || chain == self.me {
@@ -233,6 +237,7 @@ impl History {
             self.synced.remove(from);
         }
 
+        // Ask for what follows the first gap.
         if copy.ask_due <= cx.now.mono
             && let Some(after) = gap
         {
@@ -330,11 +335,11 @@ impl History {
     /// Adopts the copies of lost stores and long-gone gateways: this node must store what their blocks lack. Right
     /// after a start it is not yet known which are gone.
     pub(super) fn review_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
-        let is_young = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
+        let is_starting = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
         let lost = self.copies.iter().filter(|(chain, copy)| {
             // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
             let is_present = self.steady.has(&chain.node) || self.is_guest(&chain.node);
-            let is_sure = !copy.is_recovered || !is_young || is_present;
+            let is_sure = !copy.is_recovered || !is_starting || is_present;
             self.has_begun && is_lost(chain) && is_sure
         });
 

@@ -19,8 +19,8 @@ impl Tracker {
     /// Whether a named entry of a list has channels.
     pub(crate) fn has_entry(&self, entry: &Channel) -> bool {
         let later = self.known.range(entry.clone()..);
-        let mut near = later.take_while(|(channel, _)| channel.as_str().starts_with(entry.as_str()));
-        near.any(|(channel, known)| known.shape.is_empty() && is_within(channel.as_str(), entry.as_str()))
+        let mut with_prefix = later.take_while(|(channel, _)| channel.as_str().starts_with(entry.as_str()));
+        with_prefix.any(|(channel, known)| known.shape.is_empty() && is_within(channel.as_str(), entry.as_str()))
     }
 
     /// A value's channel, with a digest added if the name belongs to another sensor.
@@ -31,6 +31,7 @@ impl Tracker {
             return channel.clone();
         }
 
+        // Conflicts within this source: the first two rows of the table.
         let mut channel = value.channel.clone();
         if let Some(owner) = self.known.get(&channel).filter(|owner| owner.key.as_ref() != Some(&value.key)) {
             let other = beside(&channel, &value.key);
@@ -52,6 +53,7 @@ impl Tracker {
             return channel;
         }
 
+        // Conflicts with other sources: the last two rows.
         let disambiguated = beside(&channel, &format!("{}:{}", self.claims.source, value.key));
         if !self.known.contains_key(&disambiguated)
             && self.claims.claim(&channel, value.reading.device.as_ref(), Some(&value.key))

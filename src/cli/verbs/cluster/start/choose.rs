@@ -11,13 +11,13 @@ use sensorctl_gateway::config::{ClusterConfig, ConfigError};
 
 /// The configuration that the options ask for.
 pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
-    let is_selected = cx.context_option().is_some() || !args.describes_cluster();
-    let name = if args.name.is_none() && is_selected { cx.selected_name()? } else { args.name.clone() };
+    let uses_selected_cluster = cx.context_option().is_some() || !args.describes_cluster();
+    let name = if args.name.is_none() && uses_selected_cluster { cx.selected_name()? } else { args.name.clone() };
 
     let mut config = match (&args.config, &name) {
         (Some(path), _) => ClusterConfig::load(path).map_err(|error| config_error(&error))?,
         (None, _) if args.demo => parse(include_str!("../../../configs/demo.toml"), "configs/demo.toml")?,
-        (None, _) if args.nodes.or(args.regions).is_some() => shape(args.nodes, args.regions),
+        (None, _) if args.nodes.or(args.regions).is_some() => of_size(args.nodes, args.regions),
         (None, Some(name)) if !args.flat && cx.home.clusters().contains(name) => {
             files::config_of(&cx.home.cluster(name)?)?
         }
@@ -43,10 +43,12 @@ pub(super) fn make_current(cx: &Context, cluster: &LocalCluster, is_demo: bool) 
     let name = &cluster.name;
     let is_demo = is_demo || (name == "demo" && !cluster.is_part_of_fleet());
     let contexts = cx.home.contexts()?;
+
     if let Some(before) = cx.home.selected_cluster(None).ok().filter(|before| before != name) {
         let is_real = contexts.remote.contains_key(&before)
             || cx.home.cluster(&before).is_ok_and(|cluster| cluster.is_part_of_fleet());
-        if (is_demo && is_real) || cx.context_option() == Some(name.as_str()) {
+        let is_for_one_command = cx.context_option() == Some(name.as_str());
+        if (is_demo && is_real) || is_for_one_command {
             print_note(&format!("{before} stays the current cluster; add `--context {name}` to query {name}"));
             return cx.home.make_current(&before);
         }
@@ -66,7 +68,8 @@ fn show_global_checkpoints(cx: &Context, config: &mut ClusterConfig) {
     }
 }
 
-fn shape(nodes: Option<u16>, regions: Option<u16>) -> ClusterConfig {
+/// A cluster of the given size. `nodes` is the number of gateways in each region.
+fn of_size(nodes: Option<u16>, regions: Option<u16>) -> ClusterConfig {
     let each = usize::from(nodes.unwrap_or(3));
     match regions {
         None | Some(1) => ClusterConfig::flat(&format!("flat-{each}"), each),

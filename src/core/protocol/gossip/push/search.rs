@@ -101,9 +101,9 @@ impl Push {
     pub(super) fn on_request(&mut self, now: Mono, link: LinkId, number: u32) {
         let origin = &mut self.origins[number as usize];
         origin.faster_link = origin.faster_link.filter(|faster_link| *faster_link != link);
-        let had_asked = origin.requested.len();
+        let was_searching = !origin.requested.is_empty();
         origin.requested.retain(|requested| *requested != link);
-        let was_last_candidate = had_asked > 0 && origin.requested.is_empty();
+        let was_last_candidate = was_searching && origin.requested.is_empty();
         let was_parent = origin.parent == Some(link);
 
         if was_last_candidate || was_parent {
