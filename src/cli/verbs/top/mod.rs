@@ -83,32 +83,32 @@ async fn show(
 
     loop {
         tokio::select! {
-                    key = keys.recv() => match key {
-                        Some(key) if top.on_key(key) => {}
-                        _ => return Ok(()),
-                    },
-                    event = next(&mut events) => match event {
-                        Ok(WatchEvent::Reading(row)) if selection.includes_reading(&row) => top.on_reading(*row),
-                        Ok(WatchEvent::Reading(_)) => {}
-                        // Nothing to do: the status on the same screen already shows the unreachable region.
-                        Ok(WatchEvent::Unreachable(_)) => {}
-                        Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
-                        Err(_) => events = None,
-                    },
-                    _ = poll_timer.tick() => {
-                        let fuse = endpoints::FUSE;
-        let (status, estimates) = tokio::join!(status::ask_in_full(client), client.get(&fuse, FUSE_TIMEOUT));
-                        top.on_status(status);
-                        top.on_estimates(estimates.map_or_else(|_| Vec::new(), |all: Estimates| all.estimates));
-                        if events.is_none() {
-                            events = Events::open(client, &selection.pattern, true).await.ok();
-                        }
-                    }
-                    _ = seconds.tick() => top.on_second(),
-                    _ = frames.tick() => {
-                        screen.draw(|frame| top.draw(frame))?;
-                    }
+            key = keys.recv() => match key {
+                Some(key) if top.on_key(key) => {}
+                _ => return Ok(()),
+            },
+            event = next(&mut events) => match event {
+                Ok(WatchEvent::Reading(row)) if selection.includes_reading(&row) => top.on_reading(*row),
+                Ok(WatchEvent::Reading(_)) => {}
+                // Nothing to do: the status on the same screen already shows the unreachable region.
+                Ok(WatchEvent::Unreachable(_)) => {}
+                Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
+                Err(_) => events = None,
+            },
+            _ = poll_timer.tick() => {
+                let fuse = endpoints::FUSE;
+                let (status, estimates) = tokio::join!(status::ask_in_full(client), client.get(&fuse, FUSE_TIMEOUT));
+                top.on_status(status);
+                top.on_estimates(estimates.map_or_else(|_| Vec::new(), |all: Estimates| all.estimates));
+                if events.is_none() {
+                    events = Events::open(client, &selection.pattern, true).await.ok();
                 }
+            }
+            _ = seconds.tick() => top.on_second(),
+            _ = frames.tick() => {
+                screen.draw(|frame| top.draw(frame))?;
+            }
+        }
     }
 }
 

@@ -49,9 +49,9 @@ pub(super) async fn run(
     let shared = SharedProcess { net: MemoryNet::beside_tcp(), depth };
 
     let mut gateways = tokio::select! {
-    gateways = start_all(cluster, config, &shared) => gateways?,
-            () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
-        };
+        gateways = start_all(cluster, config, &shared) => gateways?,
+        () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
+    };
     let status = tokio::select! {
         status = wait::settled(cluster, || None) => status?,
         () = terminated() => return Err(CliError::silent(Kind::Interrupted)),
