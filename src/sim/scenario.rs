@@ -48,7 +48,7 @@ pub struct Scenario {
     pub begins_open: bool,
     /// The last region may lose any number of disks, and an operator has the top recover it.
     pub recovery: bool,
-    /// A fleet that runs for days: the first region is the hub, regions after the second have one gateway, and faults last long.
+    /// A fleet that runs for days: the first region is the hub, most seeds draw the kinds of site, and faults last long.
     #[doc(hidden)]
     pub week: bool,
     /// A site that runs for months, with histories that are full, gateways that stay off, corrections and restores.
@@ -240,12 +240,12 @@ pub enum ScenarioError {
 }
 
 impl Scenario {
-    /// Number of gateways at the start.
+    /// Number of gateways at the start. Most seeds of `week` draw another number.
     pub fn nodes(&self) -> usize {
         (1..=self.regions).map(|region| self.region_size(region)).sum()
     }
 
-    /// Number of gateways at the start in a region, counted from 1.
+    /// Number of gateways at the start in a region, counted from 1, unless the seed draws it.
     pub(crate) fn region_size(&self, region: usize) -> usize {
         if self.week && region > 2 { 1 } else { self.voters + self.observers }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::cluster::layout::OUTPOST_SUFFIX;
 use crate::cluster::state::{Cluster, Entry, Phase, key_of};
 use crate::queue::SimEvent;
 use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
@@ -26,10 +27,11 @@ impl Cluster {
         }
 
         let mut roster: Vec<Change> = Vec::new();
-        for member in &self.members {
+        for (m, member) in self.members.iter().enumerate() {
             // The tokens of a fleet's sites name their regions.
             let region = self.plan.scenario.week.then(|| member.params.region.clone());
-            let grant = Grant::Gateway(Assignment { node: member.id.clone(), region });
+            let assignment = Assignment { node: member.id.clone(), region };
+            let grant = if self.is_outpost(m) { Grant::Outpost(assignment) } else { Grant::Gateway(assignment) };
             roster.push((member.key, Line::new(grant, &member.id, Wall::default())));
         }
 
@@ -233,10 +235,11 @@ impl Cluster {
         !self.roster_of(m).is_outpost(&self.members[m].key)
     }
 
-    /// Every second gateway that joins later is an outpost.
-    fn is_outpost(&self, m: usize) -> bool {
-        let number = self.members[m].id.as_str().strip_prefix("new-").and_then(|number| number.parse::<usize>().ok());
-        number.is_some_and(|number| number % 2 == 1)
+    /// Besides the outposts of the layout, every second gateway that joins later is one.
+    pub(super) fn is_outpost(&self, m: usize) -> bool {
+        let name = self.members[m].id.as_str();
+        let number = name.strip_prefix("new-").and_then(|number| number.parse::<usize>().ok());
+        name.ends_with(OUTPOST_SUFFIX) || number.is_some_and(|number| number % 2 == 1)
     }
 
     /// A stolen outpost sends its neighbours a forged admission, removal and reading.

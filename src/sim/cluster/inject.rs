@@ -1,5 +1,6 @@
 //! Faults: schedules them randomly, injects them, and ends the lasting ones.
 
+use crate::cluster::layout::node_id;
 use crate::cluster::state::{Cluster, Phase, Undo, exponential, key_of};
 use crate::fault::Fault;
 use crate::history_store::HistoryStore;
@@ -450,8 +451,7 @@ impl Cluster {
     }
 
     fn join_one(&mut self, rng: &mut Rng) -> bool {
-        let scenario = &self.plan.scenario;
-        let begun = scenario.nodes();
+        let begun = self.initial_size();
         if self.members.len() >= begun + JOINERS_MAX {
             return false;
         }
@@ -459,7 +459,7 @@ impl Cluster {
         let region = self.members[rng.below(begun)].params.region.clone();
         let initial = self.initial_voters();
         let name = format!("new-{}", self.members.len() - begun + 1);
-        let member = self.add_member(&name, region.as_str(), &initial);
+        let member = self.add_member(node_id(&name), &region, &initial);
         self.start(member);
         self.start_member_load(member);
         true

@@ -20,9 +20,9 @@ use sensorctl_core::lateness::Lateness;
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::ledger::document::PROTOCOL_VERSION;
 use sensorctl_core::node::Node;
-use sensorctl_core::params::Params;
+use sensorctl_core::params::{Params, UplinkKind};
 use sensorctl_core::signature::SimulatedSigner;
-use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::state::entry::{KeyedEntry, Scope};
 use sensorctl_core::system::Addr;
 use sensorctl_runtime::history::SIZE_MAX;
 use sensorctl_runtime::runner::LiveRules;
@@ -42,33 +42,32 @@ const CLUSTER: &str = "sim";
 impl Cluster {
     /// Adds the gateways of the scenario, which start within the first second.
     pub(super) fn populate(&mut self) {
-        let scenario = self.plan.scenario.clone();
-        if scenario.nodes() > LARGE {
+        if self.initial_size() > LARGE {
             self.oracles.merges.limit(WATCHED_GATEWAYS);
         }
 
-        let names = initial_names(&scenario);
         let initial = self.initial_voters();
-        for (name, region, _) in &names {
-            let member = self.add_member(name, region, &initial);
-            let start = self.rng.below(1_000_000) as u64;
-            self.queue.at(start, SimEvent::Start { member });
+        for region in self.layout.clone() {
+            for id in region.members() {
+                let member = self.add_member(id.clone(), &region.id, &initial);
+                let start = self.rng.below(1_000_000) as u64;
+                self.queue.at(start, SimEvent::Start { member });
+            }
         }
 
         self.enroll_all();
-        if scenario.founded {
+        if self.plan.scenario.founded {
             self.found(&initial);
         }
     }
 
     /// The initial voters of all regions. The settings of a founded cluster name only some of them.
     pub(super) fn initial_voters(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
-        let scenario = &self.plan.scenario;
-        let mut initial: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
-        for (name, region, votes) in initial_names(scenario) {
-            initial.entry(region_id(&region)).or_default().extend(votes.then(|| node_id(&name)));
-        }
-        initial
+        let voters = self.plan.scenario.voters;
+        self.layout
+            .iter()
+            .map(|region| (region.id.clone(), region.gateways.iter().take(voters).cloned().collect()))
+            .collect()
     }
 
     /// Writes the cluster's first document to the disks of its voters, and gives each of them a few addresses.
@@ -83,11 +82,9 @@ impl Cluster {
             for node in nodes {
                 let m = self.by_name[node];
                 let known = nodes.iter().chain(self.rng.pick(&first).copied());
-                self.members[m].params.bootstrap = if self.plan.scenario.week {
-                    addresses_except(node, initial.values().take(1).flatten())
-                } else {
-                    addresses_except(node, known)
-                };
+                if !self.plan.scenario.week {
+                    self.members[m].params.bootstrap = addresses_except(node, known);
+                }
 
                 let groups =
                     [GroupId::Region(region.clone())].into_iter().chain((initial.len() > 1).then_some(GroupId::Top));
@@ -113,15 +110,18 @@ impl Cluster {
     }
 
     /// Adds a gateway that does not run yet. Returns its number.
-    pub(super) fn add_member(&mut self, name: &str, region: &str, initial: &BTreeMap<RegionId, Vec<NodeId>>) -> usize {
-        let id = node_id(name);
-        let region = region_id(region);
-        let addr: Addr = format!("{name}:7400").into();
+    pub(super) fn add_member(
+        &mut self,
+        id: NodeId,
+        region: &RegionId,
+        initial: &BTreeMap<RegionId, Vec<NodeId>>,
+    ) -> usize {
+        let addr: Addr = format!("{id}:7400").into();
         let number = self.members.len();
 
-        let mut params = self.params(&id, &region, &addr, initial);
+        let mut params = self.params(&id, region, &addr, initial);
         if self.plan.scenario.week {
-            week::configure(&mut params, number);
+            week::configure(&mut params, number, self.layout[0].size());
         }
         let mut size_max = SIZE_MAX;
         if self.plan.scenario.year {
@@ -133,7 +133,7 @@ impl Cluster {
         self.by_addr.insert(addr.clone(), number);
         self.by_name.insert(id.clone(), number);
         // New gateways join regions of the scenario only.
-        let home = initial.keys().position(|listed| *listed == region).expect("a region of the scenario");
+        let home = initial.keys().position(|listed| listed == region).expect("a region of the scenario");
         self.net.add(home, self.plan.scenario.distance);
 
         let store = self.new_store();
@@ -182,9 +182,12 @@ impl Cluster {
         let mut params = Params::new(CLUSTER, id.clone(), region.clone(), addr.clone());
         let listed = initial.iter().take(if scenario.founded { FIRST_REGIONS } else { usize::MAX });
         params.initial_voters = listed.map(|(region, nodes)| (region.clone(), nodes.clone())).collect();
-        params.uplink.metered = initial.keys().rev().take(scenario.metered).any(|metered| metered == region);
+        let uplink = self.layout_of(region).uplink;
+        params.uplink.metered = uplink == UplinkKind::Metered;
+        params.uplink.filtered = uplink == UplinkKind::Filtered;
         params.uplink.idle_factor = top.idle_factor;
-        params.scope = scenario.scope;
+        // A filtered uplink is for a site that sends its readings to the hub.
+        params.scope = if params.uplink.filtered { Scope::Global } else { scenario.scope };
         params.gossip.redial_max = ms(2_000);
 
         params.consensus.heartbeat_interval = ms(timing.heartbeat_ms);
@@ -210,6 +213,11 @@ impl Cluster {
     /// Addresses that a gateway contacts first. Voters contact all other voters, which must meet to found the cluster.
     /// Where there are many observers, each contacts two gateways of its region instead.
     fn bootstrap(&mut self, initial: &BTreeMap<RegionId, Vec<NodeId>>, own: &NodeId, home: &RegionId) -> Vec<Addr> {
+        // A fleet's gateways know the hub, whose gateways have made their tokens.
+        if self.plan.scenario.week {
+            return addresses_except(own, initial.values().take(1).flatten());
+        }
+
         let votes = initial[home].contains(own);
         let has_many_observers = self.plan.scenario.observers > MANY_OBSERVERS;
         if !votes && has_many_observers {
@@ -368,33 +376,9 @@ impl Cluster {
     }
 }
 
-/// Name and region of each gateway of a scenario, and whether it is an initial voter.
-fn initial_names(scenario: &Scenario) -> Vec<(String, String, bool)> {
-    let Scenario { regions, voters, .. } = *scenario;
-    let mut names = Vec::new();
-    for region in 1..=regions {
-        for n in 1..=scenario.region_size(region) {
-            let votes = n <= voters;
-            names.push(match regions {
-                1 => (format!("gw-{n}"), "main".to_owned(), votes),
-                _ => (format!("r{region}-gw-{n}"), format!("r{region}"), votes),
-            });
-        }
-    }
-    names
-}
-
 /// The addresses of these gateways, without that of `own`.
 fn addresses_except<'a>(own: &NodeId, nodes: impl Iterator<Item = &'a NodeId>) -> Vec<Addr> {
     nodes.filter(|node| *node != own).map(|node| format!("{node}:7400").into()).collect()
-}
-
-fn node_id(name: &str) -> NodeId {
-    NodeId::new(name).expect("simulated names are valid")
-}
-
-fn region_id(name: &str) -> RegionId {
-    RegionId::new(name).expect("simulated names are valid")
 }
 
 fn channel_id(n: usize) -> Channel {

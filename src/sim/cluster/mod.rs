@@ -4,9 +4,10 @@
 //! The data is in [`state`]. Files that add to it: [`links`] (connections), [`counts`] (what is measured), [`members`]
 //! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories),
 //! [`alarms`], [`turns`], [`convergence`] (what must hold in the end), [`processor`] and [`phases`] (the parts of a
-//! run). [`week`] runs a fleet for days, and [`year`] a site with a full history.
+//! run). [`week`] runs a fleet for days, and [`year`] a site with a full history. [`layout`] names the first gateways.
 
 mod forging;
+mod layout;
 mod records;
 mod state;
 mod links;

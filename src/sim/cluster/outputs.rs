@@ -66,7 +66,7 @@ impl Cluster {
         let is_down = self.target.is_down(m, at);
         let request_size = if self.plan.scenario.week { WEEK_REQUEST_SIZE } else { REQUEST_SIZE };
         let requests = if self.is_after_week_faults() { WEEK_FINAL_REQUESTS } else { REQUESTS };
-        let Target { has, arrivals, estimates, deliveries, .. } = &mut self.target;
+        let Target { has, from_hub, hub_backlog_at, arrivals, estimates, deliveries, .. } = &mut self.target;
         let (Some(node), Some(delivery)) = (member.node.as_ref(), deliveries.get_mut(&m)) else { return };
 
         let now = node.believed(member.clock.now(at));
@@ -84,6 +84,11 @@ impl Cluster {
             for reading @ ((origin, _), _) in &sent {
                 if self.members[self.by_name[origin]].params.region == member.params.region {
                     repeated.extend(arrivals.insert(reading.clone(), at).map(|first| (first, Some(reading.clone()))));
+                } else {
+                    from_hub.insert(reading.clone());
+                    if task.has_blocks() {
+                        *hub_backlog_at = at;
+                    }
                 }
             }
             has.extend(sent);

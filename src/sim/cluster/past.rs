@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::cluster::layout::RegionLayout;
 use crate::cluster::state::{Cluster, Gateway};
 use crate::oracles::history::{Times, adds_up, times};
 use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Event;
 use sensorctl_core::id::Voter;
 use sensorctl_core::message::{HistoryMessage, Message};
-use sensorctl_core::params::HistoryParams;
+use sensorctl_core::params::{HistoryParams, UplinkKind};
 use sensorctl_core::series::Source;
 use sensorctl_core::time::Wall;
 use sensorctl_core::vec_map::VecSet;
@@ -170,7 +171,7 @@ impl Cluster {
         let stored: Vec<Times> = (0..self.members.len()).map(|m| self.stored_by(m)).collect();
         let lacking = oracle
             .lacking(&stored, HOLDERS.min(self.region_size_min()))
-            .or_else(|| self.unreplicated_metered_reading(&stored))
+            .or_else(|| self.uncopied_site_reading(&stored))
             .or_else(|| {
                 self.members.iter().zip(&stored).find_map(|(member, stored)| oracle.lacking_at(&member.id, stored))
             })
@@ -183,21 +184,29 @@ impl Cluster {
     }
 
     fn region_size_min(&self) -> usize {
-        let scenario = &self.plan.scenario;
-        if self.is_hierarchical() { scenario.region_size(scenario.regions) } else { self.members.len() }
+        if self.is_hierarchical() {
+            self.layout.iter().map(RegionLayout::size).min().unwrap_or(0)
+        } else {
+            self.members.len()
+        }
     }
 
-    /// A reading of a metered region's only gateway that no gateway of another region keeps (M6).
-    fn unreplicated_metered_reading(&self, stored: &[Times]) -> Option<String> {
-        if self.region_size_min() != 1 {
-            return None;
-        }
+    /// Whether a gateway is the only one of a metered or filtered site, so that the hub keeps its history (M6).
+    pub(super) fn has_copy_at_hub(&self, m: usize) -> bool {
+        let site = self.layout_of(&self.members[m].params.region);
+        site.size() == 1 && site.uplink != UplinkKind::Unmetered
+    }
 
-        let (sites, others): (Vec<_>, Vec<_>) =
-            self.members.iter().zip(stored).partition(|(member, _)| member.params.uplink.metered);
-        let hub: Times = others.into_iter().flat_map(|(_, stored)| stored.clone()).collect();
-        sites.into_iter().find_map(|(member, stored)| {
-            Some(format!("the hub lacks {:?} of {}", stored.difference(&hub).next()?, member.id))
+    /// A reading of a site's only gateway that is missing from the hub's copy.
+    fn uncopied_site_reading(&self, stored: &[Times]) -> Option<String> {
+        let mut sites = (0..self.members.len()).filter(|m| self.has_copy_at_hub(*m)).peekable();
+        sites.peek()?;
+
+        let unmetered =
+            self.members.iter().zip(stored).filter(|(member, _)| member.params.uplink.kind() == UplinkKind::Unmetered);
+        let hub: Times = unmetered.flat_map(|(_, stored)| stored.clone()).collect();
+        sites.find_map(|m| {
+            Some(format!("the hub lacks {:?} of {}", stored[m].difference(&hub).next()?, self.members[m].id))
         })
     }
 

@@ -21,6 +21,10 @@ use sensorctl_runtime::history::SimulatedFolder;
 pub(super) struct Target {
     /// The readings that the database has accepted.
     pub has: Times,
+    /// Those that a hub has sent for its sites.
+    pub from_hub: Times,
+    /// When a hub last had more blocks of a site than it could send at once.
+    pub hub_backlog_at: u64,
     /// When the database last received each reading, and the estimates of each checkpoint.
     pub arrivals: BTreeMap<(Source, Wall), u64>,
     pub estimates: BTreeMap<(RegionId, Index), u64>,
@@ -78,6 +82,8 @@ pub(super) struct Week {
     pub queried: Option<(u64, u64)>,
     /// The gateways that have had a wrong clock.
     pub wrong_clocks: BTreeSet<usize>,
+    /// The two gateways of a site that read the same device. Empty if no site has two.
+    pub readers: Vec<usize>,
     pub is_cold: BTreeMap<usize, Alternating>,
     /// When each sensor that reports only changes last did so, to which process, and whether it was too warm.
     pub reported: BTreeMap<usize, (u64, (u32, bool))>,

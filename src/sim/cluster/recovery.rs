@@ -14,7 +14,7 @@ impl Cluster {
             return false;
         }
 
-        let group = self.group_of(self.plan.scenario.nodes() - 1);
+        let group = self.group_of(self.initial_size() - 1);
         let mut members: Vec<usize> = (0..self.members.len()).filter(|m| self.group_of(*m) == group).collect();
         rng.shuffle(&mut members);
         let origins: Vec<NodeId> = members.iter().map(|m| self.members[*m].id.clone()).collect();
@@ -37,7 +37,7 @@ impl Cluster {
     /// Asks the top's leader for a new epoch, if no quorum of the last region's voters still has its disks.
     pub(super) fn recover_last_region(&mut self) {
         if self.plan.scenario.recovery {
-            self.recover_region_of(self.plan.scenario.nodes() - 1);
+            self.recover_region_of(self.initial_size() - 1);
         }
     }
 

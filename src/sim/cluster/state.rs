@@ -1,11 +1,12 @@
 //! Everything that a running simulation consists of: the gateways, the models of network and disks, and the oracles.
 //!
 //! The other files of this folder add their methods to [`Cluster`]. They import this file, and this file imports only
-//! [`records`](super::records).
+//! [`layout`](super::layout) and [`records`](super::records).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock::NodeClock;
+use crate::cluster::layout::{self, RegionLayout};
 use crate::cluster::records::{QueryLog, Target, Week, Year};
 use crate::disk::Disk;
 use crate::fault::{Fault, PerFault};
@@ -19,7 +20,7 @@ use crate::trace::Trace;
 use sensorctl_core::effect::Effect;
 use sensorctl_core::event::Command;
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, StoreId, Voter};
+use sensorctl_core::id::{Channel, GroupId, Hash, Index, LinkId, NodeId, RegionId, StoreId, Voter};
 use sensorctl_core::lateness::Lateness;
 use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
@@ -151,6 +152,7 @@ pub(super) struct Gateway {
 /// A running simulation. Gateways are identified by their index in `members`.
 pub(super) struct Cluster {
     pub plan: Plan,
+    pub layout: Vec<RegionLayout>,
     pub queue: Queue,
     pub net: Network,
     pub members: Vec<Gateway>,
@@ -218,6 +220,7 @@ impl Cluster {
 
         Self {
             plan: plan.clone(),
+            layout: layout::regions_of(plan),
             queue: Queue::default(),
             net,
             members: Vec::new(),
@@ -263,6 +266,16 @@ impl Cluster {
     /// The group of a member's region.
     pub(super) fn group_of(&self, m: usize) -> GroupId {
         GroupId::Region(self.members[m].params.region.clone())
+    }
+
+    /// How a region began.
+    pub(super) fn layout_of(&self, region: &RegionId) -> &RegionLayout {
+        self.layout.iter().find(|layout| layout.id == *region).expect("a region of the scenario")
+    }
+
+    /// Number of gateways at the start.
+    pub(super) fn initial_size(&self) -> usize {
+        self.layout.iter().map(RegionLayout::size).sum()
     }
 
     pub(crate) fn is_hierarchical(&self) -> bool {

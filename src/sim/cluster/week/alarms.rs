@@ -1,7 +1,7 @@
 //! Checks the alarm guarantees: compares the notifications received with the actual dead gateways and overheated
 //! sensors.
 
-use super::load::{DEVICE, DEVICE_INDEX, PROBE, READERS, SENSOR};
+use super::load::{DEVICE, DEVICE_INDEX, PROBE, SENSOR};
 use super::operator::{ACKNOWLEDGED_FOR, ESCALATE_AFTER, REPEAT, SILENT_FOR};
 use super::receivers::{DUTY, MANAGER, OFFICE, RECEIVERS, office_open_for};
 use super::{CHECK_INTERVAL, CLOCK_ERROR_MAX, MINUTE, SECOND, SETTLED_AFTER};
@@ -33,15 +33,16 @@ impl Cluster {
 
     /// Checks that a device has one alarm while it is too warm and any of its readers runs, and none otherwise.
     fn check_device(&self) -> OracleResult {
-        let subjects = READERS.map(|m| self.device_subject(m));
+        let [first, second] = self.week.readers[..] else { return Ok(()) };
+        let subjects = [first, second].map(|m| self.device_subject(m));
         if subjects.iter().any(|subject| self.has_backlog(subject)) {
             return Ok(());
         }
 
         let open = subjects.iter().filter(|subject| self.is_open(DUTY, subject)).count();
-        let is_whole = self.is_whole(READERS[0]) && self.is_whole(0);
+        let is_whole = self.is_whole(first) && self.is_whole(0);
         match self.week.measured.steady_state(DEVICE_INDEX, 0, SETTLED_AFTER) {
-            Some(true) if open == 0 && READERS.into_iter().any(|m| self.can_notify(m, DUTY)) => {
+            Some(true) if open == 0 && [first, second].into_iter().any(|m| self.can_notify(m, DUTY)) => {
                 Err("the device is too warm, and the receiver has no open alarm".to_owned())
             }
             Some(true) if open > 1 && is_whole => Err("the receiver has two alarms about one device".to_owned()),
@@ -169,7 +170,7 @@ impl Cluster {
         // A replacement that has never reached its cluster is not reported as missing.
         let has_joined = self.members[m].disk.store().cluster.is_some();
         // When a site is lost, the hub reports only its voters. A replacement gateway may have no vote yet.
-        let is_founder = !self.was_replaced(m);
+        let is_founder = !self.was_replaced(m) && !self.is_outpost(m);
         let is_reported_by_hub = is_site_lost && is_founder;
         let is_reported_by_region = self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY));
         let is_gateway_lost = has_joined && (is_reported_by_hub || is_reported_by_region);

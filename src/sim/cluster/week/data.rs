@@ -24,6 +24,9 @@ const COPIED_WITHIN: u64 = 7 * MINUTE;
 /// A running gateway seals a reading into a block within this time: an hour, and the delay of its timer.
 const SEALED_WITHIN: u64 = 70 * MINUTE;
 
+/// A hub sends a site's reading on within this time, if all is well. With the site's blocks it would take up to an hour.
+const SENT_ON_WITHIN: u64 = 30 * MINUTE;
+
 impl Cluster {
     /// Queries a random gateway for its region's history, until now or until a day ago.
     pub(super) fn check_answers(&mut self) {
@@ -130,6 +133,28 @@ impl Cluster {
         {
             self.week.queried = Some((self.queue.now(), self.query(from, to, Role::Read)));
         }
+    }
+
+    /// Fails if the hub's output lacks a reading that a site with a copy at the hub has taken since the last fault.
+    pub(super) fn check_hub_output(&self) -> OracleResult {
+        let now = self.queue.now();
+        let hub = self.region_of(0);
+        let is_working = hub.iter().all(|m| self.reaches(*m, 0) && !self.target.is_down(*m, now));
+        if !is_working || now < self.target.hub_backlog_at + SENT_ON_WITHIN {
+            return Ok(());
+        }
+
+        let history = &self.oracles.history;
+        for m in (0..self.members.len()).filter(|m| self.has_copy_at_hub(*m) && self.reaches(*m, 0)) {
+            let mut due = history.acknowledged_before(&self.members[m].id, now - SENT_ON_WITHIN);
+            let lacking = due.find(|reading| {
+                history.given_at(reading) > self.week.changed && !self.target.from_hub.contains(*reading)
+            });
+            if let Some(((site, channel), time)) = lacking {
+                return Err(format!("the hub has not sent {site}/{channel} of {time} to its database"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that nothing is sent to a removed gateway once its removal has had time to spread.

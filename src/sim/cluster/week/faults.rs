@@ -106,7 +106,9 @@ impl Cluster {
         let is_allowed = match fault {
             Fault::Wipe => {
                 let is_whole = region.iter().chain(&self.region_of(0)).all(|other| self.reaches(*other, 0));
-                self.is_settled() && is_whole && (region.len() == 1 || self.may_lose(m))
+                // The top recovers a site's only voter. That of the hub would need a restore.
+                let is_replaceable = self.is_outpost(m) || (self.voters_near(m) == [m] && m != 0) || self.may_lose(m);
+                self.is_settled() && is_whole && is_replaceable
             }
             Fault::Expel => {
                 now + 2 * CALM_MARGIN < self.week_end()

@@ -25,7 +25,6 @@ pub(super) const REPORT_INTERVAL: u64 = 6 * HOUR;
 /// A device that two gateways of a site read, on a channel of this name. Its index follows those of all gateways.
 pub(super) const DEVICE: &str = "device";
 pub(super) const DEVICE_INDEX: usize = 100;
-pub(super) const READERS: [usize; 2] = [3, 4];
 /// These gateways have a second sensor, which works and fails for about a day each.
 pub(super) const PROBE: &str = "probe";
 pub(super) const WITH_PROBE: [usize; 3] = [2, 4, 6];
@@ -106,12 +105,13 @@ impl Cluster {
         let is_warm = !self.week.is_cold.entry(DEVICE_INDEX).or_default().is_on_at(now, &mut rng, COLD_MEAN, WARM_MEAN);
         let value = self.week.measured.measure(DEVICE_INDEX, 0, now, period, is_warm);
 
-        for m in READERS {
+        let readers = self.week.readers.clone();
+        for &m in &readers {
             let member = &self.members[m];
             let Some(node) = member.node.as_ref().filter(|node| takes_readings(node)) else { continue };
             let time = node.believed(member.clock.now(now)).wall;
             // The device's alarm may have the name of either reader.
-            for reader in READERS {
+            for &reader in &readers {
                 self.note_measured(reader, DEVICE, now, value, is_warm);
             }
             self.write(m, DEVICE, [Reading { device: Some(DEVICE.into()), ..Reading::new(value, time) }]);

@@ -16,13 +16,15 @@ mod receivers;
 use std::time::Duration;
 
 use crate::clock::truth;
+use crate::cluster::layout;
 use crate::cluster::records::Week;
 use crate::cluster::state::{Cluster, Phase};
 use crate::oracles::inbox::Inbox;
 use crate::queue::SimEvent;
 use crate::scenario::WEEK_ROUND_US;
 use sensorctl_core::fusion::params::{FusionParams, Rules};
-use sensorctl_core::params::{HistoryParams, Params};
+use sensorctl_core::id::NodeId;
+use sensorctl_core::params::{HistoryParams, Params, UplinkKind};
 use sensorctl_core::roster::{Line, Setting};
 use sensorctl_core::time::Wall;
 
@@ -56,7 +58,7 @@ impl Week {
 }
 
 /// Stretches the short timers, and makes the first region the hub.
-pub(super) fn configure(params: &mut Params, member: usize) {
+pub(super) fn configure(params: &mut Params, member: usize, hub_size: usize) {
     let seconds = Duration::from_secs;
 
     params.initial_voters.retain(|region, _| region.as_str() == HUB);
@@ -73,21 +75,45 @@ pub(super) fn configure(params: &mut Params, member: usize) {
 
     params.history = HistoryParams::default();
     params.fusion = Rules::new(FusionParams { ttl_ms: 3_000_000, ..FusionParams::default() }).expect("valid rules");
-    let own = RECEIVERS.into_iter().filter(|(_, senders)| senders.contains(&member));
+    let own = RECEIVERS
+        .into_iter()
+        .filter(|(_, senders)| if hub_size == 1 { member == 0 } else { senders.contains(&member) });
     params.alarms.sends = own.map(|(name, _)| name.to_owned()).collect();
 }
 
 impl Cluster {
     pub(super) fn start_week(&mut self) {
-        let first = &self.members[0];
-        let (token, grant) = first.disk.store().roster.setting_note(Setting::SitesVote, false);
-        let line = Line::new(grant, &first.id, Wall::default());
-        for member in &mut self.members {
-            member.disk.enroll(vec![(token, line.clone())]);
+        self.set_everywhere(Setting::SitesVote, false);
+        for region in self.layout.clone() {
+            if region.uplink == UplinkKind::Filtered {
+                self.set_everywhere(Setting::CopyAtHub(&region.id), true);
+            }
+            if layout::is_drawn(&self.plan) {
+                let members: Vec<&str> = region.members().map(NodeId::as_str).collect();
+                self.trace.remark(
+                    0,
+                    region.id.as_str(),
+                    format_args!("is {}, with {members:?}", region.uplink.as_str()),
+                );
+            }
+        }
+
+        if let Some(site) = self.layout[1..].iter().find(|site| site.gateways.len() > 1) {
+            self.week.readers = site.gateways[..2].iter().map(|name| self.by_name[name]).collect();
         }
 
         self.week.inboxes = RECEIVERS.map(|(name, _)| (name, Inbox::default())).into();
         self.queue.at(ROUND, SimEvent::Look);
+    }
+
+    /// Writes a setting of the fleet into all rosters.
+    fn set_everywhere(&mut self, setting: Setting<'_>, is_on: bool) {
+        let first = &self.members[0];
+        let (token, grant) = first.disk.store().roster.setting_note(setting, is_on);
+        let line = Line::new(grant, &first.id, Wall::default());
+        for member in &mut self.members {
+            member.disk.enroll(vec![(token, line.clone())]);
+        }
     }
 
     /// The time at which a timer that is due at `due` actually fires.
@@ -151,6 +177,7 @@ impl Cluster {
             if now >= CALM_MARGIN && self.is_settled() {
                 self.check_alarms();
                 self.check_answers();
+                self.check("sites delivered", self.check_hub_output());
                 self.query_another_region();
             }
             self.operate();
@@ -199,12 +226,17 @@ impl Cluster {
         (0..self.members.len()).filter(|other| self.members[*other].params.region == *region).collect()
     }
 
+    /// The gateways of a gateway's region that may vote: all but its outpost.
+    fn voters_near(&self, m: usize) -> Vec<usize> {
+        self.region_of(m).into_iter().filter(|other| !self.is_outpost(*other)).collect()
+    }
+
     fn has_had_wrong_clock(&self, m: usize) -> bool {
         self.region_of(m).iter().any(|other| self.week.wrong_clocks.contains(other))
     }
 
     fn has_majority(&self, m: usize) -> bool {
-        let region = self.region_of(m);
+        let region = self.voters_near(m);
         let group = self.group_of(m);
         let voters = self.current_documents(&group).next().and_then(|document| document.voters_in(&group));
 

@@ -30,7 +30,7 @@ impl Cluster {
     pub(super) fn operate(&mut self) {
         let now = self.queue.now();
         for m in 0..self.members.len() {
-            if self.region_of(m).len() == 1 && self.members[m].node.as_ref().is_some_and(|node| !node.is_leader()) {
+            if self.voters_near(m) == [m] && self.members[m].node.as_ref().is_some_and(|node| !node.is_leader()) {
                 self.recover_region_of(m);
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::load::{CHANGES_ONLY, READERS, REPORT_INTERVAL};
+use super::load::{CHANGES_ONLY, REPORT_INTERVAL};
 use super::operator::SILENT_FOR;
 use super::{CLOCK_ERROR_MAX, HOUR, ROUND, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
@@ -25,7 +25,7 @@ pub(super) const OFFICE: &str = "office";
 const OFFICE_HOURS: Range<u64> = 8 * HOUR..18 * HOUR;
 /// The receiver of escalated alarms.
 pub(super) const MANAGER: &str = "manager";
-/// Each receiver, and the gateways of the hub that send to it.
+/// Each receiver, and the gateways of the hub that send to it. The only gateway of a hub sends to all.
 pub(super) const RECEIVERS: [(&str, Range<usize>); 3] = [(DUTY, 0..2), (OFFICE, 0..2), (MANAGER, 1..3)];
 
 /// The longest backlog about a subject: an end, a summary for each of four causes, and the newest start and end.
@@ -44,7 +44,8 @@ impl Cluster {
 
     /// Whether the notifications of a gateway can reach a receiver.
     pub(super) fn can_notify(&self, m: usize, receiver: &str) -> bool {
-        let mut senders = RECEIVERS.into_iter().filter(|(name, _)| *name == receiver).flat_map(|(_, senders)| senders);
+        let mut senders =
+            (0..self.members.len()).filter(|sender| self.members[*sender].params.alarms.sends.contains(receiver));
         !self.is_down(receiver) && senders.any(|sender| self.reaches(m, sender))
     }
 
@@ -106,7 +107,7 @@ impl Cluster {
             *times = if now < times.end + 4 * ROUND { times.start..now } else { now..now };
         }
 
-        let is_measured = sensor.is_some() || READERS.into_iter().any(|m| self.device_subject(m) == *about);
+        let is_measured = sensor.is_some() || self.week.readers.iter().any(|m| self.device_subject(*m) == *about);
         let inbox = self.week.inboxes.get_mut(to.as_str()).expect("rules name only the receivers of the week");
         let evidence = inbox.on_received(now, &region, alarm, is_measured);
         self.check("all-clear", evidence);
@@ -136,7 +137,7 @@ impl Cluster {
         let ttl = Duration::from_millis(self.members[sender].params.fusion.params().ttl_ms);
         let pause_min = if alarm.sight.cause == Some(Cause::Silent) {
             Duration::from_micros(SILENT_FOR)
-        } else if CHANGES_ONLY.into_iter().any(|m| self.sensor_subject(m) == alarm.about) {
+        } else if subjects.iter().any(|m| CHANGES_ONLY.contains(m) && self.sensor_subject(*m) == alarm.about) {
             Duration::from_micros(2 * REPORT_INTERVAL)
         } else {
             ttl
