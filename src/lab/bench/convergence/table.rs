@@ -210,10 +210,13 @@ fn column_notes(report: &Report) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(run) = report.runs.iter().find(|run| run.failed.is_none()) {
         let has_accepted = report.runs.iter().any(|run| !run.setting.transport.is_virtual());
+        let repetitions = match run.repetitions {
+            1 => "One repetition".to_owned(),
+            count => format!("Medians of {count} repetitions"),
+        };
         notes.push(format!(
-            "Medians of {} repetitions of {} writes, from when each write was due.{} COPIES is the number of messages \
-             per write that each other gateway received.",
-            run.repetitions,
+            "{repetitions} of {} writes, from when each write was due.{} COPIES is the number of messages per write \
+             that each other gateway received.",
             run.writes,
             if has_accepted { " ACCEPTED is measured from when the first gateway held the write." } else { "" }
         ));
