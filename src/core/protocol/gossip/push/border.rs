@@ -15,6 +15,10 @@ impl Push {
     /// our region gets the origin through it.
     pub(crate) fn on_border_entry(&mut self, link: LinkId, origin: &NodeId) {
         let number = self.number(origin);
+
+        // A neighbour that was faster (P4) got the entry by a spare or a repair, and will not get the next one so.
+        self.origins[number as usize].faster_link = None;
+
         if self.origins[number as usize].parent != Some(link) {
             self.adopt(link, number);
         }

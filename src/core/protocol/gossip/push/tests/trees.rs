@@ -188,3 +188,21 @@ fn a_peer_that_delivers_new_entries_is_never_pruned() {
         assert!(!world.sent_kinds().contains(&(link, "PRUNE")), "link {link}");
     }
 }
+
+#[test]
+fn a_faster_link_replaces_a_parent_unless_that_is_the_border_link() {
+    for (is_border, pruned_link) in [(true, 2), (false, 1)] {
+        let mut world = World::new(&["far", "near"]);
+        world.news(1, "z");
+        world.news(2, "z");
+
+        if is_border {
+            world.push.on_border_entry(LinkId(1), &name("z"));
+        }
+        world.duplicate(1, "z");
+        world.duplicate(2, "z");
+
+        let prunes: Vec<_> = world.sent_kinds().into_iter().filter(|(_, kind)| *kind == "PRUNE").collect();
+        assert_eq!(prunes, [(pruned_link, "PRUNE")], "border link: {is_border}");
+    }
+}
