@@ -22,13 +22,17 @@ use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::spelling::written;
-use sensorctl_core::time::Now;
+use sensorctl_core::time::{Now, Wall};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::{Liveness, View};
 use sensorctl_runtime::runner::NodeHandle;
 
 /// The polling interval.
 const INTERVAL: Duration = Duration::from_secs(3);
+/// How often a gateway that has just started looks for a leader.
+const ELECTION_POLL: Duration = Duration::from_millis(50);
+/// What `sensorctl events` lists by default.
+const LISTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The gateways of a partitioned region are declared dead one by one. This delay detects the partition before any is
 /// reported.
 const LOST_AFTER: Duration = Duration::from_secs(6);
@@ -47,9 +51,11 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let audit = Arc::new(Audit::new(events.clone()));
     let mut top_leader =
         before.iter().rfind(|event| event.kind == "top_leader").and_then(|event| event.gateway.clone());
-    let leaderships = before.into_iter().filter(|event| event.kind == "leader");
-    let mut leaders: BTreeMap<String, String> =
-        leaderships.filter_map(|event| Some((event.region?, event.gateway?))).collect();
+    let Ok(started) = node.inspect(|_: &Node, now| now.wall).await else { return };
+    let mut leaders = listed_leaders(before, started);
+
+    // Otherwise a cluster that is healthy would have no leader in its events until the second poll.
+    let _ = tokio::time::timeout(INTERVAL, await_leader(&node)).await;
 
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -86,6 +92,22 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
             let events = events.clone();
             offload(async move { events.note(event, now.wall) }).await;
         }
+    }
+}
+
+/// The last leader of each region in these events. One that is too old to be listed is left out, and so logged again.
+fn listed_leaders(events: Vec<Event>, now: Wall) -> BTreeMap<String, String> {
+    let since = crate::api::rfc3339(now - LISTED_FOR);
+    let leaderships = events.into_iter().filter(|event| event.kind == "leader" && event.time >= since);
+    leaderships.filter_map(|event| Some((event.region?, event.gateway?))).collect()
+}
+
+/// Returns once the node knows the leader of its region, or has stopped.
+async fn await_leader(node: &NodeHandle) {
+    let lacks_leader = |node: &Node, _: Now| node.group().is_none_or(|group| group.leader().is_none());
+    let mut ticks = tokio::time::interval(ELECTION_POLL);
+    while node.inspect(lacks_leader).await.unwrap_or(false) {
+        ticks.tick().await;
     }
 }
 
@@ -339,5 +361,18 @@ mod tests {
         assert_eq!((event.region.as_deref(), event.gateway.as_deref()), (Some("main"), Some("gw-1")));
         assert_eq!(event.text, "gw-1 leads main");
         watching.abort();
+    }
+
+    #[test]
+    fn a_start_logs_the_same_leader_again_only_if_its_event_is_no_longer_listed() {
+        let elected = Wall::from_millis(1_700_000_000_000);
+        let logged = Event {
+            time: crate::api::rfc3339(elected),
+            gateway: Some("gw-1".into()),
+            ..event("info", "leader", &RegionId::new("main").unwrap(), String::new())
+        };
+
+        assert_eq!(listed_leaders(vec![logged.clone()], elected + LISTED_FOR / 2)["main"], "gw-1");
+        assert!(listed_leaders(vec![logged], elected + LISTED_FOR * 2).is_empty());
     }
 }
