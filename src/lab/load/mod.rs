@@ -44,15 +44,13 @@ use schedule::{Mix, Plan, Ramp};
 use stats::{Convergence, Latency};
 
 #[derive(Args)]
-#[command(
-    after_help = "Each operation is due at a fixed time, whether or not earlier ones were answered. Corrected latency \
-    is measured from that time, uncorrected latency from when the operation was actually sent. If they differ, the \
-    uncorrected one is too low. Ctrl-C prints what was measured so far. The readings go to channels below \
+#[command(after_help = "Each operation is due at a fixed time, whether or not earlier ones were answered. Latency is \
+    measured both from that due time and from the send time. If they differ, the second (`uncorrected` in JSON) is too \
+    low. Ctrl-C prints what was measured so far. The readings go to channels under \
     sensorctl-load/. Like real ones, they pass through gossip, fault detection and the history: they cost processor \
     time, traffic, and disk space until the history deletes them, and can push old readings out of a full history. \
     They reach no estimate, alarm, output or query of the history. Their latest values are removed when the run ends, \
-    which needs the role admin."
-)]
+    which needs the admin role.")]
 pub struct LoadArgs {
     /// Readings per second; a get, watch or read counts as one reading
     #[arg(long, default_value_t = 100.0)]
@@ -568,12 +566,12 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
 
 fn render(report: &Report, wide: bool) -> String {
     let mut lines: Vec<Line<'_>> = vec![
-        ("answered, since it was due".to_owned(), &report.latency),
-        ("answered, since it was sent".to_owned(), &report.latency_uncorrected),
+        ("answered, from due time".to_owned(), &report.latency),
+        ("answered, from send time".to_owned(), &report.latency_uncorrected),
     ];
     if report.by_kind.len() > 1 {
         for (kind, latency) in report.by_kind.iter() {
-            lines.push((format!("{kind}, since it was due"), latency));
+            lines.push((format!("{kind}, from due time"), latency));
         }
     }
 

@@ -74,7 +74,7 @@ const OF_STARTED_CLUSTERS: [&str; 19] = [
 )]
 pub(super) struct ConvergenceArgs {
     /// Measure the running cluster instead of starting one. The queried gateway writes probes, which needs the
-    /// role admin in a closed cluster
+    /// admin role in a closed cluster
     #[arg(long, conflicts_with_all = OF_STARTED_CLUSTERS)]
     live: bool,
     /// With --live: how long a probe waits for answers, up to 3m. Gateways that take longer are named, with exit code 4
