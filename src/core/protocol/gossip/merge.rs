@@ -211,6 +211,10 @@ impl Gossip {
         let marked_on = matches!(arrival.tree, Tree::Shared(_)).then_some(link);
         let entry = SharedEntry { key, stamp: arrival.stamp, lag: arrival.lag(now), marked_on };
 
+        if home == Some(&self.params.region) {
+            self.push.open_border_links(&key.origin);
+        }
+
         // A new node, filled by one neighbour's repair, would otherwise send everything to the others, which have it.
         let is_from_repair = arrival.mechanism == Mechanism::Repair;
         let skip = |other| (is_from_repair && !self.repair.has_compared(other)) || self.routes.is_spare(home, other);

@@ -24,6 +24,17 @@ impl Push {
         }
     }
 
+    /// Lets our border links carry an origin of our region, whatever their peers have pruned. No other link may carry it
+    /// there, and [`Push::resume`] has missed it if its region was not known then.
+    pub(crate) fn open_border_links(&mut self, origin: &NodeId) {
+        let number = self.number(origin);
+        for push_link in self.push_links.values_mut() {
+            if push_link.is_border && !push_link.temporary {
+                push_link.pruned.clear(number);
+            }
+        }
+    }
+
     /// Gives up the parent of an origin, and the prunes in both directions on all permanent links but `except`.
     pub(crate) fn relearn(&mut self, origin: &NodeId, except: &[LinkId]) {
         let number = self.number(origin);

@@ -206,3 +206,17 @@ fn a_faster_link_replaces_a_parent_unless_that_is_the_border_link() {
         assert_eq!(prunes, [(pruned_link, "PRUNE")], "border link: {is_border}");
     }
 }
+
+#[test]
+fn a_border_link_carries_an_origin_of_our_region_although_it_was_pruned_and_other_links_do_not() {
+    let mut world = World::new(&["near", "border", "spare"]);
+    let prune = Prune { origins: vec![name("z")], all_but: None };
+    world.push.on_prune(LinkId(2), &prune);
+    world.push.on_prune(LinkId(3), &prune);
+    world.push.set_border_links(&[LinkId(2)]);
+
+    world.push.open_border_links(&name("z"));
+    world.news(1, "z");
+
+    assert_eq!(world.sent_kinds(), [(2, "SENSOR_UPDATE")]);
+}
