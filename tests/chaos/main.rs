@@ -1,5 +1,5 @@
-//! Real processes under faults: twenty seconds in every test run, two minutes in `tools/check`, and as long as
-//! `CHAOS=30m cargo test --release --test chaos -- --nocapture` says.
+//! Real processes under faults: twenty seconds in the long tier, two minutes in `tools/check`, and as long as
+//! `CHAOS=30m cargo test --release --test chaos -- --ignored --nocapture` says.
 //!
 //! Each node runs in a network namespace of its own on a small disk of its own, where the machine lets us make them;
 //! otherwise the faults that need them are skipped and reported.
