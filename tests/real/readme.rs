@@ -22,7 +22,8 @@ pub(crate) fn prints_the_lines_of(command: &str, c: &Cluster, arguments: &[&str]
 /// What the README shows below the command that begins with these words.
 pub(crate) fn output_of(command: &str) -> &'static str {
     let (_, rest) = README.split_once(&format!("$ sensorctl {command}")).expect("the README has the command");
-    rest.split_once('\n').unwrap().1.split("```").next().unwrap()
+    let block = rest.split_once('\n').unwrap().1.split("```").next().unwrap();
+    block.split("$ sensorctl").next().unwrap()
 }
 
 /// The words of each line, without those that differ from run to run.

@@ -14,24 +14,43 @@ const ISOLATED: &str = "WALKTHROUGH_ISOLATED";
 
 #[test]
 fn the_readme_and_then_the_tutorial_work_as_printed() {
-    if run_isolated() {
+    if run_isolated("the_readme_and_then_the_tutorial_work_as_printed") {
         return;
     }
     let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
     let second = Machine::new();
-    follow_the_readme(&c, &second);
     let settings = || {
         [&["rules", "show"][..], &["config", "show", "--running"]]
             .map(|command| c.ok(&[command, &["--context", "greenhouse"]].concat()))
     };
+
+    follow_the_readme(&c, &second, Measurements::Shortened);
     let before = settings();
     follow_the_tutorial(&c);
+
     assert_eq!(settings(), before, "the tutorial leaves the real cluster alone");
     c.ok(&["wait", "healthy", "--context", "greenhouse"]);
 }
 
-/// Runs this test again in a network of its own. False if this is that run, or if the system allows no namespaces.
-fn run_isolated() -> bool {
+#[test]
+#[ignore = "long"]
+fn the_readme_works_with_its_measurements_in_full() {
+    if run_isolated("the_readme_works_with_its_measurements_in_full") {
+        return;
+    }
+    let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
+
+    follow_the_readme(&c, &Machine::new(), Measurements::AsPrinted);
+}
+
+/// How the README's benchmark and load are run.
+enum Measurements {
+    AsPrinted,
+    Shortened,
+}
+
+/// Runs a test again in a network of its own. False if this is that run, or if the system allows no namespaces.
+fn run_isolated(test: &str) -> bool {
     let isolated = || {
         let mut command = Command::new("unshare");
         let setup = "ip link set lo up && ip address add 10.0.0.1/32 dev lo && exec \"$@\"";
@@ -41,28 +60,38 @@ fn run_isolated() -> bool {
     if std::env::var_os(ISOLATED).is_some() || !isolated().arg("true").output().is_ok_and(|it| it.status.success()) {
         return false;
     }
-    let output = isolated().arg(std::env::current_exe().unwrap()).arg("walkthrough::").output().unwrap();
+
+    let output = isolated().arg(std::env::current_exe().unwrap()).args(["--include-ignored", test]).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && printed.contains("1 passed"), "{printed}");
     true
 }
 
-fn follow_the_readme(c: &Cluster, second: &Machine) {
-    let lines = README.lines().filter_map(|line| line.split_once("$ ").or(line.split_once("cargo run -- ")));
-    let words = |(_, line): (_, &'static str)| {
-        line.split_whitespace().skip_while(|word| *word == "sensorctl").take_while(|word| *word != "#").collect()
-    };
-    let commands: Vec<Vec<&str>> = lines.map(words).collect();
-    let [demo, status, fuse, start_regions, regions, load, bench, init, join] = &commands[..] else {
+/// The arguments of each command in the README's code blocks.
+fn readme_commands() -> Vec<Vec<&'static str>> {
+    let mut commands = Vec::new();
+    for line in README.lines() {
+        let Some((_, command)) = line.split_once("$ ").or(line.split_once("cargo run -- ")) else { continue };
+        let words = command.split_whitespace().skip_while(|word| *word == "sensorctl").take_while(|word| *word != "#");
+        commands.push(words.map(|word| word.trim_matches('\'')).collect());
+    }
+    commands
+}
+
+fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) {
+    let commands = readme_commands();
+    let [demo, export, status, fuse, start_regions, regions, get, bench, load, init, join] = &commands[..] else {
         panic!("other steps: {commands:#?}")
     };
+    // `cargo run` builds into this folder, and the tests run the program from there.
+    assert_eq!(export, &["export", r#"PATH="$PWD/target/debug:$PATH""#]);
 
     let mut terminal = c.command(demo).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut greeting = [0; "cluster demo is healthy".len()];
     terminal.stdout.as_mut().unwrap().read_exact(&mut greeting).unwrap();
     c.until("the demo is healthy", || c.run(status).status.success().then_some(()));
     c.ok(&quoted(README, "cluster kill gw-2"));
-    c.ok(&quoted(README, "cluster start"));
+    c.ok(&quoted(README, "cluster restart gw-2"));
     c.until("the roof's sensor is rejected", || {
         String::from_utf8_lossy(&c.run(fuse).stdout).contains("gw-3:greenhouse/roof/temp").then_some(())
     });
@@ -72,14 +101,28 @@ fn follow_the_readme(c: &Cluster, second: &Machine) {
     c.ok(start_regions);
     let expected = wording(output_of("regions"));
     c.until(&format!("`regions` prints {expected:#?}"), || (wording(&c.ok(regions)) == expected).then_some(()));
+    c.until("a global checkpoint has a reading of each region", || {
+        let table = String::from_utf8(c.run(get).stdout).unwrap();
+        ["gw-1", "gw-4", "gw-7"].iter().all(|node| table.contains(node)).then_some(())
+    });
+    prints_the_lines_of("get --at", c, get);
+    c.ok(&quoted(README, "token admin"));
+
     if cfg!(feature = "lab") {
-        prints_the_lines_of("load", c, &[load, &["--duration", "1s"][..]].concat());
+        let (bench, load) = match measurements {
+            Measurements::AsPrinted => (bench.clone(), load.clone()),
+            Measurements::Shortened => {
+                let options = bench.split(|word| *word == "--nodes").next().unwrap();
+                (
+                    [options, &["--nodes", "6,10,20", "--writes", "50"]].concat(),
+                    [load, &["--duration", "1s"][..]].concat(),
+                )
+            }
+        };
+        prints_the_lines_of("bench convergence", c, &bench);
+        prints_the_lines_of("load", c, &load);
     }
     c.ok(&quoted(README, "cluster stop"));
-    if cfg!(feature = "lab") {
-        // Fewer gateways keep the test short.
-        prints_the_lines_of("bench convergence", c, &[bench, &["--nodes", "6,10,20", "--writes", "50"][..]].concat());
-    }
 
     // Outside a namespace, nothing is to listen on the machine's real network.
     let address: &[&str] = if std::env::var_os(ISOLATED).is_some() { &[] } else { &["--address", "127.0.0.1"] };
