@@ -165,7 +165,7 @@ fn a_removed_gateway_that_joins_again_keeps_its_history_sources_and_receivers() 
         second.ok(&words("cluster restart gw-2"));
 
         let joined = second.ok(&words(&format!("join {}{option}", token(&first))));
-        assert!(joined.starts_with(&format!("{name} is in greenhouse")), "{joined}");
+        assert!(joined.starts_with(&format!("{name} has joined greenhouse")), "{joined}");
         assert_eq!(gateways_here(), 1);
         until("its source is read", || first.ok(&["get", &format!("{name}:cellar")]).contains("good"));
         until("its history is there", || second.json(&words("get probe --since 1h")).to_string().contains(value));
