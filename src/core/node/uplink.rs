@@ -31,7 +31,7 @@ impl Node {
     pub(super) fn on_hub_error(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode) {
         if code == ErrorCode::UnknownType && self.topology().own_uplink() == Some(link) {
             self.metering.on_hub_outdated();
-            self.replication.gossip_mut().want_uplink(cx, false, Vec::new(), Vec::new());
+            self.replication.gossip_mut().want_uplink(cx, false, Vec::new());
             self.tick_metering(cx);
         }
     }
@@ -42,8 +42,12 @@ impl Node {
         if self.replication.is_metered() {
             let is_wanted = self.metering.wants_uplink(topology!(self), cx.now.mono);
             let regions = self.topology().preferred_regions();
+            let outposts = self.access.roster().outposts().cloned().collect();
             let hubs = self.topology().hubs();
-            self.replication.gossip_mut().want_uplink(cx, is_wanted, regions, hubs);
+
+            let gossip = self.replication.gossip_mut();
+            gossip.set_hub_regions(regions, outposts);
+            gossip.want_uplink(cx, is_wanted, hubs);
         }
 
         if (self.params.uplink.metered || self.params.uplink.filtered)

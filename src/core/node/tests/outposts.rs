@@ -36,6 +36,36 @@ fn an_outpost_keeps_an_uplink_while_the_gateway_of_its_site_is_dead() {
     world.run_until(SECONDS(5), |w| held(w, "gw-1", "a0") == Some(2.0));
 }
 
+#[test]
+fn an_uplink_ends_at_an_outpost_of_the_hub_only_if_that_is_the_first_bootstrap_address() {
+    for (bootstrap, ends_at_outpost) in [(["gw-2", "post"], false), (["post", "gw-2"], true)] {
+        let mut world = World::empty();
+        let outpost = Grant::Outpost(Assignment { node: name("post"), region: Some(region("main")) });
+        let gateway = Grant::Gateway(Assignment { node: name("a2"), region: Some(region("a")) });
+        for (node, grant) in [("post", outpost), ("a2", gateway)] {
+            world.roster.merge([(key_of(node), Line::new(grant, &name("gw-1"), Wall::default()))]);
+        }
+        let mut world = filtered(world, &[("a", 1)], |_| true);
+        world.start_at("post", "main", &first(), 50, &["gw-2".to_owned()]);
+        world.metered.insert("a2".to_owned());
+        world.start_at("a2", "a", &first(), 51, &bootstrap.map(str::to_owned));
+        world.pass(SECONDS(10));
+
+        // For a while, only the outpost answers.
+        world.undialable = THREE.map(|hub| ("a2".to_owned(), hub.to_owned())).into();
+        world.kill("a1");
+        world.pass(SECONDS(15));
+        world.dialed.clear();
+        world.pass(SECONDS(10));
+        assert!(world.dialed.iter().all(|(_, to)| to.as_str() != "post"), "{:?}", world.dialed);
+        world.undialable.clear();
+        world.pass(SECONDS(15));
+
+        let ends: Vec<bool> = uplinks(&world, "a").iter().map(|(_, hub)| hub == "post").collect();
+        assert_eq!(ends, [ends_at_outpost], "{bootstrap:?}");
+    }
+}
+
 /// A filtered site with the gateway `a1` and the outpost `a0`, which knows only the hub's address.
 fn site_with_outpost() -> World {
     let mut world = World::empty();

@@ -27,12 +27,16 @@ impl Gossip {
         self.overlay.is_foreign(node)
     }
 
+    /// Sets the regions to which the uplink should lead, and the outposts at which it should not end.
+    pub(crate) fn set_hub_regions(&mut self, regions: Vec<RegionId>, outposts: Vec<NodeId>) {
+        self.overlay.set_hub_regions(regions, outposts);
+    }
+
     /// Sets whether this gateway should maintain its metered region's uplink, and which hubs it may dial. An uplink
-    /// to a gateway outside the hubs' `regions` is closed, unless that gateway stands in for them.
-    pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, regions: Vec<RegionId>, hubs: Vec<NodeId>) {
-        self.overlay.set_hub_regions(regions);
+    /// to an outpost or to a gateway outside the hubs' regions is closed, unless that peer stands in for the hubs.
+    pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, hubs: Vec<NodeId>) {
         let peer = self.uplinks.own().and_then(|link| self.peers.get(&link));
-        let is_usable = peer.is_none_or(|peer| self.overlay.may_be_hub(&peer.region, peer.dialed.as_ref()));
+        let is_usable = peer.is_none_or(|peer| self.overlay.may_be_hub(&peer.node, &peer.region, peer.dialed.as_ref()));
         let is_wanted = is_wanted && is_usable;
 
         self.overlay.want_uplink(is_wanted, hubs);

@@ -14,6 +14,8 @@ pub(super) struct Hubs {
     nodes: Vec<NodeId>,
     /// The regions of those gateways. Empty while they are unknown.
     regions: Vec<RegionId>,
+    /// All outposts. An uplink that ended at one would carry no reports or queries.
+    outposts: Vec<NodeId>,
     /// True if another gateway of the region has the link, or is to make it.
     is_uplink_elsewhere: bool,
     retry: Retry,
@@ -57,18 +59,20 @@ impl Overlay {
         }
     }
 
-    /// Sets the regions to which the uplink should lead.
-    pub(crate) fn set_hub_regions(&mut self, regions: Vec<RegionId>) {
+    /// Sets the regions to which the uplink should lead, and the outposts at which it should not end.
+    pub(crate) fn set_hub_regions(&mut self, regions: Vec<RegionId>, outposts: Vec<NodeId>) {
         if let Some(hubs) = &mut self.hubs {
             hubs.regions = regions;
+            hubs.outposts = outposts;
         }
     }
 
-    /// Whether the uplink may lead to a gateway of `region`, dialed at `addr`. No node monitors a link to another site:
+    /// Whether the uplink may lead to `node` in `region`, dialed at `addr`. No node monitors a link to another site:
     /// if that peer is removed, this site never learns of it.
-    pub(crate) fn may_be_hub(&self, region: &RegionId, addr: Option<&Addr>) -> bool {
-        let Some(Hubs { regions, .. }) = &self.hubs else { return true };
-        regions.is_empty() || regions.contains(region) || addr.is_some_and(|addr| self.stands_in_for(regions, addr))
+    pub(crate) fn may_be_hub(&self, node: &NodeId, region: &RegionId, addr: Option<&Addr>) -> bool {
+        let Some(Hubs { regions, outposts, .. }) = &self.hubs else { return true };
+        let is_hub_gateway = regions.contains(region) && !outposts.contains(node);
+        regions.is_empty() || is_hub_gateway || addr.is_some_and(|addr| self.stands_in_for(regions, addr))
     }
 
     /// True for a bootstrap address that is meant to be used in place of the hub: the first one, or any if none is the

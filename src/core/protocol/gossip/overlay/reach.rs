@@ -84,12 +84,12 @@ impl Overlay {
         match contact.node.as_ref().and_then(|node| self.members.get(node)) {
             Some(known) if known.foreign && known.metered => false,
             known if self.is_metered() && known.is_none_or(|known| known.foreign) => {
-                // A link to another site would be closed at once, and could displace the link to a hub.
-                let is_other_site = contact
-                    .region
-                    .as_ref()
-                    .is_some_and(|region| *region != self.params.region && !self.may_be_hub(region, Some(addr)));
-                self.lacks_uplink() && !is_other_site
+                // A link to another site or to an outpost would be closed at once, and could displace the link to a hub.
+                let peer = contact.node.as_ref().zip(contact.region.as_ref());
+                let is_usable = peer.is_none_or(|(node, region)| {
+                    *region == self.params.region || self.may_be_hub(node, region, Some(addr))
+                });
+                self.lacks_uplink() && is_usable
             }
             Some(known) if known.foreign && self.relies_on_voters => self.links.is_empty(),
             // Behind NAT these addresses are the only way to the other regions, once the voters that had links are gone.
