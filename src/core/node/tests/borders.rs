@@ -30,6 +30,13 @@ fn pushes_of(world: &World, node: &str) -> usize {
     world.said.iter().filter(|(from, message)| from == node && is_push(message)).count()
 }
 
+fn disconnect_border_gateways(world: &mut World) {
+    world.undialable = [("r0-1", "r1-1"), ("r1-1", "r0-1")].map(|(from, to)| (from.into(), to.into())).into();
+    world.cut(world.nodes["r0-1"].sessions.link_of(&name("r1-1")).unwrap());
+    world.drain();
+    world.pass(Duration::from_millis(100));
+}
+
 #[test]
 fn spares_carry_a_reading_only_if_its_writer_waits_for_peers() {
     let mut world = regions_with(2, 3, 0, |_| {});
@@ -47,10 +54,7 @@ fn readings_take_spares_where_the_border_gateways_cannot_reach_each_other() {
     let mut world = regions_with(2, 3, 0, |_| {});
     put_and_assert_pushed(&mut world, "r0-2", Ack::Memory);
 
-    world.undialable = [("r0-1", "r1-1"), ("r1-1", "r0-1")].map(|(from, to)| (from.into(), to.into())).into();
-    world.cut(world.nodes["r0-1"].sessions.link_of(&name("r1-1")).unwrap());
-    world.drain();
-    world.pass(Duration::from_millis(100));
+    disconnect_border_gateways(&mut world);
 
     assert_eq!(border_links(&world), 0);
     put_and_assert_pushed(&mut world, "r0-2", Ack::Memory);
@@ -161,7 +165,20 @@ fn every_voter_keeps_its_cross_links_and_the_spares_come_to_rest() {
 
         world.dialed.clear();
         world.pass(SECONDS(150));
-        // Each gateway dials another member for every 64th repair (R1).
-        assert!(world.dialed.len() <= 3 * world.nodes.len(), "{:?}", world.dialed);
+        assert_eq!(world.dialed, []);
     }
+}
+
+#[test]
+fn a_repair_dials_into_another_region_only_if_there_is_no_border_link() {
+    let mut world = regions_with(2, 1, 1, |params| params.gossip.repair_interval = Duration::from_millis(100));
+    let observers_dial_each_other = |world: &mut World| {
+        world.dialed.clear();
+        world.pass(SECONDS(20));
+        world.dialed.iter().any(|(from, to)| from.ends_with('2') && to.ends_with('2'))
+    };
+    assert!(!observers_dial_each_other(&mut world));
+
+    disconnect_border_gateways(&mut world);
+    assert!(observers_dial_each_other(&mut world));
 }

@@ -408,11 +408,19 @@ impl Gossip {
             self.repair.on_behind(if self.push.uses_shared_tree(cx.now.mono) { Duration::MAX } else { self.behind });
             let links: Vec<LinkId> = self.peers.keys().copied().collect();
             let wants_unlinked_partner = self.repair.on_deadline(cx, replica, &links);
-            if wants_unlinked_partner && let Some(node) = self.overlay.draw_any(cx.rng, self.push.is_served_by_voters())
-            {
-                // The repair begins once the link is up.
-                self.overlay.want(cx.now.mono, &node);
+            if wants_unlinked_partner {
+                self.dial_repair_partner(cx, replica);
             }
+        }
+    }
+
+    /// Makes a temporary link to a random member, on which a repair then begins (R1).
+    fn dial_repair_partner(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+        let Some(node) = self.overlay.draw_any(cx.rng, self.push.is_served_by_voters()) else { return };
+
+        // The purpose is to find a region without links. One with a border link has repairs on that and on the spares.
+        if !replica.member(&node).is_some_and(|info| self.routes.has_border_link_to(&info.region)) {
+            self.overlay.want(cx.now.mono, &node);
         }
     }
 }

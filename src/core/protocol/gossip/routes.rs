@@ -75,6 +75,11 @@ impl Routes {
         home.and_then(|home| self.ends(home, &self.me.1)).is_some_and(|(_, entrance)| *entrance == self.me.0)
     }
 
+    /// True if our region has a border link to this one.
+    pub(super) fn has_border_link_to(&self, region: &RegionId) -> bool {
+        self.ends(&self.me.1, region).is_some()
+    }
+
     fn route(&self, home: &RegionId, (sender, from): &End, (receiver, to): &End) -> Route {
         match self.ends(home, to) {
             Some(ends) if ends == (sender, receiver) => Route::Border,
