@@ -399,6 +399,24 @@ await check('the picture of the cluster has its leaders and links, and the path 
   await inspect('probe', tab);
 });
 
+await check('the alarm of a region that does not answer stays, and ends with its next answer', async () => {
+  const tab = await browser.tab();
+  await tab.open(there);
+  await tab.sees('One sensor is rejected.');
+  const alarm = { id: 'porto:9', name: 'door open', state: 'ringing', region: 'porto', since: new Date().toISOString() };
+  await tab.get(`window.asked = 0; window.realFetch = fetch; window.fetch = (url, ...rest) =>
+    (String(url).includes('v1/alarms') ? (asked += 1, Promise.resolve(Response.json(answer))) : realFetch(url, ...rest)); 0`);
+  const showsAfter = async answer => {
+    await tab.get(`window.answer = ${JSON.stringify({ rules: 1, ...answer })}; asked = 0`);
+    await tab.until('asked >= 2');
+    return (await tab.text()).includes('door open');
+  };
+
+  assert.equal(await showsAfter({ alarms: [alarm] }), true);
+  assert.equal(await showsAfter({ alarms: [], silent: ['porto'] }), true);
+  assert.equal(await showsAfter({ alarms: [] }), false);
+});
+
 await check('a region that cannot be reached is one line', async () => {
   const tab = await browser.tab();
   await tab.open(there);

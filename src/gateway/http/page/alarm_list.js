@@ -17,7 +17,7 @@ const CONDITIONS = { silent: 'offline', lost: 'offline', disagree: 'the sensors 
 export function alarmList({ answer: rules, alarms, overview }) {
   const active = alarms.alarms.filter(alarm => ['ringing', 'waiting'].includes(alarm.state));
   const ringing = active.filter(alarm => alarm.state === 'ringing').length;
-  const missing = alarms.unavailable ?? (alarms.silent?.length ? `No answer from ${list(alarms.silent)}: alarms there are not listed.` : null);
+  const missing = alarms.unavailable ?? (alarms.silent?.length ? `No answer from ${list(alarms.silent)}: alarms there may be missing.` : null);
   const problems = [missing, alarms.omitted && `${alarms.omitted} more alarms are not listed.`, ...rules.problems.map(sentence)].filter(Boolean);
   const names = [...new Set(rules.receivers.map(receiver => receiver.name))];
   return [

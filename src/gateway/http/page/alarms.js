@@ -20,7 +20,11 @@ export async function askAlarms(patience, isFresh) {
 async function fetchAlarms(isFresh) {
   isAsked = true;
   try {
-    known = await (isFresh ? ask('v1/alarms') : askCached());
+    const answer = await (isFresh ? ask('v1/alarms') : askCached());
+
+    // Silence ends no alarm. The gateway lists those of a region again only once that counts as lost.
+    const isMissing = ({ region }) => answer.silent?.includes(region) && !answer.alarms.some(alarm => alarm.region === region);
+    known = { ...answer, alarms: [...answer.alarms, ...known.alarms.filter(isMissing)] };
   } catch (error) {
     known = { ...known, unavailable: `The list of active alarms may be out of date: ${error.message}` };
   } finally {
