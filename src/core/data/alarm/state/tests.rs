@@ -1,4 +1,5 @@
 use super::*;
+use crate::alarm::evaluation::Findings;
 use crate::alarm::rule::Rule;
 use crate::alarm::rule::When;
 use crate::alarm::silence::Silence;

@@ -1,0 +1,281 @@
+//! Advances a region's list of alarms by the findings of one evaluation, and keeps the list within its limits.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::alarm::about::{About, Cause, Observation};
+use crate::alarm::evaluation::{Finding, Findings, Verdict};
+use crate::alarm::gap;
+use crate::alarm::rule::Checked;
+use crate::alarm::state::transition::{end, fire, step};
+use crate::alarm::state::{ALARMS_MAX, Alarm, Alarms, Delivery, Ending, State, is_later};
+use crate::time::Wall;
+use crate::vec_map::{VecMap, VecSet};
+
+/// Number of alarms that each rule can always have, however many the other rules have.
+const RESERVED_PER_RULE: usize = 4;
+
+impl Alarms {
+    /// Advances the alarms to `now`, given the rules' findings.
+    pub fn advance(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
+        let indices: VecMap<&str, usize> =
+            rules.iter().enumerate().map(|(index, rule)| (rule.rule().name.as_str(), index)).collect();
+        self.keep_subject_names(rules, &mut found, now);
+        let matched: BTreeSet<usize> = found.keys().map(|(index, _)| *index).collect();
+
+        // A rule that names a single subject gets an alarm if that does not exist.
+        let active = self.alarms.iter().filter(|alarm| alarm.is_on());
+        let with_alarm: VecSet<usize> = active.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
+        for (index, rule) in rules.iter().enumerate() {
+            if rule.is_expected && !matched.contains(&index) && !with_alarm.contains(&index) {
+                found.extend(rule.one().map(|about| ((index, about), Finding::missing(&Observation::default()))));
+            }
+        }
+
+        self.advance_listed(rules, &indices, &matched, &mut found, now);
+
+        let omitted = self.admit(rules, found, now);
+        self.omitted = omitted.iter().map(|graces| graces.len() as u64).sum();
+        self.count_omitted(rules, &omitted, now);
+        self.merge_oldest_ends(now);
+
+        debug_assert_eq!(
+            self.active().len(),
+            self.alarms.iter().filter(|alarm| alarm.is_on()).count(),
+            "a rule and subject have one active alarm"
+        );
+    }
+
+    /// Advances the alarms in the list, and takes their findings out of `found`. `indices` are those of the rules by
+    /// name, and `matched` those of the rules that have found any subject.
+    fn advance_listed(
+        &mut self,
+        rules: &[Checked],
+        indices: &VecMap<&str, usize>,
+        matched: &BTreeSet<usize>,
+        found: &mut Findings,
+        now: Wall,
+    ) {
+        let violations = found.iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong);
+        let violated: VecSet<usize> = violations.map(|((index, _), _)| *index).collect();
+        let receivers: BTreeSet<&String> = self.said.values().flat_map(|config| &config.sends).collect();
+
+        let last = &mut self.last;
+        let mut replacements = Vec::new();
+        self.alarms.retain_mut(|alarm| {
+            if !alarm.is_on() {
+                return alarm.is_retained(&receivers, now);
+            }
+            let Some(index) = indices.get(alarm.rule.as_str()).copied() else {
+                return end(alarm, Some(Ending::RuleRemoved), now);
+            };
+            if alarm.is_overflow() {
+                return true;
+            }
+
+            let rule = &rules[index];
+            let own = found.remove(&(index, alarm.about.clone()));
+            // The alarm is about a subject that the rule names, and that has appeared under its full name.
+            let has_appeared = own.is_none() && matched.contains(&index) && rule.one().as_ref() == Some(&alarm.about);
+            // Its rule would raise the alarm again at once.
+            let is_required = rule.is_expected && rule.one().is_some() && !matched.contains(&index);
+            // Only an acknowledgement given after the subject went missing confirms that the subject is gone.
+            let is_confirmed_gone = alarm.missing.is_some() && is_later(alarm.seen, alarm.missing);
+
+            match own.filter(|finding| !alarm.lacks_sensor_in(finding)) {
+                Some(finding) if alarm.is_replaced_by(&finding, now) => {
+                    replacements.push((rule, alarm.about.clone(), finding, alarm.is_unverified));
+                    end(alarm, Some(Ending::Replaced), now)
+                }
+                Some(finding) => {
+                    alarm.missing = None;
+                    step(alarm, rule, finding, now, last)
+                }
+                // The sensor or group that was missing is back and violates the rule, so it gets its own alarm.
+                None if has_appeared && violated.contains(&index) => end(alarm, Some(Ending::Replaced), now),
+                None if has_appeared => {
+                    let is_kept = end(alarm, None, now);
+                    alarm.sight.cause = None;
+                    is_kept
+                }
+                None if is_confirmed_gone && !is_required => end(alarm, Some(Ending::Gone), now),
+                None => {
+                    alarm.missing.get_or_insert(now);
+                    let finding = Finding::missing(&alarm.sight);
+                    step(alarm, rule, finding, now, last)
+                }
+            }
+        });
+
+        for (rule, about, finding, was_unverified) in replacements {
+            let mut alarm = Alarm::begin(rule, about, &finding, now);
+            // Something has been wrong for the rule's delay already, unless a minority has only missed the value.
+            if !was_unverified {
+                fire(&mut alarm, now, &mut self.last);
+            }
+            step(&mut alarm, rule, finding, now, &mut self.last);
+            self.alarms.push(alarm);
+        }
+    }
+
+    /// Gives each sensor that several gateways read the name under which it has an alarm. A sensor that got alarms under
+    /// several names, while its readers were not known to share it, keeps the one that fired first.
+    fn keep_subject_names(&mut self, rules: &[Checked], found: &mut Findings, now: Wall) {
+        let active = self.alarms.iter().filter(|alarm| alarm.is_on());
+        let ranks: VecMap<_, _> = active
+            .map(|alarm| ((alarm.rule.as_str(), &alarm.about), (alarm.rang.is_none(), alarm.rang, alarm.since)))
+            .collect();
+
+        let mut duplicates = BTreeSet::new();
+        let shared: Vec<_> = found.extract_if(.., |_, finding| !finding.aliases.is_empty()).collect();
+        for ((index, about), finding) in shared {
+            let rule = rules[index].rule().name.as_str();
+            let names = finding.aliases.iter().chain([&about]);
+            let mut alarmed: Vec<_> = names.filter_map(|name| Some((*ranks.get(&(rule, name))?, name))).collect();
+            alarmed.sort();
+            duplicates.extend(alarmed.iter().skip(1).map(|(_, name)| (rule, (*name).clone())));
+            let name = alarmed.first().map_or(&about, |(_, name)| name).clone();
+            found.insert((index, name), finding);
+        }
+
+        if !duplicates.is_empty() {
+            self.end_where(now, |alarm| {
+                duplicates.contains(&(&alarm.rule, alarm.about.clone())).then_some(Ending::Replaced)
+            });
+        }
+    }
+
+    /// Ends the alarms for which `ending` has a reason.
+    pub(crate) fn end_where(&mut self, now: Wall, ending: impl Fn(&Alarm) -> Option<Ending>) {
+        self.alarms.retain_mut(|alarm| {
+            !alarm.is_on() || alarm.is_overflow() || ending(alarm).is_none_or(|why| end(alarm, Some(why), now))
+        });
+    }
+
+    /// Opens an alarm for each violation that fits. Returns the graces of the omitted ones, by rule.
+    fn admit(&mut self, rules: &[Checked], found: Findings, now: Wall) -> Vec<Vec<Duration>> {
+        let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
+        for alarm in self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow()) {
+            *of_rule.entry(alarm.rule.clone()).or_default() += 1;
+        }
+        let mut total: usize = of_rule.values().sum();
+
+        let mut omitted = vec![Vec::new(); rules.len()];
+        for ((index, about), finding) in found.into_iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong) {
+            let rule = &rules[index];
+            let own = of_rule.entry(rule.rule().name.clone()).or_default();
+            if total >= ALARMS_MAX && *own >= RESERVED_PER_RULE {
+                omitted[index].push(finding.grace);
+                continue;
+            }
+
+            total += 1;
+            *own += 1;
+            let mut alarm = Alarm::begin(rule, about, &finding, now);
+            step(&mut alarm, rule, finding, now, &mut self.last);
+            self.alarms.push(alarm);
+        }
+        omitted
+    }
+
+    /// Whether a rule can have no further alarm.
+    pub(crate) fn is_full_for(&self, rule: &str) -> bool {
+        let active = self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow());
+        active.clone().count() >= ALARMS_MAX && active.filter(|alarm| alarm.rule == rule).count() >= RESERVED_PER_RULE
+    }
+
+    /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
+    /// like any other alarm of the rule.
+    fn count_omitted(&mut self, rules: &[Checked], omitted: &[Vec<Duration>], now: Wall) {
+        for (rule, graces) in rules.iter().zip(omitted) {
+            let observation = Observation {
+                value: Some(graces.len() as f64),
+                cause: Some(Cause::Overflow),
+                ..Observation::default()
+            };
+            let finding = match graces.iter().min() {
+                None => Finding::new(Verdict::Right, Observation::default()),
+                Some(&grace) => Finding {
+                    grace,
+                    awaits_retry: grace > gap::grace(None),
+                    ..Finding::new(Verdict::Wrong, observation)
+                },
+            };
+
+            let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
+            let index = match existing {
+                Some(index) => index,
+                None if graces.is_empty() => continue,
+                None => {
+                    self.alarms.push(Alarm::begin(rule, About::default(), &finding, now));
+                    self.alarms.len() - 1
+                }
+            };
+            if !step(&mut self.alarms[index], rule, finding, now, &mut self.last) {
+                self.alarms.remove(index);
+            }
+        }
+    }
+
+    /// Ended alarms accumulate while a receiver is offline, and document size is limited. Each rule's oldest are merged
+    /// into one notification with their count, except those that are still open at a receiver.
+    fn merge_oldest_ends(&mut self, now: Wall) {
+        if self.alarms.iter().filter(|alarm| !alarm.is_on()).count() <= 2 * ALARMS_MAX {
+            return;
+        }
+
+        let owed = self.alarms.iter().filter(|alarm| alarm.owes_end()).take(ALARMS_MAX);
+        let owed: VecSet<_> = owed.map(|alarm| alarm.number).collect();
+        let oldest = self.alarms.extract_if(.., |alarm| !alarm.is_on() && !owed.contains(&alarm.number));
+
+        let mut summaries: BTreeMap<String, Alarm> = BTreeMap::new();
+        for alarm in oldest.take(ALARMS_MAX) {
+            let summary = summaries.entry(alarm.rule.clone()).or_insert_with(|| Alarm {
+                rule: alarm.rule.clone(),
+                state: State::Over,
+                ended: Some(Ending::Past),
+                since: alarm.since,
+                rang: alarm.rang,
+                severity: alarm.severity,
+                sight: Observation { cause: Some(Cause::Overflow), ..Observation::default() },
+                ..Alarm::default()
+            });
+            *summary.sight.value.get_or_insert(0.0) += alarm.sight.alarm_count();
+            summary.over = summary.over.max(alarm.over);
+            summary.told.extend(alarm.unsent().map(|(to, _)| (to.clone(), Delivery::default())));
+        }
+
+        for mut summary in summaries.into_values() {
+            self.last += 1;
+            summary.number = Some(self.last);
+            summary.notify(now);
+            self.alarms.insert(0, summary);
+        }
+    }
+
+    /// Adds to `found` the excursions that began and ended between two evaluations. Subjects with a firing alarm keep
+    /// their finding in `found`.
+    #[doc(hidden)]
+    pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
+        let firing = self.alarms.iter().filter(|alarm| alarm.is_firing());
+        let firing: VecSet<_> = firing.map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect();
+        let mut names = BTreeMap::new();
+        for ((index, about), finding) in found.iter() {
+            names.extend(finding.aliases.iter().map(|alias| ((*index, alias.clone()), (*index, about.clone()))));
+        }
+
+        for (key, finding) in excursions {
+            let key = names.get(&key).cloned().unwrap_or(key);
+            let current = found.get(&key);
+            let aliases = current.map(|current| current.aliases.clone()).unwrap_or_default();
+
+            let rule = rules[key.0].rule().name.as_str();
+            let is_firing = aliases.iter().chain([&key.1]).any(|name| firing.contains(&(rule, name)));
+            let fires_anyway =
+                current.is_some_and(|current| current.verdict == Verdict::Wrong && current.grace.is_zero());
+            if !is_firing && !fires_anyway {
+                found.insert(key, Finding { aliases, ..finding });
+            }
+        }
+    }
+}

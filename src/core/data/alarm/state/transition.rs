@@ -1,0 +1,231 @@
+//! The transitions of one alarm: when it fires, is sent again, and ends.
+
+use std::time::Duration;
+
+use crate::alarm::about::{Cause, Observation};
+use crate::alarm::evaluation::{Finding, Verdict};
+use crate::alarm::gap;
+use crate::alarm::rule::Checked;
+use crate::alarm::state::{Alarm, Delivery, Ending, State};
+use crate::time::Wall;
+
+/// The evaluator waits this much longer than `for` until it fires an alarm that the sensor's gateway should have listed.
+const FINDER_GRACE: Duration = Duration::from_secs(10);
+
+/// The state that follows a verdict: the only place where `for` and `until` take effect. `due` is when the condition
+/// will have lasted long enough. `None` if it lapses before that.
+pub(crate) fn next_state(state: State, verdict: Verdict, due: Wall, now: Wall) -> Option<State> {
+    match (state, verdict) {
+        (State::Waiting, Verdict::Right | Verdict::Between) => None,
+        (State::Waiting, Verdict::Wrong) if due <= now => Some(State::Ringing),
+        (State::Ringing, Verdict::Right) => Some(State::Over),
+        _ => Some(state),
+    }
+}
+
+/// Advances an active alarm by one step. Returns false if it is to be dropped.
+pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &mut u64) -> bool {
+    let was_firing = alarm.is_firing();
+    if !was_firing {
+        alarm.severity = rule.rule().severity;
+        // It may have begun by a clock that was ahead.
+        alarm.since = alarm.since.min(now);
+    }
+    // A clock that was ahead must not keep the alarm from resolving.
+    alarm.evidence = alarm.evidence.min(Some(now));
+    let fault_since = alarm.new_fault.take().unwrap_or(if was_firing { now } else { Wall::default() });
+    alarm.new_fault = finding.failed_member.and(Some(fault_since));
+
+    if was_firing && finding.may_be_outdated && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
+        alarm.sight.mark_outdated(Some("a good value has waited at the broker, and may be too old"));
+    }
+
+    let verdict = trusted_verdict(alarm, rule, &finding, fault_since, now);
+    let grace = if finding.has_finder { FINDER_GRACE } else { Duration::ZERO };
+    let mut due = due(alarm.since, rule, &finding, now) + grace;
+    if !was_firing && let Some(lost) = value_lost_at(alarm, &finding, now) {
+        due = due.max(lost + retry_grace(rule, &finding));
+    }
+    let Some(next) = next_state(alarm.state, verdict, due, now) else { return false };
+
+    match verdict {
+        Verdict::Unknown => {}
+        Verdict::Right => {
+            debug_assert!(!alarm.is_newer_than(&finding), "only newer evidence resolves an alarm");
+            resolve(alarm, finding.sight, finding.evidence, now);
+            return true;
+        }
+        Verdict::Between => {
+            // It still fires for the earlier cause.
+            let Observation { cause, limit, .. } = alarm.sight;
+            let detail = rule.rule().until.map(|until| format!("not yet back at {until}").into());
+            alarm.sight = Observation { cause, limit, detail, ..finding.sight };
+            alarm.unsure = None;
+        }
+        Verdict::Wrong if was_firing && !alarm.is_provisional() && finding.sight.cause != alarm.sight.cause => {
+            alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
+            if alarm.sight.cause != Some(Cause::CannotTell) {
+                note_lost_value(alarm, rule, &finding, now);
+            }
+        }
+        Verdict::Wrong => {
+            notify_if_confirmed(alarm, &finding, now);
+
+            alarm.was_beyond_limit |= alarm.sight.is_beyond_limit() && !finding.sight.is_beyond_limit();
+            if was_firing || next == State::Ringing || finding.sight.is_beyond_limit() {
+                alarm.unsure = None;
+            }
+            alarm.sight = finding.sight;
+            alarm.note_problems(rule, finding.problems, fault_since, now);
+            alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
+
+            // The condition has recurred, so the alarm stands for an excursion from now on.
+            if alarm.is_provisional() {
+                alarm.since = finding.since.unwrap_or(now).min(now);
+                alarm.rang = Some(now);
+                alarm.notify(now);
+                return true;
+            }
+        }
+    }
+
+    if was_firing {
+        repeat(alarm, rule, now);
+    } else if next == State::Ringing {
+        fire(alarm, now, last);
+    }
+    true
+}
+
+/// A finding's verdict as far as it counts for an alarm. A sensor of its group may have failed at `fault_since`.
+fn trusted_verdict(alarm: &Alarm, rule: &Checked, finding: &Finding, fault_since: Wall, now: Wall) -> Verdict {
+    if finding.verdict == Verdict::Wrong {
+        return Verdict::Wrong;
+    }
+
+    // The sensor that has just failed may be the one for which the alarm fires.
+    let awaits_member = rule.delay().is_zero() && finding.failed_member.is_some_and(|grace| now < fault_since + grace);
+    let is_too_old = alarm.is_firing() && finding.may_be_outdated;
+    if awaits_member || is_too_old || alarm.is_newer_than(finding) {
+        return Verdict::Unknown;
+    }
+
+    // `until` applies only after a crossed limit.
+    let has_only_lacked_value = alarm.sight.cause == Some(Cause::CannotTell) && !alarm.was_beyond_limit;
+    if finding.verdict == Verdict::Between && has_only_lacked_value && finding.sight.value.is_some() {
+        return Verdict::Right;
+    }
+    finding.verdict
+}
+
+/// Sends an alarm again if a violation shows that it holds after an interruption, or after a merge.
+fn notify_if_confirmed(alarm: &mut Alarm, finding: &Finding, now: Wall) {
+    if let Some(since) = alarm.interrupted.take_if(|since| finding.evidence.is_some_and(|time| *since <= time)) {
+        alarm.since = since.min(now);
+        alarm.seen = None;
+        alarm.notify(now);
+    }
+
+    if alarm.is_unverified && !alarm.is_newer_than(finding) {
+        alarm.is_unverified = false;
+        if alarm.seen.is_none() && alarm.told.values().any(Delivery::is_known) {
+            alarm.notify(now);
+        }
+    }
+}
+
+/// Sends a firing alarm again when its acknowledgement expires, and at the rule's interval while it has none.
+pub(crate) fn repeat(alarm: &mut Alarm, rule: &Checked, now: Wall) {
+    let (since, interval_ms) = match alarm.seen {
+        Some(seen) => (Some(seen), rule.rule().seen_for_ms),
+        None => (alarm.news_at, rule.rule().repeat_ms),
+    };
+
+    let Some(interval) = interval_ms.map(Duration::from_millis) else { return };
+    if since.is_none_or(|since| since + interval <= now) {
+        alarm.seen = None;
+        alarm.notify(now);
+    }
+}
+
+/// Notes when a pending alarm lost the value that was beyond its limit, and returns that time while there is none.
+fn value_lost_at(alarm: &mut Alarm, finding: &Finding, now: Wall) -> Option<Wall> {
+    if finding.sight.cause != Some(Cause::CannotTell) || finding.verdict != Verdict::Wrong {
+        return None;
+    }
+    if alarm.sight.is_beyond_limit() {
+        alarm.unsure = alarm.sight.cause.map(|cause| (cause, now));
+    }
+
+    let (_, lost) = alarm.unsure.as_mut()?;
+    // It may have been lost by a clock that was ahead.
+    *lost = now.min(*lost);
+    Some(*lost)
+}
+
+/// How long a rule waits for the report after a failed one. Zero if it does not, or none has failed.
+fn retry_grace(rule: &Checked, finding: &Finding) -> Duration {
+    if finding.awaits_retry && gap::awaits_retries(rule) { finding.grace } else { Duration::ZERO }
+}
+
+/// When a condition will have lasted for the rule's delay and its grace. Never, while it is a contradiction that one
+/// reading explains.
+#[doc(hidden)]
+pub fn due(since: Wall, rule: &Checked, finding: &Finding, now: Wall) -> Wall {
+    if finding.contradiction.as_ref().is_some_and(|contradiction| contradiction.may_be_spike(since, now)) {
+        return Wall::from_millis(u64::MAX);
+    }
+    since + if rule.delay().is_zero() { finding.grace } else { rule.delay().max(retry_grace(rule, finding)) }
+}
+
+pub(crate) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
+    *last += 1;
+    alarm.state = State::Ringing;
+    alarm.number = Some(*last);
+    alarm.rang = Some(now);
+    alarm.notify(now);
+}
+
+/// A firing alarm keeps its cause and its acknowledgement when it loses its value. It says so after the rule's delay,
+/// and only once, so that a sensor with gaps does not page repeatedly.
+fn note_lost_value(alarm: &mut Alarm, rule: &Checked, finding: &Finding, now: Wall) {
+    let Some(cause) = alarm.sight.cause else { return };
+    let (_, since) = *alarm.unsure.get_or_insert((cause, now));
+    alarm.sight.mark_outdated(finding.sight.detail.as_deref());
+    if !alarm.has_reported_gap && due(since, rule, finding, now) <= now {
+        alarm.has_reported_gap = true;
+        alarm.notify(now);
+    }
+}
+
+/// Ends a firing alarm with an all-clear.
+pub(crate) fn resolve(alarm: &mut Alarm, observation: Observation, evidence: Option<Wall>, now: Wall) {
+    end(alarm, None, now);
+    alarm.sight = Observation { limit: alarm.sight.limit, ..observation };
+    alarm.evidence = evidence.map(|time| time.min(now));
+}
+
+/// Ends an alarm. One that never fired is dropped.
+pub(crate) fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
+    if alarm.is_pending() {
+        return false;
+    }
+
+    alarm.state = State::Over;
+    alarm.over = Some(now);
+    alarm.ended = ending;
+    alarm.unsure = None;
+
+    if alarm.silenced {
+        // Repeats that the silence held back are dropped.
+        for delivery in alarm.told.values_mut().filter(|delivery| delivery.is_known()) {
+            delivery.news = alarm.news;
+        }
+    }
+    // A silenced alarm lists only receivers that were due before the silence. A delivery to them may be in flight.
+    if !alarm.silenced || alarm.told.values().any(|delivery| !delivery.is_known()) {
+        alarm.last_wrong = Some(alarm.sight.clone());
+    }
+    alarm.notify(now);
+    true
+}
