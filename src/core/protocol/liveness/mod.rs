@@ -280,7 +280,14 @@ impl Liveness {
         self.links.insert(peer.link, watched);
         self.first.take();
 
-        if let Some(evidence) = &mut self.member(now, &peer.node).evidence {
+        // A gateway that is shutting down may still complete a link. Its death would then be reported (L9).
+        let member = self.member(now, &peer.node);
+        let is_leaving = member.state == Life::Left && member.known != Hlc::ZERO && peer.start <= member.known;
+        if is_leaving {
+            return;
+        }
+
+        if let Some(evidence) = &mut member.evidence {
             evidence.broken = None;
             // A restarted peer's `@node` clears suspicions of its previous incarnation, so they need not be withdrawn.
             evidence.suspicions.retain(|_, suspicion| suspicion.of >= peer.start);

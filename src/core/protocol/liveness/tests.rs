@@ -63,9 +63,15 @@ impl World {
     }
 
     fn linked(&mut self, node: &str, link: u64) {
+        self.linked_since(node, link, 1);
+    }
+
+    /// Links a node that has started at the stamp `start`.
+    fn linked_since(&mut self, node: &str, link: u64, start: u64) {
         let (store, region) = (StoreId(1), RegionId::new("main").unwrap());
         let (addr, link) = (node.into(), LinkId(link));
-        let peer = Peer { link, node: name(node), store, region, start: stamp(1), addr, dialed: None, founding: false };
+        let peer =
+            Peer { link, node: name(node), store, region, start: stamp(start), addr, dialed: None, founding: false };
         self.with(|live, cx| live.on_link_up(cx, &peer));
     }
 
@@ -344,6 +350,22 @@ fn late_messages_do_not_revive_a_departed_member() {
     world.cut(1);
     world.pass(SECONDS(10));
     assert_eq!(world.state("a"), Some(Life::Left));
+}
+
+#[test]
+fn a_new_link_revives_a_departed_member_only_if_it_has_started_again() {
+    for (start, linked, after_cut) in [(1, Life::Left, Life::Left), (7, Life::Alive, Life::Dead)] {
+        let mut world = World::new();
+        let info = NodeInfo { left: true, ..world.info("a") };
+        world.with(|live, cx| live.on_member(cx, &name("me"), &name("a"), &info, stamp(6)));
+
+        world.linked_since("a", 1, start);
+        assert_eq!(world.state("a"), Some(linked));
+
+        world.cut(1);
+        world.pass(SECONDS(10));
+        assert_eq!(world.state("a"), Some(after_cut));
+    }
 }
 
 #[test]
