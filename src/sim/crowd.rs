@@ -513,13 +513,7 @@ impl ScaleSim {
         }
 
         self.notify_observer(node, Activity::Sent(&message));
-        self.scratch.clear();
-        message.encode(&mut self.scratch);
-        let sent = self.traffic.entry(message.type_name()).or_default();
-        *sent = (sent.0 + 1, sent.1 + 4 + self.scratch.len() as u64);
-        if self.places.are_apart(node, self.conns[conn].ends[1 - side].0) {
-            self.crossings.count(&message, 4 + self.scratch.len());
-        }
+        self.count_frame(conn, side, &message);
 
         let delay = self.plan.links.delay(&mut self.rng, self.conns[conn].least_us);
         let last = &mut self.conns[conn].last[side];
@@ -528,6 +522,20 @@ impl ScaleSim {
         self.queue.at(arrives, ScaleEvent::Deliver { conn, side, message: Box::new(message) });
         if notify {
             self.queue.after(0, ScaleEvent::Ready { node, link });
+        }
+    }
+
+    /// Adds a message from this side of a connection to the traffic.
+    fn count_frame(&mut self, conn: usize, side: usize, message: &Message) {
+        self.scratch.clear();
+        message.encode(&mut self.scratch);
+        let bytes = 4 + self.scratch.len();
+
+        let sent = self.traffic.entry(message.type_name()).or_default();
+        *sent = (sent.0 + 1, sent.1 + bytes as u64);
+        let ends = &self.conns[conn].ends;
+        if self.places.are_apart(ends[side].0, ends[1 - side].0) {
+            self.crossings.count(message, bytes);
         }
     }
 

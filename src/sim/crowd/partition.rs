@@ -30,6 +30,13 @@ impl ScaleSim {
         let Some(partition) = &mut self.partition else { return };
         partition.healed_at.get_or_insert(self.queue.now());
         for event in std::mem::take(&mut partition.waiting) {
+            // TCP sends these frames again.
+            if let ScaleEvent::Deliver { conn, side, message } = &event
+                && self.conns[*conn].open
+            {
+                self.count_frame(*conn, *side, message);
+            }
+
             if let Some(event) = self.unless_partitioned(event) {
                 self.handle_event(event);
             }

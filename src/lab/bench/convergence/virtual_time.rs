@@ -332,4 +332,13 @@ mod tests {
         }
         assert!(run(setting(4, 2), options()).healing.is_none());
     }
+
+    #[test]
+    fn the_readings_that_waited_on_a_connection_count_for_the_healing() {
+        let split = RunOptions { partition: Some(Duration::from_secs(1)), new_overlays: true, ..options() };
+        let healed = run(setting(4, 2), split).healing.unwrap().median;
+
+        // Four readings cross once, each in a message of about 150 bytes.
+        assert!((400..4000).contains(&healed.far_bytes), "{healed:?}");
+    }
 }
