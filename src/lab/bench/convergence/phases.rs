@@ -116,10 +116,7 @@ impl Phases {
     /// Says what the run will do.
     pub(super) fn plan(&self) -> String {
         let Self { setting, options } = self;
-        let mut parts = vec![format!("degree {}", setting.degree)];
-        if setting.payload > 0 {
-            parts.push(format!("{} B", setting.payload));
-        }
+        let mut parts = Vec::new();
         if self.is_sampled() {
             parts.push(format!("members known at the start, {} sampled writers", self.writers()));
         }

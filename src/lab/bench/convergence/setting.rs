@@ -79,11 +79,21 @@ pub(super) struct Setting {
     pub loss: f64,
 }
 
+/// The default of `--degree`, which the name of a run leaves out.
+const DEFAULT_DEGREE: usize = 6;
+
 impl fmt::Display for Setting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} N={}", self.transport.as_str(), self.nodes)?;
         if self.regions > 1 {
             write!(f, " R={}", self.regions)?;
+        }
+        // A run in a live cluster sets no degree.
+        if self.degree != DEFAULT_DEGREE && self.degree > 0 {
+            write!(f, " degree {}", self.degree)?;
+        }
+        if self.payload > 0 {
+            write!(f, " {} B", self.payload)?;
         }
         if self.loss > 0.0 {
             write!(f, " loss {}", self.loss_percent())?;
@@ -252,7 +262,8 @@ mod tests {
         let grid = grid_of("tcp,memory");
         assert_eq!(grid.len(), 16);
         assert_eq!((grid[1].nodes, grid[1].rate, grid[1].processes), (10, 100.0, 10));
-        assert_eq!((grid[15].to_string().as_str(), grid[15].payload), ("memory N=10 1000/s", 200));
+        assert_eq!(grid[15].to_string(), "memory N=10 200 B 1000/s");
+        assert_eq!(Setting { degree: 3, ..grid[0] }.to_string(), "tcp N=3 degree 3 100/s");
         let simulated = grid_of("sim");
         assert_eq!((simulated.len(), simulated[0].link_ms, grid[0].link_ms), (16, 1.0, 0.0), "only virtual links lose");
         let modelled = grid_of("model");
