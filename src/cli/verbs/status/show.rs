@@ -132,7 +132,8 @@ fn tree(status: &Status, wide: bool) -> String {
     let is_metered = status.regions.iter().any(|region| Some(&region.id) == home && region.uplink.is_some());
     for region in &status.regions {
         let is_asked_at_site = is_metered && Some(&region.id) != home;
-        let _ = writeln!(text, "{}", region_heading(region, is_asked_at_site, wide));
+        let checkpoint = newest_checkpoint(status, region);
+        let _ = writeln!(text, "{}", region_heading(region, checkpoint, is_asked_at_site, wide));
         if let Some(uplink) = &region.uplink {
             let hub = uplink.hub.as_ref().map(|hub| format!(" to {hub}")).unwrap_or_default();
             let _ = writeln!(text, "  uplink{hub}: {}", fleet::traffic(uplink));
@@ -162,8 +163,17 @@ fn tree(status: &Status, wide: bool) -> String {
     text
 }
 
+/// The index and age in ms of a region's newest checkpoint. Its gateways may report a newer one than the global
+/// checkpoint names.
+fn newest_checkpoint(status: &Status, region: &RegionStatus) -> Option<(u64, u64)> {
+    let gateways = status.nodes.iter().filter(|node| node.region == region.id);
+    let reported = gateways.filter_map(|node| node.own.checkpoint_index.zip(node.own.checkpoint_age_ms));
+    let named = region.checkpoint.as_ref().map(|checkpoint| (checkpoint.index, checkpoint.age_ms));
+    reported.chain(named).max_by_key(|(index, _)| *index)
+}
+
 /// A line with a region's name, leader, newest checkpoint and voters.
-fn region_heading(region: &RegionStatus, is_asked_at_site: bool, wide: bool) -> String {
+fn region_heading(region: &RegionStatus, checkpoint: Option<(u64, u64)>, is_asked_at_site: bool, wide: bool) -> String {
     let leader = match &region.leader {
         _ if region.closed => "closed".to_owned(),
         Some(leader) => format!("leader \x1b[1m{leader}\x1b[0m"),
@@ -171,8 +181,8 @@ fn region_heading(region: &RegionStatus, is_asked_at_site: bool, wide: bool) -> 
         None if 2 * region.voters_alive <= region.voters => "\x1b[31mno majority\x1b[0m".to_owned(),
         None => "\x1b[31mno leader\x1b[0m".to_owned(),
     };
-    let checkpoint = match &region.checkpoint {
-        Some(at) => format!("checkpoint {} ({} ago)", at.index, duration_ms(at.age_ms)),
+    let checkpoint = match checkpoint {
+        Some((index, age_ms)) => format!("checkpoint {index} ({} ago)", duration_ms(age_ms)),
         None if is_asked_at_site => "checkpoints not sent here".to_owned(),
         None => "no checkpoint".to_owned(),
     };
@@ -328,6 +338,18 @@ mod tests {
             }
         }
         assert!(tree(&status("hierarchical"), false).contains("asia  is not a region of the cluster\nNODE "));
+    }
+
+    #[test]
+    fn a_heading_has_the_newest_checkpoint_that_is_known_of_its_region() {
+        for (reported, expected) in [(12_345_679, "checkpoint 12345679 ("), (3, "checkpoint 12345678 (")] {
+            let mut status = status("hierarchical");
+            status.nodes[0].own.checkpoint_index = Some(reported);
+            status.nodes[1].own.checkpoint_index = Some(99_999_999);
+
+            let text = tree(&status, false);
+            assert!(text.contains(expected), "{text}");
+        }
     }
 
     #[test]
