@@ -111,12 +111,12 @@ pub(super) async fn make(
     }))
 }
 
-/// Refuses a token for a removed region. Returns the new gateway's uplink: a replacement at a metered site is metered,
-/// and any gateway of a filtered site is filtered.
+/// Refuses a token for a removed region. Returns the new gateway's uplink, which is that of its site unless the token
+/// names one.
 async fn check_region(api: &Api, wanted: &WantedToken) -> Result<UplinkKind, Failure> {
     let name = wanted.name.as_deref().map(parse).transpose()?;
     let former = name.and_then(|name| api.keyring.roster().last_region_of(&name).cloned());
-    let Some(region) = wanted.region.as_deref().map(parse_region).transpose()?.or(former.clone()) else {
+    let Some(region) = wanted.region.as_deref().map(parse_region).transpose()?.or(former) else {
         return Ok(UplinkKind::Unmetered);
     };
 
@@ -140,7 +140,7 @@ async fn check_region(api: &Api, wanted: &WantedToken) -> Result<UplinkKind, Fai
     }
     let is_metered =
         known.map(|known| known.metered).or_else(|| api.keyring.roster().setting(Setting::Metered(&region)));
-    Ok(if former.is_some() && is_metered == Some(true) { UplinkKind::Metered } else { UplinkKind::Unmetered })
+    Ok(if is_metered == Some(true) { UplinkKind::Metered } else { UplinkKind::Unmetered })
 }
 
 /// Lists the valid tokens.
