@@ -23,6 +23,7 @@ pub(super) enum Problem {
     Behind,
     NoSender,
     DelayedSites,
+    GrownSites,
     Settings,
 }
 
@@ -130,7 +131,9 @@ impl Monitor {
     /// The output has stopped.
     pub(crate) fn clear_all(&self) {
         self.problems.suspend(&self.key(Problem::Failing), self.clock.now().mono);
-        for problem in [Problem::Behind, Problem::NoSender, Problem::DelayedSites, Problem::Settings] {
+        for problem in
+            [Problem::Behind, Problem::NoSender, Problem::DelayedSites, Problem::GrownSites, Problem::Settings]
+        {
             self.clear(problem);
         }
     }

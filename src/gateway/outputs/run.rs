@@ -11,7 +11,9 @@ use crate::outputs::output::{Down, Tally};
 use crate::outputs::transfer::{Recorder, Target, Transfer};
 use crate::text::duration;
 use crate::text::first_few;
-use sensorctl_core::delivery::{Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, unsent};
+use sensorctl_core::delivery::{
+    Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, grown_sites, unsent,
+};
 use sensorctl_core::id::{Channel, Index, NodeId};
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::system::{ChainProgress, OutputSettings};
@@ -63,6 +65,8 @@ struct Task {
     first_task: Option<Mono>,
     /// The sites' gateways whose readings wait for their next block, each with the time of the oldest.
     delayed: BTreeMap<NodeId, Wall>,
+    /// The sites' gateways whose readings come to the hub no more.
+    grown: Vec<NodeId>,
 }
 
 impl Sender {
@@ -89,6 +93,7 @@ impl Sender {
             can_hand_over: false,
             first_task: None,
             delayed: BTreeMap::new(),
+            grown: Vec::new(),
         };
         // The only error is that the node has stopped.
         let _ = task.run(configured).await;
@@ -157,7 +162,8 @@ impl Task {
         self.can_hand_over = !plan.table.is_stuck();
 
         let is_sender = plan.estimates_after.is_some() || !plan.chains.is_empty();
-        let claims = self.sender.delivery().claims();
+        let mut claims = self.sender.delivery().claims();
+        claims.retain(|gateway| !self.grown.contains(gateway));
         monitor.update(|status| {
             status.sends_estimates = plan.estimates_after.is_some();
             status.sends_readings_of = claims.iter().map(ToString::to_string).collect();
@@ -238,7 +244,7 @@ impl Task {
             return Ok(());
         }
         self.next_comparison = self.now() + COMPARE_INTERVAL;
-        self.track_delayed_sites(table).await?;
+        self.track_sites(table).await?;
 
         let Sender { node, channel, settings, monitor, .. } = self.sender.clone();
         let table = table.clone();
@@ -270,8 +276,8 @@ impl Task {
         Ok(())
     }
 
-    /// Reports sites whose readings arrive at a gateway that does not send them.
-    async fn track_delayed_sites(&mut self, table: &Table) -> Result<(), AskError> {
+    /// Reports sites whose readings arrive at a gateway that does not send them, or no longer come to the hub.
+    async fn track_sites(&mut self, table: &Table) -> Result<(), AskError> {
         let Sender { node, target, settings, monitor, .. } = self.sender.clone();
         // Files are made of whole blocks in any case.
         if settings.sensors.is_empty() || !matches!(target, Target::Points(_)) {
@@ -279,7 +285,10 @@ impl Task {
         }
         let Ok(wanted) = Pattern::parse(&settings.sensors) else { return Ok(()) };
         let table = table.clone();
-        let sites = node.inspect(move |node, _| delayed_sites(node, &table, &wanted)).await?;
+        let sites = node.inspect(move |node, now| {
+            (delayed_sites(node, &table, &wanted), grown_sites(node, &table, &wanted, now.wall))
+        });
+        let (sites, grown) = sites.await?;
 
         let before = std::mem::take(&mut self.delayed);
         for site in sites {
@@ -300,6 +309,18 @@ impl Task {
             }
             None => monitor.clear(Problem::DelayedSites),
         }
+
+        match list(grown.iter().filter(|site| site.is_missed).map(|site| site.gateway.to_string())) {
+            Some(names) => {
+                let predicate = format!(
+                    "gets no more readings of {names}, since a hub sends only those of a site of one gateway; write its \
+                     [[outputs]] at that site"
+                );
+                monitor.report(Problem::GrownSites, &predicate);
+            }
+            None => monitor.clear(Problem::GrownSites),
+        }
+        self.grown = grown.into_iter().map(|site| site.gateway).collect();
         Ok(())
     }
 

@@ -1,9 +1,10 @@
 //! A hub's output gets the readings of a site's only gateway from wherever they arrive, once (M6).
 
+use super::closed::admit;
 use super::metered::{filtered, first, put, uplinks};
 use super::top::region;
 use super::*;
-use crate::delivery::{ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites};
+use crate::delivery::{ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites, grown_sites};
 use crate::history::REPLACED_AFTER;
 use crate::pattern::Pattern;
 use crate::roster::Setting;
@@ -54,6 +55,30 @@ fn a_site_is_reported_as_delayed_while_its_host_lacks_the_output() {
     hub.run(SECONDS(10));
     assert_eq!(hub.delayed(), []);
     assert_eq!(hub.received, hub.measured);
+}
+
+#[test]
+fn a_site_that_gets_a_second_gateway_is_reported_for_a_while_unless_it_was_being_set_up() {
+    for has_block in [false, true] {
+        let mut hub = Hub::with_outputs(&["gw-2"]);
+        hub.measure();
+        if has_block {
+            hub.world.seal("a1");
+            hub.measure();
+        }
+        assert_eq!(hub.grown(Duration::ZERO), []);
+
+        let (token, until) = (Hash::of(b"token"), hub.world.now.wall + SECONDS(60));
+        let (node, region) = (Some(name("a2")), Some(region("a")));
+        let grant = Grant::Newcomers { issuer: key_of("gw-1"), uses: 1, until, node, region, outpost: true };
+        hub.world.insist("gw-1", &Command::Grant { token, grant });
+        admit(&mut hub.world, token, key_of("a2")).unwrap();
+        hub.run(SECONDS(3));
+        hub.measure();
+
+        assert_eq!(hub.grown(Duration::ZERO), [(name("a1"), has_block)]);
+        assert_eq!(hub.grown(SECONDS(3600)), [(name("a1"), false)]);
+    }
 }
 
 /// A hub of three with a database, and a filtered site whose uplink ends at `gw-2`.
@@ -164,6 +189,13 @@ impl Hub {
         let sites = nodes.flat_map(|node| delayed_sites(node, &Table::of(node, &database()), &all));
         sites.map(|site| site.gateway).collect()
     }
+
+    /// The sites that `gw-2` would list as grown `after` this time, and whether it reports each.
+    fn grown(&self, after: Duration) -> Vec<(NodeId, bool)> {
+        let (node, all) = (&self.world.nodes["gw-2"], Pattern::parse("**").unwrap());
+        let sites = grown_sites(node, &Table::of(node, &database()), &all, self.world.now.wall + after);
+        sites.into_iter().map(|site| (site.gateway, site.is_missed)).collect()
+    }
 }
 
 fn database() -> Channel {
@@ -184,5 +216,6 @@ fn send(task: &mut ChainTask, store: &MemoryHistory) -> Vec<Wall> {
 
     let times: Vec<Wall> = queue.waiting(Lane::Live).iter().map(Dated::time).collect();
     queue.on_sent(Lane::Live, times.len(), &mut task.progress);
+    task.progress.newest = task.progress.newest.max(times.last().copied());
     times
 }

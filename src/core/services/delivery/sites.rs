@@ -4,6 +4,7 @@
 //! only the hourly blocks.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use crate::delivery::Table;
 use crate::history::History;
@@ -18,6 +19,8 @@ use crate::view::Liveness;
 
 /// Progress is remembered for this many incarnations of a site's gateway.
 const INCARNATIONS_MAX: usize = 4;
+/// A site that has grown is reported for this long after its last delivered reading. Later it is like any larger site.
+const GROWN_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
 /// A site's gateway whose readings reach the target only with its blocks, since its host does not send there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +31,15 @@ pub struct DelayedSite {
     pub delivered: Option<Wall>,
     /// The earliest time among its latest readings that the target lacks.
     pub waiting: Wall,
+}
+
+/// A site's gateway that sends its history here no more, since the site has got a second gateway.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct GrownSite {
+    pub gateway: NodeId,
+    /// True if the target has just begun to lack its readings, and it has no output of its own.
+    pub is_missed: bool,
 }
 
 /// The last progress in each recent incarnation of the sites' gateways.
@@ -82,17 +94,55 @@ pub fn delayed_sites(node: &Node, table: &Table, wanted: &Pattern) -> Vec<Delaye
             continue;
         }
 
-        let chain = table.readings.values().find(|progress| progress.store == info.store);
-        let delivered = chain.and_then(|progress| progress.newest);
-        let readings = node.replica().of_origin(gateway).filter(|(key, _)| {
-            !key.channel.is_system() && wanted.matches(info.region.as_str(), gateway.as_str(), &key.channel.written())
-        });
-        let times = readings.filter_map(|(_, entry)| Some(entry.value.reading()?.time));
-        if let Some(waiting) = times.filter(|time| delivered.is_none_or(|newest| newest < *time)).min() {
+        let delivered = progress_of(table, info).and_then(|progress| progress.newest);
+        if let Some(waiting) = earliest_wanted_after(node, (gateway, info), wanted, delivered) {
             delayed.push(DelayedSite { gateway: gateway.clone(), delivered, waiting });
         }
     }
     delayed
+}
+
+/// The sites whose chains this gateway claims, although they no longer consist of one gateway.
+#[doc(hidden)]
+pub fn grown_sites(node: &Node, table: &Table, wanted: &Pattern, now: Wall) -> Vec<GrownSite> {
+    let Some(own) = table.entries.get(&node.params().node) else { return Vec::new() };
+
+    let mut grown = Vec::new();
+    for gateway in &own.claims {
+        let Some(info) = node.replica().member(gateway) else { continue };
+        if info.region == node.params().region || node.topology().is_alone_in(&info.region, gateway) {
+            continue;
+        }
+
+        // While a larger site is set up, its first gateway is alone for less than a block.
+        let progress = progress_of(table, info).filter(|progress| progress.block > 0);
+        let delivered = progress.and_then(|progress| progress.newest);
+        let is_recent = delivered.is_some_and(|newest| now < newest + GROWN_REPORTED_FOR);
+        let is_lacking = earliest_wanted_after(node, (gateway, info), wanted, delivered).is_some();
+        let has_output =
+            node.replica().of_origin(gateway).any(|(key, _)| key.channel.as_str().starts_with(system::OUTPUT));
+
+        grown.push(GrownSite { gateway: gateway.clone(), is_missed: is_recent && is_lacking && !has_output });
+    }
+    grown
+}
+
+fn progress_of<'a>(table: &'a Table, info: &NodeInfo) -> Option<&'a ChainProgress> {
+    table.readings.values().find(|progress| progress.store == info.store)
+}
+
+/// The earliest time among a gateway's latest wanted readings that are newer than `delivered`.
+fn earliest_wanted_after(
+    node: &Node,
+    (gateway, info): (&NodeId, &NodeInfo),
+    wanted: &Pattern,
+    delivered: Option<Wall>,
+) -> Option<Wall> {
+    let readings = node.replica().of_origin(gateway).filter(|(key, _)| {
+        !key.channel.is_system() && wanted.matches(info.region.as_str(), gateway.as_str(), &key.channel.written())
+    });
+    let times = readings.filter_map(|(_, entry)| Some(entry.value.reading()?.time));
+    times.filter(|time| delivered.is_none_or(|newest| newest < *time)).min()
 }
 
 /// Whether a gateway of another region runs, and sends its history to a gateway of ours.
