@@ -16,9 +16,9 @@ import { clock } from './words.js';
 /** Least and greatest width of a region's box, and its height. */
 const [WIDTH_MIN, WIDTH_MAX, HEIGHT] = [248, 420, 250];
 /** The space beside and below a box. */
-const [GAP_X, GAP_Y] = [20, 44];
-/** Links between regions run side by side in this many lanes. */
-const LANES = 6;
+const [GAP_X, GAP_Y] = [40, 60];
+/** Links between regions run side by side in this many lanes: out of a box, and between boxes. */
+const [EXITS, LANES] = [6, 12];
 /** The distance of a ring's centre from the top of its box, half of its height, and the least half of its width. */
 const [RING_Y, RING_HEIGHT, RING_WIDTH_MIN] = [148, 68, 30];
 /** In a larger region, only the leader and the selected gateway are named. */
@@ -112,7 +112,7 @@ const key = (a, b) => [a, b].sort().join(' ');
 
 /**
  * One line for each link within a region, and one between two regions: their border link, if they have one. The selected gateway's
- * other links are drawn as spares. Its links stand out, or those that its probe took.
+ * other links are drawn too, as spares beside a border link. Its links stand out, or those that its probe took.
  * @type {(positions: Map<string, Position>, selected?: string) => Element[]}
  */
 function edges(positions, selected) {
@@ -122,8 +122,10 @@ function edges(positions, selected) {
   const known = [...reports].flatMap(([id, { neighbours }]) => (neighbours ?? []).map(other => key(id, other)));
 
   const lines = [];
-  const joinedRegions = new Set();
-  let lane = 0;
+  /** For each pair of regions with a line: whether that is a border link. */
+  const joined = new Map();
+  /** @type {Position[]} The ends of the links between regions so far. */
+  const routed = [];
   // Border links come first, so that each is the line of its two regions.
   for (const link of new Set([...borders.sort(), ...known.sort(), ...taken])) {
     const ends = link.split(' ');
@@ -137,27 +139,31 @@ function edges(positions, selected) {
       continue;
     }
 
-    const isSpare = joinedRegions.has(key(from.region, to.region));
-    joinedRegions.add(key(from.region, to.region));
-    if (isSpare && !isOfSelected && !marked) continue;
-    lines.push(make('path', { class: `edge remote ${isSpare ? 'spare' : ''} ${marked}`, d: `M${aroundBoxes(from, to, lane++ % LANES).join('L')}` }));
+    const pair = key(from.region, to.region);
+    const isSpare = joined.get(pair);
+    if (!joined.has(pair)) joined.set(pair, borders.includes(link));
+    else if (!isOfSelected && !marked) continue;
+
+    lines.push(make('path', { class: `edge remote ${isSpare ? 'spare' : ''} ${marked}`, d: `M${aroundBoxes(from, to, routed).join('L')}` }));
+    routed.push(from, to);
   }
   return lines;
 }
 
 /**
- * The corners of a link between two regions, which runs only through the spaces between boxes.
- * @type {(from: Position, to: Position, lane: number) => Point[]}
+ * The corners of a link between two regions, which runs only through the spaces between boxes, beside those that are `routed`.
+ * @type {(from: Position, to: Position, routed: Position[]) => Point[]}
  */
-function aroundBoxes(from, to, lane) {
+function aroundBoxes(from, to, routed) {
+  const lane = (routed.length / 2) % LANES;
   /** @type {(end: Position) => Point[]} */
-  const wayOut = ({ at, exit: [x, y], bottom }) => {
-    const laneX = x + 4 * lane - 10;
-    return [at, [laneX, y], [laneX, bottom + 8 + 5.5 * lane]];
+  const wayOut = ({ at, region, exit: [x, y], bottom }) => {
+    const exitX = x + 4 * (routed.filter(end => end.region === region).length % EXITS) - 10;
+    return [at, [exitX, y], [exitX, bottom + 8 + 4 * lane]];
   };
   const [out, back] = [wayOut(from), wayOut(to).reverse()];
   if (from.bottom === to.bottom) return [...out, ...back];
 
-  const besideX = Math.min(from.right, to.right) + 4 + 2.5 * lane;
+  const besideX = Math.min(from.right, to.right) + 3.5 + 3 * lane;
   return [...out, [besideX, out[2][1]], [besideX, back[0][1]], ...back];
 }
