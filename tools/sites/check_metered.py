@@ -10,7 +10,6 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 sys.dont_write_bytecode = True
 import fleet  # noqa: E402
@@ -46,17 +45,11 @@ def start(machines: list[Machine]) -> None:
         list(pool.map(lambda machine: machine.sensorctl("cluster", "start", "--name", "fleet", "--detach"), machines))
 
 
-def poll_as_page(machine: Machine) -> dict[str, Any]:
-    """Asks what the first screen of the page asks, and returns the alarms."""
-    machine.get("/v1/overview?span=1h")
-    return dict(machine.get("/v1/alarms?cached=true"))
-
-
 def check_polls_are_cheap(viewers: list[Machine], site: Machine) -> None:
     before = site.traffic()
     for _ in range(20):
         for viewer in viewers:
-            assert not poll_as_page(viewer).get("silent")
+            assert not viewer.poll_as_page().get("silent")
 
     # One request across the uplink takes more than 1,000 bytes, and a batch that falls into this time about 3,000.
     used = site.traffic() - before
@@ -65,7 +58,7 @@ def check_polls_are_cheap(viewers: list[Machine], site: Machine) -> None:
 
 def await_on_page(viewer: Machine, region: str, is_unconfirmed: bool, seconds: float) -> None:
     def is_shown() -> None:
-        alarms = poll_as_page(viewer)["alarms"]
+        alarms = viewer.poll_as_page()["alarms"]
         assert (region, "ringing", is_unconfirmed) in [(it["region"], it["state"], it["unconfirmed"]) for it in alarms], alarms
 
     eventually(is_shown, seconds)
@@ -73,7 +66,7 @@ def await_on_page(viewer: Machine, region: str, is_unconfirmed: bool, seconds: f
 
 def await_silent(viewer: Machine, region: str) -> None:
     def is_named() -> None:
-        assert region in poll_as_page(viewer).get("silent", [])
+        assert region in viewer.poll_as_page().get("silent", [])
 
     eventually(is_named, 10)
 
@@ -82,10 +75,14 @@ def main(bed: Fleet) -> None:
     hub, kiosk, shop = bed.hub("hub", 3), bed.site("kiosk", 1), bed.site("shop", 3)
     hub[0].sensorctl("init", "fleet", "--name", hub[0].name, "--region", "hub")
     hub[0].configure(ALARM)
-    for machines, flags in (hub[1:], []), (kiosk, ["--metered"]), (shop, ["--metered"]):
+    for machines, flags in (hub[1:], []), (kiosk, ["--metered"]), (shop[:2], ["--metered"]):
         token = hub[0].token("gateway", "--region", machines[0].region, "--uses", str(len(machines)), *flags)
         for machine in machines:
             machine.sensorctl("join", token, "--name", machine.name)
+    settle(hub + kiosk + shop[:2], [kiosk, shop[:2]])
+
+    # A later token needs no --metered.
+    shop[2].sensorctl("join", hub[0].token("gateway", "--region", "shop"), "--name", shop[2].name)
     settle(hub + kiosk + shop, [kiosk, shop])
     hub[2].says("status", "uplink to hub-")
     passed("each site has one link, and all are healthy")
@@ -157,7 +154,7 @@ def main(bed: Fleet) -> None:
     for machine in shop[1:]:
         machine.kill()
     hub[2].says("status", "no majority", code=UNHEALTHY, seconds=120)
-    poll_as_page(hub[2])
+    hub[2].poll_as_page()
     shop[0].sensorctl("put", "freezer/temp", "4.25")
     await_on_page(hub[2], "shop", is_unconfirmed=True, seconds=30)
     passed("the page shows the alarm of a site without a leader")

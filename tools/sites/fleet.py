@@ -107,6 +107,11 @@ class Machine:
         """The JSON that the gateway's API answers."""
         return json.loads(run(f"ip netns exec {self.namespace} curl -sSf -m 30 http://127.0.0.1:7501{path}"))
 
+    def poll_as_page(self) -> dict[str, Any]:
+        """Asks what the first screen of the page asks, and returns the alarms."""
+        self.get("/v1/overview?span=1h")
+        return dict(self.get("/v1/alarms?cached=true"))
+
     def says(self, command: str, text: str, code: int = 0, seconds: float = 60) -> None:
         """Waits until a command prints this text, and ends with this code."""
 

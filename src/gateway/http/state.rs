@@ -22,7 +22,7 @@ use crate::http::auth::session::Links;
 use crate::http::body::discard;
 use crate::http::budget::Budget;
 use crate::http::chart_cache::ChartCache;
-use crate::http::region_cache::{RegionCache, Throttle};
+use crate::http::region_cache::{ChartThrottle, RegionCache};
 use crate::http::shutdown::Shutdown;
 use crate::http::tls::Tls;
 use crate::intake::Intake;
@@ -68,7 +68,7 @@ pub struct Parts {
     /// The rooms that each site has last answered with.
     pub(super) site_rooms: RegionCache<Overview>,
     /// When charts may next be computed across a metered uplink.
-    pub(super) metered_charts: Throttle,
+    pub(super) metered_charts: ChartThrottle,
     /// Permits for the history queries in flight. A query of a whole fleet takes one at each gateway that it asks.
     pub(super) history_queries: Arc<Semaphore>,
     pub(super) events: Events,
@@ -134,7 +134,7 @@ impl Api {
             past: ChartCache::default(),
             site_alarms: RegionCache::default(),
             site_rooms: RegionCache::default(),
-            metered_charts: Throttle::default(),
+            metered_charts: ChartThrottle::default(),
             history_queries: Arc::new(Semaphore::new(HISTORY_QUERIES_MAX)),
             events,
             door,

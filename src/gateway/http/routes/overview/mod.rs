@@ -23,6 +23,7 @@ use crate::config::Span;
 use crate::fusion::EstimateView;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::region_cache::ChartPoll;
 use crate::http::routes::history::moment;
 use crate::http::state::Api;
 use crate::status::reasons;
@@ -108,9 +109,12 @@ pub(super) async fn overview(
     let alarmed = api.node.inspect(|node, _| alarmed_groups(node)).await?;
     let (rooms, more_rooms) = rooms::fitting(fused, &alarmed);
     let window = Window::new(span, until);
-    if has_history {
+    if has_history && !rooms.is_empty() {
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
-        if at.is_some() || other_regions::may_compute_charts(&api, &view, &subjects, span, now.mono) {
+        let is_throttled = at.is_none() && other_regions::are_charts_metered(&api, &view, &subjects);
+        let uplinks = view.regions.iter().filter(|region| region.uplink.is_some()).count();
+        let poll = ChartPoll { span, rooms: subjects.len(), uplinks, is_empty: api.past.is_empty(window) };
+        if !is_throttled || api.metered_charts.admits(poll, now.mono) {
             api.past.prepare(&api, window, &subjects, now.wall).await;
         } else {
             api.past.extend(window, rooms.iter().map(|room| &room.estimate));

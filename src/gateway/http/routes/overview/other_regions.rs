@@ -13,15 +13,13 @@ use crate::http::routes::overview::rooms;
 use crate::http::state::Api;
 use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::time::{Mono, Wall};
+use sensorctl_core::time::Wall;
 use sensorctl_core::view::{RegionView, View};
 
 /// How long another region may take. The page gives up after a few seconds.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// For how long the rooms of a metered site are reused, if its readings stay there.
 const METERED_ROOMS_LIFETIME: Duration = Duration::from_secs(300);
-/// How often charts read a history across a metered uplink.
-const METERED_CHARTS_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// Adds the rooms of these regions, or a reason for each region that could not be asked.
 pub(super) async fn add(
@@ -58,18 +56,17 @@ pub(super) async fn add(
     }
 }
 
-/// Whether the charts of these rooms may be computed now. Those that read across a metered uplink seldom are.
-pub(super) fn may_compute_charts(api: &Api, view: &View, rooms: &[&Subject], span: Duration, now: Mono) -> bool {
+/// Whether the charts of these rooms read a history across a metered uplink.
+pub(super) fn are_charts_metered(api: &Api, view: &View, rooms: &[&Subject]) -> bool {
     let own = &api.node.params().region;
     let pays = |id: &RegionId| view.regions.iter().any(|region| region.id == *id && region.pays_for_traffic());
 
     // Unless all rooms are of one region, every region is asked.
     let of_rooms: BTreeSet<Option<&RegionId>> = rooms.iter().map(|room| room.region.as_ref()).collect();
-    let is_metered = match of_rooms.first() {
+    match of_rooms.first() {
         Some(Some(only)) if of_rooms.len() == 1 => *only != own && (pays(only) || pays(own)),
         _ => view.regions.iter().any(RegionView::pays_for_traffic),
-    };
-    !is_metered || api.metered_charts.admits((span, rooms.len()), METERED_CHARTS_INTERVAL, now)
+    }
 }
 
 fn lifetime(region: &Region, _: &Overview) -> Duration {

@@ -189,11 +189,24 @@ impl ChartCache {
     pub(crate) fn extend<'a>(&self, window: Window, rooms: impl Iterator<Item = &'a Estimate>) {
         let mut all = self.lines.lock().expect("the lock is not poisoned");
         let Some(lines) = all.get_mut(&window.step) else { return };
-        for room in rooms.filter(|room| room.newest.is_some_and(|newest| newest >= window.start(window.last))) {
-            if let Some(point) = point(room, None) {
-                lines.rooms.entry(room.subject.clone()).or_default().insert(window.last, point);
+        for room in rooms {
+            let points = lines.rooms.entry(room.subject.clone()).or_default();
+            points.retain(|slot, _| *slot >= window.first || lines.slots.contains(slot));
+
+            // The readings of a metered site arrive some intervals late.
+            let slot = room.newest.map(|newest| (newest.as_millis() / window.step).min(window.last));
+            if let Some((slot, point)) = slot.zip(point(room, None))
+                && !lines.slots.contains(&slot)
+            {
+                points.insert(slot, point);
             }
         }
+    }
+
+    /// True if no point has been computed for windows like this.
+    pub(crate) fn is_empty(&self, window: Window) -> bool {
+        let all = self.lines.lock().expect("the lock is not poisoned");
+        all.get(&window.step).is_none_or(|lines| lines.slots.is_empty())
     }
 
     /// The gateways and regions whose readings may be missing from the charts.
