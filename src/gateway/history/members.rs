@@ -157,7 +157,41 @@ fn without_placeholders(template: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::spans::Spans;
     use sensorctl_core::fusion::params::FusionParams;
+    use sensorctl_core::time::Wall;
+
+    #[test]
+    fn the_readings_of_one_region_hide_no_gap_of_another() {
+        const DAY_MS: u64 = 86_400_000;
+        let day = |number: u64| Wall::from_millis(number * DAY_MS);
+
+        // Each region has one gateway, which has its name. Returns the regions that lack the second day.
+        let outages_with = |rows: &[(u64, &str)]| {
+            let store = GroupRule { name: "store".into(), channels: vec!["temp".into()], ..GroupRule::default() };
+            let rules = Rules::new(FusionParams { groups: vec![store], ..FusionParams::default() }).unwrap();
+            let (wanted, sensors) = (EstimateFilter::default(), Sensors::default());
+            let mut members = Members::new(rules, &wanted, &sensors);
+            let mut gaps = Gaps::new(day(1)..day(4), Some(Spans::fixed(DAY_MS)));
+            for &(number, name) in rows {
+                let sensor = Sensor { node: name.parse().unwrap(), channel: "temp".parse().unwrap() };
+                members.put(&RegionId::new(name).unwrap(), &sensor, &Reading::new(4.0, day(number)));
+                let summary = HistoryRow { count: Some(1), min: Some(4.0), ..HistoryRow::default() };
+                gaps.add(&PageRow::new(
+                    day(number),
+                    HistoryRow { node: name.into(), channel: "temp".into(), ..summary },
+                ));
+            }
+
+            let outages = members.outages(&gaps);
+            assert!(outages.iter().all(|outage| outage.from == rfc3339(day(2)) && outage.until == rfc3339(day(3))));
+            Vec::from_iter(outages.into_iter().map(|outage| outage.region.unwrap_or("all".into())))
+        };
+
+        assert_eq!(outages_with(&[(1, "eu"), (1, "us"), (2, "eu"), (3, "eu"), (3, "us")]), ["us"]);
+        assert!(outages_with(&[(1, "eu"), (1, "us"), (2, "eu"), (2, "us"), (3, "eu"), (3, "us")]).is_empty());
+        assert_eq!(outages_with(&[(1, "eu"), (3, "eu")]), ["all", "eu"]);
+    }
 
     #[test]
     fn a_room_is_read_by_its_own_patterns_whatever_its_quantity_is_called() {
