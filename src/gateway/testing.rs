@@ -4,8 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::net::TcpListener;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeConfig, Overrides};
@@ -25,6 +27,22 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::view::View;
 use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
 use sensorctl_runtime::task;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Polls with a pause until there is a value.
+pub(crate) async fn until<T>(poll: impl AsyncFn() -> Option<T>) -> T {
+    let polling = async {
+        loop {
+            match poll().await {
+                Some(found) => return found,
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    };
+    timeout(TIMEOUT, polling).await.expect("the condition holds before the timeout")
+}
 
 /// A gateway of a closed cluster with its API.
 pub struct Closed {
@@ -86,13 +104,7 @@ pub async fn closed(access: &str) -> Closed {
 impl Closed {
     /// The gateway's view, once its first write has made it a member.
     pub async fn view_as_member(&self) -> View {
-        loop {
-            let view = self.gateway.node.view().await.unwrap();
-            if !view.members.is_empty() {
-                return view;
-            }
-            tokio::task::yield_now().await;
-        }
+        until(async || Some(self.gateway.node.view().await.unwrap()).filter(|view| !view.members.is_empty())).await
     }
 
     /// Puts a gateway's key on the roster.

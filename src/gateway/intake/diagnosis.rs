@@ -619,9 +619,7 @@ mod tests {
             observer: None,
         });
 
-        while node.view().await.unwrap().cluster.is_none() {
-            tokio::task::yield_now().await;
-        }
+        crate::testing::until(async || node.view().await.unwrap().cluster).await;
         node
     }
 

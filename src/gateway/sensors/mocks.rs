@@ -14,7 +14,7 @@ use rumqttc::mqttbytes::v4::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::codec::Framed;
 
 use crate::api::model::SourceStatus;
@@ -22,13 +22,13 @@ use crate::config::load;
 use crate::intake::{Sensed, SourceQuery};
 use crate::sensors::listener::{PendingAdmission, everybody};
 use crate::sensors::{Positions, Sources, start_guarded};
+use crate::testing::until;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::reading::Reading;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A reading as its value and unit, or its quality.
 pub(super) fn shown(reading: &Reading) -> String {
@@ -90,18 +90,6 @@ impl Running {
     pub(super) async fn status(&self, predicate: impl Fn(&SourceStatus) -> bool) -> SourceStatus {
         until(async || Some(self.sources.status().remove(0)).filter(&predicate)).await
     }
-}
-
-async fn until<T>(poll: impl AsyncFn() -> Option<T>) -> T {
-    let polling = async {
-        loop {
-            match poll().await {
-                Some(found) => return found,
-                None => sleep(POLL_INTERVAL).await,
-            }
-        }
-    };
-    timeout(TIMEOUT, polling).await.expect("the condition holds before the timeout")
 }
 
 pub(super) async fn port() -> (TcpListener, String) {

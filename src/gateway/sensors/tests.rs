@@ -255,12 +255,8 @@ async fn child_processes_of_a_command_are_killed_without_waiting() {
     let (readings, _) = collect(SourceConfig::Exec(exec(&["sh", "-c", &script])), |all| !all.is_empty()).await;
     assert!(readings[0].1.note.as_ref().unwrap().contains("took longer"));
     let started: i32 = fs::read_to_string(&pid).unwrap().trim().parse().unwrap();
-    let ended = async {
-        while test_kill_process(Pid::from_raw(started).unwrap()).is_ok() && !is_zombie(started) {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, ended).await.expect("what the command started ends with it");
+    let has_ended = || test_kill_process(Pid::from_raw(started).unwrap()).is_err() || is_zombie(started);
+    crate::testing::until(async || has_ended().then_some(())).await;
 }
 
 /// Whether a process has exited and has not been reaped.
@@ -410,7 +406,7 @@ async fn a_recording_with_a_torn_end_is_played_once_and_takes_no_memory() {
         while !sources.tasks[0].is_finished() {
             tokio::select! {
                 Some(next) = sensed.recv() => readings.extend(next.readings),
-                () = tokio::task::yield_now() => {}
+                () = tokio::time::sleep(Duration::from_millis(5)) => {}
             }
         }
     };

@@ -161,7 +161,7 @@ async fn until(node: &NodeHandle, done: impl Fn(&View) -> bool) -> View {
             if done(&view) {
                 return view;
             }
-            tokio::task::yield_now().await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
     tokio::time::timeout(TIMEOUT, poll).await.expect("it happens in time")
