@@ -51,8 +51,8 @@ fn clients_of_a_cluster_under_faults_see_one_ledger_and_lose_nothing() {
         assert!(answered(kind) > 5, "{kind} was never put to the test: {found:#}");
     }
     assert_eq!(["held", "history", "output"].map(answered), [NODES as u64, NODES as u64, 1], "{found:#}");
-    let struck = found["faults"].as_object().unwrap().len() + found["skipped"].as_object().unwrap().len();
-    assert!(struck >= 2, "{found:#}");
+    let [struck, skipped] = ["faults", "skipped"].map(|kinds| found[kinds].as_object().unwrap().len());
+    assert!(struck >= 1 && struck + skipped >= 2, "{found:#}");
     testbed.ok(&["chaos", "--judge", &history_file]);
 }
 

@@ -128,6 +128,24 @@ fn a_link_acknowledges_its_alarm_at_any_gateway_and_opening_it_does_not() {
 }
 
 #[test]
+fn a_receiver_is_tested_and_rules_are_compared_applied_and_undone() {
+    let (url, received) = webhook();
+    let c = watched(&url);
+    c.ok(&["alarms", "test", "duty"]);
+    assert!(!received.lock().unwrap().is_empty());
+
+    let file = c.home.path().join("rules.toml").display().to_string();
+    let rules = "[[alarm]]\nname = \"hot\"\nsensor = \"temp\"\nabove = 90.0\n";
+    std::fs::write(&file, rules).unwrap();
+    assert!(c.ok(&["rules", "diff", &file]).contains("+ above = 90.0"));
+    c.ok(&["rules", "apply", &file]);
+    assert_eq!(c.json(&["rules", "show"])["text"], rules);
+
+    c.ok(&["rules", "undo"]);
+    assert_eq!(c.json(&["rules", "show"])["text"], "");
+}
+
+#[test]
 #[ignore = "long"]
 fn agreed_rules_win_over_files_outlast_a_restart_and_can_be_undone() {
     let (url, received) = webhook();

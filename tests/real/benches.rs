@@ -153,7 +153,6 @@ fn throughput_is_of_what_all_nodes_hold_and_a_hot_key_ends_with_its_last_value_o
 }
 
 #[test]
-#[ignore = "long"]
 fn a_newcomer_gets_members_first_and_a_stopped_node_only_what_has_changed() {
     let c = Cluster::prepare();
     let few = ["--entries", "2000", "--newcomers", "1", "--pause-s", "1", "--rate", "1000", "--stale", "50"];

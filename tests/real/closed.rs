@@ -104,6 +104,21 @@ fn a_machine_joins_with_the_printed_command_and_is_refused_after_removal() {
 }
 
 #[test]
+fn a_flat_cluster_is_secured_step_by_step() {
+    let machine = Machine::new();
+    let port = free_row(105).to_string();
+    machine.ok(&["cluster", "start", "--flat", "--detach", "--open", "--base-port", &port]);
+    assert!(machine.fails(&["token", "read"]).contains("this cluster is open"));
+
+    assert!(machine.ok(&["secure", "links"]).contains("gw-3"));
+    machine.ok(&["secure", "api"]);
+    machine.ok(&["secure", "admin"]);
+
+    assert!(machine.ok(&["token", "read"]).contains("sctl_"));
+    assert!(machine.fails(&["secure", "links", "--undo"]).contains("--undo"));
+}
+
+#[test]
 #[ignore = "long"]
 fn an_open_cluster_is_closed_without_one_failed_write() {
     let machine = Machine::new();

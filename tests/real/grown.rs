@@ -4,7 +4,7 @@ use crate::harness::Cluster;
 use crate::single_gateway::ask;
 
 #[test]
-fn readings_of_a_region_that_was_added_are_watched_by_its_name_and_counted_as_repaired() {
+fn a_region_is_added_watched_by_its_name_repaired_closed_and_removed() {
     let c = Cluster::start();
     c.ok(&["cluster", "grow"]);
     c.ok(&["cluster", "add-region", "asia"]);
@@ -23,4 +23,32 @@ fn readings_of_a_region_that_was_added_are_watched_by_its_name_and_counted_as_re
             metrics.lines().find_map(|line| line.strip_prefix(r#"sensorctl_repaired_entries_total{direction="in"} "#));
         (count?.parse::<u64>().unwrap() > 0).then_some(())
     });
+
+    a_site_gives_up_its_vote_and_closes_for_a_season(&c, "asia");
+    c.ok(&["cluster", "remove-region", "asia"]);
+    c.until("the region is gone", || (c.json(&["regions"])["regions"].as_array()?.len() == 1).then_some(()));
+}
+
+/// Leaves the site as it was.
+fn a_site_gives_up_its_vote_and_closes_for_a_season(c: &Cluster, site: &str) {
+    let has = |flag: &str| {
+        let all = c.json(&["regions"]);
+        all["regions"].as_array().unwrap().iter().any(|region| region["id"] == site && region[flag] == true)
+    };
+    c.ok(&["regions", "vote", site, "off"]);
+    assert!(has("non_voting"));
+    assert!(c.fails(1, &["regions", "vote", "main", "off"]).contains("is the only one that votes"));
+
+    c.ok(&["regions", "copy", site, "on"]);
+    assert!(has("copy_at_hub"));
+    assert!(c.fails(1, &["regions", "copy", "main", "on"]).contains("is no site"));
+    c.ok(&["regions", "copy", site, "off"]);
+    assert!(!has("copy_at_hub"));
+
+    c.ok(&["regions", "close", site]);
+    assert!(has("closed"));
+    assert!(c.fails(1, &["regions", "vote", site, "on"]).contains("is closed"));
+    c.ok(&["regions", "open", site]);
+    c.ok(&["regions", "vote", site, "on"]);
+    assert!(!has("closed") && !has("non_voting"));
 }

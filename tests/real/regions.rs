@@ -138,7 +138,6 @@ fn a_flat_cluster_grows_and_takes_a_region_in() {
     let newest = || Some(c.json(&["checkpoint", "latest", "--group", "top"])["checkpoint"]["index"].to_string());
     let of_both = |estimates: Vec<serde_json::Value>| estimates.iter().any(|e| e["n"].as_u64() > Some(3)).then_some(());
     c.until("a global checkpoint has estimates of both regions", || of_both(global(&newest()?)?));
-    a_site_gives_up_its_vote_and_closes_for_a_season(&c, "asia");
     c.ok(&["cluster", "remove-region", "asia"]);
     // The document that takes the region out still has estimates of its readings.
     // Those readings are gone with the region, so only other documents can be recomputed.
@@ -147,30 +146,6 @@ fn a_flat_cluster_grows_and_takes_a_region_in() {
         assert!(verified["ok"] == true, "{verified}");
         (verified["estimates_checked"].as_u64() > Some(0)).then_some(())
     });
-}
-
-/// Leaves the site as it was.
-fn a_site_gives_up_its_vote_and_closes_for_a_season(c: &Cluster, site: &str) {
-    let has = |flag: &str| {
-        let all = c.json(&["regions"]);
-        all["regions"].as_array().unwrap().iter().any(|region| region["id"] == site && region[flag] == true)
-    };
-    c.ok(&["regions", "vote", site, "off"]);
-    assert!(has("non_voting"));
-    assert!(c.fails(1, &["regions", "vote", "main", "off"]).contains("is the only one that votes"));
-
-    c.ok(&["regions", "copy", site, "on"]);
-    assert!(has("copy_at_hub"));
-    assert!(c.fails(1, &["regions", "copy", "main", "on"]).contains("is no site"));
-    c.ok(&["regions", "copy", site, "off"]);
-    assert!(!has("copy_at_hub"));
-
-    c.ok(&["regions", "close", site]);
-    assert!(has("closed"));
-    assert!(c.fails(1, &["regions", "vote", site, "on"]).contains("is closed"));
-    c.ok(&["regions", "open", site]);
-    c.ok(&["regions", "vote", site, "on"]);
-    assert!(!has("closed") && !has("non_voting"));
 }
 
 #[test]

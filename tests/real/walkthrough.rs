@@ -2,6 +2,7 @@
 
 use std::io::Read as _;
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 
 use crate::alarms::webhook;
 use crate::closed::Machine;
@@ -11,12 +12,15 @@ use crate::readme::{README, output_of, prints_the_lines_of, wording};
 const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
 /// Set for the copy of this test that runs in a network namespace.
 const ISOLATED: &str = "WALKTHROUGH_ISOLATED";
+/// Without network namespaces, the tests take turns on the default ports.
+static DEFAULT_PORTS: Mutex<()> = Mutex::new(());
 
 #[test]
 fn the_readme_and_then_the_tutorial_work_as_printed() {
     if run_isolated("the_readme_and_then_the_tutorial_work_as_printed") {
         return;
     }
+    let _ports = DEFAULT_PORTS.lock();
     let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
     let second = Machine::new();
     let settings = || {
@@ -38,6 +42,7 @@ fn the_readme_works_with_its_measurements_in_full() {
     if run_isolated("the_readme_works_with_its_measurements_in_full") {
         return;
     }
+    let _ports = DEFAULT_PORTS.lock();
     let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
 
     follow_the_readme(&c, &Machine::new(), Measurements::AsPrinted);
