@@ -45,24 +45,27 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
 
     let variable = variable(name);
     let mut code = lines.join("\n");
-    // JavaScript inserts no semicolon at these line breaks.
-    for (spread, joined) in [(";\n", ";"), ("{\n", "{"), (",\n", ","), ("(\n", "("), ("[\n", "[")] {
+    // A closing bracket needs no separator before it, and JavaScript inserts no semicolon at the other line breaks.
+    let before_brackets = [(";\n}", "}"), (",\n}", "}"), (",\n]", "]"), ("\n}", "}")];
+    let others = [("=>\n", "=>"), (";\n", ";"), ("{\n", "{"), (",\n", ","), ("(\n", "("), ("[\n", "[")];
+    for (spread, joined) in before_brackets.into_iter().chain(others) {
         code = code.replace(spread, joined);
     }
     script.push_str(&format!("const {variable}=(()=>{{{code}\nreturn{{{}}}}})();", exports.join(",")));
 }
 
-/// A line of code without the spaces beside punctuation. Strings keep theirs. So does all from a backtick or a slash on,
-/// since only a parser finds the end of a template or a regular expression.
+/// A line of code without the spaces beside punctuation. Strings and templates keep theirs. So does all from a slash
+/// on, or from the first of several templates, since only a parser finds the end of a regular expression or of nested templates.
 fn without_spaces(code: &str) -> String {
+    let may_nest = code.matches('`').count() > 2;
     let mut stripped = String::new();
     let mut open_quote = None;
     let mut is_escaped = false;
     for (at, c) in code.char_indices() {
         match (open_quote, c) {
-            (None, '`' | '/') => return stripped + &code[at..],
+            (None, '`' | '/') if c == '/' || may_nest => return stripped + &code[at..],
             (None, ' ') if stripped.ends_with(is_punctuation) || code[at + 1..].starts_with(is_punctuation) => continue,
-            (None, '\'' | '"') => open_quote = Some(c),
+            (None, '\'' | '"' | '`') => open_quote = Some(c),
             (Some(quote), _) if c == quote && !is_escaped => open_quote = None,
             _ => {}
         }
@@ -103,6 +106,7 @@ mod tests {
     fn strings_templates_and_regular_expressions_keep_their_spaces() {
         assert_eq!(without_spaces("const a = f('b, \\', c', d ? 1 - -1 : e);"), "const a=f('b, \\', c',d?1 - -1:e);");
         assert_eq!(without_spaces("f(a, `b = ${g(`c, d`)}`, e);"), "f(a,`b = ${g(`c, d`)}`, e);");
+        assert_eq!(without_spaces("f(a, `b = ${c / 2}, `, d);"), "f(a,`b = ${c / 2}, `,d);");
         assert_eq!(without_spaces("f(a, /, '/, b);"), "f(a,/, '/, b);");
     }
 }
