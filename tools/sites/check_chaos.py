@@ -202,6 +202,8 @@ class Run:
         print(f"{time.strftime('%X')} round {number}: {fault}: {' '.join(machine.name for machine in victims)}", flush=True)
         # This alarm rings throughout the fault of its gateway, and must get no all-clear.
         self.alarms.measure(victims[0], number, "ringing")
+        # The next rule needs a sensor from its start: after a minute without one, no gateway would be healthy again.
+        self.hub[0].sensorctl("put", f"freezer-{number + 1}/spare", "-20", "--sigma", "0.1", "--ack", "disk")
         for machine in self.bed.machines:
             self.readings.write(machine)
         eventually(self.alarms.all_notified, RECOVERY_SECONDS)
