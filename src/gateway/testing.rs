@@ -4,10 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{NodeConfig, Overrides};
@@ -21,28 +19,13 @@ use crate::http::state::{Api, AuthConfig};
 use crate::intake::Intake;
 use crate::intake::diagnosis::Diagnoser;
 use crate::status::health::{Health, SourcesStatus};
+use crate::test_poll::until;
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Role, Roster};
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::View;
 use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
 use sensorctl_runtime::task;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Polls with a pause until there is a value.
-pub(crate) async fn until<T>(poll: impl AsyncFn() -> Option<T>) -> T {
-    let polling = async {
-        loop {
-            match poll().await {
-                Some(found) => return found,
-                None => sleep(POLL_INTERVAL).await,
-            }
-        }
-    };
-    timeout(TIMEOUT, polling).await.expect("the condition holds before the timeout")
-}
 
 /// A gateway of a closed cluster with its API.
 pub struct Closed {

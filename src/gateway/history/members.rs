@@ -170,7 +170,8 @@ mod tests {
         let outages_with = |rows: &[(u64, &str)]| {
             let store = GroupRule { name: "store".into(), channels: vec!["temp".into()], ..GroupRule::default() };
             let rules = Rules::new(FusionParams { groups: vec![store], ..FusionParams::default() }).unwrap();
-            let (wanted, sensors) = (EstimateFilter::default(), Sensors::default());
+            let wanted = EstimateFilter { group: Some("store".into()), ..EstimateFilter::default() };
+            let sensors = Sensors::default();
             let mut members = Members::new(rules, &wanted, &sensors);
             let mut gaps = Gaps::new(day(1)..day(4), Some(Spans::fixed(DAY_MS)));
             for &(number, name) in rows {

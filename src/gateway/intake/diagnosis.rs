@@ -619,7 +619,7 @@ mod tests {
             observer: None,
         });
 
-        crate::testing::until(async || node.view().await.unwrap().cluster).await;
+        crate::test_poll::until(async || node.view().await.unwrap().cluster).await;
         node
     }
 

@@ -22,7 +22,7 @@ use crate::config::load;
 use crate::intake::{Sensed, SourceQuery};
 use crate::sensors::listener::{PendingAdmission, everybody};
 use crate::sensors::{Positions, Sources, start_guarded};
-use crate::testing::until;
+use crate::test_poll::until;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::reading::Reading;
 use sensorctl_runtime::clock::Clock;

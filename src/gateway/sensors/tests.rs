@@ -256,7 +256,7 @@ async fn child_processes_of_a_command_are_killed_without_waiting() {
     assert!(readings[0].1.note.as_ref().unwrap().contains("took longer"));
     let started: i32 = fs::read_to_string(&pid).unwrap().trim().parse().unwrap();
     let has_ended = || test_kill_process(Pid::from_raw(started).unwrap()).is_err() || is_zombie(started);
-    crate::testing::until(async || has_ended().then_some(())).await;
+    crate::test_poll::until(async || has_ended().then_some(())).await;
 }
 
 /// Whether a process has exited and has not been reaped.
