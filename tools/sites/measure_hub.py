@@ -75,7 +75,7 @@ parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("program", type=Path)
 parser.add_argument("sites", type=int)
 parser.add_argument("--hub", type=int, default=3, help="the number of the hub's gateways")
-parser.add_argument("--page", choices=["hub", "site"], help="keep the first screen open at the hub, or at a further, filtered site")
+parser.add_argument("--page", choices=["hub", "site"], help="keep the first screen open at the hub, or at a filtered site")
 uplink = parser.add_mutually_exclusive_group()
 for flag in "--filtered", "--metered":
     uplink.add_argument(flag, dest="flags", action="append_const", const=flag)
