@@ -404,17 +404,21 @@ await check('the alarm of a region that does not answer stays, and ends with its
   await tab.open(there);
   await tab.sees('One sensor is rejected.');
   const alarm = { id: 'porto:9', name: 'door open', state: 'ringing', region: 'porto', since: new Date().toISOString() };
-  await tab.get(`window.asked = 0; window.realFetch = fetch; window.fetch = (url, ...rest) =>
-    (String(url).includes('v1/alarms') ? (asked += 1, Promise.resolve(Response.json(answer))) : realFetch(url, ...rest)); 0`);
-  const showsAfter = async answer => {
-    await tab.get(`window.answer = ${JSON.stringify({ rules: 1, ...answer })}; asked = 0`);
-    await tab.until('asked >= 2');
-    return (await tab.text()).includes('door open');
-  };
+  await tab.get(`window.asked = 0; window.answer = { rules: 1, alarms: [] }; window.realFetch = fetch;
+    window.fetch = (url, ...rest) =>
+      (String(url).includes('v1/alarms') ? (asked += 1, Promise.resolve(Response.json(answer))) : realFetch(url, ...rest)); 0`);
+  const answerWith = answer => tab.get(`window.answer = ${JSON.stringify({ rules: 1, ...answer })}; asked = 0`);
 
-  assert.equal(await showsAfter({ alarms: [alarm] }), true);
-  assert.equal(await showsAfter({ alarms: [], silent: ['porto'] }), true);
-  assert.equal(await showsAfter({ alarms: [] }), false);
+  await answerWith({ alarms: [alarm] });
+  await tab.sees('door open');
+
+  // An answer is drawn with the overview of the next poll.
+  await answerWith({ alarms: [], silent: ['porto'] });
+  await tab.until('asked >= 3');
+  assert.match(await tab.text(), /door open/);
+
+  await answerWith({ alarms: [] });
+  await tab.until('!document.body.innerText.includes("door open")');
 });
 
 await check('a region that cannot be reached is one line', async () => {
