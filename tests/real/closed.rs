@@ -107,7 +107,7 @@ fn a_machine_joins_with_the_printed_command_and_is_refused_after_removal() {
 fn a_flat_cluster_is_secured_step_by_step() {
     let machine = Machine::new();
     let port = free_row(105).to_string();
-    machine.ok(&["cluster", "start", "--flat", "--detach", "--open", "--base-port", &port]);
+    machine.ok(&["cluster", "start", "--flat", "--detach", "--open", "--name", "greenhouse", "--base-port", &port]);
     assert!(machine.fails(&["token", "read"]).contains("this cluster is open"));
 
     assert!(machine.ok(&["secure", "links"]).contains("gw-3"));
