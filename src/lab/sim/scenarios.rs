@@ -19,6 +19,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("busy", include_str!("../scenarios/busy.toml")),
     ("busy-crashes", include_str!("../scenarios/busy-crashes.toml")),
     ("busy-regions", include_str!("../scenarios/busy-regions.toml")),
+    ("busy-borders", include_str!("../scenarios/busy-borders.toml")),
     ("power-up", include_str!("../scenarios/power-up.toml")),
     ("idle-10", include_str!("../scenarios/idle-10.toml")),
     ("idle-100", include_str!("../scenarios/idle-100.toml")),

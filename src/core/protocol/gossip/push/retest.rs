@@ -17,6 +17,9 @@ const READINGS_BETWEEN: u8 = 4;
 const READING_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// A link is retested from this age on. While a cluster starts, most links are new and many are soon released.
 const LINK_AGE_MIN: Duration = Duration::from_secs(60);
+/// Origins begin one after the other, within this many further seconds. The links of a new cluster are all of one age,
+/// and retesting them for all origins at once would overload gateways that are busy already.
+const SPREAD_S: u32 = 60;
 
 /// When the links of one origin may be retested.
 #[derive(Clone, Copy, Debug, Default)]
@@ -74,9 +77,10 @@ impl Push {
         }
 
         let has_lost_parent = std::mem::take(&mut retest.has_lost_parent);
+        let link_age_min = LINK_AGE_MIN + Duration::from_secs((number % SPREAD_S).into());
         let mut has_grafted = false;
         for (link, push_link) in &mut self.push_links {
-            let is_due = push_link.untested.has(number) && push_link.up + LINK_AGE_MIN <= now;
+            let is_due = push_link.untested.has(number) && push_link.up + link_age_min <= now;
             // A GRAFT would make a child look for another parent (P8).
             if is_due && push_link.is_independent(number) {
                 push_link.untested.clear(number);

@@ -30,6 +30,34 @@ fn a_new_link_is_tested_once_and_replaces_the_parent_only_if_it_is_faster() {
 }
 
 #[test]
+fn a_new_link_is_tested_for_a_few_origins_at_a_time_and_for_all_within_its_second_minute() {
+    let origins: Vec<NodeId> = (0..120).map(|n| name(&format!("o{n}"))).collect();
+    let mut world = World::new(&["a"]);
+    for origin in &origins {
+        world.news(1, origin.as_str());
+    }
+    world.push.on_link_up(world.now, LinkId(2), &name("b"), false);
+    world.push.on_prune(LinkId(2), &Prune { origins: origins.clone(), all_but: None });
+    world.flush();
+
+    // Each origin writes once a second.
+    let mut tested = 0;
+    for second in 1..=120 {
+        world.now = world.now + Duration::from_secs(1);
+        for origin in &origins {
+            world.push.retest_links(world.now, origin);
+        }
+
+        for (_, message) in world.flush() {
+            let Message::Gossip(GossipMessage::Graft(graft)) = message else { continue };
+            assert!(graft.origins.len() <= 2, "{} origins in second {second}", graft.origins.len());
+            tested += graft.origins.len();
+        }
+    }
+    assert_eq!(tested, origins.len());
+}
+
+#[test]
 fn links_are_tested_again_when_the_path_has_changed_before_the_parent() {
     let (mut world, _) = searching(&["b"]);
     retested(&mut world, 7);
