@@ -208,6 +208,11 @@ impl Gossip {
         self.overlay.want(now, node);
     }
 
+    /// A suspect is to be asked directly (L3).
+    pub(crate) fn probe_suspect(&mut self, now: Mono, node: &NodeId) {
+        self.overlay.probe_suspect(now, node);
+    }
+
     /// Sets whether this node votes. Voters maintain links to other regions (O6).
     pub fn set_votes(&mut self, votes: bool) {
         self.overlay.set_votes(votes);

@@ -475,7 +475,9 @@ impl Replication {
                 self.publish_scoped(cx, channel, value, scope);
             }
             liveness::Fact::Refute => self.publish_self(cx, part, false),
-            liveness::Fact::Seek { node } if self.probes_directly(&node, part) => self.gossip.want(cx.now.mono, &node),
+            liveness::Fact::Seek { node } if self.probes_directly(&node, part) => {
+                self.gossip.probe_suspect(cx.now.mono, &node);
+            }
             liveness::Fact::Seek { .. } => {}
         }
     }

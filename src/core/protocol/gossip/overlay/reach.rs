@@ -16,8 +16,23 @@ const FIRST_WAIT: u32 = 5;
 const DEATH_BURST: usize = 2;
 /// For each death this many members are checked, counting all nodes of the region together.
 const PROBES_PER_DEATH: f64 = 16.0;
+/// A node tries to reach at most this many suspects at a time. In a partition, every node of one side would otherwise
+/// dial every node of the other. One link that works brings the refutations of all.
+pub(super) const SUSPECTS_AT_ONCE: usize = 16;
 
 impl Overlay {
+    /// Makes a temporary link to a suspect (L3), unless too many others have not answered yet.
+    pub(crate) fn probe_suspect(&mut self, now: Mono, node: &NodeId) {
+        let is_unreached = |wanted: &&NodeId| {
+            let membership = self.members.get(wanted).map(|known| known.membership);
+            matches!(membership, Some(Membership::Nowhere | Membership::Dead)) && !self.links.has(wanted)
+        };
+
+        if self.wanted.keys().filter(is_unreached).count() < SUSPECTS_AT_ONCE {
+            self.want(now, node);
+        }
+    }
+
     /// Dials neighbours whose links broke, to learn whether they are gone or only the link (O3).
     pub(super) fn redial_lost(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;

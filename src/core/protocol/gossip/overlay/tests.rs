@@ -347,6 +347,37 @@ fn a_temporary_link_is_closed_when_it_expires() {
     }
 }
 
+/// Suspects these members, and returns how many of them are dialed.
+fn probe_suspects(world: &mut World, numbers: std::ops::Range<usize>) -> usize {
+    let suspects: Vec<NodeId> = numbers.map(|n| name(&format!("n{n}"))).collect();
+    for suspect in &suspects {
+        world.overlay.on_life(suspect, Life::Suspect);
+        world.overlay.probe_suspect(world.now, suspect);
+    }
+    world.dials().iter().filter(|addr| suspects.contains(&name(addr))).count()
+}
+
+#[test]
+fn few_suspects_are_dialed_at_a_time() {
+    let mut world = World::new(1000);
+    assert_eq!(probe_suspects(&mut world, 0..500), reach::SUSPECTS_AT_ONCE);
+
+    world.pass(WANTED_FOR + SETTLE, false);
+    assert_eq!(probe_suspects(&mut world, 500..501), 1, "the earlier ones are given up");
+}
+
+#[test]
+fn suspects_and_other_temporary_links_do_not_displace_each_other() {
+    let mut world = World::new(1000);
+    for n in 100..200 {
+        world.overlay.want(world.now, &name(&format!("n{n}")));
+    }
+    assert_eq!(probe_suspects(&mut world, 0..100), reach::SUSPECTS_AT_ONCE);
+
+    world.overlay.want(world.now, &name("n200"));
+    assert!(world.dials().contains(&"n200".into()));
+}
+
 #[test]
 fn a_temporary_link_stays_if_neighbours_are_few() {
     let mut world = World::new(100);
