@@ -40,21 +40,32 @@ pub(crate) fn curves(runs: &[Run], is_sweep: bool) -> Vec<Curve<'_>> {
     for curve in &mut all {
         curve.runs.sort_by_key(|run| run.setting.nodes);
     }
+
+    // The two layouts of a sweep follow each other, since the chart shows only the first curves.
+    if is_sweep {
+        let order: Vec<String> = all.iter().map(|curve| conditions(curve.runs[0])).collect();
+        all.sort_by_cached_key(|curve| order.iter().position(|first| *first == conditions(curve.runs[0])));
+    }
     all
 }
 
 fn name(run: &Run, is_sweep: bool) -> String {
-    let s = &run.setting;
-    let mut name = match (is_sweep, s.regions) {
+    let layout = match (is_sweep, run.setting.regions) {
         (true, 1) => "flat, ".to_owned(),
         (true, _) => "hierarchical, ".to_owned(),
         (false, 1) => String::new(),
         (false, regions) => format!("{regions} regions, "),
     };
-    let _ = match s.transport {
-        Transport::Model => write!(name, "model of push"),
-        Transport::Sim => write!(name, "full nodes in virtual time, {}/s", s.rate),
-        real => write!(name, "{}, {}/s", real.as_str(), s.rate),
+    layout + &conditions(run)
+}
+
+/// Names the settings of a run, apart from the numbers of gateways and regions.
+fn conditions(run: &Run) -> String {
+    let s = &run.setting;
+    let mut name = match s.transport {
+        Transport::Model => "model of push".to_owned(),
+        Transport::Sim => format!("full nodes in virtual time, {}/s", s.rate),
+        real => format!("{}, {}/s", real.as_str(), s.rate),
     };
 
     if s.place_count() > 1 && s.transport.is_virtual() {
@@ -191,6 +202,19 @@ mod tests {
         }
         assert!(chart.contains("flat, tcp, 100/s, degree 0 (N=1000 at 20/s)"), "{chart}");
         assert!(chart.lines().all(|line| line.chars().count() <= WIDTH), "{chart}");
+    }
+
+    #[test]
+    fn each_flat_curve_of_a_sweep_is_followed_by_its_hierarchical_one() {
+        let with_degree = |(regions, degree)| {
+            let run = run(9, regions, 100);
+            Run { setting: Setting { degree, ..run.setting }, ..run }
+        };
+        let runs = [(1, 12), (1, 3), (3, 12), (3, 3)].map(with_degree);
+
+        let first_settings = curves(&runs, true).into_iter().map(|curve| curve.runs[0].setting);
+        let order: Vec<_> = first_settings.map(|setting| (setting.regions, setting.degree)).collect();
+        assert_eq!(order, [(1, 12), (3, 12), (1, 3), (3, 3)]);
     }
 
     #[test]

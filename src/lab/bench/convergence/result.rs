@@ -117,7 +117,7 @@ pub(super) struct Run {
     pub live: Option<Live>,
 }
 
-/// What the distances between places cost, over all repetitions.
+/// What the distances between places cost. The figures are medians over the repetitions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct BetweenPlaces {
     /// The delay from each update's writer to its farthest place: a lower bound of `to_all`.
@@ -141,13 +141,14 @@ impl BetweenPlaces {
 
         let each_direct: Vec<Percentiles> =
             repetitions.iter().map(|repetition| Percentiles::of_values(repetition.direct_us.iter().copied())).collect();
-        let updates: usize = repetitions.iter().map(|repetition| repetition.direct_us.len()).sum();
-        let bytes: u64 = repetitions.iter().map(|repetition| repetition.crossings.bytes).sum();
-        let readings: u64 = repetitions.iter().map(|repetition| repetition.crossings.readings).sum();
+        let per_update = |count: fn(&Crossings) -> u64| {
+            median(repetitions.iter().map(|r| count(&r.crossings) as f64 / r.direct_us.len() as f64))
+        };
+
         Some(Self {
             direct: Percentiles::median(&each_direct),
-            bytes_per_update: bytes as f64 / updates as f64,
-            copies_per_place: readings as f64 / (updates * other_places) as f64,
+            bytes_per_update: per_update(|crossings| crossings.bytes)?,
+            copies_per_place: per_update(|crossings| crossings.readings)? / other_places as f64,
             each_direct,
         })
     }

@@ -166,7 +166,12 @@ pub(super) fn baseline_run<'a>(baseline: &'a Report, run: &Run) -> Option<&'a Ru
 pub(super) fn comparison(report: &Report, baseline: &Report) -> String {
     let compared = report.runs.iter().filter(|run| run.invalid_reason().is_none());
     let pairs: Vec<Pair<'_>> = compared.map(|run| (baseline_run(baseline, run), run)).collect();
-    output::table(&comparison_columns(), &pairs, false)
+
+    let mut text = output::table(&comparison_columns(), &pairs, false);
+    if pairs.iter().any(|(old, _)| old.is_none()) {
+        text.push_str("\nA row of dashes means that the baseline has no valid run with these settings.");
+    }
+    text
 }
 
 fn baseline_text((old, _): &Pair<'_>, name: &str) -> String {
@@ -239,7 +244,7 @@ fn column_notes(report: &Report) -> Vec<String> {
     if let Some(run) = report.runs.iter().find(|run| run.between_places.is_some()) {
         notes.push(format!(
             "Each region is at one place{}; places are about {} ms apart. DIRECT is the p99 of the network delay to \
-             the farthest place, a lower bound. FAR BYTES is the traffic between places per write.",
+             the farthest place, a lower bound. FAR BYTES is all traffic between places, with heartbeats, per write.",
             if report.sweep { ", and the flat cluster is spread over the same places" } else { "" },
             run.setting.far_ms
         ));
@@ -384,6 +389,21 @@ mod tests {
         assert!(lowered.caveat().unwrap().contains("measured at 20/s") && !lowered.kept_schedule);
         let table = runs(&[lowered], false);
         assert_eq!((cells(&table)[3], cells(&table)[6]), ("20/s", "300 µs"), "{table}");
+    }
+
+    #[test]
+    fn a_comparison_says_if_the_baseline_lacks_a_run() {
+        let report = |nodes| Report {
+            schema: String::new(),
+            seed: 1,
+            host: crate::host::Host::here(),
+            history: false,
+            closed: false,
+            sweep: false,
+            runs: vec![Run { setting: Setting { nodes, ..run().setting }, ..run() }],
+        };
+        let has_note = |nodes| comparison(&report(3), &report(nodes)).contains("no valid run");
+        assert_eq!([3, 4].map(has_note), [false, true]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Measures one setting in virtual time, with full gateways or with the model of push.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use indicatif::ProgressBar;
@@ -212,15 +213,19 @@ impl<'a> Cluster<'a> {
         run_until(&mut self.sim, schedule.begin_us + schedule.duration_us(), phase);
     }
 
-    /// Lets virtual time pass until the last update of a schedule has arrived, or until the timeout.
+    /// Lets virtual time pass until the last update of each writer has arrived, or until the timeout.
     fn await_delivery(&mut self, schedule: Schedule) {
         let timeout = self.sim.now() + DELIVERY_TIMEOUT_US;
         // Allow time for repair, in case push missed anything.
         self.sim.run_until(self.sim.now() + 1_000_000);
 
-        let last = schedule.first + schedule.count - 1;
-        while !self.sim.all_hold(last) && self.sim.now() < timeout {
-            self.sim.run_until(self.sim.now() + CHECK_INTERVAL_US);
+        // Writers have different trees, so an earlier update may arrive after the very last one.
+        let last_updates: BTreeMap<usize, u64> =
+            schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
+        for update in last_updates.into_values() {
+            while !self.sim.all_hold(update) && self.sim.now() < timeout {
+                self.sim.run_until(self.sim.now() + CHECK_INTERVAL_US);
+            }
         }
     }
 }
@@ -320,6 +325,22 @@ mod tests {
 
         assert_eq!(run(setting(4, 2), RunOptions { new_overlays: true, ..twice }).each_to_all[1], second_seed);
         assert_ne!(run(setting(4, 2), twice).each_to_all[1], second_seed);
+    }
+
+    #[test]
+    fn the_traffic_between_places_is_the_median_of_the_repetitions() {
+        let flat = Setting { places: Some(2), ..setting(4, 1) };
+        let far_bytes = |options| run(flat, options).between_places.unwrap().bytes_per_update;
+        let mut each = [1, 2, 3].map(|seed| far_bytes(RunOptions { seed, ..options() }));
+        each.sort_by(f64::total_cmp);
+
+        assert_eq!(far_bytes(RunOptions { repetitions: 3, new_overlays: true, ..options() }), each[1], "{each:?}");
+    }
+
+    #[test]
+    fn a_run_waits_for_updates_that_arrive_after_the_last_one() {
+        let slow = Setting { far_ms: 1000.0, ..setting(12, 1) }.at_places_of_regions();
+        assert!(run(slow, RunOptions { writes: 50, ..options() }).to_all.max_us > 1_000_000);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use crate::bench::convergence::result::{Live, Missing, RegionTimes, Repaired, Repetition, Run, SlowLink};
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
-use crate::stats::{Percentiles, histogram, integer_median, record};
+use crate::stats::{Percentiles, histogram, record};
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::probes::{ProbeArrival, ProbeTargets, TargetState};
 
@@ -89,8 +89,8 @@ impl Tally {
             }
             if let Some(sender) = arrival.from.as_deref().and_then(|from| by_name.get(from)) {
                 let link = self.links.entry((sender.node.clone(), arrival.node.clone())).or_default();
-                link.times.push(arrival.after_us.saturating_sub(sender.after_us));
-                link.round_trips.push(arrival.round_trip_us);
+                link.times.push(arrival.after_us.saturating_sub(sender.after_us).min(US_MAX));
+                link.round_trips.push(arrival.round_trip_us.min(US_MAX));
             }
         }
 
@@ -195,8 +195,8 @@ impl Tally {
             from: from.clone(),
             to: to.clone(),
             probes: link.times.len() as u64,
-            p50_us: integer_median(link.times.iter().copied()),
-            round_trip_p50_us: integer_median(link.round_trips.iter().copied()),
+            p50_us: Percentiles::of_values(link.times.iter().copied()).p50_us,
+            round_trip_p50_us: Percentiles::of_values(link.round_trips.iter().copied()).p50_us,
         });
         links.max_by_key(|link| link.p50_us)
     }
@@ -285,6 +285,19 @@ pub(in crate::bench::convergence) mod tests {
         );
         let link = live.slowest_link.as_ref().unwrap();
         assert_eq!((link.from.as_str(), link.to.as_str(), link.p50_us), ("a2", "b1", 800));
+    }
+
+    #[test]
+    fn a_link_that_is_the_whole_path_has_its_median() {
+        let target = |node: &str| ProbeTarget { node: node.into(), region: None, state: TargetState::Online };
+        let gateways = ["a1", "a2"].map(target).to_vec();
+        let mut tally = Tally::new(&ProbeTargets { writer: "a1".into(), gateways, ..ProbeTargets::default() });
+        for after_us in [400, 900] {
+            tally.add(&[arrival("a1", None, 0, 0), arrival("a2", Some("a1"), after_us, 100)]);
+        }
+
+        let run = tally.into_run(10.0, Duration::from_secs(5));
+        assert_eq!(run.live.unwrap().slowest_link.unwrap().p50_us, run.to_all.p50_us);
     }
 
     #[test]
