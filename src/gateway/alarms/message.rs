@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::alarms::Names;
+use crate::api::alarms::may_be_elsewhere;
 use crate::api::rfc3339;
 use sensorctl_core::alarm::about::{About, Cause, Observation};
 use sensorctl_core::alarm::notification::Notification;
@@ -156,7 +157,12 @@ impl Message {
         let text = if notification.unconfirmed { format!("{text}, unconfirmed") } else { text };
         let severity = alarm.severity.unwrap_or_default();
         let (kind, prefix) = kind_and_prefix(alarm);
-        let title = one_line(&format!("{prefix}{}, {}", alarm.rule, names.place(region, &alarm.about)));
+        let place = if may_be_elsewhere(&notification.id, &alarm.about, observation.cause) {
+            names.subject(region, &alarm.about)
+        } else {
+            names.place(region, &alarm.about)
+        };
+        let title = one_line(&format!("{prefix}{}, {place}", alarm.rule));
 
         let occasion = (kind == Kind::Single).then_some(alarm.since);
         let key = key_of(&json!([names.cluster(), region, alarm.rule, alarm.about.to_string(), occasion]));
@@ -313,10 +319,8 @@ fn headline(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String {
         ((_, prefix), _) => (prefix, alarm.sight.is_outdated() || *cause == Some(Cause::Silent)),
     };
 
-    // An id is a plain number if there is only one region. Only an unhealthy gateway is surely in the alarm's region: a
-    // lost one may be reported by another.
-    let may_be_elsewhere = alarm.about.gateway.is_some() && *cause != Some(Cause::Unhealthy);
-    let omits_region = id.parse::<u64>().is_ok() || may_be_elsewhere;
+    // An id is a plain number if there is only one region.
+    let omits_region = id.parse::<u64>().is_ok() || may_be_elsewhere(id, &alarm.about, *cause);
     let place = if omits_region { names.subject(region, &alarm.about) } else { names.place(region, &alarm.about) };
 
     let unit = unit.as_deref().map(|unit| format!(" {}", plain(unit))).unwrap_or_default();

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::rules::SilenceRow;
-use sensorctl_core::alarm::about::{About, Observation};
+use sensorctl_core::alarm::about::{About, Cause, Observation};
 use sensorctl_core::alarm::rule::Severity;
 use sensorctl_core::alarm::state::{Ending, HANDLE_BIT, State as Ring};
 
@@ -42,6 +42,14 @@ pub fn number_of(id: &str) -> Option<u64> {
         Some(digits) => u64::from_str_radix(digits, 16).ok().map(|hash| hash | HANDLE_BIT),
         None => id.parse().ok(),
     }
+}
+
+/// True if the subject of the alarm `id` may belong to another region than the alarm. Only an unhealthy gateway is
+/// surely in the alarm's region: a lost one may be reported by another.
+#[doc(hidden)]
+pub fn may_be_elsewhere(id: &str, about: &About, cause: Option<Cause>) -> bool {
+    // An id is a plain number if there is only one region.
+    id.parse::<u64>().is_err() && about.gateway.is_some() && cause != Some(Cause::Unhealthy)
 }
 
 /// One alarm.

@@ -13,7 +13,7 @@ use crate::print::{output, time};
 use crate::verbs::status::refuse_lost_store;
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::state::{Ending, State};
-use sensorctl_gateway::api::alarms::{AlarmRow, ToldRow, number_of};
+use sensorctl_gateway::api::alarms::{AlarmRow, ToldRow, may_be_elsewhere, number_of};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::rules::SilenceRow;
 use sensorctl_gateway::config::did_you_mean;
@@ -127,6 +127,15 @@ fn clock(time: &str) -> String {
     time.parse().map_or_else(|_| time.to_owned(), |time: Timestamp| time::clock_at(time.as_millisecond()))
 }
 
+/// What an alarm is about, with the region if that is known.
+fn subject(row: &AlarmRow) -> String {
+    if may_be_elsewhere(row.id.as_deref().unwrap_or_default(), &row.about, row.sight.cause) {
+        row.about.to_string()
+    } else {
+        row.about.within(&row.region)
+    }
+}
+
 const COLUMNS: &[Column<AlarmRow>] = &[
     text("no", |row| or_dash(row.id.clone())),
     text("state", |row| match row.state {
@@ -142,7 +151,7 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         State::Unknown => NONE.to_owned(),
     }),
     text("alarm", |row| row.name.clone()),
-    text("about", |row| row.about.within(&row.region)),
+    text("about", subject),
     text("now", |row| {
         let unit = row.sight.unit.iter().map(|unit| format!(" {unit}")).collect::<String>();
         let value = row.sight.value.map(|value| format!("{}{unit}", value_text(value, row.sight.sigma)));
@@ -183,5 +192,25 @@ fn describe_delivery(delivery: &ToldRow, is_silenced: bool) -> String {
         (None, Some(by)) => format!("{to} by {by}"),
         (None, None) if is_silenced => format!("{to}: silenced"),
         (None, None) => format!("{to}: waits for a running gateway, for its hours, or for the value to settle"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_lost_gateway_is_not_placed_in_the_region_that_reports_it() {
+        for (id, cause, expected) in
+            [("hub:1", "lost", "gw-7"), ("hub:1", "unhealthy", "hub gw-7"), ("1", "lost", "hub gw-7")]
+        {
+            let row = json!({
+                "id": id, "name": "down", "state": "ringing", "region": "hub", "gateway": "gw-7", "cause": cause,
+                "since": "2027-01-02T11:00:00Z", "told": [], "silenced": false, "unconfirmed": false, "severity": "critical",
+            });
+            assert_eq!(subject(&serde_json::from_value(row).unwrap()), expected);
+        }
     }
 }
