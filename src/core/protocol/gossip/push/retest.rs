@@ -17,8 +17,8 @@ const READINGS_BETWEEN: u8 = 4;
 const READING_INTERVAL_MIN: Duration = Duration::from_secs(5);
 /// A link is retested from this age on. While a cluster starts, most links are new and many are soon released.
 const LINK_AGE_MIN: Duration = Duration::from_secs(60);
-/// Origins begin one after the other, within this many further seconds. The links of a new cluster are all of one age,
-/// and retesting them for all origins at once would overload gateways that are busy already.
+/// After a node's start, origins begin one after the other, within this many further seconds. The links of a new cluster
+/// are all of one age, and retesting them for all origins at once would overload gateways that are busy already.
 const SPREAD_S: u32 = 60;
 
 /// When the links of one origin may be retested.
@@ -67,6 +67,7 @@ impl Push {
     pub(crate) fn retest_links(&mut self, now: Mono, origin: &NodeId) -> bool {
         let number = self.number(origin);
         let is_behind = !self.pause.is_zero();
+        let is_too_early = now < self.first_retest(number);
         let Origin { retest, parent, .. } = &mut self.origins[number as usize];
         if !retest.count_reading(now) || is_behind {
             return false;
@@ -77,10 +78,9 @@ impl Push {
         }
 
         let has_lost_parent = std::mem::take(&mut retest.has_lost_parent);
-        let link_age_min = LINK_AGE_MIN + Duration::from_secs((number % SPREAD_S).into());
         let mut has_grafted = false;
         for (link, push_link) in &mut self.push_links {
-            let is_due = push_link.untested.has(number) && push_link.up + link_age_min <= now;
+            let is_due = !is_too_early && push_link.untested.has(number) && push_link.up + LINK_AGE_MIN <= now;
             // A GRAFT would make a child look for another parent (P8).
             if is_due && push_link.is_independent(number) {
                 push_link.untested.clear(number);
@@ -95,5 +95,11 @@ impl Push {
             retest.readings = 0;
         }
         has_lost_parent
+    }
+
+    /// When the retests of an origin begin. It follows the oldest link, so a link that comes later waits no longer.
+    fn first_retest(&self, number: u32) -> Mono {
+        let first_up = self.push_links.values().map(|push_link| push_link.up).min();
+        first_up.map_or(Mono::NEVER, |up| up + LINK_AGE_MIN + Duration::from_secs((number % SPREAD_S).into()))
     }
 }

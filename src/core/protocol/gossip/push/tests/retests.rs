@@ -29,32 +29,39 @@ fn a_new_link_is_tested_once_and_replaces_the_parent_only_if_it_is_faster() {
     }
 }
 
-#[test]
-fn a_new_link_is_tested_for_a_few_origins_at_a_time_and_for_all_within_its_second_minute() {
+/// A node that is `age_s` old gets a second link, while 120 origins write once a second. Returns for each following
+/// second for how many origins that link was grafted.
+fn retests_per_second(age_s: u64) -> Vec<usize> {
     let origins: Vec<NodeId> = (0..120).map(|n| name(&format!("o{n}"))).collect();
     let mut world = World::new(&["a"]);
     for origin in &origins {
         world.news(1, origin.as_str());
     }
+
+    world.now = world.now + Duration::from_secs(age_s);
     world.push.on_link_up(world.now, LinkId(2), &name("b"), false);
     world.push.on_prune(LinkId(2), &Prune { origins: origins.clone(), all_but: None });
     world.flush();
 
-    // Each origin writes once a second.
-    let mut tested = 0;
-    for second in 1..=120 {
-        world.now = world.now + Duration::from_secs(1);
+    let mut counts = vec![0; 130];
+    for count in &mut counts {
         for origin in &origins {
             world.push.retest_links(world.now, origin);
         }
-
         for (_, message) in world.flush() {
-            let Message::Gossip(GossipMessage::Graft(graft)) = message else { continue };
-            assert!(graft.origins.len() <= 2, "{} origins in second {second}", graft.origins.len());
-            tested += graft.origins.len();
+            if let Message::Gossip(GossipMessage::Graft(graft)) = message {
+                *count += graft.origins.len();
+            }
         }
+        world.now = world.now + Duration::from_secs(1);
     }
-    assert_eq!(tested, origins.len());
+    counts
+}
+
+#[test]
+fn the_first_retests_are_spread_over_a_minute_and_later_ones_are_not_delayed() {
+    assert_eq!(retests_per_second(0)[60..120], [2; 60]);
+    assert_eq!(retests_per_second(600)[60], 120);
 }
 
 #[test]
