@@ -97,7 +97,7 @@ impl Push {
         has_lost_parent
     }
 
-    /// When the retests of an origin begin. It follows the oldest link, so a link that comes later waits no longer.
+    /// When the retests of an origin begin. The time counts from the oldest link, so it delays only a new node.
     fn first_retest(&self, number: u32) -> Mono {
         let first_up = self.push_links.values().map(|push_link| push_link.up).min();
         first_up.map_or(Mono::NEVER, |up| up + LINK_AGE_MIN + Duration::from_secs((number % SPREAD_S).into()))
