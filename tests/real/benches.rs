@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::harness::Cluster;
+use crate::poll::continuously_until;
 
 #[test]
 fn convergence_is_measured_beside_plain_tcp_in_processes_of_their_own() {
@@ -80,8 +81,9 @@ fn a_rate_that_cannot_be_kept_is_lowered_and_passes_no_threshold() {
     let mut command = c.command(&[&few[..], &["--threshold", "p99<100s", "-o", "json"]].concat());
     let mut bench = command.stdout(File::create(&out).unwrap()).stderr(File::create(&log).unwrap()).spawn().unwrap();
     let (pid, output) = (Pid::from_child(&bench), || std::fs::read_to_string(&log).unwrap());
-    // Stop and resume the benchmark repeatedly, to simulate a busy machine.
-    c.until("the rate is lowered", || {
+    // Stop and resume the benchmark repeatedly, to simulate a busy machine. Its writes take only 80 ms, and would
+    // fit into a pause.
+    continuously_until("the rate is lowered", output, || {
         for signal in [Signal::STOP, Signal::CONT] {
             kill_process(pid, signal).unwrap();
             std::thread::park_timeout(Duration::from_millis(10));

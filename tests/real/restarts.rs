@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::harness::{Cluster, TIMEOUT};
+use crate::poll::continuously_until;
 
 /// Time between two lines that the test program writes.
 const PACE: Duration = Duration::from_millis(20);
@@ -201,7 +202,7 @@ fn a_file_that_is_rotated_while_its_gateway_is_away_is_read_whole_and_once() {
         has_each_once(&c, channel, "gw-3", count);
         has_each_once(&c, channel, "gw-1", count);
     }
-    c.until("the last line is the latest elsewhere", || {
+    continuously_until("the last line is the latest elsewhere", String::new, || {
         (watch.next()["value"].as_f64() == Some((count - 1) as f64)).then_some(())
     });
 }
