@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use crate::crowd::partition::Partition;
 use crate::queue::Queue;
-use sensorctl_core::effect::Effect;
+use sensorctl_core::effect::{Effect, StopReason};
 use sensorctl_core::event::{Command, Event, Reply};
 use sensorctl_core::hard_state::{Record, Recovered, StoreIdentity};
 use sensorctl_core::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, StoreId};
@@ -295,6 +295,12 @@ impl ScaleSim {
         }
     }
 
+    /// Shuts a gateway down in order: it says goodbye, and ends soon after.
+    #[doc(hidden)]
+    pub fn stop(&mut self, node: usize) {
+        self.step(node, Event::Leave);
+    }
+
     /// Lets a gateway write an update at a later time. The value of the reading is the number of the update.
     pub fn write_at(&mut self, at_us: u64, node: usize, update: Reading) {
         self.queue.at(at_us, ScaleEvent::Write { node, update: Box::new(update) });
@@ -502,6 +508,7 @@ impl ScaleSim {
             Effect::Notice(notice) => self.notify_observer(node, Activity::Notice(&notice)),
             Effect::Reply { request, reply } => self.replies.push((request, reply)),
             Effect::Roster { .. } | Effect::Tell { .. } | Effect::Query { .. } => {}
+            Effect::Stop { why: StopReason::Left } => self.kill(node),
             Effect::Stop { why } => panic!("n{node} stops in a simulation without faults: {why:?}"),
         }
     }

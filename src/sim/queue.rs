@@ -158,6 +158,8 @@ pub enum SimEvent {
     Read {
         at: Option<usize>,
     },
+    /// An operator moves a leadership to a random gateway.
+    MoveLeader,
     /// An operator gives a command to a gateway; `None` for a random one.
     Operate {
         at: Option<usize>,

@@ -99,6 +99,8 @@ pub struct Load {
     pub puts_per_s: f64,
     /// Linearizable reads of the newest checkpoint per second.
     pub reads_per_s: f64,
+    /// How often per second an operator tells a random gateway to take over its region, or the top.
+    pub leader_moves_per_s: f64,
     /// Time that a message takes on one processor that all gateways share, in microseconds. With 0 nothing takes time.
     pub message_us: u64,
 }
@@ -215,7 +217,7 @@ impl Default for Scenario {
 
 impl Default for Load {
     fn default() -> Self {
-        Self { channels: 3, period_ms: 400, puts_per_s: 4.0, reads_per_s: 4.0, message_us: 0 }
+        Self { channels: 3, period_ms: 400, puts_per_s: 4.0, reads_per_s: 4.0, leader_moves_per_s: 0.0, message_us: 0 }
     }
 }
 

@@ -98,6 +98,9 @@ pub enum Command {
     RemoveVoter { node: NodeId },
     /// Let a node vote again whose vote was taken away (leader only).
     AllowVoter { node: NodeId },
+    /// Campaign to lead the node's region, or with `top` the top level, although there is a leader.
+    #[doc(hidden)]
+    TakeOver { top: bool },
     /// Give a cluster without regions a top level (leader only).
     Grow,
     /// Add a region with these first voters (top-level leader only).
@@ -221,6 +224,14 @@ pub enum RefusedCommand {
     /// The node is alive.
     #[error("{0} is alive: stop it first, or its entries come back at once")]
     IsAlive(NodeId),
+    /// The node may not lead, for this reason.
+    #[doc(hidden)]
+    #[error("{0} cannot lead: {1}")]
+    CannotLead(NodeId, String),
+    /// The node could not win an election or lead, since it has no link to these gateways.
+    #[doc(hidden)]
+    #[error("{0} cannot lead: it does not reach {1}")]
+    Unreached(NodeId, String),
     /// The last voter cannot be removed.
     #[error("{0} is the only voter left: a cluster needs one")]
     LastVoter(NodeId),
@@ -301,6 +312,6 @@ pub enum RefusedCommand {
     #[error("too many probes are under way; send fewer a second, or wait for another measurement to end")]
     TooManyProbes,
     /// This node stopped leading before it was done.
-    #[error("this node stopped leading before it could answer; try again")]
+    #[error("this node stopped leading before it could answer; the request may have taken effect")]
     Deposed,
 }

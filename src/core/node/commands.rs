@@ -43,6 +43,7 @@ impl Node {
             }
             Command::RemoveVoter { node } => self.on_remove_voter(cx, request, node),
             Command::AllowVoter { node } => self.on_allow_voter(cx, request, node),
+            Command::TakeOver { top } => self.on_take_over(cx, request, top),
             Command::Grow => self.on_grow(cx, request),
             Command::AddRegion { region, voters } => self.on_add_region(cx, request, region, &voters),
             Command::RemoveRegion { region } => self.on_remove_region(cx, request, region),

@@ -16,9 +16,9 @@
 //! gateways, [`compat`] allows for older versions, and [`viewing`] builds the view.
 //!
 //! The methods of [`Node`] connect the parts: [`agreement`] for groups and archive, [`spreading`] for gossip,
-//! [`access`] for the roster, [`history`] for the history, [`alarms`] for alerting, [`top`] and [`epochs`] for the top
-//! level, [`reporting`], [`uplink`] and [`hub_time`] for traffic between regions, [`probes`] for measuring propagation,
-//! and [`commands`] for clients.
+//! [`succession`] for leaders that are gone, [`access`] for the roster, [`history`] for the history, [`alarms`] for
+//! alerting, [`top`] and [`epochs`] for the top level, [`reporting`], [`uplink`] and [`hub_time`] for traffic between
+//! regions, [`probes`] for measuring propagation, and [`commands`] for clients.
 //!
 //! Large handlers off the hot path of readings are never inlined: they would spread that path over many code pages.
 
@@ -40,6 +40,7 @@ mod pace;
 mod quiet;
 mod region_reports;
 mod spreading;
+mod succession;
 mod top;
 mod upgrade;
 mod compat;
@@ -299,7 +300,13 @@ impl Node {
                 self.sessions.on_link_down(cx, link);
                 self.replication.on_disconnected(cx.now.mono, link);
             }
-            Event::DialFailed { addr, refused } => self.replication.on_dial_failed(cx, &addr, refused),
+            Event::DialFailed { addr, refused } => {
+                if let Some(node) = self.replication.on_dial_failed(cx, &addr, refused)
+                    && refused
+                {
+                    self.on_dial_refused(cx, &node);
+                }
+            }
             Event::LinkReady { link } => {
                 self.replication.on_link_ready(cx, link);
                 self.queries.on_link_ready(cx, link);

@@ -118,10 +118,15 @@ pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], av
         direct.or_else(|| topology.replication.parent_of(node).filter(is_usable))
     };
 
+    // Our leader keeps a link to the top's (H15), while the parent may be a border link whose other end hangs.
+    let is_for_top_leader = crosses && topology.top_leader().as_ref() == Some(to);
+    let own_leader = if is_for_top_leader { topology.region.leader() } else { None };
+
     let remote_site = if crosses { site } else { None };
     let known_link = (topology.sessions.link_of(to).filter(is_usable))
         .or_else(|| uplink.filter(is_usable))
         .or_else(|| towards(&topology.uplink_end(remote_site?)?))
+        .or_else(|| topology.sessions.link_of(own_leader?).filter(is_usable))
         .or_else(|| towards(to));
     if known_link.is_some() {
         return known_link;

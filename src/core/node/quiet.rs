@@ -8,7 +8,6 @@ use crate::archive::Archive;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::hard_state::Position;
-use crate::hierarchy::Hierarchy;
 use crate::id::NodeId;
 use crate::message::agreement::CheckpointPropose;
 use crate::message::relay::Carried;
@@ -35,8 +34,6 @@ pub(super) struct Quiet {
     claim: Option<LeaderClaim>,
     /// The `@top` with the newest checkpoint.
     top: Option<TopClaim>,
-    /// True if the top-level leader's region has held an election since that leader was last heard from.
-    is_leader_deposed: bool,
 }
 
 impl Quiet {
@@ -59,31 +56,6 @@ impl Quiet {
         }
         self.claim = Some(claim.clone());
         Some(claim)
-    }
-
-    /// Notes an election in the region of the top-level leader. Call it before the `hierarchy` learns of the claim.
-    fn on_leader_claim(&mut self, hierarchy: &Hierarchy, claim: &LeaderClaim) {
-        let top = hierarchy.group();
-        let is_of_top_leader = top.leader().is_some_and(|leader| top.voters().region_of(leader) == Some(&claim.region));
-        let is_election = hierarchy.regions().leader(&claim.region).is_some_and(|known| known.term < claim.term);
-        // A node that loses its region's leadership steps down at the top (H1).
-        self.is_leader_deposed |= is_of_top_leader && is_election;
-    }
-
-    /// A heartbeat or a proposal of the top-level leader has arrived.
-    pub(super) fn on_top_leader_message(&mut self) {
-        self.is_leader_deposed = false;
-    }
-
-    /// The time between the heartbeats of an idle top-level leader. Zero if it may be dead or deposed.
-    fn leader_heartbeat_interval(&self, topology: Topology<'_>) -> Duration {
-        if !topology.is_quiet() || self.is_leader_deposed {
-            return Duration::ZERO;
-        }
-        let leader = topology.top().and_then(Group::leader);
-        let alive = leader.filter(|leader| topology.replication.liveness_of(leader) == Some(Liveness::Alive));
-        let timers = alive.and_then(|leader| topology.replication.info_of(leader)?.cross_ms);
-        Duration::from_millis(timers.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES
     }
 
     /// Stores a `@top` entry, unless a known one names a newer checkpoint.
@@ -126,7 +98,7 @@ impl Node {
     pub(super) fn tick_top(&mut self, cx: &mut Cx<'_>) {
         let topology = self.topology();
         let own = own_heartbeat_interval(topology);
-        let of_leader = self.quiet.leader_heartbeat_interval(topology);
+        let of_leader = leader_heartbeat_interval(topology);
         self.replication.has_many_regions = topology.is_quiet() && topology.has_many_regions();
 
         let Some(hierarchy) = &mut self.hierarchy else { return };
@@ -146,9 +118,10 @@ impl Node {
 
     /// Handles a gateway's claim to lead a region.
     pub(super) fn on_leader_claim(&mut self, cx: &mut Cx<'_>, origin: &NodeId, claim: &LeaderClaim) {
+        self.succeed_at_top(cx, origin, claim);
+
         let was_quiet = self.topology().is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        self.quiet.on_leader_claim(hierarchy, claim);
         hierarchy.on_region_leader(&claim.region, claim.term, origin);
         hierarchy.regions_mut().describe(claim);
         if was_quiet && !self.topology().is_quiet() {
@@ -241,6 +214,17 @@ pub(super) fn fetch_proposed(
 /// The time between this node's heartbeats while it leads an idle top. Zero unless the cluster is quiet.
 fn own_heartbeat_interval(topology: Topology<'_>) -> Duration {
     if topology.is_quiet() { topology.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO }
+}
+
+/// The time between the heartbeats of an idle top-level leader. Zero if it may be dead, or is gone.
+fn leader_heartbeat_interval(topology: Topology<'_>) -> Duration {
+    if !topology.is_quiet() || topology.top().is_some_and(Group::is_leader_gone) {
+        return Duration::ZERO;
+    }
+    let leader = topology.top().and_then(Group::leader);
+    let alive = leader.filter(|leader| topology.replication.liveness_of(leader) == Some(Liveness::Alive));
+    let timers = alive.and_then(|leader| topology.replication.info_of(leader)?.cross_ms);
+    Duration::from_millis(timers.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES
 }
 
 fn forwards_documents(topology: Topology<'_>) -> bool {

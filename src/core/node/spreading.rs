@@ -22,6 +22,7 @@ use crate::system;
 use crate::system::{NodeInfo, SystemValue};
 use crate::time::{Now, Wall};
 use crate::topology::topology;
+use crate::view::Liveness;
 
 impl Node {
     /// For large simulations: takes the `@node` entries of the other gateways without any message. The next event acts
@@ -86,6 +87,10 @@ impl Node {
             if !self.replication.is_remote(node) {
                 self.pace.on_region_changed(&mut self.region);
             }
+        }
+
+        if let liveness::Fact::Changed { node, state: Liveness::Left, .. } = &fact {
+            self.on_goodbye(cx, node);
         }
 
         let is_about_border = matches!(&fact, liveness::Fact::Changed { node, .. } if self.borders.has_claim_of(node));

@@ -24,6 +24,7 @@ mod pace;
 mod shared_tree;
 mod signed;
 mod site_delivery;
+mod succession;
 mod top;
 mod restart_leases;
 mod upgrade;

@@ -53,7 +53,6 @@ impl Node {
         let top = hierarchy.group_mut(cx, self.region.lead());
         deliver_to_group(cx, top, &mut self.archive, message);
         if is_of_leader {
-            self.quiet.on_top_leader_message();
             self.tick_top(cx);
         }
     }

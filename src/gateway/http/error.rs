@@ -14,6 +14,12 @@ use sensorctl_runtime::storage::ReadError;
 
 /// The header of a redirect that names the leader.
 pub(super) const LEADER: HeaderName = HeaderName::from_static("sensorctl-leader");
+/// The header of a failure that an election will end. Its value is [`NOT_BEGUN`] or [`INTERRUPTED`].
+pub(super) const NO_LEADER: HeaderName = HeaderName::from_static("sensorctl-no-leader");
+/// No leader has got the request.
+pub(super) const NOT_BEGUN: &str = "not-begun";
+/// The leader was lost while it had the request.
+const INTERRUPTED: &str = "interrupted";
 
 const BUSY: &str = "busy";
 
@@ -24,6 +30,14 @@ pub(crate) struct Failure {
     error: ApiError,
     /// The gateway that can do what was asked.
     leader: Option<Box<HeaderValue>>,
+    no_leader: Option<NoLeader>,
+}
+
+/// How far a request got that has failed for lack of a leader.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum NoLeader {
+    NotBegun,
+    Interrupted,
 }
 
 impl Failure {
@@ -32,6 +46,7 @@ impl Failure {
             status,
             error: ApiError { kind: kind.to_owned(), message: message.into(), hint: None, api: None },
             leader: None,
+            no_leader: None,
         }
     }
 
@@ -73,6 +88,12 @@ impl Failure {
         self
     }
 
+    /// Marks a failure that an election will end.
+    pub(super) fn without_leader(mut self, progress: NoLeader) -> Self {
+        self.no_leader = Some(progress);
+        self
+    }
+
     /// Ask the leader instead, at this address if it is known.
     pub(super) fn redirect(leader: &str, api: Option<String>) -> Self {
         let mut failure =
@@ -87,7 +108,11 @@ impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let leader = self.leader.map(|leader| [(LEADER, *leader)]);
         let retry = (self.error.kind == BUSY).then_some([(RETRY_AFTER, "1")]);
-        (self.status, leader, retry, Json(ApiErrorBody { error: self.error })).into_response()
+        let no_leader = self.no_leader.map(|progress| match progress {
+            NoLeader::NotBegun => [(NO_LEADER, NOT_BEGUN)],
+            NoLeader::Interrupted => [(NO_LEADER, INTERRUPTED)],
+        });
+        (self.status, leader, no_leader, retry, Json(ApiErrorBody { error: self.error })).into_response()
     }
 }
 
@@ -128,6 +153,8 @@ impl From<RefusedCommand> for Failure {
             | RefusedCommand::IsAlive(_)
             | RefusedCommand::NotGone(_)
             | RefusedCommand::LastVoter(_)
+            | RefusedCommand::CannotLead(..)
+            | RefusedCommand::Unreached(..)
             | RefusedCommand::IsFlat
             | RefusedCommand::IsOpen
             | RefusedCommand::NoKey(_)
@@ -156,7 +183,11 @@ impl From<RefusedCommand> for Failure {
 
         let mut failure = Self::new(status, kind, why.to_string());
         failure.error.hint = remedy(&why);
-        failure
+        match why {
+            RefusedCommand::NoLeader => failure.without_leader(NoLeader::NotBegun),
+            RefusedCommand::Deposed => failure.without_leader(NoLeader::Interrupted),
+            _ => failure,
+        }
     }
 }
 
@@ -164,6 +195,9 @@ impl From<RefusedCommand> for Failure {
 fn remedy(why: &RefusedCommand) -> Option<String> {
     match why {
         RefusedCommand::NoLeader => Some("`sensorctl status` shows when there is a leader".to_owned()),
+        RefusedCommand::CannotLead(..) | RefusedCommand::Unreached(..) => {
+            Some("`sensorctl status` shows the voters and leaders, and which gateways are reachable".to_owned())
+        }
         RefusedCommand::IsVoter(node) => Some(format!("remove it from the voters first: sensorctl remove {node}")),
         RefusedCommand::RulesChanged => {
             Some("`sensorctl rules history` shows who changed the rules; then try again".to_owned())

@@ -38,6 +38,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("slow", include_str!("../scenarios/slow.toml")),
     ("recovery", include_str!("../scenarios/recovery.toml")),
     ("regions-3x3", include_str!("../scenarios/regions-3x3.toml")),
+    ("succession", include_str!("../scenarios/succession.toml")),
     ("queries", include_str!("../scenarios/queries.toml")),
     ("regions-5x5", include_str!("../scenarios/regions-5x5.toml")),
     ("regions-10x5", include_str!("../scenarios/regions-10x5.toml")),

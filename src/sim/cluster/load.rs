@@ -35,6 +35,7 @@ impl Cluster {
         }
         self.schedule_put();
         self.schedule_read();
+        self.schedule_leader_move();
     }
 
     pub(super) fn start_member_load(&mut self, member: usize) {
@@ -54,6 +55,24 @@ impl Cluster {
             let wait = exponential(&mut self.rng, 1e6 / self.plan.scenario.load.reads_per_s);
             self.queue.after(wait, SimEvent::Read { at: None });
         }
+    }
+
+    fn schedule_leader_move(&mut self) {
+        if self.plan.scenario.load.leader_moves_per_s > 0.0 {
+            let wait = exponential(&mut self.rng, 1e6 / self.plan.scenario.load.leader_moves_per_s);
+            self.queue.after(wait, SimEvent::MoveLeader);
+        }
+    }
+
+    /// An operator tells a random gateway to take over, whether it may lead or not.
+    pub(super) fn on_move_leader(&mut self) {
+        if self.phase == Phase::Healed {
+            return;
+        }
+        self.schedule_leader_move();
+
+        let top = self.plan.scenario.regions > 1 && self.rng.chance(0.5);
+        self.on_operate(None, Command::TakeOver { top });
     }
 
     /// The sensors of a gateway report readings.

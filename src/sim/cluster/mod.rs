@@ -186,6 +186,7 @@ impl Cluster {
             | SimEvent::Disk { .. }
             | SimEvent::Put
             | SimEvent::Read { .. }
+            | SimEvent::MoveLeader
             | SimEvent::Operate { .. }
             | SimEvent::Fault(_)
             | SimEvent::Undo { .. }
@@ -278,6 +279,7 @@ impl Cluster {
             SimEvent::Sense { member } => self.on_sense(member),
             SimEvent::Put => self.on_put(),
             SimEvent::Read { at } => self.on_read(at),
+            SimEvent::MoveLeader => self.on_move_leader(),
             SimEvent::Operate { at, command } => self.on_operate(at, command),
             SimEvent::Fault(fault) => self.on_fault(fault),
             SimEvent::Undo { episode } => self.undo(episode),

@@ -302,7 +302,7 @@ impl ModelNode {
     }
 
     /// The election timeout of the gateway passes. If it leads, it stops leading; then it campaigns. All voters grant
-    /// the pre-vote, since a campaign must do no harm at any time.
+    /// the pre-vote, since a campaign must do no harm at any time. That covers a leader that is taken for gone (C12).
     pub(super) fn time_out(&self, registry: &mut Registry) -> StepResult {
         let id = registry.group.clone();
         self.act(registry, None, |machine, cx, known| {
@@ -324,6 +324,11 @@ impl ModelNode {
                 group.on_election_vote(cx, known, &vote);
             }
         })
+    }
+
+    /// An operator tells the gateway to take over, whether it may lead or not (C13).
+    pub(super) fn take_over(&self, registry: &mut Registry) -> StepResult {
+        self.act(registry, None, |machine, cx, _| machine.group_mut(cx).take_over(cx))
     }
 
     /// The gateway learns that the top has begun epoch 1 with this voter.

@@ -50,6 +50,8 @@ struct History {
 enum Step {
     Receive(u32),
     TimeOut,
+    /// An operator moves the leadership to the gateway.
+    TakeOver,
     Propose,
     Remove(u8),
     Add,
@@ -189,8 +191,11 @@ impl<'a> Walk<'a> {
                 None => steps.extend((0..state.members.len() as u8).map(Step::EnterEpoch)),
             }
         }
-        if in_epoch(hard.term.get()) < self.bounds.terms && member.group().is_voter() && member.leads() {
-            steps.push(Step::TimeOut);
+        if in_epoch(hard.term.get()) < self.bounds.terms && member.group().is_voter() {
+            steps.push(Step::TakeOver);
+            if member.leads() {
+                steps.push(Step::TimeOut);
+            }
         }
 
         if leads && member.group().is_settled() && in_epoch(hard.accepted.index.get()) < self.bounds.checkpoints {
@@ -335,7 +340,8 @@ impl<'a> Walk<'a> {
     /// Results of a step of a gateway. Computed once, then remembered.
     fn cached_outcomes(&mut self, number: u32, step: Step) -> Rc<[Outcome]> {
         let code = match step {
-            Step::Receive(packet) => 32 + packet,
+            Step::Receive(packet) => 33 + packet,
+            Step::TakeOver => 32,
             Step::TimeOut => 0,
             Step::Propose => 1,
             Step::Sync => 2,
@@ -355,6 +361,7 @@ impl<'a> Walk<'a> {
         let result = match step {
             Step::Receive(packet) => member.receive(registry, packet),
             Step::TimeOut => member.time_out(registry),
+            Step::TakeOver => member.take_over(registry),
             Step::Propose => member.propose(registry),
             Step::Remove(voter) => member.remove(registry, voter),
             Step::Sync => member.sync(registry),
@@ -605,6 +612,7 @@ impl<'a> Walk<'a> {
                     Payload::Content { from, hash } => format!("receives document {} from n{from}", hash.short()),
                 },
                 Step::TimeOut => "times out".to_owned(),
+                Step::TakeOver => "is told to take over".to_owned(),
                 Step::Propose => "proposes the next checkpoint".to_owned(),
                 Step::Remove(voter) => format!("proposes a checkpoint by which n{voter} does not vote any more"),
                 Step::Add => "makes the observer a voter".to_owned(),

@@ -14,7 +14,7 @@
 use crate::system::NodeInfo;
 
 /// The protocol level of this version.
-pub(crate) const LEVEL: u32 = 4;
+pub(crate) const LEVEL: u32 = 5;
 
 /// A part of the protocol that some released version lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +43,8 @@ pub enum Feature {
     FilteredUplinks,
     /// Leaves entries to the link between the border gateways of two regions (B1).
     Borders,
+    /// Campaigns at once when its leader is gone, or when an operator moves the leadership to it (C12, C13).
+    Succession,
 }
 
 impl NodeInfo {
@@ -58,6 +60,7 @@ impl NodeInfo {
             Feature::FifthEdition | Feature::RulesByHash | Feature::HostsAnySite | Feature::Episodes => (2, false),
             Feature::FilteredUplinks => (3, false),
             Feature::Borders => (4, false),
+            Feature::Succession => (5, false),
         };
         self.level >= level || is_announced
     }

@@ -46,6 +46,8 @@ pub(super) struct World {
     pub dialed: Vec<(String, String)>,
     /// Pairs of nodes of which the first cannot dial the second.
     pub undialable: BTreeSet<(String, String)>,
+    /// Pairs of nodes of which a firewall refuses the dials of the first to the second.
+    pub rejected: BTreeSet<(String, String)>,
     /// If set, background work is queued here. Otherwise it is done at once.
     pub waiting: Option<Vec<(String, Work)>>,
     /// If set, rollups are not computed, and the nodes that have asked for one are listed here.
@@ -143,6 +145,7 @@ impl World {
             said: Vec::new(),
             dialed: Vec::new(),
             undialable: BTreeSet::new(),
+            rejected: BTreeSet::new(),
             waiting: None,
             stuck_rollups: None,
             tamper: Box::new(|_, _, message| Some(message)),
@@ -255,7 +258,9 @@ impl World {
             Effect::Dial { addr } if self.undialable.contains(&(node.to_owned(), addr.to_string())) => {
                 self.queue.push_back((node.to_owned(), Event::DialFailed { addr, refused: false }));
             }
-            Effect::Dial { addr } if !self.nodes.contains_key(&*addr) => {
+            Effect::Dial { addr }
+                if !self.nodes.contains_key(&*addr) || self.rejected.contains(&(node.to_owned(), addr.to_string())) =>
+            {
                 self.queue.push_back((node.to_owned(), Event::DialFailed { addr, refused: true }));
             }
             Effect::Dial { addr } => {

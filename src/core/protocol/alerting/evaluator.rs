@@ -50,6 +50,8 @@ pub(super) struct Evaluator {
     pub recent: Recent,
     /// When the next evaluation is due.
     next: Mono,
+    /// Until then a former leader that shuts down may still publish receipts.
+    pub(super) receipts_due: Mono,
     /// Whether an evaluation is being computed, and whether the leader has changed since it began.
     is_running: bool,
     is_outdated: bool,
@@ -123,7 +125,7 @@ impl Evaluator {
     /// Starts an evaluation if one is due, after bringing the table's rules, incidents and gateways up to date.
     pub(super) fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, incidents: &Incidents, facts: &mut Vec<Fact>) {
         self.follow_leadership(cx.now.mono, inputs, facts);
-        if self.is_running || cx.now.mono < self.next {
+        if self.is_running || cx.now.mono < self.next.max(self.receipts_due) {
             return;
         }
         let Some(alarms) = self.leading.as_mut().or(self.branch.as_mut().map(|branch| &mut branch.alarms)) else {

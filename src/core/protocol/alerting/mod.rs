@@ -230,6 +230,11 @@ impl Alerting {
         self.evaluator.on_leadership_changed();
     }
 
+    /// Assigns no notification before this time, since receipts may be on their way (W5).
+    pub(crate) fn await_receipts(&mut self, until: Mono) {
+        self.evaluator.receipts_due = until;
+    }
+
     /// An entry has changed.
     #[inline]
     pub(crate) fn on_changed(&mut self, now: Mono, key: &Key, entry: &Entry) {

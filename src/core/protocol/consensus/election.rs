@@ -26,10 +26,8 @@ impl Group {
         self.rearm_election(cx);
         self.is_leader_silent = true;
 
-        // An observer does not campaign, nor a node whose disk hangs, which could not even vote for itself. At the top
-        // the leader of a region may not be a voter yet, and campaigns all the same (H9): its peers may be as new.
-        let may_campaign = self.hard.fork.is_none() && self.eligible && (self.is_voter() || self.id == GroupId::Top);
-        if !may_campaign || cx.writes.oldest_wait(cx.now.mono) >= self.params.election_timeout {
+        // A node whose disk hangs could not even vote for itself.
+        if !self.may_campaign() || cx.writes.oldest_wait(cx.now.mono) >= self.params.election_timeout {
             self.part = Part::Follower;
             return;
         }
@@ -41,8 +39,15 @@ impl Group {
         self.campaign(cx, Campaign { term, pre: true, granted: BTreeSet::from([self.me.clone()]) });
     }
 
-    /// The pre-vote succeeded: begins the next term, and votes for itself.
-    fn start_election(&mut self, cx: &mut Cx<'_>) {
+    /// An observer does not campaign. At the top the leader of a region may not be a voter yet, and campaigns all the
+    /// same (H9): its peers may be as new.
+    pub(crate) fn may_campaign(&self) -> bool {
+        self.hard.fork.is_none() && self.eligible && (self.is_voter() || self.id == GroupId::Top)
+    }
+
+    /// Begins the next term, and votes for itself.
+    pub(super) fn start_election(&mut self, cx: &mut Cx<'_>) {
+        self.leader_gone_at = None;
         self.hard.term = self.hard.term.next();
         self.hard.voted_for = Some(self.me.clone());
         self.leader = None;
@@ -109,6 +114,7 @@ impl Group {
     fn become_leader(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         self.leader = Some(self.me.node.clone());
+        self.leader_gone_at = None;
         self.part = Part::Leader(Box::new(LeaderState {
             acks: BTreeSet::new(),
             settled: false,
@@ -202,7 +208,9 @@ impl Group {
     }
 
     fn refuse_pre_vote(&self, now: Mono, request: &ElectionRequest) -> Option<Refusal> {
+        let is_leader_gone = self.is_leader_gone() || self.is_from_successor(request);
         let hears_leader = self.leader.is_some()
+            && !is_leader_gone
             && now.since(self.leader_seen_at) < self.leader_interval + self.params.election_timeout;
         if self.is_leader() || hears_leader {
             return Some(Refusal::HearsLeader);
@@ -244,6 +252,10 @@ impl Group {
             return self.count_votes(cx);
         }
 
+        if vote.reason == Some(Refusal::HearsLeader) {
+            self.retry_pre_vote(cx.now.mono);
+        }
+
         // C3: a candidate that was refused for being behind fetches the document that the voter has accepted.
         let target = self.catch_up_to.map_or(self.hard.accepted.pair(), |target| target.pair());
         if vote.reason == Some(Refusal::Behind) && vote.accepted.pair() > target.max(self.hard.accepted.pair()) {
@@ -271,7 +283,7 @@ impl Group {
         let position = Position { index: target.index, hash: target.hash };
         cx.notice(Notice::Raised { group: self.id.clone(), ballot: target.ballot, position });
         // Campaigns again at once, now with the voters of that document.
-        if self.leader.is_none() {
+        if self.leader.is_none() || self.is_leader_gone() {
             self.on_election_timeout(cx);
         }
     }
@@ -342,6 +354,7 @@ impl Group {
 
         self.leader_seen_at = cx.now.mono;
         self.is_leader_silent = false;
+        self.leader_gone_at = None;
         self.rearm_election(cx);
         true
     }

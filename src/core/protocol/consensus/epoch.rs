@@ -33,6 +33,7 @@ impl Group {
 
         self.become_follower(cx, StepDown::HigherTerm);
         self.leader = None;
+        self.leader_gone_at = None;
         self.catch_up_to = None;
         self.bodyless = None;
         self.learning = None;

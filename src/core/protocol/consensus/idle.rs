@@ -59,7 +59,8 @@ impl Group {
         let expected = self.leader_seen_at + self.leader_interval + self.election_delay;
         let least = self.params.election_timeout;
         let most = self.params.election_timeout_max();
-        let waits = !self.leader_interval.is_zero() && self.leader.is_some() && cx.now.mono < expected + least;
+        let has_idle_leader = !self.leader_interval.is_zero() && self.leader.is_some() && !self.is_leader_gone();
+        let waits = has_idle_leader && cx.now.mono < expected + least;
         if waits {
             self.election_due = expected + cx.rng.between(least, most);
         }

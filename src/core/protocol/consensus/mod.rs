@@ -1,4 +1,4 @@
-//! A consensus group: voters that elect a leader and commit a chain of checkpoint documents (rules C1 to C11 of the
+//! A consensus group: voters that elect a leader and commit a chain of checkpoint documents (rules C1 to C13 of the
 //! protocol page).
 //!
 //! Each region has a group, and so has the top. They differ in what makes a quorum (see
@@ -19,6 +19,7 @@ mod idle;
 mod membership;
 mod encoding;
 mod reads;
+mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -99,6 +100,8 @@ pub struct Group {
     /// True from an election timeout until a leader is heard again.
     is_leader_silent: bool,
     leader_seen_at: Mono,
+    /// Since when the leader of the present term is known to be gone (C12).
+    leader_gone_at: Option<Mono>,
     election_due: Mono,
     /// The write that made the present term and vote durable.
     term_write: PersistSeq,
@@ -247,6 +250,7 @@ impl Group {
             leader: None,
             is_leader_silent: false,
             leader_seen_at: cx.now.mono,
+            leader_gone_at: None,
             election_due: Mono::ZERO,
             term_write: PersistSeq(0),
             accepted_write: PersistSeq(0),
@@ -471,6 +475,10 @@ impl Group {
             return;
         }
         self.eligible = eligible;
+        if self.is_leader() {
+            // If its region elects this node again, it need not wait for itself (H19).
+            self.leader_gone_at = Some(cx.now.mono);
+        }
         self.become_follower(cx, StepDown::LostRegion);
         self.rearm_election(cx);
     }
@@ -489,6 +497,7 @@ impl Group {
     /// The node leaves: it stops leading, and campaigns no more.
     pub fn leave(&mut self, cx: &mut Cx<'_>) {
         self.become_follower(cx, StepDown::Leaving);
+        self.eligible = false;
         self.election_due = Mono::NEVER;
     }
 
@@ -586,6 +595,7 @@ impl Group {
         self.hard.voted_for = None;
         self.leader = None;
         self.term_write = self.write_hard(cx, Vec::new());
+        self.leader_gone_at = None;
     }
 
     fn become_follower(&mut self, cx: &mut Cx<'_>, why: StepDown) {

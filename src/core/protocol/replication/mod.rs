@@ -253,14 +253,15 @@ impl Replication {
         self.gossip.on_disconnected(now, link);
     }
 
-    /// A dial failed; `refused` if the connection was refused.
-    pub(crate) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
-        let Some((node, since)) = self.gossip.on_dial_failed(cx, addr) else { return };
+    /// A dial failed; `refused` if the connection was refused. Returns the member that was dialed.
+    pub(crate) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) -> Option<NodeId> {
+        let (node, since) = self.gossip.on_dial_failed(cx, addr)?;
         if self.has_many_regions && self.is_remote(&node) {
             self.liveness.on_remote_dial_failed(cx.now.mono, &node, since)
         } else {
             self.liveness.on_dial_failed(cx, &self.me.node, &node, since, refused)
         }
+        Some(node)
     }
 
     /// An address is our own.
