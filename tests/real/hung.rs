@@ -6,10 +6,10 @@ use crate::harness::Cluster;
 use crate::restarts::Running;
 
 /// A gateway that is stopped until this is dropped.
-struct Hung(Pid);
+pub(crate) struct Hung(Pid);
 
 impl Hung {
-    fn new(c: &Cluster, gateway: &str) -> Self {
+    pub(crate) fn new(c: &Cluster, gateway: &str) -> Self {
         let status = c.until("it answers", || c.status_of(gateway));
         let own = status["nodes"].as_array().unwrap().iter().find(|node| node["id"] == gateway).unwrap();
         let pid = Pid::from_raw(own["pid"].as_i64().unwrap() as i32).unwrap();

@@ -19,6 +19,7 @@ mod unattended_join;
 mod walkthrough;
 mod wire_peer;
 mod everyday;
+mod failover;
 mod first_hour;
 mod fusion;
 mod grown;

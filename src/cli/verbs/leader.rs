@@ -1,6 +1,8 @@
-//! `sensorctl leader`: which gateway leads.
+//! `sensorctl leader`: which gateway leads, and `leader move`.
 
-use clap::Args;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::context::Context;
@@ -8,9 +10,35 @@ use crate::error::{CliError, Kind};
 use crate::print::output;
 use crate::print::output::{Column, number, or_dash, text};
 use crate::verbs::status;
+use sensorctl_core::id::NodeId;
+use sensorctl_gateway::api::endpoints;
+
+/// Longer than a gateway waits for the new leader.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(25);
 
 #[derive(Args)]
-pub struct LeaderArgs {}
+pub struct LeaderArgs {
+    #[command(subcommand)]
+    verb: Option<LeaderVerb>,
+}
+
+#[derive(Subcommand)]
+enum LeaderVerb {
+    /// Make a voter the leader of its region, for example before maintenance
+    Move {
+        /// Name of the voter
+        gateway: NodeId,
+        /// What it is to lead; only the leader of a region can lead the top level
+        #[arg(long, value_enum, default_value = "region")]
+        group: Group,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Group {
+    Region,
+    Top,
+}
 
 #[derive(Serialize)]
 struct Leader {
@@ -26,7 +54,26 @@ const COLUMNS: &[Column<Leader>] = &[
     text("api at", |row| or_dash(row.api.clone())),
 ];
 
-pub async fn run(cx: &Context, _: LeaderArgs) -> Result<(), CliError> {
+pub async fn run(cx: &Context, args: LeaderArgs) -> Result<(), CliError> {
+    match args.verb {
+        Some(LeaderVerb::Move { gateway, group }) => move_to(cx, &gateway, group).await,
+        None => show(cx).await,
+    }
+}
+
+async fn move_to(cx: &Context, gateway: &NodeId, group: Group) -> Result<(), CliError> {
+    let (parameter, led) = match group {
+        Group::Region => (None, "its region"),
+        Group::Top => (Some("top"), "the top level"),
+    };
+
+    let call = endpoints::MOVE_LEADER.at(gateway).with_some("group", parameter);
+    cx.client()?.command(&call, MOVE_TIMEOUT).await?;
+    output::print_note(&format!("{gateway} leads {led}"));
+    Ok(())
+}
+
+async fn show(cx: &Context) -> Result<(), CliError> {
     let status = status::ask(&cx.client()?).await?;
     let api =
         status.nodes.iter().find(|node| Some(&node.id) == status.leader.as_ref()).and_then(|node| node.api.clone());

@@ -105,7 +105,7 @@ pub enum Verb {
     Checkpoint(checkpoint::CheckpointArgs),
     /// Show the regions; close, open or recover one, or change its vote
     Regions(regions::RegionsArgs),
-    /// Show which gateway is the leader
+    /// Show which gateway is the leader, or move the leadership
     Leader(leader::LeaderArgs),
     /// Drop the readings of a departed gateway, or of some channels, everywhere
     Forget(forget::ForgetArgs),

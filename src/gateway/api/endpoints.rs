@@ -225,6 +225,8 @@ endpoints! {
     REMOVE_VOTER: DELETE "/v1/voters/{node}", ADMIN => Value;
     /// lets a gateway whose vote was taken away vote again
     ALLOW_VOTER: PUT "/v1/voters/{node}", ADMIN => Value;
+    /// makes a voter the leader of its region; with `group=top`, makes a region's leader the top-level leader
+    MOVE_LEADER: PUT "/v1/leader/{node}", ADMIN => Value;
     /// strikes out readings of this gateway, or of a departed gateway named in `gone`. It can also write readings to
     /// the history without publishing them. The author is recorded
     CORRECT: POST "/v1/history/corrections", ADMIN, Correction => Corrected as "sensorctl/correction/v1";

@@ -39,11 +39,11 @@ impl Api {
 
     /// Sends the client to the leader.
     pub(super) async fn redirect(&self, leader: &NodeId) -> Failure {
-        let address = match self.node.view().await {
-            Ok(view) => view.members.into_iter().find(|member| member.node == *leader).and_then(|member| member.api),
-            Err(error) => return error.into(),
-        };
-        Failure::redirect(leader.as_str(), address.map(|address| address.to_string()))
+        let wanted = leader.clone();
+        match self.node.inspect(move |node, _| node.replica().member(&wanted)?.api.clone()).await {
+            Ok(address) => Failure::redirect(leader.as_str(), address.map(|address| address.to_string())),
+            Err(error) => error.into(),
+        }
     }
 
     /// Fails if the reply is a refusal or a redirect.

@@ -1,14 +1,14 @@
-//! Passes a client's request on to another gateway: to the one that `/via/NAME/…` names, or to the leader.
-
-use std::time::Duration;
+//! Passes a client's request on to the gateway that `/via/NAME/…` names.
 
 use axum::body::Bytes;
 use axum::http::request::Parts;
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt as _;
 
 use crate::api::request;
-use crate::http::error::{Failure, LEADER};
+use crate::http::error::Failure;
+use crate::http::leader_requests::{self, TIMEOUT};
 use crate::http::remote;
 use crate::http::state::Api;
 use sensorctl_core::id::NodeId;
@@ -18,10 +18,6 @@ use sensorctl_core::roster::Role;
 const PREFIX: &str = "/via/";
 /// Maximum `/via/NAME` prefixes per path: a gateway in another region, then one that only that region knows.
 const NAMES_MAX: usize = 2;
-/// How long another gateway may take. Some commands wait for five minutes, and a client that leaves ends the wait.
-const TIMEOUT: Duration = Duration::from_secs(330);
-/// Maximum leader redirects to follow.
-const LEADERS_MAX: usize = 3;
 
 /// The gateway for which a request is meant, and the path to ask it for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,33 +64,27 @@ pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<
 }
 
 /// The response of the gateway named in the path, or of the leader that it redirects to.
-pub(super) async fn via(api: &Api, Via { node, path }: Via, head: &Parts, body: Bytes, role: Option<Role>) -> Response {
+pub(super) async fn via(
+    api: &Api,
+    Via { node, path }: Via,
+    head: &Parts,
+    body: Bytes,
+    role: Option<Role>,
+    is_repeatable: bool,
+) -> Response {
     if body.len() > PART_BYTES_MAX {
         let why = format!("a request that is passed on to another gateway has at most {PART_BYTES_MAX} bytes");
         let hint = format!("send it to the API of {node} itself");
         return Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why).hint(hint).into_response();
     }
     let request = request::Request { method: head.method.clone(), path: path.into(), body, role };
-    match remote::send(api, &node, &request, TIMEOUT).await {
-        Ok(response) => to_leader(api, request, response).await,
-        Err(error) => Failure::from(error).into_response(),
-    }
-}
 
-/// Follows a redirect to the leader. If the leader is unreachable, the client gets the redirect.
-pub(super) async fn to_leader(api: &Api, request: request::Request, mut response: Response) -> Response {
-    for _ in 0..LEADERS_MAX {
-        let leader = response.headers().get(LEADER).and_then(|name| NodeId::new(name.to_str().ok()?).ok());
-        if request.body.len() > PART_BYTES_MAX {
-            break;
-        }
-        let Some(leader) = leader else { break };
-        match remote::send(api, &leader, &request, TIMEOUT).await {
-            Ok(theirs) => response = theirs,
-            Err(_) => break,
-        }
-    }
-    response
+    let (request, node) = (&request, &node);
+    let attempt = move || {
+        let sending = remote::send(api, node, request, TIMEOUT);
+        sending.map(|sent| sent.unwrap_or_else(|error| Failure::from(error).into_response())).boxed()
+    };
+    leader_requests::answer(api, request, is_repeatable, &attempt).await
 }
 
 #[cfg(test)]

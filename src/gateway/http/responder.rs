@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::http::auth::access::Connection;
 use crate::http::body::ADMIN_BYTES_MAX;
 use crate::http::budget::Budget;
-use crate::http::error::LEADER;
+use crate::http::error::{LEADER, NO_LEADER};
 use crate::http::remote::{UPLOAD, compress, decompress};
 use crate::http::service::ApiService;
 use crate::offload::offload;
@@ -33,7 +33,7 @@ const POLL: Duration = Duration::from_secs(8);
 /// How long the requester may take to request the next part.
 const REQUESTER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The headers of a response that are passed on.
-const HEADERS: [HeaderName; 4] = [CONTENT_TYPE, CACHE_CONTROL, RETRY_AFTER, LEADER];
+const HEADERS: [HeaderName; 5] = [CONTENT_TYPE, CACHE_CONTROL, RETRY_AFTER, LEADER, NO_LEADER];
 
 /// Answers queries until the node stops. Dropping the future ends all open responses.
 pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {

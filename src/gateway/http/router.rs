@@ -4,7 +4,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::HeaderValue;
+use axum::http::{HeaderValue, Method};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
@@ -19,7 +19,7 @@ use crate::http::relay::{self, Via};
 use crate::http::signature::Signature;
 use crate::http::state::Api;
 use crate::http::stream_limit::StreamLimit;
-use crate::http::{body, error, page, stream_limit};
+use crate::http::{body, error, leader_requests, page, stream_limit};
 use sensorctl_core::roster::Role;
 use sensorctl_core::spelling::encode;
 
@@ -46,6 +46,8 @@ struct Guard {
     acknowledges: bool,
     /// The route changes nothing but this gateway.
     is_for_own_gateway: bool,
+    /// The request may be sent to a second leader, although the first may have carried it out.
+    is_repeatable: bool,
 }
 
 impl Routes {
@@ -79,22 +81,35 @@ impl Routes {
     /// The router of all routes. Other paths get the page for browsers, or an error.
     pub(crate) fn into_router(self, api: Api) -> Router {
         let streams = StreamLimit::default();
-        let guard = |role, streaming, path: &str| {
+        let guard = |role, streaming, method: &Method, path: &str| {
             let acknowledges = path == endpoints::ACKNOWLEDGE.request.path;
             let is_for_own_gateway = is_for_own_gateway(path);
+            let is_repeatable = leader_requests::is_repeatable(method, path);
             middleware::from_fn_with_state(
-                Guard { api: api.clone(), role, streaming, streams: streams.clone(), acknowledges, is_for_own_gateway },
+                Guard {
+                    api: api.clone(),
+                    role,
+                    streaming,
+                    streams: streams.clone(),
+                    acknowledges,
+                    is_for_own_gateway,
+                    is_repeatable,
+                },
                 guard,
             )
         };
 
         let mut router = Router::new();
         for (route, streaming, handler) in self.0 {
-            router = router.route(&route.path, handler.route_layer(guard(route.role, streaming, &route.path)));
+            router = router
+                .route(&route.path, handler.route_layer(guard(route.role, streaming, &route.method, &route.path)));
         }
+
+        // A path that this version does not know may be any request of a later one.
+        let unknown = || guard(None, Streaming::Neither, &Method::POST, "");
         router
-            .fallback(page::or_no_such_path.layer(guard(None, Streaming::Neither, "")))
-            .method_not_allowed_fallback(error::no_such_method.layer(guard(None, Streaming::Neither, "")))
+            .fallback(page::or_no_such_path.layer(unknown()))
+            .method_not_allowed_fallback(error::no_such_method.layer(unknown()))
             .with_state(api)
     }
 }
@@ -116,7 +131,7 @@ fn is_for_own_gateway(path: &str) -> bool {
 /// Checks access, reads the body unless it is a stream, counts streams against their limit, and passes on what another gateway
 /// has to answer.
 async fn guard(
-    State(Guard { api, role, streaming, streams, acknowledges, is_for_own_gateway }): State<Guard>,
+    State(Guard { api, role, streaming, streams, acknowledges, is_for_own_gateway, is_repeatable }): State<Guard>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -178,23 +193,23 @@ async fn guard(
     let request = Request::from_parts(head, Body::from(body.clone()));
     let answer = move |request: Request| {
         async move {
-            if let Some(via) = via {
-                return relay::via(&api, via, &request.into_parts().0, body, role).await;
-            }
-
-            let method = request.method().clone();
-            let with_actor = actor.map(|actor| format!("{}?by={actor}", request.uri().path()));
-            let path = with_actor.or_else(|| request.uri().path_and_query().map(ToString::to_string));
-            let response = next.run(request).await;
-
             // Only the gateway that the client contacted follows redirects to the leader.
-            if connection.forwarded.is_none()
-                && let Some(path) = path
-            {
-                relay::to_leader(&api, request::Request { method, path: path.into(), body, role }, response).await
-            } else {
-                response
+            if via.is_none() && connection.forwarded.is_some() {
+                return next.run(request).await;
             }
+            let (head, _) = request.into_parts();
+            if let Some(via) = via {
+                return relay::via(&api, via, &head, body, role, is_repeatable).await;
+            }
+
+            let path = match actor {
+                Some(actor) => format!("{}?by={actor}", head.uri.path()),
+                None => head.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
+            };
+            let forwarded =
+                request::Request { method: head.method.clone(), path: path.into(), body: body.clone(), role };
+            let here = || next.clone().run(Request::from_parts(head.clone(), Body::from(body.clone()))).boxed();
+            leader_requests::answer(&api, &forwarded, is_repeatable, &here).await
         }
         .boxed()
     };

@@ -13,6 +13,7 @@ use flate2::write::DeflateEncoder;
 use futures_util::{StreamExt as _, stream};
 
 use crate::api::request::Request;
+use crate::http::remote::departure::unless_gone;
 use crate::http::state::Api;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::message::query::Ask;
@@ -56,7 +57,8 @@ pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Dur
     let start = (api.node.clone(), to.clone(), first.more.then_some(1));
     let rest = stream::try_unfold(start, move |(node, to, number)| async move {
         let Some(number) = number else { return Ok(None) };
-        let part = node.query(id, &to, role, Ask::Part(number), PART_TIMEOUT).await.map_err(io::Error::other)?;
+        let query = node.query(id, &to, role, Ask::Part(number), PART_TIMEOUT);
+        let part = unless_gone(&node, &to, query).await.map_err(io::Error::other)?.map_err(io::Error::other)?;
         if part.number != number {
             return Err(io::Error::other("a part of the answer is missing"));
         }

@@ -5,6 +5,7 @@
 
 mod links;
 mod compat;
+mod departure;
 pub(super) mod regions;
 pub(super) mod polling;
 
@@ -17,13 +18,12 @@ use serde::de::DeserializeOwned;
 
 use crate::api::model::ApiErrorBody;
 use crate::api::request::{Call, Request};
-use crate::http::error::Failure;
+use crate::http::error::{Failure, NoLeader};
 use crate::http::state::Api;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
 use sensorctl_core::queries::PART_BYTES_MAX;
 use sensorctl_core::system::{Feature, NodeInfo};
-use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::QueryError;
 
 pub(super) use links::{UPLOAD, compress, decompress};
@@ -56,7 +56,60 @@ impl From<RemoteError> for Failure {
     }
 }
 
-/// Sends a request, and returns the response whatever its status. Its head must come within `timeout`.
+/// Why a request got no response at all.
+#[derive(Debug)]
+pub(super) enum SendError {
+    /// The recipient is gone or silent. The request has changed nothing.
+    Offline(RemoteError),
+    /// The request has not reached its recipient, which may be running.
+    NotDelivered(RemoteError),
+    /// The request may have changed something.
+    Unanswered(RemoteError),
+}
+
+impl From<SendError> for RemoteError {
+    fn from(error: SendError) -> Self {
+        let (SendError::Offline(error) | SendError::NotDelivered(error) | SendError::Unanswered(error)) = error;
+        error
+    }
+}
+
+impl From<SendError> for Failure {
+    fn from(error: SendError) -> Self {
+        match error {
+            SendError::Offline(error) | SendError::NotDelivered(error) => error.into(),
+            // After a 502, the command line would send the request again through another gateway.
+            SendError::Unanswered(error) => Self::new(StatusCode::GATEWAY_TIMEOUT, "unreachable", error.why)
+                .hint("check whether it has, before you repeat it"),
+        }
+    }
+}
+
+impl SendError {
+    fn offline(node: &NodeId) -> Self {
+        Self::Offline(RemoteError::new(node, "it is offline"))
+    }
+
+    fn unanswered(node: &NodeId, request: &Request, why: impl std::fmt::Display) -> Self {
+        if request.method == Method::GET {
+            return Self::Offline(RemoteError::new(node, why));
+        }
+        let why = format!("{node} has not answered ({why}), and the request may have taken effect");
+        Self::Unanswered(RemoteError { why, status: None })
+    }
+
+    /// The failure of a request whose recipient was taken for the leader.
+    pub(super) fn into_leader_failure(self) -> Failure {
+        let progress = match self {
+            Self::Offline(_) | Self::NotDelivered(_) => NoLeader::NotBegun,
+            Self::Unanswered(_) => NoLeader::Interrupted,
+        };
+        Failure::from(self).without_leader(progress)
+    }
+}
+
+/// Sends a request, and returns the response whatever its status. Its head must come within `timeout`, and before the
+/// gateway is dead or has left.
 ///
 /// # Errors
 /// If there is no response of that gateway.
@@ -65,23 +118,35 @@ pub(super) async fn send(
     node: &NodeId,
     request: &Request,
     timeout: Duration,
-) -> Result<Response, RemoteError> {
+) -> Result<Response, SendError> {
+    let refused = |why: &str| SendError::NotDelivered(RemoteError::new(node, why));
     let wanted = node.clone();
-    let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, own.liveness_of(&wanted)))).await;
-    let (info, liveness) =
-        known.ok().flatten().ok_or_else(|| RemoteError::new(node, "no gateway of this name is known here"))?;
+    let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, departure::is_gone(own, &wanted)))).await;
+    let (info, is_gone) = known.ok().flatten().ok_or_else(|| refused("no gateway of this name is known here"))?;
 
-    if matches!(liveness, Some(Liveness::Dead | Liveness::Left)) {
-        return Err(RemoteError::new(node, "it is offline"));
+    if is_gone {
+        return Err(SendError::offline(node));
     }
     if request.body.len() > PART_BYTES_MAX && !info.supports(Feature::RulesByHash) {
-        return Err(RemoteError::new(node, "it runs an older version, which takes no request this long; upgrade it"));
+        return Err(refused("it runs an older version, which takes no request this long; upgrade it"));
     }
 
+    let exchange = send_over_links_or_http(api, node, &info, request, timeout);
+    let outcome = departure::unless_gone(&api.node, node, exchange).await;
+    outcome.unwrap_or_else(|gone| Err(SendError::unanswered(node, request, gone)))
+}
+
+async fn send_over_links_or_http(
+    api: &Api,
+    node: &NodeId,
+    info: &NodeInfo,
+    request: &Request,
+    timeout: Duration,
+) -> Result<Response, SendError> {
     let why = if info.supports(Feature::Queries) {
         match links::send(api, node, request, timeout).await {
             Ok(response) => return Ok(response),
-            Err(error @ QueryError::TimedOut(_)) => return Err(RemoteError::new(node, error)),
+            Err(error @ QueryError::TimedOut(_)) => return Err(SendError::unanswered(node, request, error)),
             // Fall back to HTTP: all routes over the links may pass through older gateways, which do not forward
             // queries.
             Err(QueryError::Failed(why)) => why,
@@ -90,15 +155,16 @@ pub(super) async fn send(
         "it runs an older version, which accepts only read requests, and only over HTTP".to_owned()
     };
 
-    if request.method == Method::GET
-        && let Some(addr) = info.api
-    {
-        compat::get_over_http(api, node, &addr, &request.path, timeout)
-            .await
-            .map_err(|more| RemoteError::new(node, format!("{why}; {addr}: {more}")))
-    } else {
-        Err(RemoteError::new(node, why))
+    let not_delivered = |why: String| SendError::NotDelivered(RemoteError::new(node, why));
+    let (&Method::GET, Some(addr)) = (&request.method, &info.api) else {
+        return Err(not_delivered(why));
+    };
+    if departure::has_gone(&api.node, node).await {
+        return Err(SendError::offline(node));
     }
+
+    let response = compat::get_over_http(api, node, addr, &request.path, timeout).await;
+    response.map_err(|more| not_delivered(format!("{why}; {addr}: {more}")))
 }
 
 /// The body of a successful response, as a stream.
@@ -145,6 +211,18 @@ pub(super) async fn json<T: DeserializeOwned>(
     timeout: Duration,
 ) -> Result<T, RemoteError> {
     serde_json::from_slice(&bytes(api, node, call, timeout).await?).map_err(|error| RemoteError::new(node, error))
+}
+
+/// The error that a gateway has answered with, as our own.
+pub(super) async fn failure_of(node: &NodeId, response: Response) -> Failure {
+    let status = response.status();
+    let body = axum::body::to_bytes(response.into_body(), ANSWER_BYTES_MAX).await.unwrap_or_default();
+    match serde_json::from_slice(&body) {
+        Ok(ApiErrorBody { error }) => {
+            error.hint.into_iter().fold(Failure::new(status, &error.kind, error.message), Failure::hint)
+        }
+        Err(_) => Failure::busy(format!("the answer of {node} broke off, and the request may have taken effect")),
+    }
 }
 
 /// What a gateway has published about itself.

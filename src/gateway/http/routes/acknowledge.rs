@@ -9,6 +9,7 @@ use axum::extract::{Extension, Path, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt as _;
 
 use crate::alarms::links::{LinkSigner, LinkedAlarm};
 use crate::alarms::{Names, sentence};
@@ -19,7 +20,7 @@ use crate::formats::body_template::escaped;
 use crate::http::auth::access::Caller;
 use crate::http::routes::alarms;
 use crate::http::state::Api;
-use crate::http::{relay, remote};
+use crate::http::{leader_requests, remote};
 use sensorctl_core::alarm::state::{Alarm, State as AlarmState};
 use sensorctl_core::id::NodeId;
 
@@ -95,8 +96,8 @@ async fn acknowledge(api: &Api, alarm: &LinkedAlarm) -> bool {
     let id = format!("{}:{}", alarm.region, id_of(alarm.number));
     let by = "the link in a notification";
     let request = endpoints::ACKNOWLEDGE.at(&id).with("by", by).request;
-    let here = alarms::acknowledge(api, &id, by.to_owned()).await.into_response();
-    relay::to_leader(api, request, here).await.status().is_success()
+    let here = || alarms::acknowledge(api, &id, by.to_owned()).map(IntoResponse::into_response).boxed();
+    leader_requests::answer(api, &request, true, &here).await.status().is_success()
 }
 
 /// The answer of the gateway that has signed a link: several gateways may share one public address.

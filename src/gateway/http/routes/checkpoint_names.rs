@@ -6,7 +6,7 @@
 use axum::http::StatusCode;
 
 use crate::api::{endpoints, hash_or_index};
-use crate::http::error::Failure;
+use crate::http::error::{Failure, NoLeader};
 use crate::http::remote::{self, RemoteError, regions};
 use crate::http::state::Api;
 use sensorctl_core::id::{GroupId, Hash, Index, NodeId};
@@ -187,6 +187,7 @@ fn unreachable(name: &str, why: &str) -> Failure {
     let message = format!("global checkpoint {name} is not held here, and {why}");
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, "unreachable", message)
         .hint("`sensorctl status` shows which gateways can be reached")
+        .without_leader(NoLeader::NotBegun)
 }
 
 #[cfg(test)]

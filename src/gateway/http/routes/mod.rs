@@ -23,6 +23,7 @@ mod fuse_regions;
 mod history;
 mod import;
 pub(super) mod influx;
+mod leader;
 mod login;
 mod metrics;
 mod outputs;
@@ -130,6 +131,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::FORGET, commands::forget)
         .route(endpoints::REMOVE_VOTER, commands::remove_voter)
         .route(endpoints::ALLOW_VOTER, commands::allow_voter)
+        .route(endpoints::MOVE_LEADER, leader::move_to)
         .route(endpoints::CORRECT, corrections::correct)
         .route(endpoints::PROBE, probes::send)
         .route(endpoints::REKEY, rekey::rekey)

@@ -70,7 +70,7 @@ async fn test_on(api: &Api, node: &NodeId, name: &str) -> ReceiverTest {
     let failed = |why: String| ReceiverTest { gateway: node.to_string(), failed: Some(why) };
     let response = match remote::send(api, node, &request, TIMEOUT).await {
         Ok(response) => response,
-        Err(error) => return failed(error.why),
+        Err(error) => return failed(remote::RemoteError::from(error).why),
     };
     let status = response.status();
     let body = to_bytes(response.into_body(), ANSWER_BYTES_MAX).await.unwrap_or_default();

@@ -7,13 +7,12 @@ use axum::body::to_bytes;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::model::ApiErrorBody;
 use crate::api::request::Call;
 use crate::api::rules::{RuleDifference, RulesApplied};
 use crate::config::rules;
 use crate::http::auth::access::Caller;
-use crate::http::error::Failure;
-use crate::http::remote;
+use crate::http::error::{Failure, NO_LEADER, NOT_BEGUN};
+use crate::http::remote::{self, SendError};
 use crate::http::routes::compat;
 use crate::http::state::Api;
 use sensorctl_core::event::{Command, RefusedCommand, Reply};
@@ -121,17 +120,21 @@ impl<'a> Change<'a> {
 
         // Forward only once: two gateways may each take the other for the leader.
         let call = call.with("by", self.actor.as_deref().ok_or(RefusedCommand::NoLeader)?);
-        let response = remote::send(api, &leader, &call.request, TIMEOUT).await?;
+        let response =
+            remote::send(api, &leader, &call.request, TIMEOUT).await.map_err(SendError::into_leader_failure)?;
 
-        let status = response.status();
+        // A leader that has just stepped down has not begun the request either.
+        if response.headers().get(NO_LEADER).is_some_and(|progress| progress == NOT_BEGUN) {
+            return Err(RefusedCommand::NoLeader.into());
+        }
+
+        if !response.status().is_success() {
+            return Err(remote::failure_of(&leader, response).await);
+        }
+
         let body = to_bytes(response.into_body(), remote::ANSWER_BYTES_MAX).await.unwrap_or_default();
-        serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice(&body) {
-            Ok(ApiErrorBody { error }) => {
-                error.hint.into_iter().fold(Failure::new(status, &error.kind, error.message), Failure::hint)
-            }
-            Err(_) => {
-                Failure::busy(format!("no answer came from {leader}; `sensorctl rules history` shows what was done"))
-            }
+        serde_json::from_slice(&body).map_err(|_| {
+            Failure::busy(format!("no answer came from {leader}; `sensorctl rules history` shows what was done"))
         })
     }
 

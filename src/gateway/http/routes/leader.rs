@@ -1,0 +1,102 @@
+//! `PUT /v1/leader/{node}`: moves the leadership of a region, or of the top level, to a gateway.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::api::endpoints;
+use crate::http::error::Failure;
+use crate::http::extract::Query;
+use crate::http::remote;
+use crate::http::routes::commands;
+use crate::http::state::Api;
+use sensorctl_core::consensus::Group;
+use sensorctl_core::event::{Command, RefusedCommand, Reply};
+use sensorctl_core::id::{GroupId, NodeId};
+use sensorctl_core::node::Node;
+use sensorctl_core::system::Feature;
+
+/// How long the gateway may take to dial the others, and then again to be elected.
+const STEP_TIMEOUT: Duration = Duration::from_secs(4);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MoveQuery {
+    /// `top`; by default the gateway's region.
+    group: Option<String>,
+}
+
+pub(super) async fn move_to(
+    State(api): State<Api>,
+    Path(node): Path<String>,
+    Query(MoveQuery { group }): Query<MoveQuery>,
+) -> Result<Json<Value>, Failure> {
+    let target = commands::parse(&node)?;
+    if target != api.node.params().node {
+        return forward(&api, target, group).await;
+    }
+
+    let top = api.group(group.as_deref())? == GroupId::Top;
+    campaign(&api, top).await?;
+    await_election(&api, top).await?;
+    Ok(commands::done())
+}
+
+async fn forward(api: &Api, target: NodeId, group: Option<String>) -> Result<Json<Value>, Failure> {
+    let wanted = target.clone();
+    let info = api.node.inspect(move |node, _| remote::info_of(node, &wanted)).await?;
+    let info = info.ok_or_else(|| RefusedCommand::UnknownNode(target.clone()))?;
+    if !info.supports(Feature::Succession) {
+        return Err(RefusedCommand::CannotLead(target, "it runs an older version; upgrade it first".to_owned()).into());
+    }
+
+    let call = endpoints::MOVE_LEADER.at(&target).with_some("group", group);
+    let response = remote::send(api, &target, &call.request, FORWARD_TIMEOUT).await?;
+    if response.status().is_success() { Ok(commands::done()) } else { Err(remote::failure_of(&target, response).await) }
+}
+
+/// Begins the campaign, as soon as the gateway has the links that it needs.
+async fn campaign(api: &Api, top: bool) -> Result<(), Failure> {
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    loop {
+        match api.node.ask(Command::TakeOver { top }, STEP_TIMEOUT).await? {
+            Reply::Refused { why: RefusedCommand::Unreached(..) } if Instant::now() < deadline => {}
+            reply => return api.accepted(reply).await.map(drop),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits until the gateway leads and has committed in its term, so that it can answer the client's next request.
+async fn await_election(api: &Api, top: bool) -> Result<(), Failure> {
+    let deadline = Instant::now() + STEP_TIMEOUT;
+    loop {
+        let progress = move |node: &Node, _| {
+            let group = if top { node.top() } else { node.group() };
+            (group.is_some_and(Group::is_settled), group.and_then(Group::leader).cloned())
+        };
+        let (is_settled, leader) = api.node.inspect(progress).await?;
+        if is_settled {
+            return Ok(());
+        }
+
+        if deadline <= Instant::now() {
+            let me = &api.node.params().node;
+            let why = match leader {
+                Some(leader) if leader == *me => "no majority has confirmed its first checkpoint yet".to_owned(),
+                Some(leader) => format!("the voters have elected {leader}"),
+                None => "no majority has voted for it, and the voters go on to elect a leader".to_owned(),
+            };
+            let message = format!("{me} has not taken over within {} s: {why}", STEP_TIMEOUT.as_secs());
+            return Err(Failure::refused(message).hint("`sensorctl status` shows which gateway leads"));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
