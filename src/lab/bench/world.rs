@@ -6,11 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
-use serde::Serialize;
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
 
 use crate::bench::list::List;
 use crate::bench::pool::WorkerPool;
 use crate::bench::pool::mark::{Agreement, Marked, TOP};
+use crate::bench::pool::orders::Leave;
 use crate::bench::pool::plan::{PoolPlan, name};
 use crate::stats::whole_us;
 use sensorctl_cli::error::CliError;
@@ -57,6 +59,29 @@ impl Transport {
         match self {
             Self::Tcp => "tcp",
             Self::Sim => "sim",
+        }
+    }
+}
+
+/// How a gateway is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Fault {
+    /// Its process is killed, and its machine closes the connections
+    Kill,
+    /// It shuts down in order, and says goodbye
+    Stop,
+    /// It falls silent, as in a power cut
+    Hang,
+}
+
+impl Fault {
+    /// What has happened to the gateway, in results.
+    pub(super) const fn participle(self) -> &'static str {
+        match self {
+            Self::Kill => "killed",
+            Self::Stop => "stopped",
+            Self::Hang => "hung",
         }
     }
 }
@@ -195,6 +220,21 @@ impl Cluster {
         match &mut self.gateways {
             Gateways::Real(pool) => pool.kill(index).await?,
             Gateways::Simulated { sim, .. } => sim.kill(index),
+        }
+        Ok(())
+    }
+
+    /// Takes these gateways out of the cluster, all at the same moment.
+    pub(super) async fn fail(&mut self, gateways: &[usize], fault: Fault) -> Result<(), CliError> {
+        for &index in gateways {
+            match (&mut self.gateways, fault) {
+                (_, Fault::Kill) => self.kill(index).await?,
+                (Gateways::Real(pool), Fault::Stop) => pool.ask(index, Leave, Duration::ZERO).await?,
+                (Gateways::Real(pool), Fault::Hang) => pool.signal(index, Signal::STOP)?,
+                (Gateways::Simulated { sim, .. }, Fault::Stop) => sim.stop(index),
+                // To the others, a process that hangs is one that is cut off.
+                (Gateways::Simulated { sim, .. }, Fault::Hang) => sim.split(|node| gateways.contains(&node)),
+            }
         }
         Ok(())
     }

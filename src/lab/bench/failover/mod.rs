@@ -1,4 +1,4 @@
-//! `bench failover`: how long a region, or the top, cannot commit after its leader was killed.
+//! `bench failover`: how long a region, or the top, cannot commit after its leader was killed, was stopped, or hangs.
 
 mod trial;
 mod kill;
@@ -10,7 +10,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::driver::{Driver, Outcome};
-use crate::bench::world::{Cluster, Transport, WorldArgs};
+use crate::bench::world::{Cluster, Fault, Transport, WorldArgs};
 use crate::figure;
 use crate::figure::{Figure, Threshold, time};
 use crate::host::Host;
@@ -41,6 +41,9 @@ pub(super) struct FailoverArgs {
     /// Kinds of victims [default: all, one after another]
     #[arg(long, value_enum, value_delimiter = ',')]
     victim: Vec<Victim>,
+    /// How the victims are lost; several are measured one after another
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "kill")]
+    fault: Vec<Fault>,
     #[command(flatten)]
     world: WorldArgs,
     /// Random seed for the timing and the victims and, in virtual time, for the whole run
@@ -77,6 +80,7 @@ struct Failovers {
     nodes: u32,
     regions: u32,
     victim: Victim,
+    fault: Fault,
     /// In virtual time: mean latency within a region, and between regions.
     link_ms: Option<f64>,
     far_ms: Option<f64>,
@@ -90,6 +94,11 @@ struct Failovers {
 }
 
 impl Failovers {
+    /// What has happened, such as "leader stopped".
+    fn event(&self) -> String {
+        format!("{} {}", self.victim.as_str(), self.fault.participle())
+    }
+
     /// The setting in words.
     fn setting(&self) -> String {
         match self.far_ms {
@@ -124,6 +133,7 @@ const SETTING: &[Column<Failovers>] = &[
 /// Columns for the table and for the page of `--report`.
 const MEASURED: &[Column<Failovers>] = &[
     text("killed", |failovers| failovers.victim.as_str().to_owned()),
+    text("fault", |failovers| failovers.fault.participle().to_owned()),
     number("times", |failovers| failovers.kills.to_string()),
     number("elected p50", |failovers| figure::render(FIGURES, "elected_p50", failovers)),
     number("elected p99", |failovers| figure::render(FIGURES, "elected_p99", failovers)),
@@ -141,26 +151,28 @@ pub(super) fn round_trip(ms: Option<f64>) -> String {
 pub(super) async fn run(driver: &Driver<'_>, args: FailoverArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let victims = victims(&args)?;
+    let kinds: Vec<_> = victims.iter().flat_map(|victim| args.fault.iter().map(|fault| (*victim, *fault))).collect();
     let settings = args.world.settings();
-    let progress = driver.progress(u64::from(args.kills) * (victims.len() * settings.len()) as u64, "killing leaders");
+    let progress = driver.progress(u64::from(args.kills) * (kinds.len() * settings.len()) as u64, "killing leaders");
 
     let mut measured = Vec::new();
     for far_ms in settings {
         let mut failovers = Vec::new();
         if let Some(far_ms) = far_ms {
             let plan = args.world.plan(args.nodes, args.regions, far_ms, args.seed);
-            for victim in &victims {
-                failovers.extend(kill::simulated(&plan, *victim, args.kills, progress).await?);
+            for (victim, fault) in &kinds {
+                failovers.extend(kill::simulated(&plan, *victim, *fault, args.kills, progress).await?);
             }
         } else {
             let cluster = Cluster::real(args.nodes, args.regions, None).await?;
-            failovers = kill::real(cluster, &victims, args.kills, args.seed, progress).await?;
+            failovers = kill::real(cluster, &kinds, args.kills, args.seed, progress).await?;
         }
         measured.push((far_ms, failovers));
     }
 
     let report = report(&args, measured);
-    let note = "from the kill until a new leader is elected, and until it reports that a newer checkpoint is committed";
+    let note =
+        "from the fault until a new leader is elected, and until it reports that a newer checkpoint is committed";
     driver.finish(Outcome {
         document: &report,
         rows: &report.figures,
@@ -190,10 +202,9 @@ fn victims(args: &FailoverArgs) -> Result<Vec<Victim>, CliError> {
 fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> Report {
     let mut figures = Vec::new();
     for (far_ms, failovers) in &measured {
-        let mut kinds: Vec<Victim> = failovers.iter().map(|failover| failover.victim).collect();
-        kinds.dedup();
-        for victim in kinds {
-            let selected = failovers.iter().filter(|failover| failover.victim == victim);
+        for of_one_kind in failovers.chunk_by(|a, b| a.victim == b.victim && a.fault == b.fault) {
+            let Failover { victim, fault, .. } = of_one_kind[0];
+            let selected = of_one_kind.iter();
             let mut each_ms: Vec<f64> = selected.clone().map(|failover| failover.ms).collect();
             each_ms.sort_by(f64::total_cmp);
             figures.push(Failovers {
@@ -201,6 +212,7 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
                 nodes: args.nodes,
                 regions: args.regions,
                 victim,
+                fault,
                 link_ms: far_ms.map(|_| args.world.link_ms),
                 far_ms: *far_ms,
                 kills: each_ms.len(),
@@ -228,7 +240,7 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
 
 fn check_thresholds(report: &Report, thresholds: &[Threshold]) -> Result<(), CliError> {
     figure::check_thresholds(thresholds, FIGURES, &report.figures, |failovers| {
-        format!("{}, {} killed", failovers.setting(), failovers.victim.as_str())
+        format!("{}, {}", failovers.setting(), failovers.event())
     })
 }
 
@@ -245,6 +257,7 @@ mod tests {
     fn figures_are_of_one_kind_and_setting_each() {
         let one = |victim, ms: f64| Failover {
             victim,
+            fault: Fault::Kill,
             killed: "n1".into(),
             group: "r1".into(),
             leader: "n2".into(),
@@ -259,6 +272,7 @@ mod tests {
             nodes: 3,
             regions: 3,
             victim: vec![],
+            fault: vec![Fault::Kill],
             world: world(Transport::Sim),
             seed: 1,
             report: None,
@@ -283,6 +297,7 @@ mod tests {
             nodes: 3,
             regions,
             victim,
+            fault: vec![Fault::Kill],
             world: world(Transport::Tcp),
             seed: 1,
             report: None,

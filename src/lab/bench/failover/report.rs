@@ -1,6 +1,5 @@
 //! The page of `--report`.
 
-use crate::bench::failover::trial::Victim;
 use crate::bench::failover::{Failovers, MEASURED, Report};
 use crate::bench::html::{Chart, Page};
 use crate::bench::svg;
@@ -8,15 +7,15 @@ use crate::bench::svg::{Axis, Line, percent, trim, us};
 use crate::stats::PercentilesMs;
 use sensorctl_cli::print::output::text;
 
-const METHOD: &str = "From the kill until a new leader is elected, and until it reports that a checkpoint newer than \
-    all before the kill is committed. In virtual time each failover uses a new cluster, and processing takes no \
+const METHOD: &str = "From the fault until a new leader is elected, and until it reports that a checkpoint newer than \
+    all before the fault is committed. In virtual time each failover uses a new cluster, and processing takes no \
     time.";
 
 pub(super) fn page(report: &Report) -> String {
     let mut page = Page::new("failover", "How long until another leader has committed");
     page.paragraph(&format!("{} regions of {} voters, {}", report.regions, report.nodes, report.host.started_at));
     page.tiles(report.figures.iter().map(|figure| {
-        let what = format!("median, {} killed, {}", figure.victim.as_str(), figure.setting());
+        let what = format!("median, {}, {}", figure.event(), figure.setting());
         (format!("{:.0} ms", figure.committed.p50_ms), what)
     }));
 
@@ -36,7 +35,7 @@ fn distribution(figures: &[Failovers]) -> Chart {
     for (i, figure) in figures.iter().enumerate() {
         let count = figure.each_ms.len() as f64;
         let points = figure.each_ms.iter().enumerate().map(|(n, ms)| (ms * 1000.0, (n + 1) as f64 / count));
-        lines.push(Line::new(format!("{} killed", figure.victim.as_str()), i, points).without_dots());
+        lines.push(Line::new(figure.event(), i, points).without_dots());
     }
 
     let x = Axis::linear(svg::xs(&lines), "time to the next commit", us);
@@ -46,11 +45,12 @@ fn distribution(figures: &[Failovers]) -> Chart {
 
 fn by_distance(report: &Report) -> Chart {
     let mut lines = Vec::new();
-    for (i, victim) in [Victim::Leader, Victim::TopLeader, Victim::Region].into_iter().enumerate() {
+    let of_first_setting = report.figures.chunk_by(|a, b| a.far_ms == b.far_ms).next().unwrap_or_default();
+    for (i, event) in of_first_setting.iter().map(Failovers::event).enumerate() {
         let line = |what: &str, pick: fn(PercentilesMs) -> f64| {
-            let selected = report.figures.iter().filter(|figure| figure.victim == victim);
+            let selected = report.figures.iter().filter(|figure| figure.event() == event);
             let points = selected.filter_map(|figure| Some((2.0 * figure.far_ms?, pick(figure.committed) * 1000.0)));
-            Line::new(format!("{} killed, {what}", victim.as_str()), i, points)
+            Line::new(format!("{event}, {what}"), i, points)
         };
         lines.extend([line("median", |times| times.p50_ms), line("longest", |times| times.max_ms).dashed()]);
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::bench::pool::mark::{Agreement, GroupState, Mark, TOP};
+use crate::bench::world::Fault;
 
 /// What is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
@@ -34,6 +35,8 @@ impl Victim {
 pub(crate) struct Failover {
     /// What was killed.
     pub victim: Victim,
+    /// How it was lost.
+    pub fault: Fault,
     /// Name of the gateway or region that was killed.
     pub killed: String,
     /// The group that lost its leader.
@@ -51,6 +54,7 @@ pub(crate) struct Failover {
 /// A failover that is being measured.
 pub(super) struct Trial {
     victim: Victim,
+    fault: Fault,
     killed: String,
     dead: BTreeSet<String>,
     group: String,
@@ -64,6 +68,7 @@ impl Trial {
     /// region. Returns `None` while the group has no leader. The measurement begins with [`Trial::begin`].
     pub(super) fn choose(
         victim: Victim,
+        fault: Fault,
         turn: usize,
         agreement: &Agreement,
         members: &BTreeMap<String, BTreeSet<String>>,
@@ -89,7 +94,7 @@ impl Trial {
         };
 
         let before = agreement.group(&group)?.clone();
-        Some(Self { victim, killed, dead, group, before, killed_at: 0, elected: None })
+        Some(Self { victim, fault, killed, dead, group, before, killed_at: 0, elected: None })
     }
 
     /// The gateways to kill.
@@ -117,6 +122,7 @@ impl Trial {
                 let is_over = *group == self.group && !self.dead.contains(node) && *index > self.before.index;
                 is_over.then(|| Failover {
                     victim: self.victim,
+                    fault: self.fault,
                     killed: self.killed.clone(),
                     group: self.group.clone(),
                     leader: node.clone(),
@@ -170,18 +176,18 @@ mod tests {
 
     #[test]
     fn victims_are_the_current_leaders_and_stale_claims_are_ignored() {
-        let choose = |victim, turn| Trial::choose(victim, turn, &agreement(), &members()).unwrap();
+        let choose = |victim, turn| Trial::choose(victim, Fault::Kill, turn, &agreement(), &members()).unwrap();
         assert_eq!(choose(Victim::Leader, 0).killed, "b1", "of a region that does not lead the top");
         assert_eq!(choose(Victim::Leader, 1).killed, "c2");
         assert_eq!(choose(Victim::TopLeader, 0).killed, "a1");
         let region = choose(Victim::Region, 0);
         assert_eq!((region.killed.as_str(), region.dead().len()), ("a", 2));
-        assert!(Trial::choose(Victim::Region, 0, &Agreement::default(), &members()).is_none());
+        assert!(Trial::choose(Victim::Region, Fault::Kill, 0, &Agreement::default(), &members()).is_none());
     }
 
     #[test]
     fn a_failover_ends_when_a_new_leader_commits() {
-        let mut trial = Trial::choose(Victim::Region, 0, &agreement(), &members()).unwrap();
+        let mut trial = Trial::choose(Victim::Region, Fault::Kill, 0, &agreement(), &members()).unwrap();
         trial.begin(1_000_000);
         assert_eq!(trial.observe(1_001_000, &committed(TOP, "a1", 8)), None, "still under way from the dead one");
         assert_eq!(trial.observe(1_002_000, &leads(TOP, "b1", 2)), None);

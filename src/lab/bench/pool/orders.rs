@@ -50,6 +50,7 @@ commands! {
     AwaitHotKey => Vec<(usize, HotKeyState)>,
     Stream => Streamed,
     AwaitKeys => Kept,
+    Leave => (),
 }
 
 /// A message from a worker.
@@ -92,6 +93,10 @@ pub(crate) struct Join {
     /// All gateways of a closed cluster.
     pub roster: Vec<Change>,
 }
+
+/// Lets the gateways of a worker say goodbye and stop.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Leave;
 
 /// Sends frames of `bytes` to all receivers over plain TCP, and waits for the answer to each.
 #[derive(Clone, Serialize, Deserialize)]

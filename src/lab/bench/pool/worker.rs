@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use crate::bench::pool::mark::Marked;
 use crate::bench::pool::nodes::{Nodes, SharedReceived, cpu_us, note, stopped, update_of, write_paced};
 use crate::bench::pool::orders::{
-    AnyCommand, ArrivalLog, AwaitHotKey, AwaitKeys, Bind, Bound, Command, Flood, Join, Share, Stream, WorkerMessage,
-    WriteHotKey, WriteRaw,
+    AnyCommand, ArrivalLog, AwaitHotKey, AwaitKeys, Bind, Bound, Command, Flood, Join, Leave, Share, Stream,
+    WorkerMessage, WriteHotKey, WriteRaw,
 };
 use crate::bench::pool::plan::{CHANNEL, Hosting, NodePlan, PoolPlan, Schedule, node_id};
 use crate::bench::pool::raw;
@@ -135,6 +135,12 @@ impl Worker {
             AnyCommand::AwaitHotKey(wanted) => answer::<AwaitHotKey>(self.own.await_hot_key(wanted).await?),
             AnyCommand::Stream(stream) => answer::<Stream>(self.own.stream(stream).await?),
             AnyCommand::AwaitKeys(wanted) => answer::<AwaitKeys>(self.own.await_keys(wanted).await?),
+            AnyCommand::Leave(Leave) => {
+                for (_, node) in &self.own.nodes {
+                    node.leave().await;
+                }
+                answer::<Leave>(())
+            }
         })
     }
 
