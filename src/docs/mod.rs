@@ -49,6 +49,7 @@ pages! {
     troubleshooting "troubleshooting.md"
     tutorial "tutorial.md"
     upgrading "upgrading.md"
+    watch "watch.md"
 
     api "reference/api.md"
     commands "reference/commands.md"

@@ -31,7 +31,9 @@ mod library;
 mod life;
 mod local_clusters;
 mod lost_stores;
+mod monitor;
 mod pages;
+mod partitions;
 mod poll;
 mod readme;
 #[cfg(feature = "lab")]

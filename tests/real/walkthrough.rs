@@ -10,6 +10,7 @@ use crate::harness::Cluster;
 use crate::readme::{README, output_of, prints_the_lines_of, wording};
 
 const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
+const WATCH_IT_WORK: &str = include_str!("../../src/docs/watch.md");
 /// Set for the copy of this test that runs in a network namespace.
 const ISOLATED: &str = "WALKTHROUGH_ISOLATED";
 /// Without network namespaces, the tests take turns on the default ports.
@@ -46,6 +47,35 @@ fn the_readme_works_with_its_measurements_in_full() {
     let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
 
     follow_the_readme(&c, &Machine::new(), Measurements::AsPrinted);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_page_on_watching_the_protocol_works_as_printed() {
+    if run_isolated("the_page_on_watching_the_protocol_works_as_printed") {
+        return;
+    }
+    let _ports = DEFAULT_PORTS.lock();
+    let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
+
+    for line in WATCH_IT_WORK.lines().filter_map(|line| line.strip_prefix("sensorctl ")) {
+        let (command, remark) = line.split_once('#').unwrap_or((line, ""));
+        let arguments: Vec<&str> = command.split_whitespace().collect();
+        if remark.trim() == "fails" {
+            c.fails(4, &arguments);
+        } else if let Some(value) = remark.trim().strip_prefix("shows ") {
+            assert_eq!(c.json(&arguments)["readings"][0]["value"].as_f64(), value.parse().ok(), "{line}");
+        } else {
+            c.ok(&arguments);
+        }
+
+        if command.starts_with("cluster start") {
+            for monitor in ["monitor", "monitor --type SENSOR_UPDATE", "monitor --type 'ELECTION_*'"] {
+                let words = quoted(WATCH_IT_WORK, monitor).into_iter().map(|word| word.trim_matches('\''));
+                c.ok(&words.chain(["--for", "1s"]).collect::<Vec<_>>());
+            }
+        }
+    }
 }
 
 /// How the README's benchmark and load are run.

@@ -72,6 +72,10 @@ pub struct LocalNode {
     pub namespace: Option<String>,
     /// Its directory: configuration, data, log.
     pub dir: PathBuf,
+    /// The file of `cluster partition`; `None` for a real gateway. It is never stored: see
+    /// [`LocalCluster::with_partition_file`].
+    #[serde(skip)]
+    pub(crate) partition_file: Option<PathBuf>,
 }
 
 /// The contents of a pid file. The pid alone is not enough, since it may have been reused.
@@ -129,7 +133,7 @@ impl Home {
     /// If there is none, or its file is damaged.
     pub fn cluster(&self, name: &str) -> Result<LocalCluster, CliError> {
         let path = self.cluster_dir(name).join("cluster.json");
-        read_json(&path)?.ok_or_else(|| {
+        read_json(&path)?.map(|cluster: LocalCluster| cluster.with_partition_file(self)).ok_or_else(|| {
             if self.contexts().is_ok_and(|contexts| contexts.remote.contains_key(name)) {
                 let why =
                     format!("{name} runs on other machines, but this command only manages processes on this machine");
@@ -241,6 +245,21 @@ impl LocalCluster {
         // Only `init` and `join` write a list of voters, which may name gateways outside this configuration.
         let made_from = self.made_from.parse::<toml::Table>().unwrap_or_default();
         made_from.get("defaults").and_then(|defaults| defaults.get("cluster")?.get("voters")).is_some()
+    }
+
+    /// Gives the gateways of a trial cluster the file by which they can be partitioned.
+    pub(crate) fn with_partition_file(mut self, home: &Home) -> Self {
+        if !self.is_part_of_fleet() {
+            let file = std::path::absolute(home.cluster_dir(&self.name).join("partition.json")).ok();
+            for node in &mut self.nodes {
+                node.partition_file.clone_from(&file);
+            }
+        }
+        self
+    }
+
+    pub(crate) fn partition_file(&self) -> Option<&Path> {
+        self.nodes.first()?.partition_file.as_deref()
     }
 
     /// The node called `id`.

@@ -23,6 +23,7 @@ pub(crate) fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> Local
         api: config.api(i),
         namespace: node.namespace.clone(),
         dir: root.join("nodes").join(&node.id),
+        partition_file: None,
     }
 }
 

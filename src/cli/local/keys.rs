@@ -112,7 +112,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let nodes = ["gw-1", "gw-2"].map(|id| {
             let (region, dir) = ("main".to_owned(), folder.path().join(id));
-            LocalNode { id: id.to_owned(), region, listen: String::new(), api: String::new(), namespace: None, dir }
+            LocalNode {
+                id: id.to_owned(),
+                region,
+                listen: String::new(),
+                api: String::new(),
+                namespace: None,
+                dir,
+                partition_file: None,
+            }
         });
         let key = identity(&nodes[0]).unwrap().key();
         let roster = || seed::read(&nodes[1].dir.join("data")).unwrap();

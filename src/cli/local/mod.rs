@@ -6,5 +6,7 @@ pub mod keys;
 pub(crate) mod losses;
 pub(crate) mod member;
 mod node_file;
+#[doc(hidden)]
+pub mod partition;
 pub mod process;
 pub(crate) mod restore;

@@ -28,6 +28,9 @@ const START_SLACK_S: u64 = 2;
 /// The pid file while a process is being started. It stays if the starting command is killed at that moment.
 const STARTING: ProcessRef = ProcessRef { pid: 0, started: 0, since_boot: None };
 
+/// The hidden flag of `sensorctl node` that names the file of `cluster partition`.
+const PARTITION_FLAG: &str = "--partition-file";
+
 /// The first arguments of a node's process.
 fn arguments(node: &LocalNode) -> [OsString; 3] {
     ["node".into(), "--config".into(), node.config_file().into()]
@@ -39,6 +42,9 @@ pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, 
     let log = OpenOptions::new().create(true).append(true).open(node.log_file())?;
     let mut command = Command::new(program);
     command.args(arguments(node));
+    if let Some(file) = &node.partition_file {
+        command.arg(PARTITION_FLAG).arg(file);
+    }
     for setting in extra {
         command.arg("--set").arg(setting);
     }
@@ -122,6 +128,15 @@ impl Processes {
             processes.find(|process| process.cmd().windows(arguments.len()).any(|window| window == arguments))?;
         Some(found.pid().as_u32())
     }
+}
+
+/// Whether a gateway's process was started with the file of `cluster partition`.
+pub(super) fn obeys_partitions(pid: u32) -> bool {
+    let Ok(mut system) = System::new() else { return false };
+    let pid = Pid::from_u32(pid);
+    let commands = ProcessRefreshKind::nothing().without_tasks().with_cmd(UpdateKind::Always);
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), true, commands);
+    system.process(pid).is_some_and(|process| process.cmd().iter().any(|argument| argument == PARTITION_FLAG))
 }
 
 /// True while a process has threads besides the main one. The main thread may exit first, and the others keep ports and
@@ -223,7 +238,15 @@ mod tests {
 
     fn node_in(folder: &Path, noted: &ProcessRef) -> LocalNode {
         let (id, region, none) = ("gw-1".to_owned(), "main".to_owned(), String::new);
-        let node = LocalNode { id, region, listen: none(), api: none(), namespace: None, dir: folder.to_owned() };
+        let node = LocalNode {
+            id,
+            region,
+            listen: none(),
+            api: none(),
+            namespace: None,
+            dir: folder.to_owned(),
+            partition_file: None,
+        };
         write_json(&node.pid_file(), noted).unwrap();
         node
     }

@@ -77,11 +77,14 @@ async fn show(cx: &Context) -> Result<(), CliError> {
     let status = status::ask(&cx.client()?).await?;
     let api =
         status.nodes.iter().find(|node| Some(&node.id) == status.leader.as_ref()).and_then(|node| node.api.clone());
-    let leader = Leader { schema: "sensorctl/leader/v1", leader: status.leader, term: status.term, api };
+    let leader = Leader { schema: "sensorctl/leader/v1", leader: status.leader.clone(), term: status.term, api };
     output::print(cx.format, &leader, std::slice::from_ref(&leader), COLUMNS)?;
-    if leader.leader.is_none() {
-        Err(CliError::new(Kind::Unhealthy, "there is no leader now; a new one is being elected"))
-    } else {
-        Ok(())
+    if leader.leader.is_some() {
+        return Ok(());
     }
+
+    // Without a majority no election can succeed, and the reasons of `status` say who is missing.
+    let lacks_majority = status.regions.iter().any(|region| 2 * region.voters_alive <= region.voters);
+    let why = if lacks_majority { status.reasons.join("; ") } else { "a new one is being elected".to_owned() };
+    Err(CliError::new(Kind::Unhealthy, format!("there is no leader now; {why}")))
 }

@@ -17,6 +17,7 @@ pub mod get;
 pub mod history;
 pub mod import;
 pub mod leader;
+mod monitor;
 pub mod node;
 #[doc(hidden)]
 pub mod outputs;
@@ -123,6 +124,8 @@ pub enum Verb {
     Web(web::WebArgs),
     /// Show what happened: elections, outages, alarms and rejected sensors
     Events(events::EventsArgs),
+    /// Show the messages between gateways as they are sent
+    Monitor(monitor::MonitorArgs),
     /// Wait until the cluster is healthy, or until another condition holds
     Wait(wait::WaitArgs),
     /// List clusters, and choose the default one
@@ -169,6 +172,7 @@ pub fn run(cx: Context, verb: Verb) -> Result<(), CliError> {
         Verb::Top(args) => wait_for(top::run(&cx, args)),
         Verb::Web(args) => wait_for(web::run(&cx, args)),
         Verb::Events(args) => wait_for(events::run(&cx, args)),
+        Verb::Monitor(args) => wait_for(monitor::run(&cx, args)),
         Verb::Wait(args) => wait_for(wait::run(&cx, args)),
         Verb::Context(args) => wait_for(context::run(&cx, args)),
     }

@@ -18,6 +18,7 @@ use sensorctl_gateway::machine::process;
 use sensorctl_gateway::machine::process::Program;
 use sensorctl_gateway::own_address::OwnAddress;
 use sensorctl_gateway::systemd::Manager;
+use sensorctl_runtime::transport::partition;
 use sensorctl_runtime::{task, telemetry};
 
 /// How often a gateway checks whether its cluster was restored. Meanwhile it tells its neighbours.
@@ -31,6 +32,9 @@ pub struct NodeArgs {
     /// A setting that overrides environment and file, for instance log.level=debug
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
+    /// The file of `cluster partition`, which the launcher of a trial cluster names
+    #[arg(long, hide = true, value_name = "FILE")]
+    partition_file: Option<PathBuf>,
 }
 
 /// How a gateway ended.
@@ -68,6 +72,9 @@ fn environment() -> Result<Vec<(String, String)>, CliError> {
 pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     let program = Program::own();
     process::forget_earlier_children();
+    if let Some(file) = &args.partition_file {
+        partition::obey(file.clone());
+    }
 
     let overrides = overrides(&args.set)?;
     let load = || NodeConfig::load(&args.config, &overrides).map_err(config_error);

@@ -118,6 +118,10 @@ endpoints! {
     /// name). Gateways share only the newest reading of a channel, so some readings of a batch or a fast series are
     /// skipped without a `missed` event; `/v1/history` has all
     WATCH: GET "/v1/watch", READER => Raw;
+    /// server-sent events: `message` for each message that this gateway sends or receives, `note` for its elections and
+    /// commits, and `missed` with the number of events that the client was too slow for. `received=false` leaves out what
+    /// it receives
+    MONITOR: GET "/v1/monitor", ADMIN => Raw;
     /// estimates from the latest readings, or from a checkpoint's
     FUSE: GET "/v1/fuse", READER => Estimates as "sensorctl/fuse/v1";
     /// estimates over time, from the means over each interval of length `every`, with the `gaps` of their sensors

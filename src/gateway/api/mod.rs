@@ -26,6 +26,8 @@ pub mod history_page;
 pub mod import;
 pub mod model;
 #[doc(hidden)]
+pub mod monitor;
+#[doc(hidden)]
 pub mod outputs;
 pub mod overview;
 #[doc(hidden)]

@@ -16,7 +16,7 @@ use crate::chaos::clients::Recorder;
 use crate::chaos::database::Database;
 use sensorctl_cli::client::home::{LocalCluster, LocalNode};
 use sensorctl_cli::error::CliError;
-use sensorctl_cli::local::process;
+use sensorctl_cli::local::{partition, process};
 use sensorctl_core::rng::Rng;
 use sensorctl_runtime::storage::disk_bytes;
 
@@ -35,9 +35,9 @@ pub(super) enum Fault {
     Clock,
     /// Fill the disk of a gateway, if the disk is a small file system of its own
     Disk,
-    /// Cut the network between two groups of gateways, if each gateway runs in its own network namespace
+    /// Cut the network between two groups of gateways
     Cut,
-    /// Cut one direction of the network between two gateways
+    /// Cut one direction of the network between two gateways, if each gateway runs in its own network namespace
     OneWay,
     /// Stop all gateways gracefully, then start them
     StopAll,
@@ -90,7 +90,7 @@ const BALLAST: &str = "ballast";
 
 /// Causes faults in one cluster, one after another, and ends them.
 pub(super) struct Injector {
-    nodes: Vec<LocalNode>,
+    cluster: LocalCluster,
     database: Option<Database>,
     recorder: Recorder,
     rng: Rng,
@@ -108,7 +108,7 @@ impl Injector {
         let done = BTreeMap::new();
         let cuts = BTreeSet::new();
         let skewed = BTreeSet::new();
-        Self { nodes: cluster.nodes.clone(), database, recorder, rng, done, cuts, skewed, children: Vec::new() }
+        Self { cluster: cluster.clone(), database, recorder, rng, done, cuts, skewed, children: Vec::new() }
     }
 
     /// Why this fault cannot be caused here; `None` if it can.
@@ -116,13 +116,20 @@ impl Injector {
         match fault {
             Fault::Kill | Fault::Storm | Fault::Pause | Fault::Restart | Fault::Clock | Fault::StopAll => None,
             Fault::Outage => self.database.is_none().then(|| "there is no --database".to_owned()),
-            Fault::Wipe => (self.nodes.len() < 3).then(|| "this fault needs at least three gateways".to_owned()),
+            Fault::Wipe => {
+                (self.cluster.nodes.len() < 3).then(|| "this fault needs at least three gateways".to_owned())
+            }
             Fault::Disk => self.small_disks().is_empty().then(|| {
                 let most = DISK_BYTES_MAX / 1024 / 1024;
                 format!("no gateway has its data directory on a file system of its own with at most {most} MiB")
             }),
-            Fault::Cut | Fault::OneWay if self.nodes.len() < 2 => Some("a single gateway has no links".to_owned()),
-            Fault::Cut | Fault::OneWay => match self.nodes.iter().find(|node| node.namespace.is_none()) {
+            Fault::Cut | Fault::OneWay if self.cluster.nodes.len() < 2 => {
+                Some("a single gateway has no links".to_owned())
+            }
+            Fault::Cut if !self.has_namespaces() => {
+                partition::obeyed_file(&self.cluster).err().map(|error| error.message)
+            }
+            Fault::Cut | Fault::OneWay => match self.cluster.nodes.iter().find(|node| node.namespace.is_none()) {
                 Some(node) => Some(format!(
                     "{} does not run in a network namespace of its own (`namespace` in the cluster's file)",
                     node.id
@@ -136,9 +143,13 @@ impl Injector {
         }
     }
 
+    fn has_namespaces(&self) -> bool {
+        self.cluster.nodes.iter().all(|node| node.namespace.is_some())
+    }
+
     /// Gateways whose data directory is a small file system of its own. To fill that harms nothing else.
     fn small_disks(&self) -> Vec<LocalNode> {
-        self.nodes.iter().filter(|node| has_small_disk(node)).cloned().collect()
+        self.cluster.nodes.iter().filter(|node| has_small_disk(node)).cloned().collect()
     }
 
     /// Causes a fault, waits for a while, and ends it.
@@ -150,7 +161,7 @@ impl Injector {
         // Reap the processes that earlier faults have ended.
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
 
-        let victim = self.rng.pick(&self.nodes).expect("a cluster has nodes").clone();
+        let victim = self.rng.pick(&self.cluster.nodes).expect("a cluster has nodes").clone();
         match fault {
             Fault::Kill => {
                 self.kill(&[&victim]).await?;
@@ -158,7 +169,7 @@ impl Injector {
                 self.start(&victim, &[]).await
             }
             Fault::Storm => {
-                let all = self.nodes.clone();
+                let all = self.cluster.nodes.clone();
                 self.kill(&all.iter().collect::<Vec<_>>()).await?;
                 self.linger(0, 1000).await;
                 self.start_missing().await
@@ -178,7 +189,7 @@ impl Injector {
             Fault::Clock => self.skew_clock(&victim).await,
             Fault::Disk => self.fill().await,
             Fault::StopAll => {
-                let all: Vec<&LocalNode> = self.nodes.iter().collect();
+                let all: Vec<&LocalNode> = self.cluster.nodes.iter().collect();
                 self.recorder.fault(fault.as_str(), &all, false);
                 process::stop(&all).await;
                 self.start_missing().await
@@ -193,17 +204,22 @@ impl Injector {
             }
             Fault::Wipe => self.wipe(&victim).await,
             Fault::Cut => {
-                let mut order = self.nodes.clone();
+                let mut order = self.cluster.nodes.clone();
                 self.rng.shuffle(&mut order);
                 let (few, many) = order.split_at(1 + self.rng.below(order.len() / 2));
                 let links = few.iter().flat_map(|a| many.iter().flat_map(move |b| [(a, b), (b, a)]));
-                self.recorder.fault(fault.as_str(), &few.iter().collect::<Vec<_>>(), false);
-                self.cut(links)?;
+                let cut_off: Vec<&LocalNode> = few.iter().collect();
+                self.recorder.fault(fault.as_str(), &cut_off, false);
+                if self.has_namespaces() {
+                    self.cut(links)?;
+                } else {
+                    partition::cut(&self.cluster, &cut_off).await?;
+                }
                 self.linger(1000, 8000).await;
                 self.restore_network()
             }
             Fault::OneWay => {
-                let mut order = self.nodes.clone();
+                let mut order = self.cluster.nodes.clone();
                 self.rng.shuffle(&mut order);
                 self.recorder.fault(fault.as_str(), &[&order[0], &order[1]], false);
                 self.cut([(&order[0], &order[1])].into_iter())?;
@@ -219,12 +235,12 @@ impl Injector {
         if let Some(database) = &self.database {
             database.set_down(false);
         }
-        for node in &self.nodes {
+        for node in &self.cluster.nodes {
             process::signal(node, Signal::CONT);
             let _ = fs::remove_file(node.dir.join("data").join(BALLAST));
         }
 
-        let skewed: Vec<&LocalNode> = self.nodes.iter().filter(|node| self.skewed.contains(&node.id)).collect();
+        let skewed: Vec<&LocalNode> = self.cluster.nodes.iter().filter(|node| self.skewed.contains(&node.id)).collect();
         process::stop(&skewed).await;
         self.start_missing().await
     }
@@ -255,7 +271,7 @@ impl Injector {
     /// Starts all gateways that do not run, at the same time: each may need the others to become ready.
     async fn start_missing(&mut self) -> Result<(), CliError> {
         let missing: Vec<&LocalNode> =
-            self.nodes.iter().filter(|node| process::Processes::running(node).is_none()).collect();
+            self.cluster.nodes.iter().filter(|node| process::Processes::running(node).is_none()).collect();
         let started =
             futures_util::future::try_join_all(missing.iter().map(|node| process::run_node(node, &[]))).await?;
         self.children.extend(started);
@@ -325,7 +341,7 @@ impl Injector {
         while let Some((namespace, host)) = self.cuts.pop_first() {
             ip(&namespace, "del", &host)?;
         }
-        Ok(())
+        partition::heal(&self.cluster).map(drop)
     }
 }
 

@@ -32,6 +32,7 @@ const GROUPS: &[(&str, &[Example])] = &[
             ("web", "--share"),
             ("alarms", "acknowledge 17"),
             ("events", "--since yesterday"),
+            ("monitor", "--type 'ELECTION_*'"),
         ],
     ),
     (
@@ -74,7 +75,7 @@ const FURTHER_GROUPS: &[(&str, &[Example])] = &[
     (
         "Maintenance",
         &[
-            ("leader", ""),
+            ("leader", "move gw-2"),
             ("wait", "healthy --timeout 30"),
             ("restart", "--in-turn"),
             ("upgrade", "finish"),

@@ -190,6 +190,7 @@ impl Driver {
             Input::Stored(Err(error)) => return self.end = Some(Err(error.into())),
             Input::Ask { command, answer } => Event::Asked { request: executor.on_ask(answer), command },
             Input::Inspect(inspect) => return inspect(&self.node, self.node.believed(self.clock.now())),
+            Input::Monitor(answer) => return drop(answer.send(executor.monitors.subscribe())),
             Input::Notice(notice) => return executor.log(&notice),
             Input::RollupNeeded => return self.node.request_rollup(),
             Input::ClockSynchronized => {

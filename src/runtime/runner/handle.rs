@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::Clock;
 use crate::history::History;
+use crate::runner::monitor::Records;
 use crate::runner::queries::Queries;
 use crate::runner::{Changes, Dials, Driver, Input, LiveRules, Watchers, submit};
 use crate::storage::Storage;
@@ -133,6 +134,14 @@ impl NodeHandle {
     /// Subscribes to changes of the keys that `wants` accepts. Keep that short: it blocks the node.
     pub fn watch(&self, wants: impl Fn(&Key) -> bool + Send + 'static) -> Changes {
         self.watchers.add(Box::new(wants))
+    }
+
+    /// Subscribes to the node's messages.
+    #[doc(hidden)]
+    pub async fn monitor(&self) -> Result<Records, AskError> {
+        let (answer, answered) = oneshot::channel();
+        self.inputs.send(Input::Monitor(answer)).await.map_err(|_| AskError::Stopped)?;
+        answered.await.map_err(|_| AskError::Stopped)
     }
 
     /// Starts a graceful leave; the node's task ends soon after.

@@ -11,6 +11,8 @@ mod dials;
 mod drive;
 mod handle;
 mod keep;
+#[doc(hidden)]
+pub mod monitor;
 mod perform;
 mod queries;
 
@@ -36,7 +38,7 @@ use crate::{task, transport};
 use sensorctl_core::alarm::notification::Notification;
 use sensorctl_core::effect::StopReason;
 use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
-use sensorctl_core::id::{Hash, LinkId, PersistSeq};
+use sensorctl_core::id::{Hash, LinkId, NodeId, PersistSeq};
 use sensorctl_core::node::Node;
 use sensorctl_core::notice::Notice;
 use sensorctl_core::params::Params;
@@ -114,6 +116,7 @@ enum Input {
     Stored(Result<(PersistSeq, Duration), WriteError>),
     Ask { command: Command, answer: oneshot::Sender<Reply> },
     Inspect(Inspector),
+    Monitor(oneshot::Sender<monitor::Records>),
     Notice(Notice),
     RollupNeeded,
     ClockSynchronized,
@@ -129,6 +132,7 @@ struct Shared {
     queries: Arc<Queries>,
     next_link: AtomicU64,
     frame_bytes_max: usize,
+    name: NodeId,
     cluster_name: String,
     memory: Option<MemoryNet>,
     keyring: Option<Arc<Keyring>>,
@@ -184,6 +188,10 @@ impl Sink for Shared {
         self.keyring.as_ref()
     }
 
+    fn name(&self) -> &str {
+        self.name.as_str()
+    }
+
     fn cluster_name(&self) -> Option<&str> {
         Some(&self.cluster_name)
     }
@@ -236,6 +244,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         queries: Arc::default(),
         next_link: AtomicU64::new(1),
         frame_bytes_max: params.frame_bytes_max,
+        name: params.node.clone(),
         cluster_name: params.cluster.clone(),
         memory: listener.memory.as_ref().map(|listener| listener.net().clone()),
         keyring,

@@ -9,6 +9,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tracing::error;
 
 use crate::runner::keep::HistoryWorker;
+use crate::runner::monitor::{Direction, Monitors};
 use crate::runner::{Change, Input, Links, Observer, Shared, Watchers};
 use crate::storage::{Storage, Writer};
 use crate::telemetry::{Metrics, log_notice};
@@ -55,6 +56,7 @@ pub(super) struct Executor {
     answers: VecDeque<(RequestId, oneshot::Sender<Reply>)>,
     next_request: u64,
     observer: Option<Observer>,
+    pub(super) monitors: Monitors,
     /// The time of the first step. An entry from before it has not been under way since it was written.
     started: Option<Wall>,
 }
@@ -78,6 +80,7 @@ impl Executor {
         });
 
         Self {
+            monitors: Monitors::new(shared.span.clone()),
             shared,
             watchers,
             node,
@@ -110,8 +113,9 @@ impl Executor {
         match &mut event {
             Event::LinkDown { link } => {
                 self.links.remove(link);
+                self.monitors.on_link_down(*link);
             }
-            Event::Received { message, .. } => {
+            Event::Received { link, message } => {
                 match &mut **message {
                     Message::Gossip(GossipMessage::SensorUpdate(update)) => {
                         self.shared.common.share(&mut update.entries)
@@ -123,6 +127,7 @@ impl Executor {
                 }
                 self.shared.metrics.count_repaired("in", message);
                 self.notify_observer(Activity::Received(message));
+                self.monitors.on_message(Direction::Received, *link, message);
             }
             _ => {}
         }
@@ -199,6 +204,7 @@ impl Executor {
                 }
                 Effect::Notice(notice) => {
                     self.notify_observer(Activity::Notice(&notice));
+                    self.monitors.on_notice(&notice);
                     self.log(&notice);
                 }
                 Effect::Stop { why } => return Some(why),
@@ -229,6 +235,7 @@ impl Executor {
     fn send(&mut self, link: LinkId, message: Message, notify: bool) {
         self.notify_observer(Activity::Sent(&message));
         let Some(handle) = self.links.get(&link) else { return };
+        self.monitors.on_message(Direction::Sent, link, &message);
 
         // The same push often goes to several links in a row. Shared names compare quickly.
         let is_framed = self.framed.as_ref().is_some_and(

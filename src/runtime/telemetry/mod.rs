@@ -4,6 +4,8 @@
 pub mod alarms;
 mod logs;
 pub mod fusion;
+#[doc(hidden)]
+pub mod messages;
 mod metrics;
 pub mod readings;
 mod repeats;

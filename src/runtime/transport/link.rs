@@ -18,11 +18,12 @@ use crate::task;
 use crate::transport::frames::Frames;
 use crate::transport::socket::{SocketWriter, WriteProgress, halves};
 use crate::transport::{
-    FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame, tls,
+    FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame,
+    partition, tls,
 };
 use crate::waiting::IdleTimer;
 use sensorctl_core::event::Event;
-use sensorctl_core::id::{Hash, LinkId};
+use sensorctl_core::id::{Hash, LinkId, NodeId};
 use sensorctl_core::message::session::ErrorMessage;
 use sensorctl_core::message::{DecodeError, Message, SessionMessage};
 use sensorctl_core::system::Addr;
@@ -173,6 +174,7 @@ async fn read_frames<S: Sink>(
     let mut bytes_max = HELLO_BYTES_MAX;
     let mut frames = Frames::new(read);
     let mut silence = IdleTimer::new(frame_timeout);
+    let mut peer: Option<NodeId> = None;
 
     loop {
         silence.begin(frame_timeout);
@@ -181,6 +183,12 @@ async fn read_frames<S: Sink>(
             next = frames.next(bytes_max) => next.transpose(),
             () = &mut silence => return sink.reject(link, format!("no frame within {} s", frame_timeout.as_secs()), false),
         };
+
+        // Nothing crosses a partition until it heals, not even the end of the connection.
+        if let Some(peer) = peer.as_ref().filter(|peer| partition::separates(sink.name(), peer.as_str())) {
+            Box::pin(partition::until_connected(sink.name(), peer.as_str())).await;
+        }
+
         let bytes = match next {
             Some(Ok(bytes)) => bytes,
             Some(Err(error)) => return report_read_error(&*sink, link, dialed.as_ref(), error).await,
@@ -211,6 +219,10 @@ async fn read_frames<S: Sink>(
             if !matches!(message, Message::Session(SessionMessage::Hello(_) | SessionMessage::Error(_))) {
                 let why = format!("first frame is {}, not HELLO; the connection is closed", message.type_name());
                 return sink.reject(link, why, false);
+            }
+            if let Message::Session(SessionMessage::Hello(hello)) = &message {
+                Box::pin(partition::until_connected(sink.name(), hello.node.as_str())).await;
+                peer = Some(hello.node.clone());
             }
             if let Some(addr) = dialed.take() {
                 sink.dialed(&addr, Ok(()));

@@ -14,6 +14,8 @@ mod link;
 mod listen;
 mod memory;
 mod handshake_slots;
+#[doc(hidden)]
+pub mod partition;
 mod reach;
 mod socket;
 mod tls;
@@ -73,6 +75,11 @@ pub trait Sink: Send + Sync + 'static {
     fn memory(&self) -> Option<&MemoryNet>;
     /// The node's own key and the known keys. Without a keyring, links carry only plaintext frames.
     fn keyring(&self) -> Option<&Arc<Keyring>>;
+    /// The node's name, which tells its side of a partition.
+    #[doc(hidden)]
+    fn name(&self) -> &str {
+        ""
+    }
     /// The name of the node's cluster, for newcomers that ask.
     #[doc(hidden)]
     fn cluster_name(&self) -> Option<&str> {
@@ -87,6 +94,12 @@ pub trait Sink: Send + Sync + 'static {
 /// Connects to `addr` and reports how that went.
 pub fn dial<S: Sink>(addr: Addr, sink: Arc<S>) {
     let dialing = async move {
+        if partition::separates(sink.name(), &addr)
+            && tokio::time::timeout(DIAL_TIMEOUT, partition::until_connected(sink.name(), &addr)).await.is_err()
+        {
+            return report_dial_timeout(addr, &*sink).await;
+        }
+
         if let Some(net) = sink.memory() {
             match net.connect(&addr, sink.keyring().map(|keyring| keyring.key())) {
                 Some((stream, key)) => return link::run_in_memory(stream, Some(addr), key, sink).await,
@@ -105,13 +118,15 @@ pub fn dial<S: Sink>(addr: Addr, sink: Arc<S>) {
                 let refused = error.kind() == io::ErrorKind::ConnectionRefused;
                 sink.event(Event::DialFailed { addr, refused }).await;
             }
-            Err(_) => {
-                sink.dialed(&addr, Err(format!("no answer within {} s", DIAL_TIMEOUT.as_secs())));
-                sink.event(Event::DialFailed { addr, refused: false }).await;
-            }
+            Err(_) => report_dial_timeout(addr, &*sink).await,
         }
     };
     task::spawn(dialing);
+}
+
+async fn report_dial_timeout(addr: Addr, sink: &impl Sink) {
+    sink.dialed(&addr, Err(format!("no answer within {} s", DIAL_TIMEOUT.as_secs())));
+    sink.event(Event::DialFailed { addr, refused: false }).await;
 }
 
 /// Runs an outbound link, over TLS if the cluster is or was closed.

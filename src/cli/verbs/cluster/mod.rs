@@ -5,6 +5,7 @@ mod handover;
 mod list;
 mod logs;
 pub mod nodes;
+mod partition;
 pub mod recover;
 mod regions;
 pub mod remove;
@@ -40,6 +41,10 @@ enum ClusterVerb {
     Logs(logs::LogsArgs),
     /// Kill a gateway's process, to simulate a crash
     Kill(nodes::KillArgs),
+    /// Cut gateways or regions of a trial cluster off from the others, as a pulled cable would
+    Partition(partition::PartitionArgs),
+    /// End a partition
+    Heal(partition::HealArgs),
     /// Restart one gateway, or all of them one after another
     Restart(restart::RestartArgs),
     /// Add a gateway and start it; the leader makes it a voter when one is needed
@@ -75,6 +80,8 @@ pub fn run(cx: &Context, args: ClusterArgs) -> Result<(), CliError> {
         ClusterVerb::List(args) => list::run(cx, args),
         ClusterVerb::Logs(args) => wait_for(logs::run(cx, args)),
         ClusterVerb::Kill(args) => wait_for(nodes::kill(cx, args)),
+        ClusterVerb::Partition(args) => wait_for(partition::partition(cx, args)),
+        ClusterVerb::Heal(args) => partition::heal(cx, args),
         ClusterVerb::Restart(args) => wait_for(restart::run(cx, args)),
         ClusterVerb::AddNode(args) => wait_for(nodes::add(cx, args)),
         ClusterVerb::RemoveNode(args) => wait_for(remove::run(cx, args)),

@@ -96,7 +96,8 @@ pub(crate) async fn add_one(
     let index = config.add_node(region);
     let root = cluster.nodes[0].dir.parent().and_then(|nodes| nodes.parent()).map(std::path::Path::to_owned);
     let root = root.ok_or_else(|| CliError::failed("the cluster's directory has no parent"))?;
-    let node = files::local_node(&config, index, &root);
+    let partition_file = cluster.partition_file().map(std::path::Path::to_owned);
+    let node = LocalNode { partition_file, ..files::local_node(&config, index, &root) };
     files::write_node(&config, index, &node)?;
 
     keys::admit(&process::client(cluster), &node).await?;

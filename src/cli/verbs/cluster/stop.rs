@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::context::Context;
 use crate::error::CliError;
-use crate::local::process;
+use crate::local::{partition, process};
 use crate::verbs::cluster::ClusterName;
 use sensorctl_gateway::text::counted;
 
@@ -17,6 +17,8 @@ pub(super) struct StopArgs {
 pub(super) async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let name = cluster.name.clone();
+    partition::heal(&cluster)?;
+
     let running = process::running(&cluster);
     if running.is_empty() {
         eprintln!("cluster {name} is not running");

@@ -21,6 +21,7 @@ use crate::print::{fields, output, time};
 use crate::verbs::checkpoint::notes;
 use crate::verbs::get::pages::PastArgs;
 use crate::verbs::selection::{self, suggestions};
+use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{ReadingRow, Readings};
 
@@ -62,7 +63,10 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         return history::run(cx, &client, &selection, &args.past, since.time, args.struck).await;
     }
 
-    let readings = fetch(&client, &args).await?;
+    let mut readings = fetch(&client, &args).await?;
+    if cx.format.is_for_people() {
+        mark_unreachable(&client, &mut readings.readings).await;
+    }
     let rows = &readings.readings;
     output::print_all_fields(cx.format, &readings, (fields::READING, rows), |wide| {
         let mut rows: Vec<&ReadingRow> = rows.iter().collect();
@@ -95,6 +99,22 @@ async fn fetch(client: &Client, args: &GetArgs) -> Result<Readings, CliError> {
         readings.readings.retain(|row| selection.includes_reading(row));
     }
     Ok(readings)
+}
+
+/// Replaces `dead` by the word of `status`, which tells an unreachable gateway from a dead one.
+async fn mark_unreachable(client: &Client, rows: &mut [ReadingRow]) {
+    let is_dead = |row: &ReadingRow| row.liveness.as_deref() == Some("dead");
+    if !rows.iter().any(is_dead) {
+        return;
+    }
+
+    let Ok(status) = client.get(&endpoints::STATUS, TIMEOUT).await else { return };
+    let states: VecMap<&str, &str> = status.nodes.iter().map(|node| (node.id.as_str(), node.state())).collect();
+    for row in rows.iter_mut().filter(|row| is_dead(row)) {
+        if let Some(state) = states.get(row.node.as_str()) {
+            row.liveness = Some((*state).to_owned());
+        }
+    }
 }
 
 /// Says which checkpoint and which other regions the readings are from, and always which regions are missing.

@@ -12,7 +12,9 @@ use clap::Args;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
+use crate::local::partition;
 use crate::poll;
+use crate::print::hints;
 use crate::print::output::print_note;
 use crate::values::seconds;
 use sensorctl_gateway::api::endpoints;
@@ -54,6 +56,7 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     if !args.watch {
         let status = ask_in_full(&client).await?;
         print(cx.format, &status)?;
+        mention_partition(cx, &client)?;
         return if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) };
     }
 
@@ -72,8 +75,23 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
             Ok(status) => print(cx.format, &status)?,
             Err(error) => print_note(&error.message),
         }
+        mention_partition(cx, &client)?;
         std::io::stdout().flush()?;
     }
+}
+
+/// Gateways do not know that a partition is deliberate, so this command says it.
+fn mention_partition(cx: &Context, client: &Client) -> Result<(), CliError> {
+    let cluster = client.target.cluster.as_ref().and_then(|name| cx.home.cluster(name).ok());
+    let Some(sentence) = cluster.as_ref().and_then(partition::describe) else { return Ok(()) };
+
+    let sentence = hints::in_context(&sentence);
+    if cx.format.is_for_people() {
+        writeln!(std::io::stdout(), "{sentence}")?;
+    } else {
+        print_note(&sentence);
+    }
+    Ok(())
 }
 
 /// Fetches one node's view of the cluster, merged with each node's own report.

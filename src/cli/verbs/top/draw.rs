@@ -110,7 +110,7 @@ impl Top {
         let nodes = &self.status.nodes;
         let name = widest(nodes.iter().map(|node| &*node.id), 4, 20);
         let region = widest(nodes.iter().map(|node| &*node.region), 6, 12);
-        let widths = [name, region, 9, 8, 7, 10, 7, 7].map(Constraint::Length);
+        let widths = [name, region, 9, 11, 7, 10, 7, 7].map(Constraint::Length);
         let names = ["NODE", "REGION", "ROLE", "LIVENESS", "ENTRIES", "CHECKPOINT", "AGE", "LAG"];
         let table = Table::new(nodes.iter().map(gateway), widths).header(header(names, 4..8));
         let table = if self.focus == Focus::Gateways { table.row_highlight_style(CHOSEN) } else { table };
@@ -142,7 +142,7 @@ impl Top {
         visible.sort_by_key(|visible| Some(visible.row.node.as_str()) != chosen);
 
         let liveness_by_node: VecMap<&str, &str> =
-            self.status.nodes.iter().map(|node| (node.id.as_str(), node.liveness.as_str())).collect();
+            self.status.nodes.iter().map(|node| (node.id.as_str(), node.state())).collect();
         let now_us = machine_micros();
         let rows: Vec<[String; 6]> = visible
             .iter()
@@ -154,7 +154,7 @@ impl Top {
         let width =
             |column: usize, least, most| Constraint::Length(widest(rows.iter().map(|row| &*row[column]), least, most));
         let widths = [
-            width(0, 4, 18),
+            width(0, 4, 24),
             width(1, 7, 28),
             width(2, 5, 18),
             width(3, 4, 8),
@@ -216,7 +216,7 @@ fn gateway(node: &NodeStatus) -> Row<'static> {
         Cell::from(node.id.clone()),
         Cell::from(node.region.clone()),
         role,
-        Cell::from(node.liveness.clone()).style(liveness),
+        Cell::from(node.state().to_owned()).style(liveness),
         right(or_dash(node.own.entries)),
         right(or_dash(node.own.checkpoint_index)),
         right(or_dash(node.own.checkpoint_age_ms.map(duration_ms))),

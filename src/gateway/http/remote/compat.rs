@@ -14,6 +14,7 @@ use crate::tls::by_key::UnknownKey;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::state::entry::Scope;
 use sensorctl_core::view::MemberView;
+use sensorctl_runtime::transport::partition;
 
 /// Why a gateway was not queried over HTTP.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +48,7 @@ pub(super) async fn get_over_http(
     timeout: Duration,
 ) -> Result<Response, HttpQueryError> {
     let exchange = async {
+        partition::until_connected(api.node.params().node.as_str(), node.as_str()).await;
         let identify = api.get(&format!("{addr}{}", endpoints::NODE.request.path));
         let response: NodeStatus = identify.send().await?.error_for_status()?.json().await?;
         if response.id != node.as_str() {

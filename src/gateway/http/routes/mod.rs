@@ -26,6 +26,7 @@ pub(super) mod influx;
 mod leader;
 mod login;
 mod metrics;
+mod monitor;
 mod outputs;
 mod overview;
 mod probes;
@@ -80,6 +81,8 @@ pub(super) fn all() -> Routes {
         .route(endpoints::BLOCK_HEADERS, blocks::headers)
         .route(endpoints::BLOCK, blocks::payload)
         .route(endpoints::WATCH, watch::watch)
+        .streaming(Streaming::Response)
+        .route(endpoints::MONITOR, monitor::monitor)
         .streaming(Streaming::Response)
         .route(endpoints::FUSE, fuse::fuse)
         .route(endpoints::FUSE_HISTORY, fuse_history::band)

@@ -34,9 +34,9 @@ use sensorctl_runtime::runner::{Change, Changes, Missed};
 use sensorctl_runtime::waiting::IdleTimer;
 
 /// After this long without an event, a comment shows watchers and proxies that the connection is alive.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The keep-alive comment.
-const KEEP_ALIVE: &[u8] = b":\n\n";
+pub(super) const KEEP_ALIVE: &[u8] = b":\n\n";
 /// The chunk size. Larger chunks would delay the first event until the last is written.
 const BYTES_AT_ONCE: usize = 64 * 1024;
 /// Most events are shorter.
@@ -94,7 +94,7 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
 }
 
 /// Server-sent events as they come.
-pub(super) struct Live(Body);
+pub(super) struct Live(pub(super) Body);
 
 impl Live {
     /// Merges local events with those of other regions. Ends when the local stream does.

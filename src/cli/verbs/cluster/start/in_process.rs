@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::client::home::{LocalCluster, write_json};
 use crate::error::{CliError, Kind, chain};
+use crate::local::partition;
 use crate::local::process::process_ref;
 use crate::open_files;
 use crate::print::progress::{Progress, bar};
@@ -19,7 +20,7 @@ use sensorctl_gateway::gateway::{Gateway, SharedProcess};
 use sensorctl_runtime::storage::Depth;
 use sensorctl_runtime::telemetry;
 use sensorctl_runtime::telemetry::LogFormat;
-use sensorctl_runtime::transport::MemoryNet;
+use sensorctl_runtime::transport::{self, MemoryNet};
 
 /// Open files of a gateway with in-memory links: its store, two listeners, and clients.
 const FILES_PER_GATEWAY: u64 = 8;
@@ -36,6 +37,9 @@ pub(super) async fn run(
 ) -> Result<(), CliError> {
     telemetry::init("warn", LogFormat::Text).map_err(CliError::failed)?;
     open_files::allow(FILES_PER_GATEWAY * cluster.nodes.len() as u64 + FILES_BASE)?;
+    if let Some(file) = cluster.partition_file() {
+        transport::partition::obey(file.to_owned());
+    }
 
     let is_crowded = cluster.nodes.len() > CROWD;
     if is_crowded {
@@ -66,7 +70,7 @@ pub(super) async fn run(
     for node in &cluster.nodes {
         let _ = std::fs::remove_file(node.pid_file());
     }
-    Ok(())
+    partition::heal(cluster).map(drop)
 }
 
 /// Starts the voters, which found the cluster, and then the others in groups of [`CROWD`].

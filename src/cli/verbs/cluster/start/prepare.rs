@@ -103,7 +103,8 @@ fn create(
         config: config.to_toml(),
         made_from: config.to_toml(),
         folder: config.folder.clone(),
-    };
+    }
+    .with_partition_file(&cx.home);
     Ok(Prepared { down: cluster.nodes.clone(), cluster, config, is_new: true })
 }
 
@@ -142,7 +143,7 @@ async fn resume(
     } else if !cluster.is_part_of_fleet() {
         require_ports(cx, &config)?;
     }
-    cluster.nodes = local_nodes(&config, &root);
+    cluster = LocalCluster { nodes: local_nodes(&config, &root), ..cluster }.with_partition_file(&cx.home);
     cluster.config = config.to_toml();
     cluster.in_process = args.in_process;
     Ok(Prepared { down: cluster.nodes.clone(), cluster, config, is_new: false })

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use crate::client::home::{Home, LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
-use crate::local::process;
+use crate::local::{partition, process};
 use crate::print::output::print_note;
 use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
@@ -63,6 +63,9 @@ fn first_ended(children: &mut [Child], nodes: &[&LocalNode]) -> Option<String> {
 async fn stop_all(home: &Home, started: &LocalCluster) {
     let cluster = home.cluster(&started.name).unwrap_or_else(|_| started.clone());
     stop(&cluster.nodes.iter().collect::<Vec<_>>()).await;
+    if let Err(error) = partition::heal(&cluster) {
+        print_note(&error.message);
+    }
 }
 
 async fn stop(nodes: &[&LocalNode]) {

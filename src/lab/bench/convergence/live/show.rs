@@ -73,7 +73,7 @@ pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
     for (state, gateways) in by_state {
         let why = match state {
             TargetState::Online => format!("no answer within {}", duration_ms(live.timeout_ms)),
-            TargetState::Offline => "offline".to_owned(),
+            TargetState::Offline => "unreachable".to_owned(),
             TargetState::Left => "stopped".to_owned(),
             TargetState::OlderVersion => "on a version without probes".to_owned(),
             TargetState::Unknown => "in the cluster, but never seen".to_owned(),
@@ -102,7 +102,7 @@ pub(crate) fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
     } else if has(TargetState::Online) {
         "a longer --timeout waits for slow links; an answer is also lost if a link on its way back breaks"
     } else {
-        "start them, or take them out of the cluster with `sensorctl remove NAME`"
+        "`sensorctl status` shows whether they have to be started, or are only cut off"
     };
     Err(CliError::unreachable(format!("the figures leave out gateways that did not answer\n{}", lines.join("\n")))
         .hint(hint))

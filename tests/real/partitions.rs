@@ -1,0 +1,74 @@
+//! `cluster partition` and `cluster heal`.
+
+use crate::closed::{Machine, port};
+use crate::harness::Cluster;
+use crate::restarts::Running;
+
+#[test]
+fn a_partition_is_silent_outlasts_a_restart_and_heals() {
+    let c = Cluster::start();
+    let text_of = |args: &[&str]| {
+        let output = c.run(args);
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let door_at = |gateway: &str| c.json(&["get", "gw-1:door", "--node", gateway])["readings"][0]["value"].as_f64();
+    c.ok(&["put", "door", "1", "--node", "gw-1", "--ack", "peers=2"]);
+    assert!(c.fails(2, &["cluster", "partition", "gw-9"]).contains("no gateway or region gw-9"));
+    assert!(c.fails(2, &["cluster", "partition", "main"]).contains("all gateways"));
+
+    c.ok(&["cluster", "partition", "gw-1"]);
+    c.ok(&["put", "door", "2", "--node", "gw-1", "--ack", "disk"]);
+
+    // A refused dial would make the gateway dead, and not unreachable.
+    c.until("gw-1 is unreachable", || {
+        text_of(&["get", "door", "--node", "gw-2"]).contains("gw-1 (unreachable)").then_some(())
+    });
+    assert!(
+        text_of(&["status"]).contains("a partition cuts gw-1 off from the others; `sensorctl cluster heal` ends it")
+    );
+    c.until("gw-1 has no leader", || {
+        text_of(&["leader", "--node", "gw-1"]).contains("voters are reachable").then_some(())
+    });
+
+    c.ok(&["cluster", "restart", "gw-1"]);
+    c.ok(&["put", "hall", "1", "--node", "gw-2", "--ack", "checkpoint"]);
+    assert_eq!([door_at("gw-1"), door_at("gw-2"), door_at("gw-3")], [Some(2.0), Some(1.0), Some(1.0)]);
+
+    c.ok(&["cluster", "heal"]);
+    c.until("the newest reading wins", || (door_at("gw-2") == Some(2.0) && door_at("gw-3") == Some(2.0)).then_some(()));
+    assert!(!text_of(&["status"]).contains("a partition cuts"));
+
+    // The partition ends with the cluster, also if that has crashed.
+    c.ok(&["cluster", "partition", "gw-1"]);
+    for gateway in ["gw-1", "gw-2", "gw-3"] {
+        c.ok(&["cluster", "kill", gateway]);
+    }
+    c.ok(&["cluster", "stop"]);
+    assert!(text_of(&["cluster", "heal"]).contains("has no partition"));
+}
+
+#[test]
+fn gateways_in_one_process_are_partitioned_too() {
+    let c = Cluster::prepare();
+    let _cluster = Running::start(&c, &["cluster", "start", "--in-process", "--config", &c.file()]);
+    c.until("the cluster is healthy", || c.run(&["status"]).status.success().then_some(()));
+
+    c.ok(&["cluster", "partition", "gw-3"]);
+    c.until("gw-3 is unreachable", || (c.status_of("gw-1")?["nodes"][2]["unreachable"] == true).then_some(()));
+
+    c.ok(&["cluster", "heal"]);
+    c.until("the cluster is healthy again", || c.run(&["status"]).status.success().then_some(()));
+}
+
+#[test]
+fn a_real_gateway_has_no_switch() {
+    let machine = Machine::new();
+    machine.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
+
+    let refusal = machine.fails(&["cluster", "partition", "gw-1", "--name", "greenhouse"]);
+    assert!(refusal.contains("real gateways"), "{refusal}");
+
+    let pid = machine.json(&["status"])["nodes"][0]["pid"].clone();
+    let arguments = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
+    assert!(arguments.contains("--config") && !arguments.contains("--partition-file"), "{arguments}");
+}
