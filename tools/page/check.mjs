@@ -388,7 +388,8 @@ await check('the picture of the cluster has its leaders and links, and the path 
   assert.match(await tab.sees('global checkpoint'), /hamburg-\d leads[^]*checkpoint \d/);
   assert.equal(await tab.get('document.querySelectorAll(".topology .node.good").length'), 6);
   await tab.until('document.querySelectorAll(".topology .edge.remote").length === 1 && document.querySelectorAll(".topology .edge:not(.remote)").length === 6');
-  await tab.open(`${there}#/gateways/porto-2`);
+  assert.match(await tab.sees('Proposed by'), /Term \d+\.[^]*Checkpoint\s+Taken[^]*\d\s+hamburg-\d\s+\d/i);
+  await tab.get('document.querySelector(\'tr[data-key="porto-2"] a\').click()');
   assert.match(await tab.sees('Send a probe'), /Neighbours[^]*porto-1[^]*Last anti-entropy\s+with /);
   await tab.until('document.querySelectorAll(".topology .edge.spare").length > 0');
   assert.deepEqual(await tab.get(`(${crossedLabels})()`), []);

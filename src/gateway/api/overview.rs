@@ -91,6 +91,10 @@ pub struct RegionRow {
     pub label: Option<String>,
     /// Its leader.
     pub leader: Option<String>,
+    /// The term of its newest known leader; absent before the first election, and in the past.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub term: Option<u64>,
     /// The index of its newest checkpoint; absent before the first, and in the past.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<u64>,
@@ -114,6 +118,10 @@ pub struct GatewayRow {
     pub region: String,
     /// `alive`, `suspect`, `dead` or `left`.
     pub liveness: String,
+    /// True if it is `dead` but does not refuse connections, so it may be running behind a network fault.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unreachable: bool,
     /// Time since the responding node last received a message directly from it.
     pub last_heard_ms: Option<u64>,
     /// Its software version.

@@ -1,8 +1,10 @@
 //! Makes one script of the page's modules, so that a browser asks once for all of them.
 //!
-//! Each module becomes a function that runs once and returns its exports, so names do not collide. Modules are
-//! processed as plain text: imports and exports must start a line, in the few forms that [`bundle`] knows. Comments
-//! must have their own lines, and a template must end on its line. Comments and most white space are stripped.
+//! Each module becomes a function that runs once, so its private names do not collide. Its exports become constants of
+//! the script, which makes imports needless: no two modules may export the same name.
+//!
+//! Modules are processed as plain text: imports and exports must start a line, in the few forms that [`bundle`] knows.
+//! Comments must have their own lines, and a template must end on its line. Comments and most white space are stripped.
 
 use std::collections::BTreeSet;
 
@@ -33,17 +35,16 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
             let (names, from) = import.split_once(" from './").expect("an import names its module");
             let from = from.strip_suffix("';").expect("an import is one line");
             add(modules, from, done, script);
-            lines.push(without_spaces(&format!("const {} = {};", names.replace(" as ", ": "), variable(from))));
+            let renamed = names.trim_matches(['{', '}']).split(',').filter_map(|name| name.trim().split_once(" as "));
+            lines.extend(renamed.map(|(exported, local)| format!("const {local}={exported};")));
         } else if let Some(export) = line.strip_prefix("export ") {
-            let words = export.split(|c: char| !c.is_alphanumeric() && c != '_');
-            exports.extend(words.into_iter().find(|word| !["async", "function", "const", "class"].contains(word)));
+            exports.extend(exported_name(export));
             lines.push(without_spaces(export));
         } else if !code.starts_with("//") && !code.is_empty() {
             lines.push(without_spaces(code));
         }
     }
 
-    let variable = variable(name);
     let mut code = lines.join("\n");
     // A closing bracket needs no separator before it, and JavaScript inserts no semicolon at the other line breaks.
     let before_brackets = [(";\n}", "}"), (",\n}", "}"), (",\n]", "]"), ("\n}", "}")];
@@ -51,7 +52,14 @@ fn add(modules: &[(&'static str, &'static str)], name: &'static str, done: &mut 
     for (spread, joined) in before_brackets.into_iter().chain(others) {
         code = code.replace(spread, joined);
     }
-    script.push_str(&format!("const {variable}=(()=>{{{code}\nreturn{{{}}}}})();", exports.join(",")));
+    let exports = exports.join(",");
+    script.push_str(&format!("const{{{exports}}}=(()=>{{{code}\nreturn{{{exports}}}}})();"));
+}
+
+/// The name that a declaration defines, given the rest of its line after `export`.
+pub(super) fn exported_name(declaration: &str) -> Option<&str> {
+    let mut words = declaration.split(|c: char| !c.is_alphanumeric() && c != '_');
+    words.find(|word| !["async", "function", "const", "class"].contains(word))
 }
 
 /// A line of code without the spaces beside punctuation. Strings and templates keep theirs. So does all from a slash
@@ -79,11 +87,6 @@ fn is_punctuation(c: char) -> bool {
     "=,:;?(){}[]&|<>*!".contains(c)
 }
 
-/// What a module is called in the script.
-fn variable(module: &str) -> String {
-    format!("${}", module.trim_end_matches(".js"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,9 +99,9 @@ mod tests {
             ("b.js", "/**\n * About b.\n */\nexport const b = 1;\n  /** The end. */\n"),
         ];
         let script = bundle(&modules, "page.js");
-        let expected = "const $b=(()=>{const b=1;\nreturn{b}})();\
-            const $a=(()=>{const{b}=$b;function a(){}\nreturn{a}})();\
-            const $page=(()=>{const{a}=$a;const{b:c}=$b;a(c);\nreturn{}})();";
+        let expected = "const{b}=(()=>{const b=1;\nreturn{b}})();\
+            const{a}=(()=>{function a(){}\nreturn{a}})();\
+            const{}=(()=>{const c=b;a(c);\nreturn{}})();";
         assert_eq!(script, expected);
     }
 

@@ -17,9 +17,13 @@ const ANNOTATIONS = { alarm: 'alarm', rejected: 'sensor rejected', outage: 'no r
 
 const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 
+/** An empty period is no evidence that nothing was measured, if a gateway could not be asked. */
+export const emptyChart = isPartial =>
+  make('p', { class: 'chart soft' }, isPartial ? 'The readings of this period are not known: a gateway that keeps them is unreachable.' : 'There are no readings in this period.');
+
 /**
  * `past` is `{from, to, step, values, min, max, sensors: [{name, values, colour, sigma, isWrong}]}`. `options` are `unit`, `sigma`,
- * `bounds` (the limits of alarms), `annotations`, `isSmall`, and `zoomTo`: the screen that a drag opens.
+ * `bounds` (the limits of alarms), `annotations`, `isSmall`, `isPartial`, and `zoomTo`: the screen that a drag opens.
  */
 export function chart(past, options) {
   const { sigma, bounds = [], annotations = [], isSmall } = options;
@@ -27,7 +31,7 @@ export function chart(past, options) {
   const sensors = past.sensors.map(sensor => ({ colour: sensor.isWrong ? 'warn' : 'faint', width: hasEstimate && !sensor.isWrong ? 1 : 1.5, sigma, ...sensor }));
   const lines = hasEstimate ? [...sensors, { name: 'estimate', colour: 'link', width: 2, sigma, values: past.values }] : sensors;
   const range = limits([...past.min, ...past.max, ...lines.flatMap(line => line.values)], LEAST_SIGMAS * (sigma || 0));
-  if (!range) return make('p', { class: 'chart soft' }, 'There are no readings in this period.');
+  if (!range) return emptyChart(options.isPartial);
   const marks = annotations.filter(({ from, to }) => to >= past.from && from <= past.to);
   const element = make('time-chart', { role: 'group', tabindex: 0, 'aria-label': `Chart from ${clock(past.from)} to ${clock(past.to)}. The arrow keys show its values.` });
   element.spec = { ...options, past, lines, marks, bounds, range: withBounds(range, bounds) };

@@ -3,7 +3,7 @@
 /** @import { Overview, Place } from './types.js' */
 import { ask } from './ask.js';
 import { make } from './dom.js';
-import { STATES } from './gateways.js';
+import { stateOf } from './gateways.js';
 import { link, sensorLink } from './place.js';
 import { entries, entry } from './table.js';
 import { count, moment, sentence, span } from './words.js';
@@ -26,7 +26,7 @@ export async function askGateway({ of: [id] }) {
 export function gateway({ answer, trouble, overview, place: { of: [id] } }) {
   const row = overview.gateways.find(other => other.id === id);
   if (!row) return make('h1', {}, 'There is no such gateway.');
-  const [state] = Object.entries(STATES).find(([liveness]) => liveness === row.liveness)?.[1] ?? [row.liveness];
+  const [state] = stateOf(row);
   const known = trouble ? undefined : answer;
   const reported = (overview.problems ?? []).filter(({ gateways }) => gateways?.includes(id)).map(({ text }) => text);
   const problems = [...reported, ...(trouble ? [`its sources and outputs are not available: ${trouble.message}`] : []),

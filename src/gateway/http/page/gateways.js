@@ -1,25 +1,33 @@
 // All gateways by region, and how many more of them may fail.
 
 import { make } from './dom.js';
-import { panel, reports } from './links.js';
+import { REGIONS_IN_FULL, askLedgers, ledger } from './ledgers.js';
+import { askLinks, panel, reports } from './links.js';
 import { spare } from './needs.js';
 import { link } from './place.js';
 import { cell, head } from './table.js';
 import { topology } from './topology.js';
 import { Count, clock, span } from './words.js';
 
-export const STATES = { alive: ['up', 'good'], suspect: ['suspect', 'warn'], dead: ['offline', 'bad'], left: ['stopped', 'soft'] };
+const STATES = { alive: ['up', 'good'], suspect: ['suspect', 'warn'], dead: ['offline', 'bad'], left: ['stopped', 'soft'] };
 
-/** With more regions than this, each is one line until it is opened. */
-const REGIONS_IN_FULL = 8;
+/** A gateway's state and its style. One that neither answers nor refuses connections may be running behind a network fault. */
+export const stateOf = ({ liveness, unreachable }) => (unreachable ? ['unreachable', 'bad'] : STATES[liveness] ?? [liveness, '']);
+
 /** The width from which the style puts the panel beside the picture, and the room that it takes there. */
 const [PANEL_BESIDE, PANEL_WIDTH] = [1009, 334];
+
+export async function askGateways(place, overview) {
+  if (place.at != null) return {};
+  const links = await askLinks(place, overview);
+  return { ...links, ledgers: await askLedgers(place, overview) };
+}
 
 export function gateways({ overview, answer, place, width }) {
   const { gateways, saved, answered_by: by } = overview;
   // By name, so that regions keep their places when one fails.
   const regions = [...overview.regions].sort((a, b) => a.id.localeCompare(b.id, 'en', { numeric: true }));
-  const worst = ['dead', 'suspect', 'left'].map(state => [gateways.filter(({ liveness }) => liveness === state).length, STATES[state][0]]).find(([n]) => n > 0);
+  const worst = ['offline', 'unreachable', 'suspect', 'stopped'].map(state => [gateways.filter(gateway => stateOf(gateway)[0] === state).length, state]).find(([n]) => n > 0);
   const selected = place.at == null ? gateways.find(({ id }) => id === place.of[0])?.id : undefined;
   // Only the present links are known.
   if (place.at != null) reports.clear();
@@ -32,20 +40,21 @@ export function gateways({ overview, answer, place, width }) {
     regions.map(region => {
       const own = gateways.filter(gateway => gateway.region === region.id).sort((a, b) => a.id.localeCompare(b.id, 'en', { numeric: true }));
       const rows = own.map(gateway => {
-        const [state, level] = STATES[gateway.liveness] ?? [gateway.liveness, ''];
+        const [state, level] = stateOf(gateway);
         const heard = gateway.id === by ? 'here' : gateway.last_heard_ms == null ? '–' : span(gateway.last_heard_ms);
-        return make('tr', { 'data-key': gateway.id }, cell([make('a', { href: link({ screen: 'gateway', of: [gateway.id] }) }, gateway.id), gateway.id === region.leader && make('span', { class: 'soft' }, ' leads')], 'name'),
+        return make('tr', { 'data-key': gateway.id }, cell([make('a', { href: link({ screen: 'gateways', of: [gateway.id], at: null }) }, gateway.id), gateway.id === region.leader && make('span', { class: 'soft' }, ' leads')], 'name'),
           cell(state, level), cell(heard, 'right soft'), cell(String(gateway.sensors), 'right'), cell(gateway.version, 'wide soft'));
       });
       const table = make('table', { class: 'gateways' }, head([['Gateway'], ['State'], ['Heard', 'right'], ['Sensors', 'right'], ['Version', 'wide']]), make('tbody', {}, rows));
+      const checkpoints = ledger(answer?.ledgers?.[region.id]);
       if (regions.length > REGIONS_IN_FULL) {
         const up = own.filter(gateway => gateway.liveness === 'alive').length;
-        const line = `${region.label ?? region.id}: ${region.state}, ${up} of ${own.length} up`;
-        return make('details', { 'data-key': region.id }, make('summary', { class: region.state !== 'ok' && 'bad' }, line), table);
+        const line = `${region.label ?? region.id}: ${region.state}, ${up} of ${own.length} up${region.term ? `, term ${region.term}` : ''}`;
+        return make('details', { 'data-key': region.id }, make('summary', { class: region.state !== 'ok' && 'bad' }, line), table, checkpoints);
       }
       return make('section', { 'data-key': region.id },
-        make('div', { class: 'head' }, make('h2', {}, region.label ?? region.id), make('span', { class: 'soft' }, spare(region))),
-        table);
+        make('div', { class: 'head' }, make('h2', {}, region.label ?? region.id), make('span', { class: 'soft' }, region.term && `Term ${region.term}. `, spare(region))),
+        table, checkpoints);
     }),
   ];
 }

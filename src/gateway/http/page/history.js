@@ -78,7 +78,7 @@ function field(value) {
  */
 export async function download(sensors, period) {
   const answers = await Promise.all(sensors.map(sensor => askHistory(sensor, period)));
-  if (answers.some(answer => answer.isPartial)) throw new Error('A gateway that keeps these readings is offline.');
+  if (answers.some(answer => answer.isPartial)) throw new Error('A gateway that keeps these readings is unreachable.');
   const rows = answers.flatMap(answer => answer.rows).sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
   const lines = [COLUMNS, ...rows.map(row => COLUMNS.map(name => field((name === 'kind' && row.kind_by_rule) || row[name])))].map(fields => `${fields.join(',')}\r\n`);
   const anchor = document.createElement('a');

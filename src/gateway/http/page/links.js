@@ -21,7 +21,7 @@ const PROBE_TIMEOUT_MS = 5000;
 export const reports = new Map();
 
 /** @type {(id: string, path: string) => string} */
-const via = (id, path) => `via/${encodeURIComponent(id)}/v1/${path}`;
+export const via = (id, path) => `via/${encodeURIComponent(id)}/v1/${path}`;
 
 /** @type {(id: string) => Probe | undefined} */
 export const probeFrom = id => /** @type {Probe | undefined} */ (answers.get(via(id, 'probes')));

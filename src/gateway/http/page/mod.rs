@@ -72,9 +72,9 @@ macro_rules! modules {
 const MODULES: &[(&str, &str)] = modules! {
     "actions.js" "alarm_form.js" "alarm_list.js" "alarms.js" "annotations.js" "ask.js" "baselines.js" "calibrations.js"
     "chart.js" "closed.js" "dom.js" "dots.js" "events.js" "form.js" "gaps.js" "gateway.js" "gateways.js" "history.js"
-    "line.js" "links.js" "login.js" "marks.js" "names.js" "needs.js" "now.js" "page.js" "period.js" "place.js" "room.js"
-    "room_form.js" "room_list.js" "rules.js" "sensor.js" "sensor_rooms.js" "sensors.js" "spark.js" "table.js" "time.js"
-    "top.js" "topology.js" "trial.js" "words.js"
+    "ledgers.js" "line.js" "links.js" "login.js" "marks.js" "names.js" "needs.js" "now.js" "page.js" "period.js"
+    "place.js" "room.js" "room_form.js" "room_list.js" "rules.js" "sensor.js" "sensor_rooms.js" "sensors.js" "spark.js"
+    "table.js" "time.js" "top.js" "topology.js" "trial.js" "words.js"
 };
 
 static FILES: LazyLock<[File; 4]> = LazyLock::new(|| {
@@ -197,10 +197,20 @@ mod tests {
         let referenced: Vec<&str> = FILES[0].text.split('"').filter(|text| text.starts_with("page/")).collect();
         assert_eq!(referenced, ["page/page.js"]);
         assert!(fetch(Method::GET, "/page/page.js", &[]).is_some() && FILES[0].text.contains(&*STYLE));
-        let script = &FILES[2].text;
-        let is_bundled = |name: &str| script.contains(&format!("const ${}=", name.trim_end_matches(".js")));
-        let unused: Vec<&str> = MODULES.iter().map(|(name, _)| *name).filter(|name| !is_bundled(name)).collect();
-        assert!(unused.is_empty(), "nobody imports {unused:?}");
+        let is_imported = |name: &str| MODULES.iter().any(|(_, text)| text.contains(&format!(" from './{name}';")));
+        let unused: Vec<&str> = MODULES.iter().map(|(name, _)| *name).filter(|name| !is_imported(name)).collect();
+        assert_eq!(unused, ["page.js"]);
+    }
+
+    #[test]
+    fn no_two_modules_export_the_same_name() {
+        let lines = MODULES.iter().flat_map(|(_, text)| text.lines());
+        let mut names: Vec<&str> =
+            lines.filter_map(|line| bundle::exported_name(line.strip_prefix("export ")?)).collect();
+        names.sort_unstable();
+
+        assert!(names.contains(&"make"));
+        assert_eq!(names.windows(2).find(|pair| pair[0] == pair[1]), None);
     }
 
     #[test]

@@ -40,8 +40,9 @@ function silentRegions(silent) {
 
 function lostGateway(gateway, regions) {
   const region = regions.find(region => region.id === gateway.region);
-  const more = `Its ${count(gateway.sensors, 'sensor is', 'sensors are')} offline. ${spare(region)} Look at its power and its network.`;
-  return { key: `gateway ${gateway.id}`, title: `Gateway ${gateway.id} is offline`, more, to: link({ screen: 'gateway', of: [gateway.id] }) };
+  const [state, advice] = gateway.unreachable ? ['unreachable', 'It may be running. Check its network, then its power.'] : ['offline', 'Look at its power and its network.'];
+  const more = `Its ${count(gateway.sensors, 'sensor is', 'sensors are')} ${state}. ${spare(region)} ${advice}`;
+  return { key: `gateway ${gateway.id}`, title: `Gateway ${gateway.id} is ${state}`, more, to: link({ screen: 'gateway', of: [gateway.id] }) };
 }
 
 /** How many more gateways a region can lose. Only those that vote count. */

@@ -75,7 +75,7 @@ const CARDS_MAX = 6;
 /** A region with more rooms folds away those that are fine. */
 const ROWS_MAX = 14;
 
-function rooms({ rooms, regions, gateways, events }, alarms) {
+function rooms({ rooms, regions, gateways, events, history_missing: missing }, alarms) {
   const urgency = row => (ringingIn(row, alarms).length ? 3 : { bad: 2, warn: 1 }[verdict(row, gateways)[1]] ?? 0);
   const sorted = rooms.toSorted((a, b) => urgency(b) - urgency(a) || byName(a, b));
   const sections = [...regions, null].map(region => ({ region, rows: sorted.filter(row => (regions.find(({ id }) => id === row.region) ?? null) === region) }));
@@ -83,7 +83,7 @@ function rooms({ rooms, regions, gateways, events }, alarms) {
     const title = region ? region.label ?? (regions.length > 1 ? region.id : 'Measured') : 'Everywhere';
     const line = (row, before) => room(row, before, region?.state === 'unreachable', gateways, alarms);
     const lines = some => some.map((row, index) => line(row, some[index - 1]));
-    const card = row => make('div', { class: 'card', 'data-key': roomLink(row) }, line(row), row.past && chart(sketch(row), { unit: row.unit, sigma: row.sigma,
+    const card = row => make('div', { class: 'card', 'data-key': roomLink(row) }, line(row), row.past && chart(sketch(row), { unit: row.unit, sigma: row.sigma, isPartial: Boolean(missing),
       bounds: boundsOf(row), annotations: fromEvents(events.filter(event => isAboutRoom(event, row))), isSmall: true, zoomTo: { screen: 'room', of: roomOf(row) } }));
     const shown = Math.max(ROWS_MAX, rows.filter(urgency).length);
     return make('section', { class: 'rooms', 'data-key': `region ${region?.id}` },

@@ -10,8 +10,7 @@ import { make, show } from './dom.js';
 import { askEvents, events } from './events.js';
 import { listenToForms } from './form.js';
 import { askGateway, gateway } from './gateway.js';
-import { gateways } from './gateways.js';
-import { askLinks } from './links.js';
+import { askGateways, gateways } from './gateways.js';
 import { login } from './login.js';
 import { icon } from './marks.js';
 import { needs } from './needs.js';
@@ -47,7 +46,7 @@ const SCREENS = {
   room: { draw: room, ask: (place, overview) => find(overview, place.of) && askPast(find(overview, place.of), place, overview), every: PAST_MS, isEarly: true },
   sensor: { draw: sensor, ask: askSensor, every: SENSORS_MS, isEarly: true },
   sensors: { draw: sensors, ask: askSensors, every: SENSORS_MS },
-  gateways: { draw: gateways, ask: (place, overview) => (place.at == null ? askLinks(place, overview) : {}), every: SENSORS_MS, isEarly: true },
+  gateways: { draw: gateways, ask: askGateways, every: SENSORS_MS, isEarly: true },
   gateway: { draw: gateway, ask: askGateway, every: SENSORS_MS, isEarly: true },
   alarms: { draw: alarmList, ask: askWatched },
   'new-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS },

@@ -5,7 +5,7 @@ import { ring } from './alarms.js';
 import { ask } from './ask.js';
 import { askBaselines, baselines } from './baselines.js';
 import { askCalibrations, calibrations } from './calibrations.js';
-import { chart } from './chart.js';
+import { chart, emptyChart } from './chart.js';
 import { breakable, make } from './dom.js';
 import { askHistory, extremes, onGrid } from './history.js';
 import { need } from './now.js';
@@ -77,9 +77,9 @@ function charts({ grid, past, rooms }, keys, ringing) {
     annotations: rooms[index]?.annotations ?? [],
   })).filter(line => line.values.some(value => value != null));
   return [
-    past.some(({ isPartial }) => isPartial) && make('p', { class: 'warn' }, 'Readings may be missing: a gateway that keeps them is offline.'),
+    past.some(({ isPartial }) => isPartial) && make('p', { class: 'warn' }, 'Readings may be missing: a gateway that keeps them is unreachable.'),
     rooms.some(found => !found || found.isPartial) && make('p', { class: 'warn' }, 'Marks of alarms and rejections may be missing.'),
-    units.length === 0 && make('p', { class: 'chart soft' }, 'There are no readings in this period.'),
+    units.length === 0 && emptyChart(past.some(({ isPartial }) => isPartial)),
     units.map(name => [make('p', { class: 'key' }, name && `${name}, `, zone()),
       chart({ ...grid, values: [], ...extremes(grid, past.flatMap(({ rows }) => rows.filter(row => (row.unit ?? '') === name))), sensors: lines(name) }, { unit: name,
         bounds: ringing.filter(alarm => (alarm.unit ?? '') === name).flatMap(alarm => alarm.limit ?? []), annotations: lines(name).flatMap(line => line.annotations) })]),

@@ -7,7 +7,7 @@ export type Member = Sensor & { rule: string; group: string; region: string };
 export type Room = { region: string | null; group: string; label?: string; quantity: string; value: number | null; sigma: number | null; unit: string | null };
 export type Estimate = Room & { status: string; contributions?: (Sensor & { value: number | null; weight: number; reason?: string })[] };
 export type PastEstimate = Room & { time: string; rejected: Sensor[] };
-export type Gateway = { id: string; region: string; liveness: string; version: string; sensors: number };
+export type Gateway = { id: string; region: string; liveness: string; unreachable?: boolean; version: string; sensors: number };
 export type Overview = { answered_by: string; reasons: string[]; problems?: { text: string; gateways?: string[] }[]; rooms: Room[]; gateways: Gateway[]; regions: { id: string; leader: string | null }[] };
 export type LogEvent = { time: string; kind: string; text: string; region?: string; room?: string; quantity?: string; gateway?: string; channel?: string; alarm?: string };
 
@@ -35,4 +35,5 @@ export type Links = { neighbours?: string[] | null; border_links?: string[]; lag
 export type Arrival = { node: string; from: string | null; after_us: number; error_us: number; repaired: boolean };
 export type Probe = { arrivals: Arrival[]; silent: string[] };
 export type Region = { id: string; label?: string; leader: string | null; state: string; checkpoint?: number; metered?: boolean };
+export type Checkpoint = { index: number; taken_at: string; proposer: string; readings: number };
 export type Cluster = { answered_by: string; gateways: Gateway[]; regions: Region[]; top_leader?: string; checkpoint?: number; saved: string | null };
