@@ -32,6 +32,9 @@ pub struct Alarms {
     summaries: Vec<(RegionId, String, Alarm)>,
     /// The last message recorded as sent, by alarm and receiver, and the newest document that records it.
     done: BTreeMap<(Number, String), (Index, u64)>,
+    /// The deliveries that wait behind the held end of an earlier alarm, in the newest document with their alarm, and
+    /// the number of that earlier one.
+    held: BTreeMap<(Number, String), u64>,
     /// Who has sent each message first.
     sent: BTreeMap<(Number, String, u64), Process>,
     /// Pairs of an alarm and a receiver that was notified of it.
@@ -76,9 +79,17 @@ impl Alarms {
                 if is_forgotten || was_forgotten {
                     return Err(format!("document {index} has forgotten that {to} was notified of alarm {number:?}"));
                 }
-                if index > done.0 {
-                    *done = (index, delivery.news);
+                if index < done.0 {
+                    continue;
                 }
+                *done = (index, delivery.news);
+
+                let due = (number.clone(), to.clone());
+                match held_behind(&alarms.alarms, alarm, to) {
+                    Some(earlier) => self.held.insert(due, earlier),
+                    // An alarm that ends in a hold loses its receivers, so it keeps this mark.
+                    None => self.held.remove(&due),
+                };
             }
         }
         Ok(())
@@ -145,12 +156,19 @@ impl Alarms {
         is_open || self.unconfirmed_starts.contains(&(key.0, key.1, key.2, self.since[number]))
     }
 
+    /// Whether an alarm was held back as flapping from a receiver that knows the one before it, and lacks its end.
+    fn is_held(&self, due: &(Number, String)) -> bool {
+        let ((region, _), to) = due;
+        self.held.get(due).is_some_and(|earlier| self.is_known(&((region.clone(), *earlier), to.clone())))
+    }
+
+    fn is_known(&self, due: &(Number, String)) -> bool {
+        self.told.contains(due) || (self.done.contains_key(due) && (self.is_resumed(due) || self.is_summarized(due)))
+    }
+
     /// A receiver that was never notified of an alarm, although a committed document requires it.
     pub fn untold(&self) -> Option<String> {
-        let (number, to) = self
-            .done
-            .keys()
-            .find(|due| !self.told.contains(*due) && !self.is_resumed(due) && !self.is_summarized(due))?;
+        let (number, to) = self.done.keys().find(|due| !self.is_known(due) && !self.is_held(due))?;
         Some(format!("{to} was never notified of alarm {number:?}"))
     }
 
@@ -158,6 +176,15 @@ impl Alarms {
     pub fn rang(&self) -> usize {
         self.named.len()
     }
+}
+
+/// The number of the alarm behind whose held end `alarm` waits for a receiver.
+fn held_behind(alarms: &[Alarm], alarm: &Alarm, to: &str) -> Option<u64> {
+    if alarm.state != State::Ringing || !alarm.held.contains(to) {
+        return None;
+    }
+    let mut waiting = alarms.iter().filter(|earlier| earlier.hovers && earlier.held.contains(to));
+    waiting.find(|earlier| earlier.rule == alarm.rule && earlier.about == alarm.about)?.number
 }
 
 #[cfg(test)]
@@ -215,6 +242,25 @@ mod tests {
                 alarms.on_received(&notification, &RegionId::new("main").unwrap());
             }
             assert_eq!(alarms.untold().is_none(), is_told);
+        }
+    }
+
+    #[test]
+    fn a_held_alarm_is_not_owed_to_a_receiver_that_knows_the_one_before_it() {
+        for (is_known, is_held) in [(true, true), (false, true), (true, false)] {
+            let held = BTreeSet::from(["duty".to_owned()]);
+            let earlier = Alarm { state: State::Over, news: 2, hovers: true, held: held.clone(), ..alarm("warm", 1) };
+            let later =
+                Alarm { number: Some(8), held: if is_held { held } else { BTreeSet::new() }, ..alarm("warm", 0) };
+            let table = state::Alarms { alarms: vec![earlier, later], ..state::Alarms::default() };
+            let header = Header { alarms: Some(Box::new(table)), ..document(1, None, "a").header().clone() };
+
+            let mut alarms = Alarms::default();
+            assert_eq!(alarms.committed(&Document::seal(header)), Ok(()));
+            if is_known {
+                alarms.told.insert(((RegionId::new("main").unwrap(), 7), "duty".into()));
+            }
+            assert_eq!(alarms.untold().is_none(), is_known && is_held);
         }
     }
 
