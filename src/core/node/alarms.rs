@@ -302,7 +302,9 @@ impl Cluster for ClusterState<'_> {
             return true;
         }
         let Some(top) = self.topology.top() else { return false };
-        if *node == self.topology.me.node || self.topology.replication.liveness_of(node).is_some() {
+        // What others say about a gateway gives it a liveness even after its `@node` has expired.
+        let is_known = self.topology.replica().member(node).is_some() || self.topology.is_running(node);
+        if *node == self.topology.me.node || is_known {
             return false;
         }
 
@@ -315,7 +317,10 @@ impl Cluster for ClusterState<'_> {
             .or_else(|| roster.keys_of(node).find_map(|key| roster.gateway(&key)?.region.as_ref()))
             .cloned()
             .or_else(|| self.topology.restored_region_of(node));
-        region.is_some_and(|region| region != self.topology.params.region)
+        match region {
+            Some(region) => region != self.topology.params.region,
+            None => self.topology.committed_alarms().is_some_and(|alarms| alarms.departed.contains_key(node)),
+        }
     }
 
     fn is_restored_here(&self, node: &NodeId) -> bool {

@@ -208,6 +208,22 @@ impl Reading {
         if self.quality.is_usable(self.note.as_deref()) { self.value } else { None }
     }
 
+    /// Whether a bridge may have repeated it from its cache.
+    #[doc(hidden)]
+    pub fn may_be_cached(&self) -> bool {
+        self.note.as_deref() == Some(note::CACHED)
+    }
+
+    /// Whether its value is one that a DS18B20 gives in place of a measurement: 85 or -127 °C. The diagnosis decides
+    /// whether the value is true.
+    #[doc(hidden)]
+    pub fn may_be_error_code(&self) -> bool {
+        let is_one_of =
+            |codes: [f64; 2]| self.value.is_some_and(|value| codes.iter().any(|code| (value - code).abs() < 1e-4));
+        let may_be_in = |scale: char| self.unit.as_ref().is_none_or(|unit| unit.ends_with(scale));
+        (is_one_of([85.0, -127.0]) && may_be_in('C')) || (is_one_of([185.0, -196.6]) && may_be_in('F'))
+    }
+
     /// Checks the constraints that the types cannot express.
     pub fn check(&self) -> Result<(), ReadingError> {
         for (field, value) in [("value", self.value), ("sigma", self.sigma), ("step", self.step)] {

@@ -17,6 +17,9 @@ const REPLACES: &str = "replaces the stored ";
 /// Substituted for `REPLACES` in notes from writers, as in an imported export. Must not make the note longer.
 const CLAIMED: &str = "is said to replace ";
 
+/// The note of a value that a bridge may have repeated from its cache, and whose age is unknown.
+pub const CACHED: &str = "its bridge may have it from its cache";
+
 /// What the beginning of a note says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Note<'a> {

@@ -21,6 +21,11 @@ use crate::reading::Reading;
 use crate::state::entry::Key;
 use crate::time::Wall;
 
+/// Another gateway gets its copy of a reading within this time.
+pub(crate) const COPY_WITHIN: Duration = Duration::from_secs(5);
+/// Readings that are closer together than this may have waited at a broker, and have the times of their arrival.
+const BURST_SPACING: Duration = Duration::from_millis(500);
+
 /// A time in which a value was beyond a limit, or another alarm condition held.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -47,6 +52,9 @@ pub(crate) struct Episode {
     /// Set if it has queued readings, and has not fired: the earliest time at which it can have begun.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub earliest: Option<Wall>,
+    /// While it goes on, if other gateways may read its sensor: the time and the raw value of the reading before it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous: Option<(Wall, f64)>,
     /// Whether it has not lasted for its rule's delay yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_pending: bool,
@@ -90,6 +98,17 @@ impl Episode {
     /// Whether its last reading is current beyond this time.
     pub(crate) fn is_valid_after(&self, time: Wall) -> bool {
         self.valid.is_some_and(|valid| time < valid)
+    }
+
+    /// The reading before it, if that shows that the condition did not hold at its time.
+    pub(crate) fn previous_good(&self) -> Option<(Wall, f64)> {
+        self.previous.filter(|(time, _)| *time + BURST_SPACING <= self.since)
+    }
+
+    /// Whether another gateway's reading is from before it, or may be a delayed copy of the reading before it.
+    fn is_newer_than(&self, reading: &Reading) -> bool {
+        let is_copy = |(time, value)| reading.value == Some(value) && reading.time < time + COPY_WITHIN;
+        reading.time <= self.since || self.previous.is_some_and(is_copy)
     }
 
     /// The episode as one about the past, whose end is no all-clear.
@@ -172,6 +191,12 @@ impl Limits {
         !key.channel.is_system() && rules.any(|rule| rule.watches_sensor_in(&self.region, key, &self.fusion, &groups))
     }
 
+    /// Whether every rule that needs the readings of `own` needs those of `other` too.
+    pub(crate) fn watch_alike(&self, own: &Key, other: &Key) -> bool {
+        let mut watching = self.rules.iter().filter(|rule| rule.watches_sensor(&self.region, own, &self.fusion));
+        watching.all(|rule| rule.watches_sensor(&self.region, other, &self.fusion))
+    }
+
     /// The last time at which a reading is current.
     pub(crate) fn expiry(&self, key: &Key, reading: &Reading) -> Wall {
         let ttl_ms = self.fusion.ttl_of(&self.region, &key.origin, &key.channel, reading.interval_s);
@@ -183,6 +208,16 @@ impl Limits {
         static REGIONS: BTreeMap<RegionId, bool> = BTreeMap::new();
         Scene { at, region: &self.region, rules: &self.fusion, readings: &[], gateways: &GATEWAYS, regions: &REGIONS }
     }
+}
+
+/// A reading that another gateway has taken of one of this gateway's sensors.
+pub(crate) struct OtherReading<'a> {
+    pub key: &'a Key,
+    pub reading: Reading,
+    /// Its age when it arrived there, in milliseconds.
+    pub lag_ms: u64,
+    /// The start of the episode that has followed it there.
+    pub beyond_since: Option<Wall>,
 }
 
 /// The episodes in a series of readings, by the times at which those were measured.
@@ -215,6 +250,49 @@ impl Series {
     pub(crate) fn check_sensor(&mut self, limits: &Limits, key: &Key, reading: &Reading, now: Wall) {
         let found = of_reading(&limits.rules, Checked::has_limit, key, reading, &limits.scene(reading.time));
         self.apply(limits, found, key, reading, now.millis_after(reading.time).max(0) as u64);
+    }
+
+    /// Continues or ends the open episodes of the sensor `own` by a reading that another gateway has taken of it.
+    pub(crate) fn check_other_reader(&mut self, limits: &Limits, own: &Key, other: &OtherReading<'_>) {
+        let reading = &other.reading;
+        let mut found = of_reading(&limits.rules, Checked::has_limit, own, reading, &limits.scene(reading.time));
+        found.retain(|(index, about), finding| {
+            let rule = &limits.rules[*index];
+            let subject = (rule.rule().name.clone(), about.clone());
+            let Some(episode) = self.open.get(&subject) else { return false };
+            if episode.is_newer_than(reading) || !rule.watches_sensor(&limits.region, other.key, &limits.fusion) {
+                return false;
+            }
+
+            let is_within = reading.time < episode.until;
+            if is_within && !finding.sight.is_beyond_limit() && episode.is_ended_by(finding) {
+                self.split(rule, &subject, other, finding.sight.clone());
+            }
+            !is_within
+        });
+        self.apply(limits, found, own, reading, other.lag_ms);
+    }
+
+    /// Begins an episode anew after a `good` value that another gateway has read between its readings.
+    fn split(&mut self, rule: &Checked, subject: &(String, About), other: &OtherReading<'_>, good: Observation) {
+        let Some(whole) = self.open.remove(subject) else { return };
+        let mut rest = Episode {
+            since: other.beyond_since.map_or(whole.until, |since| since.min(whole.until)),
+            previous: other.reading.value.map(|value| (other.reading.time, value)),
+            start: None,
+            earliest: None,
+            is_pending: true,
+            is_reported: false,
+            may_continue: false,
+            ..whole.clone()
+        };
+        rest.advance(rule, Verdict::Wrong, rest.until);
+        self.resume(rest);
+        self.has_changed = true;
+
+        if whole.start.is_some() {
+            self.close(Episode { until: other.reading.time, resolved: Some(good), ..whole });
+        }
     }
 
     /// Puts readings into `groups` in their order, and compares each estimate with the limits on its group.
@@ -318,7 +396,8 @@ impl Series {
     fn apply(&mut self, limits: &Limits, found: Findings, key: &Key, reading: &Reading, lag_ms: u64) {
         let is_queued = reading.queued_s.is_some();
         for ((index, about), finding) in found {
-            if self.open.is_empty() && !finding.sight.is_beyond_limit() {
+            let ends_nothing = self.open.is_empty() || reading.may_be_cached();
+            if ends_nothing && !finding.sight.is_beyond_limit() {
                 continue;
             }
             let rule = &limits.rules[index];
@@ -426,7 +505,7 @@ impl Series {
     fn close(&mut self, episode: Episode) {
         self.has_changed = true;
         if episode.is_due() || episode.start.is_some() {
-            self.ended.push(Episode { valid: None, ..episode });
+            self.ended.push(Episode { valid: None, previous: None, ..episode });
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::alarm::about::{About, Cause, Observation};
 use crate::alarm::contradiction::Contradiction;
 use crate::alarm::problems::ProblemId;
 use crate::alarm::rule::{Checked, Condition, Names, Selector};
-use crate::alarm::{gap, limit_units, queued, readers};
+use crate::alarm::{flapping, gap, limit_units, queued, readers};
 use crate::fusion::derived::Operation;
 use crate::fusion::estimate::{Contribution, Estimate, Status};
 use crate::fusion::groups::{GroupKey, Groups};
@@ -77,6 +77,8 @@ pub struct Finding {
     pub(crate) aliases: Vec<About>,
     /// The problems that an unhealthy gateway has, each with its grace.
     pub(crate) problems: BTreeMap<ProblemId, Duration>,
+    /// Its present and its recent problems. All others are over. `None` until it has been watched for long enough.
+    pub(crate) recent_problems: Option<Vec<ProblemId>>,
     /// How long the violation has to last if its rule has no `for`.
     pub(crate) grace: Duration,
     /// Whether that grace is the wait for the report after a failed one, which a rule with `for` has too.
@@ -85,7 +87,10 @@ pub struct Finding {
     pub(crate) failed_member: Option<Duration>,
     /// If the sensors of a group contradict each other: how far the worst of them is beyond the limit.
     pub(crate) worst_excess: Option<f64>,
-    /// Whether it rests on values that were queued for longer than their `ttl`. It resolves no alarm then.
+    /// Whether it is about a group whose sensors all show 0 or 1, without a unit.
+    pub(crate) has_only_switches: bool,
+    /// Whether it rests on a bridge's cache, or on values that were queued for longer than their `ttl`. It resolves no
+    /// alarm then.
     pub(crate) may_be_outdated: bool,
     /// Whether the sensor's own gateway decides if the excursion has lasted.
     pub(crate) has_finder: bool,
@@ -103,10 +108,12 @@ impl Finding {
             contradiction: None,
             aliases: Vec::new(),
             problems: BTreeMap::new(),
+            recent_problems: None,
             grace: Duration::ZERO,
             awaits_retry: false,
             failed_member: None,
             worst_excess: None,
+            has_only_switches: false,
             may_be_outdated: false,
             has_finder: false,
         }
@@ -186,7 +193,7 @@ fn add_worst(found: &mut Findings, subject: (usize, About), finding: Finding) {
 fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>, found: &mut Findings) -> Vec<((usize, About), Finding)> {
     let groups = scene.groups();
     let newest = newest_readings(&groups);
-    let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some());
+    let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some() || reading.may_be_cached());
     let readings =
         LazyCell::new(|| scene.readings.iter().map(|sensor| (&sensor.0, sensor)).collect::<BTreeMap<_, _>>());
 
@@ -215,11 +222,16 @@ fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>, found: &mut Findings) -
         // An estimate also changes when the reading of one sensor expires.
         let time = newest.get(&key).copied().unwrap_or(scene.at);
         let is_partial = estimate.stale > 0;
+        let has_only_switches = estimate.subject.unit.is_none() && {
+            let mut values = current.iter().filter_map(|(_, reading)| reading.value).peekable();
+            values.peek().is_some() && values.all(flapping::is_switch_value)
+        };
 
         for index in watching {
             let rule = &rules[index];
             let mut finding = of_group(rule, &estimate, || &parts).measured_at(time, is_partial);
             finding.is_partial = is_partial;
+            finding.has_only_switches = has_only_switches;
             finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
 
             if estimate.status != Status::Ok {
@@ -234,8 +246,9 @@ fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>, found: &mut Findings) -
                 finding.contradicted_until = contradicted_until(rule, &estimate, &sensors(is_stale), scene);
             }
             if has_queued {
-                let members = current.iter().map(|(key, reading)| (key, reading));
-                let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm;
+                let voters = sensors(|part| !is_stale(part) && part.rejection() != Some(Rejection::Copy));
+                let members = voters.into_iter().map(|(key, reading)| (key, reading));
+                let needs_all = estimate.derived.is_some() || estimate.kind == Kind::Alarm || has_only_switches;
                 queued::qualify(&mut finding, members, needs_all, scene);
             }
 

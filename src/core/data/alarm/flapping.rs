@@ -4,7 +4,8 @@
 //! A subject's fourth all-clear in an hour waits, and so do the alarms that follow it. When it is sent, it says how many
 //! of those have ended meanwhile. Messages about the past are counted apart, and merged in the same way.
 //!
-//! Invariant: an alarm is never held back from a receiver whose last message about its subject was an all-clear.
+//! Invariants: an alarm is never held back from a receiver whose last message about its subject was an all-clear. A hold
+//! ends once its alarms have rung unattended for 15 minutes in total, or for the rule's `repeat` or `escalate_after`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,14 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::{About, Detail, Observation};
 use crate::alarm::evaluation::Findings;
-use crate::alarm::rule::Checked;
-use crate::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State};
+use crate::alarm::rule::{Checked, Rule};
+use crate::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
 use crate::time::Wall;
 
 /// Messages wait from this many ends within the window on.
 const ENDS_MAX: usize = 4;
 const WINDOW: Duration = Duration::from_secs(3600);
-/// A message waits until its state has lasted for this long.
+/// A message waits until the value has been good for this long, or alarms have rung for as long.
 const HOLD: Duration = Duration::from_secs(15 * 60);
 /// A value is clearly worse than another if it is more than this many times as far beyond the limit.
 const WORSE_FACTOR: f64 = 2.0;
@@ -43,6 +44,11 @@ pub struct Flapping {
     /// The alarms that have ended while they were held.
     #[serde(skip_serializing_if = "Option::is_none")]
     unsent: Option<Unsent>,
+    /// How long the held alarms have rung, neither acknowledged nor silenced, and up to when that is counted.
+    #[serde(skip_serializing_if = "is_zero")]
+    rung_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    counted_until: Option<Wall>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -59,6 +65,8 @@ pub(crate) struct Before {
     excesses: BTreeMap<Subject, f64>,
     /// For sensors that several gateways read: the one name under which the alarms of all their names are counted.
     shared_names: BTreeMap<About, About>,
+    /// The groups of doors, leak sensors and the like.
+    switch_groups: BTreeSet<About>,
 }
 
 impl Before {
@@ -66,9 +74,13 @@ impl Before {
         let firing = alarms.alarms.iter().filter(|alarm| alarm.is_firing());
         let mut excesses = BTreeMap::new();
         let mut shared_names = BTreeMap::new();
+        let mut switch_groups = BTreeSet::new();
         for ((index, about), finding) in found {
             if let Some(excess) = finding.worst_excess {
                 excesses.insert((rules[*index].rule().name.clone(), about.clone()), excess);
+            }
+            if finding.has_only_switches {
+                switch_groups.insert(about.clone());
             }
             if let Some(first_alias) = finding.aliases.iter().min() {
                 let names = finding.aliases.iter().chain([about]);
@@ -76,7 +88,8 @@ impl Before {
             }
         }
 
-        Self { last: alarms.last, firing: firing.filter_map(|alarm| alarm.number).collect(), excesses, shared_names }
+        let firing = firing.filter_map(|alarm| alarm.number).collect();
+        Self { last: alarms.last, firing, excesses, shared_names, switch_groups }
     }
 
     fn subject(&self, alarm: &Alarm) -> Subject {
@@ -95,6 +108,12 @@ impl Before {
     fn excess(&self, alarm: &Alarm) -> Option<f64> {
         alarm.violation().excess().or_else(|| self.excesses.get(&(alarm.rule.clone(), alarm.about.clone())).copied())
     }
+
+    /// Whether an ended alarm is about a door, a leak or another sensor that shows only 0 and 1, or a group of such.
+    fn is_switch(&self, alarm: &Alarm) -> bool {
+        let mut values = [&alarm.sight, alarm.violation()].into_iter().filter_map(|sight| sight.value);
+        self.switch_groups.contains(&alarm.about) || values.all(is_switch_value)
+    }
 }
 
 impl Alarms {
@@ -107,14 +126,14 @@ impl Alarms {
         }
 
         for (subject, alarms) in by_subject {
-            let has_limit = rules.iter().any(|rule| rule.rule().name == subject.0 && rule.has_limit());
+            let rule = rules.iter().find(|rule| rule.rule().name == subject.0);
             let (mut past, mut present): (Vec<_>, Vec<_>) =
                 alarms.into_iter().partition(|alarm| alarm.ended == Some(Ending::Past));
             let flapping = subjects.entry(subject).or_default();
-            if has_limit {
+            if rule.is_some_and(Checked::has_limit) {
                 flapping.count_all_clears(&mut present, before, now);
             }
-            flapping.hold_present(&mut present, before, now);
+            flapping.hold_present(&mut present, rule.map(Checked::rule), before, now);
             flapping.hold_past(&mut past, before, now);
         }
 
@@ -135,7 +154,7 @@ impl Flapping {
     /// Marks the all-clears that are to wait.
     fn count_all_clears(&mut self, alarms: &mut [&mut Alarm], before: &Before, now: Wall) {
         for alarm in alarms {
-            if before.has_just_ended(alarm) && alarm.ended.is_none() && !is_switch(alarm) {
+            if before.has_just_ended(alarm) && alarm.ended.is_none() && !before.is_switch(alarm) {
                 alarm.hovers = count(&mut self.all_clears, now);
                 self.past.clear();
             }
@@ -143,7 +162,7 @@ impl Flapping {
     }
 
     /// Holds or releases the messages of a subject's alarms, which are in the order of their starts.
-    fn hold_present(&mut self, alarms: &mut [&mut Alarm], before: &Before, now: Wall) {
+    fn hold_present(&mut self, alarms: &mut [&mut Alarm], rule: Option<&Rule>, before: &Before, now: Wall) {
         let waiting = alarms.iter().position(|alarm| alarm.hovers && alarm.state == State::Over);
         let (earlier, rest) = alarms.split_at_mut(waiting.unwrap_or(alarms.len()));
         for alarm in earlier {
@@ -151,13 +170,17 @@ impl Flapping {
         }
 
         // `first` is the alarm whose all-clear waits.
-        let [first, later @ ..] = rest else { return };
-        if before.has_just_fired(first) {
+        let [first, later @ ..] = rest else {
+            self.take_rung();
+            return;
+        };
+        if before.has_just_fired(first) || self.sent_excess.is_none() {
             self.sent_excess = before.excess(first);
         }
         first.held = first.unsent().map(|(to, _)| to.clone()).collect();
 
-        let urgent = later.iter().position(|alarm| self.is_urgent(alarm, first, before, now));
+        self.count_rung(later, before, now);
+        let urgent = later.iter().position(|alarm| self.is_urgent(alarm, first, rule, before, now));
         let (unsent, released) = later.split_at_mut(urgent.unwrap_or(later.len()));
         for alarm in unsent.iter_mut() {
             self.hold_behind(first, alarm, before);
@@ -171,6 +194,8 @@ impl Flapping {
             return;
         }
 
+        let rung = self.take_rung();
+        let has_held = !first.held.is_empty();
         first.hovers = false;
         first.held.clear();
         if let Some(unsent) = self.unsent.take() {
@@ -181,8 +206,38 @@ impl Flapping {
             if !alarm.held.is_empty() && self.is_clearly_worse(before.excess(alarm)) {
                 alarm.seen = None;
             }
+            if has_held && alarm.is_firing() {
+                let delay = rule.and_then(|rule| rule.escalate_after_ms).map(Duration::from_millis);
+                alarm.escalates = delay.map(|delay| now + delay.saturating_sub(rung));
+            }
             self.release(alarm, before);
         }
+    }
+
+    /// Adds the time for which held alarms have rung since the last evaluation.
+    fn count_rung(&mut self, held: &[&mut Alarm], before: &Before, now: Wall) {
+        let counted_until = self.counted_until;
+        for alarm in held.iter().filter(|alarm| alarm.is_firing() || before.has_just_ended(alarm)) {
+            self.counted_until = Some(now);
+            let is_unattended = alarm.seen.is_none() && !alarm.silenced;
+            if is_unattended && let Some(from) = alarm.rang.max(counted_until) {
+                let rung_ms = alarm.over.unwrap_or(now).millis_after(from).max(0).unsigned_abs();
+                self.rung_ms = self.rung_ms.saturating_add(rung_ms);
+            }
+        }
+    }
+
+    /// Returns how long the held alarms have rung, and begins anew.
+    fn take_rung(&mut self) -> Duration {
+        self.counted_until = None;
+        Duration::from_millis(std::mem::take(&mut self.rung_ms))
+    }
+
+    /// Whether the held alarms have together rung for as long as one may go unsent, unrepeated or unescalated.
+    fn has_rung_too_long(&self, rule: Option<&Rule>) -> bool {
+        let timers = rule.into_iter().flat_map(|rule| [rule.repeat_ms, rule.escalate_after_ms]).flatten();
+        let bound = timers.map(Duration::from_millis).fold(HOLD, Duration::min);
+        Duration::from_millis(self.rung_ms) >= bound
     }
 
     /// Lets an alarm be sent, and notes its value if receivers get that now.
@@ -195,11 +250,14 @@ impl Flapping {
     }
 
     /// Whether an alarm must not wait behind the all-clear of `first`.
-    fn is_urgent(&self, alarm: &Alarm, first: &Alarm, before: &Before, now: Wall) -> bool {
+    fn is_urgent(&self, alarm: &Alarm, first: &Alarm, rule: Option<&Rule>, before: &Before, now: Wall) -> bool {
         let is_other = !alarm.has_cause_of(first) || self.is_clearly_worse(before.excess(alarm));
         match alarm.state {
             State::Waiting => false,
-            State::Ringing => is_other || alarm.news > 1 || alarm.rang.is_none_or(|rang| !is_within(rang, HOLD, now)),
+            State::Ringing => {
+                let has_lasted = alarm.rang.is_none_or(|rang| !is_within(rang, HOLD, now));
+                is_other || alarm.news > 1 || has_lasted || self.has_rung_too_long(rule)
+            }
             State::Over | State::Unknown => before.has_just_ended(alarm) && (is_other || alarm.ended.is_some()),
         }
     }
@@ -236,7 +294,7 @@ impl Flapping {
 
         for index in 0..alarms.len() {
             let (earlier, [alarm, ..]) = alarms.split_at_mut(index) else { continue };
-            if !before.has_just_fired(alarm) || !alarm.sight.is_beyond_limit() || is_switch(alarm) {
+            if !before.has_just_fired(alarm) || !alarm.sight.is_beyond_limit() || before.is_switch(alarm) {
                 continue;
             }
 
@@ -290,7 +348,7 @@ fn is_within(time: Wall, length: Duration, now: Wall) -> bool {
     Duration::from_millis(now.millis_after(time).unsigned_abs()) < length
 }
 
-/// Whether an ended alarm is about a door, a leak or another sensor that shows only 0 and 1.
-fn is_switch(alarm: &Alarm) -> bool {
-    [&alarm.sight, alarm.violation()].iter().all(|sight| sight.value.is_none_or(|value| value == 0.0 || value == 1.0))
+/// Whether a door or a leak sensor can show this value.
+pub(super) fn is_switch_value(value: f64) -> bool {
+    value == 0.0 || value == 1.0
 }

@@ -288,6 +288,7 @@ impl Alarms {
         self.said != document.said
             || self.units != document.units
             || self.members != document.members
+            || self.departed != document.departed
             || self.carried != document.carried
             || self.backfilled != document.backfilled
             || self.resumed != document.resumed

@@ -3,7 +3,7 @@
 //! A released leader keeps only `Alarm::problems`, and a released gateway reports no keys. So a problem also counts as
 //! sent if the hash of its text is stored, and belongs to no other key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::gap;
@@ -47,6 +47,27 @@ impl Alarm {
             self.remember(new);
             self.seen = None;
             self.notify(now);
+        }
+    }
+
+    /// Forgets the problems that are over, so that they are sent again if they return.
+    pub(super) fn retain_problems(&mut self, recent: &[ProblemId]) {
+        let is_recent = |(key, hash): &&(u32, u32)| {
+            recent.iter().any(|id| id.key.map_or(id.text_hash == *hash, |recent| recent == *key))
+        };
+        let (kept, over): (BTreeSet<(u32, u32)>, BTreeSet<_>) = self.problem_keys.iter().partition(is_recent);
+
+        // A new problem may have the same words as one that is over.
+        let has_hash = |keys: &BTreeSet<(u32, u32)>, hash: u32| keys.iter().any(|(_, known)| *known == hash);
+        let mut hashes = self.problems.clone();
+        hashes.retain(|hash| {
+            has_hash(&kept, *hash) || (!has_hash(&over, *hash) && recent.iter().any(|id| id.text_hash == *hash))
+        });
+
+        // An alarm without any problem would take the next one for its first, which it has sent.
+        if !hashes.is_empty() {
+            self.problems = hashes;
+            self.problem_keys = kept;
         }
     }
 

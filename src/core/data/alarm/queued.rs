@@ -1,10 +1,12 @@
 //! Values that have waited at a broker. A sensor's newest one is its state, and only its time is unknown.
 //!
-//! Such a reading has the time of its arrival. It was measured at most `queued_s` before that.
+//! Such a reading has the time of its arrival. It was measured at most `queued_s` before that. A value from a bridge's
+//! cache is like one that has waited for too long: it can raise an alarm, and ends none.
 
 use std::time::Duration;
 
 use crate::alarm::evaluation::{Finding, Scene, Verdict};
+use crate::reading::fault::Fault;
 use crate::reading::note::Note;
 use crate::reading::{Quality, Reading};
 use crate::state::entry::Key;
@@ -13,14 +15,24 @@ use crate::time::Wall;
 /// A queued value counts after this time. Until then a newer one may follow, or the news that its device is offline.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
-/// A reading as alarms take it: without the mark that its time is uncertain. A mark of the diagnosis stays.
+/// A reading as alarms take it: without the doubt about its time. A mark of the diagnosis stays, and makes a failed
+/// reading of a probe's error code.
 pub(crate) fn as_state(reading: Reading) -> Reading {
-    let is_marked = reading.queued_s.is_some() && reading.quality == Quality::Uncertain;
-    if is_marked && reading.note.as_deref().map(Note::parse).and_then(Note::fault).is_none() {
-        Reading { quality: Quality::Good, note: None, ..reading }
-    } else {
-        reading
+    if reading.quality != Quality::Uncertain {
+        return reading;
     }
+
+    match reading.note.as_deref().map(Note::parse).and_then(Note::fault) {
+        Some(Fault::Range) if reading.may_be_error_code() => Reading { value: None, quality: Quality::Bad, ..reading },
+        None if reading.may_be_cached() => Reading { quality: Quality::Good, ..reading },
+        None if reading.queued_s.is_some() => Reading { quality: Quality::Good, note: None, ..reading },
+        _ => reading,
+    }
+}
+
+/// Whether a reading has a value that was measured at its time.
+pub(crate) fn is_live(reading: &Reading) -> bool {
+    reading.usable_value().is_some() && reading.queued_s.is_none() && !reading.may_be_cached()
 }
 
 /// The earliest time at which a queued value can have been measured. `None` for other readings.
@@ -28,7 +40,7 @@ pub(crate) fn earliest(reading: &Reading) -> Option<Wall> {
     Some(reading.time - Duration::from_secs(reading.queued_s?.into()))
 }
 
-/// Limits what follows from a finding about these current readings, if some were queued. With `needs_all`, none of
+/// Limits what follows from a finding about these current readings, if some were queued or cached. With `needs_all`, none of
 /// them can outvote another.
 pub(super) fn qualify<'a>(
     finding: &mut Finding,
@@ -45,8 +57,8 @@ pub(super) fn qualify<'a>(
         }
 
         let waited_ms = u64::from(reading.queued_s.unwrap_or_default()) * 1000;
-        if waited_ms > 0 && waited_ms > scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s)
-        {
+        let ttl_ms = || scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s);
+        if reading.may_be_cached() || (waited_ms > 0 && waited_ms > ttl_ms()) {
             outdated += 1;
         } else if reading.usable_value().is_some() {
             recent += 1;

@@ -14,6 +14,8 @@ use crate::vec_map::{VecMap, VecSet};
 
 /// A notification that has waited this long counts as undelivered, also if no attempt has failed.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);
+/// The escalated receivers wait for at most this long until the first ones have an alarm.
+const FIRST_RECEIVERS_WITHIN: Duration = Duration::from_secs(10);
 /// Maximum length of a receiver's error text stored with each alarm in a document, in characters.
 const ALARM_ERROR_CHARS_MAX: usize = 100;
 
@@ -57,10 +59,18 @@ impl Alarms {
 
             senders.assign(alarm, now);
 
-            // A receiver that was removed is owed nothing, unless it comes back.
             let Some((rule, first)) = rule else { continue };
-            for (name, delivery) in &mut alarm.told {
-                if !first.contains(name) && !rule.escalate.contains(name) && senders.of(name).is_empty() {
+            // After a hold an alarm can escalate at once, while the first receivers still get the end of the last one.
+            let awaits_first =
+                first.iter().filter_map(|name| alarm.told.get(name)).any(|delivery| is_under_way(delivery, now));
+            for (name, delivery) in alarm.told.iter_mut().filter(|(name, _)| !first.contains(name)) {
+                let must_wait = if rule.escalate.contains(name) {
+                    awaits_first && !delivery.is_known() && delivery.due == Some(now)
+                } else {
+                    // A receiver that was removed is owed nothing, unless it comes back.
+                    senders.of(name).is_empty()
+                };
+                if must_wait {
                     delivery.postpone();
                 }
             }
@@ -106,6 +116,12 @@ impl Alarm {
     fn needs_attention(&self) -> bool {
         self.is_firing() && !self.silenced && self.seen.is_none()
     }
+}
+
+/// Whether a receiver is about to hear of an alarm for the first time.
+fn is_under_way(delivery: &Delivery, now: Wall) -> bool {
+    let is_recent = delivery.due.is_some_and(|due| now < due + FIRST_RECEIVERS_WITHIN);
+    is_recent && !delivery.is_known() && delivery.failed.is_none() && delivery.by.is_some()
 }
 
 /// The receivers whose notification has failed or is overdue.

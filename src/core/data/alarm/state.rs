@@ -76,6 +76,10 @@ pub struct Alarms {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[doc(hidden)]
     pub members: BTreeSet<NodeId>,
+    /// The dead gateways of other regions whose readings may outlast their `@node`, each with the time of its last entry.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[doc(hidden)]
+    pub departed: BTreeMap<NodeId, Wall>,
     /// The id of the last record that was adopted from each gateway's list of episodes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]

@@ -3,12 +3,15 @@
 mod delivery;
 mod flapping;
 mod grace;
+mod hold_bound;
 mod lost_site;
 mod minority;
+mod old_news;
 mod pairs;
 mod past;
 mod presence;
 mod queued;
+mod readers;
 mod readings;
 mod restarts;
 
@@ -22,6 +25,7 @@ use crate::alarm::state::{Ending, State};
 use crate::fusion::derived::{DerivedRule, Operation};
 use crate::fusion::params::{FusionParams, Rules};
 use crate::params::{AlarmParams, Params};
+use crate::rng::Rng;
 
 const RETAIN: Duration = Duration::from_secs(60);
 
@@ -117,6 +121,27 @@ impl Fleet {
         self.voters.values().flatten().for_each(|node| self.world.kill(node.as_str()));
         self.world.pass(SECONDS(hours * 3600));
     }
+}
+
+/// Checks a property on `count` random timelines, or on the seeds in `TIMELINES`, such as `0..2000`.
+fn for_timelines(count: u64, check: impl Fn(&mut Rng) -> Result<(), String>) {
+    let chosen = std::env::var("TIMELINES").ok().map(|range| {
+        let (first, end) = range.split_once("..").expect("TIMELINES is FIRST..END");
+        first.parse().unwrap()..end.parse().unwrap()
+    });
+
+    let failure = |seed| Some(format!("TIMELINES={seed}..{}: {}", seed + 1, check(&mut Rng::new(seed)).err()?));
+    let failures: Vec<String> = chosen.unwrap_or(0..count).filter_map(failure).collect();
+    assert!(
+        failures.is_empty(),
+        "{} timelines fail:\n{}",
+        failures.len(),
+        failures[..failures.len().min(5)].join("\n")
+    );
+}
+
+fn one_of<T: Clone>(rng: &mut Rng, choices: &[T]) -> T {
+    rng.pick(choices).unwrap().clone()
 }
 
 const FLAT: &[(&str, &[&str])] = &[("main", &THREE)];

@@ -25,6 +25,9 @@ pub(super) struct UploadReport {
     /// When late readings of groups last arrived, or at most [`RECEIVED_WITHIN`] earlier.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub received: Option<Wall>,
+    /// When queued readings last arrived. This gateway has not read its sensors throughout the time before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dequeued: Option<Wall>,
     /// When it was evaluated, if an episode of a group went on after it.
     pub checked: Option<Wall>,
     /// The alarms that a good value has ended. `until` is when a pending one's delay begins again, and from when on a

@@ -11,8 +11,10 @@ use crate::alarm::notification::{Receipt, Receipts};
 use crate::alarm::rule::{Checked, When};
 use crate::alarm::state::{Alarm, Alarms, Ending};
 use crate::alerting::branch::{Branch, UNCONFIRMED_AFTER, has_evidence};
+use crate::alerting::finder::Finder;
 use crate::alerting::incidents::Incidents;
 use crate::alerting::intake::Intake;
+use crate::alerting::other_readers::Superseded;
 use crate::alerting::presence::Presence;
 use crate::alerting::replay::{Recent, Replayed};
 use crate::alerting::{Fact, Inputs, Leadership};
@@ -37,6 +39,9 @@ const RULES_WITHIN: Duration = Duration::from_secs(60);
 const EXPIRED_RETAINED: Duration = Duration::from_secs(60);
 /// How long a rule may match nothing before that is a problem. Its sensors may be yet to come.
 const UNMATCHED_GRACE: Duration = Duration::from_secs(60);
+/// A departed gateway is remembered for this long after its last entry has expired, and at most this many are.
+const DEPARTED_MARGIN: Duration = Duration::from_secs(600);
+const DEPARTED_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Evaluator {
@@ -123,7 +128,14 @@ impl Evaluator {
     }
 
     /// Starts an evaluation if one is due, after bringing the table's rules, incidents and gateways up to date.
-    pub(super) fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, incidents: &Incidents, facts: &mut Vec<Fact>) {
+    pub(super) fn tick(
+        &mut self,
+        cx: &mut Cx<'_>,
+        inputs: &Inputs<'_>,
+        superseded: &Superseded,
+        incidents: &Incidents,
+        facts: &mut Vec<Fact>,
+    ) {
         self.follow_leadership(cx.now.mono, inputs, facts);
         if self.is_running || cx.now.mono < self.next.max(self.receipts_due) {
             return;
@@ -133,7 +145,7 @@ impl Evaluator {
             return self.pause();
         };
 
-        self.recent.replay_once(cx.now, inputs, alarms);
+        self.recent.replay_once(cx.now, inputs, superseded, alarms);
         self.recent.expire(cx.now.mono);
 
         inputs.update_configs(alarms);
@@ -152,7 +164,8 @@ impl Evaluator {
             self.next = cx.now.mono + INTERVAL;
             return self.pause();
         }
-        self.start(cx, inputs, rules);
+        note_departing(alarms, inputs, cx.now.wall);
+        self.start(cx, inputs, superseded, rules);
     }
 
     fn follow_leadership(&mut self, now: Mono, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
@@ -196,14 +209,18 @@ impl Evaluator {
     }
 
     /// Starts an evaluation with a snapshot of the rules' inputs.
-    fn start(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, rules: Vec<Checked>) {
+    fn start(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, superseded: &Superseded, rules: Vec<Checked>) {
         let mut entries = Vec::new();
         if rules.iter().any(|rule| !rule.watches_gateways()) {
             let local = inputs
                 .replica
                 .iter()
                 .filter(|(key, _)| !key.channel.is_system() && !inputs.cluster.is_remote(key.origin));
-            entries.extend(local.map(|(key, entry)| (key.to_key(), entry.clone())));
+            for (key, entry) in local {
+                let key = key.to_key();
+                let entry = superseded.in_place_of(inputs.replica, &key, entry).clone();
+                entries.push((key, entry));
+            }
         }
 
         let readings = &mut self.readings;
@@ -218,7 +235,12 @@ impl Evaluator {
             at: cx.now.wall,
             region: inputs.params.region.clone(),
             fusion: (**inputs.fusion).clone(),
-            changes: changes.into_iter().flatten().filter(is_local).collect(),
+            changes: changes
+                .into_iter()
+                .flatten()
+                .filter(is_local)
+                .filter(|(key, entry)| !superseded.hides(key, entry))
+                .collect(),
             expired: readings.expired[evaluated..].iter().filter(|expired| is_local(expired)).cloned().collect(),
             gateways: self.presence.lost_gateways(),
             regions: self.presence.lost_regions(),
@@ -238,6 +260,7 @@ impl Evaluator {
         now: Now,
         inputs: &Inputs<'_>,
         mut evaluation: Looked,
+        finder: &Finder,
         incidents: &mut Incidents,
         facts: &mut Vec<Fact>,
     ) {
@@ -249,7 +272,7 @@ impl Evaluator {
         // Ticks are one interval apart: leave slack, so that the next tick does not just miss the deadline.
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
         self.presence.apply(&evaluation.rules, &mut evaluation.found);
-        let intake = Intake::new(inputs, &mut evaluation);
+        let intake = Intake::new(inputs, finder, &mut evaluation);
         let replayed = std::mem::take(&mut self.recent.replayed);
 
         if let Some(branch) = &mut self.branch {
@@ -308,6 +331,31 @@ fn merge(alarms: &mut Alarms, inputs: &Inputs<'_>, incidents: &Incidents, now: W
                 break;
             }
             alarms.merge_incident(writer, incident, now);
+        }
+    }
+}
+
+/// Notes the gateways of other regions whose `@node` is about to expire. Their readings may stay for longer, and nothing
+/// else says then that those belong to another region.
+fn note_departing(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Wall) {
+    let retain = inputs.params.retain;
+    alarms.departed.retain(|node, last| {
+        let is_back = inputs.entry(node, system::NODE).is_some_and(|entry| now < entry.stamp.wall() + retain / 2);
+        !is_back && now < *last + retain + DEPARTED_MARGIN
+    });
+    if !inputs.has_other_regions {
+        return;
+    }
+
+    // A running gateway renews its entries after two fifths of `retain`.
+    let overdue = inputs.replica.of_channel(system::NODE).filter(|(_, entry)| entry.stamp.wall() + retain / 2 <= now);
+    for (node, _) in overdue.filter(|(node, _)| inputs.cluster.is_remote(node)) {
+        let mut readings = inputs.replica.of_origin(node).filter(|(key, _)| !key.channel.is_system());
+        if alarms.departed.len() < DEPARTED_MAX
+            && readings.next().is_some()
+            && let Some(last) = inputs.replica.newest_of(node)
+        {
+            alarms.departed.insert(node.clone(), last.wall());
         }
     }
 }

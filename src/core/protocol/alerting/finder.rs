@@ -16,6 +16,7 @@ use crate::alarm::rule::Checked;
 use crate::alarm::state::Alarms;
 use crate::alerting::Inputs;
 use crate::alerting::live::Live;
+use crate::alerting::other_readers::Superseded;
 use crate::alerting::raised::Raised;
 use crate::alerting::upload::{LateReading, UPLOAD_GRACE, Uploads, came_late, is_late};
 use crate::id::{Channel, Index, NodeId};
@@ -39,7 +40,8 @@ pub(super) struct Finder {
     pub has_uncommitted_config: bool,
     pub live: Live,
     pub uploads: Uploads,
-    raised: Raised,
+    pub raised: Raised,
+    pub superseded: Superseded,
     /// The ended episodes that are to be listed now.
     pub ended: Vec<Episode>,
 }
@@ -94,6 +96,11 @@ impl Finder {
             }
         }
 
+        self.live.follow_readers(limits, replica, key, &[], self.uploads.arrival.is_some());
+        for episode in self.live.series.ended.drain(..) {
+            episode.merge_into(&mut self.ended);
+        }
+
         let newest = self.live.newest_time(replica, key, now.wall);
         for (_, reading) in readings.iter().filter(|(_, reading)| reading.check().is_ok()) {
             let reading = queued::as_state(Reading { time: reading.time.min(now.wall), ..reading.clone() });
@@ -126,6 +133,7 @@ impl Finder {
                     self.uploads.on_group_reading(replica, key, &reading, is_overtaken, now);
             }
             if is_queued {
+                self.uploads.downtime.report.dequeued = Some(now.wall);
                 self.uploads.queue.readings.push((key.clone(), reading));
                 continue;
             }
@@ -172,6 +180,11 @@ impl Finder {
 
         let Some(limits) = &self.limits else { return };
         let is_starting = now.mono < *self.first_tick.get_or_insert(now.mono) + UPLOAD_GRACE;
+        self.superseded.tick(now.mono, inputs);
+        self.live.follow_all_readers(limits, inputs, &self.superseded, self.uploads.arrival.is_some());
+        for episode in self.live.series.ended.drain(..) {
+            episode.merge_into(&mut self.ended);
+        }
         self.live.tick(limits, inputs, is_starting, now.wall);
 
         self.uploads.forget_late_members();

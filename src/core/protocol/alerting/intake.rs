@@ -3,18 +3,22 @@
 //! The evaluator still compares each sensor's newest reading with its limits. That shows pending alarms and current values,
 //! and raises the alarm of a gateway that is too old to list it, or cannot.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::alarm::SEEN_WITHIN;
 use crate::alarm::about::About;
 use crate::alarm::adoption::Report;
-use crate::alarm::episode::Episode;
+use crate::alarm::episode::{COPY_WITHIN, Episode};
 use crate::alarm::evaluation::{Finding, Verdict};
 use crate::alarm::rule::Checked;
 use crate::alarm::state::{Alarm, Alarms};
 use crate::alerting::Inputs;
 use crate::alerting::downtime::{began_with, has_lapsed};
 use crate::alerting::episode_list::EpisodeList;
+use crate::alerting::finder::Finder;
+use crate::alerting::other_readers::Uninterrupted;
 use crate::alerting::replay::Replayed;
 use crate::alerting::upload::UPLOAD_GRACE;
 use crate::id::NodeId;
@@ -23,9 +27,15 @@ use crate::time::Wall;
 use crate::vec_map::{VecMap, VecSet};
 use crate::work::Looked;
 
+/// A source does not mark the messages that have waited at its broker through an outage of up to this length.
+const UNMARKED_WAIT_MAX: Duration = Duration::from_secs(15);
+
 /// What the gateways list at one evaluation.
 pub(super) struct Intake<'a> {
     inputs: &'a Inputs<'a>,
+    /// This gateway's own finder, for what it remembers of alarms and queues.
+    finder: &'a Finder,
+    uninterrupted: OnceCell<Uninterrupted<'a>>,
     listed: Vec<(&'a NodeId, EpisodeList)>,
     /// All names of each device that several gateways read.
     aliases: BTreeMap<About, Vec<About>>,
@@ -33,7 +43,7 @@ pub(super) struct Intake<'a> {
 
 impl<'a> Intake<'a> {
     /// Reads the entries, and marks the findings that a sensor's own gateway is to confirm.
-    pub(super) fn new(inputs: &'a Inputs<'a>, evaluation: &mut Looked) -> Self {
+    pub(super) fn new(inputs: &'a Inputs<'a>, finder: &'a Finder, evaluation: &mut Looked) -> Self {
         let mut supports_episodes: BTreeMap<String, bool> = BTreeMap::new();
         let mut has_finder = |about: &About| {
             let Some((node, _)) = about.sensor.as_deref().and_then(|key| key.split_once(':')) else { return false };
@@ -55,7 +65,7 @@ impl<'a> Intake<'a> {
 
         let lists = inputs.replica.system_values::<EpisodeList>();
         let local = lists.filter(|(node, _)| inputs.info(node).is_some_and(|info| info.region == inputs.params.region));
-        Self { inputs, listed: local.collect(), aliases }
+        Self { inputs, finder, uninterrupted: OnceCell::new(), listed: local.collect(), aliases }
     }
 
     /// Before an evaluation is applied: lets the listed episodes say since when their conditions hold.
@@ -143,14 +153,19 @@ impl<'a> Intake<'a> {
         let ongoing: VecMap<_, _> = ongoing.map(|episode| ((&episode.rule, &episode.about), episode)).collect();
 
         for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit()) {
+            if let Some(names) = self.aliases.get(&alarm.about) {
+                let of_readers: Vec<&Episode> =
+                    names.iter().filter_map(|name| ongoing.get(&(&alarm.rule, name)).copied()).collect();
+                follow_readers(alarm, names, &of_readers, evaluation);
+                continue;
+            }
+
             let Some(episode) = ongoing.get(&(&alarm.rule, &alarm.about)) else { continue };
             if alarm.is_pending() {
                 if episode.valid.is_some() {
                     alarm.since = (episode.since + Duration::from_millis(episode.lag_ms)).min(now);
                 }
-            } else if !self.aliases.contains_key(&alarm.about)
-                && let Some(subject) = subject_of(alarm, evaluation)
-            {
+            } else if let Some(subject) = subject_of(alarm, evaluation) {
                 // The episode may have come before its readings. The value is not missing then.
                 let has_expired = episode.valid.is_some_and(|valid| valid <= now);
                 if !has_expired && !has_evidence_since(evaluation.found.get(&subject), episode.since) {
@@ -174,12 +189,53 @@ impl<'a> Intake<'a> {
                 match episode.start {
                     // The record of its end follows, and is adopted as a whole.
                     Some(start) if start == *id && ended.contains(id) => {}
-                    Some(start) if start == *id => alarms.adopt_start(&report, now),
                     Some(start) if start <= adopted => alarms.adopt_end(&report, now),
+                    _ if self.is_covered(node, &report, alarms) => {}
+                    Some(start) if start == *id => alarms.adopt_start(&report, now),
                     _ => alarms.adopt_whole(&report, |alarm, at| self.is_silenced(alarm, at), now),
                 }
             }
         }
+    }
+
+    /// Whether an episode that `node` lists says nothing new, since another reader has had the same readings (W16).
+    fn is_covered(&self, node: &NodeId, report: &Report<'_>, alarms: &Alarms) -> bool {
+        let episode = &report.episode;
+        let raised = &self.finder.raised;
+        if episode.about.group.is_some() {
+            // A gateway that has just returned does not know which alarms there were meanwhile.
+            return !episode.peak.is_undated() && raised.has_stood_for(episode, &[&episode.about], alarms);
+        }
+
+        let others: Vec<&About> = report.aliases.iter().filter(|name| **name != episode.about).collect();
+        if others.is_empty() {
+            return false;
+        }
+
+        let is_start = episode.start == report.id && episode.resolved.is_none();
+        if is_start && episode.about.sensor_key().is_some_and(|key| self.finder.superseded.contains(&key)) {
+            return true;
+        }
+        if let Some(from) = episode.earliest {
+            let uninterrupted = self.uninterrupted.get_or_init(|| Uninterrupted::new(self.inputs));
+            let mut keys = others.iter().filter_map(|name| name.sensor_key()).filter(|key| key.origin != *node);
+            let region = &self.inputs.params.region;
+            if keys.any(|key| {
+                report.rule.watches_sensor(region, &key, self.inputs.fusion) && uninterrupted.has_read(&key, from)
+            }) {
+                return true;
+            }
+        }
+
+        // What has ended just after a start may have waited at a broker since the gateway stopped.
+        let mut episode = episode.clone();
+        if episode.start.is_none()
+            && let Some(started) = self.inputs.info(node).map(|info| info.start.wall())
+            && (started - SEEN_WITHIN..started + SEEN_WITHIN).contains(&episode.since)
+        {
+            episode.since = started - UNMARKED_WAIT_MAX;
+        }
+        raised.has_stood_for(&episode, &others, alarms)
     }
 
     /// Adopts what a new evaluator has found in recent readings, and what the gateways list.
@@ -209,6 +265,38 @@ impl<'a> Intake<'a> {
         self.inputs.roster.is_region_closed(region)
             || self.inputs.rule_set.silences.iter().any(|silence| silence.applies(alarm, region, at))
     }
+}
+
+/// Lets the `episodes` of a sensor's several readers correct its alarm. No reader is sure to have had all readings.
+fn follow_readers(alarm: &mut Alarm, names: &[About], episodes: &[&Episode], evaluation: &mut Looked) {
+    let now = evaluation.at;
+    let Some((index, _)) = subject_of(alarm, evaluation) else { return };
+    let Some(subject) = names.iter().map(|name| (index, name.clone())).find(|key| evaluation.found.contains_key(key))
+    else {
+        return;
+    };
+    let Some(finding) = evaluation.found.get_mut(&subject) else { return };
+
+    if alarm.is_firing() {
+        // The reader that has had the value before can tell a delayed copy of it, and ends its episode if it is none.
+        let may_be_copy = |time: Wall| {
+            episodes.iter().any(|episode| episode.previous.is_some_and(|(previous, _)| time < previous + COPY_WITHIN))
+        };
+        if finding.verdict == Verdict::Right && finding.evidence.is_some_and(may_be_copy) {
+            finding.verdict = Verdict::Unknown;
+        }
+        return;
+    }
+
+    let arrival = |episode: &Episode| episode.since + Duration::from_millis(episode.lag_ms);
+    let open = episodes.iter().filter(|episode| episode.valid.is_some());
+    for episode in open.clone() {
+        if episode.previous_good().is_some_and(|(time, _)| alarm.since < time) {
+            alarm.since = arrival(episode).min(now);
+        }
+    }
+    // If the reader that had the start is dead or has restarted, none fires in time.
+    finding.has_finder &= open.into_iter().any(|episode| arrival(episode) <= alarm.since + SEEN_WITHIN);
 }
 
 /// The key of an alarm's finding. `None` if its rule is gone.

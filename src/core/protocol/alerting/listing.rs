@@ -103,7 +103,7 @@ impl Listing {
             if has_fired && room.take(&(u64::MAX, &*episode)) {
                 let id = next_id();
                 episode.start = Some(id);
-                self.log.insert(id, Episode { valid: None, ..episode.clone() });
+                self.log.insert(id, Episode { valid: None, previous: None, ..episode.clone() });
             }
         }
     }

@@ -2,14 +2,19 @@
 //!
 //! Its episodes are about the present. They fire when their delay has passed, and end with an all-clear. Readings that
 //! a newer one has overtaken are left to `upload`.
+//!
+//! If other gateways read the same device, their readings continue and end its episodes too. They begin none (W16).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::about::About;
-use crate::alarm::episode::{Episode, Limits, Series};
+use crate::alarm::episode::{Episode, Limits, OtherReading, Series};
 use crate::alarm::queued;
 use crate::alerting::Inputs;
+use crate::alerting::episode_list::EpisodeList;
+use crate::alerting::other_readers::{self, Readers, Superseded};
+use crate::alerting::upload::is_late;
 use crate::id::Channel;
 use crate::reading::Reading;
 use crate::replica::Replica;
@@ -25,6 +30,10 @@ pub(super) struct Live {
     pub series: Series,
     /// The time of the newest reading of each watched sensor.
     newest: BTreeMap<Channel, Wall>,
+    /// The time and the value of the last reading of each watched sensor that other gateways may read too.
+    previous: BTreeMap<Channel, (Wall, f64)>,
+    /// The channels with which they read the sensors that have open episodes.
+    others: BTreeMap<Key, Vec<Key>>,
     /// When this gateway started.
     started: Wall,
     /// Whether episodes from before this start are missing: they did not fit on the disk, or the disk is new.
@@ -44,7 +53,116 @@ impl Live {
     ) -> impl Iterator<Item = Episode> {
         self.series.check_sensor(limits, key, reading, now);
         self.newest.insert(key.channel.clone(), reading.time);
+        if reading.device.is_some() {
+            self.note_previous(key, reading);
+        }
         self.series.ended.drain(..)
+    }
+
+    /// Gives the episodes that begin with a reading the one before it, and remembers this one for the next.
+    fn note_previous(&mut self, key: &Key, reading: &Reading) {
+        let previous = match reading.value {
+            Some(value) if queued::is_live(reading) => self.previous.insert(key.channel.clone(), (reading.time, value)),
+            _ => self.previous.remove(&key.channel),
+        };
+
+        if self.series.has_changed && previous.is_some_and(|(time, _)| time < reading.time) {
+            let begun = self.series.open.values_mut().filter(|episode| episode.since == reading.time);
+            for episode in begun.filter(|episode| episode.about.sensor_key().as_ref() == Some(key)) {
+                episode.previous = previous;
+            }
+        }
+    }
+
+    /// Finds the other readers of the sensors that have open episodes, and applies what they have read.
+    pub(super) fn follow_all_readers(
+        &mut self,
+        limits: &Limits,
+        inputs: &Inputs<'_>,
+        superseded: &Superseded,
+        is_uploading: bool,
+    ) {
+        let keys: VecSet<Key> = self.series.open.values().filter_map(|episode| episode.about.sensor_key()).collect();
+        let own: Vec<_> =
+            keys.iter().filter_map(|key| Some((key, other_readers::newest(inputs.replica, key)?))).collect();
+        let readers = Readers::of(inputs, own.iter().filter_map(|(_, reading)| reading.device.clone()));
+
+        self.others.clear();
+        let mut lists = BTreeMap::new();
+        for (key, reading) in own {
+            let others: Vec<&Key> = readers.others(&key.origin, &reading).collect();
+            if others.is_empty() {
+                continue;
+            }
+            if superseded.contains(key) {
+                self.undo_queue(key, &reading);
+            }
+
+            let mut ongoing = Vec::new();
+            for other in &others {
+                let list =
+                    lists.entry(&other.origin).or_insert_with(|| inputs.replica.system::<EpisodeList>(&other.origin));
+                let about = About::of_sensor(other);
+                ongoing.extend(
+                    list.iter().flat_map(|list| &list.ongoing).filter(|episode| episode.about == about).cloned(),
+                );
+            }
+            self.others.insert(key.clone(), others.into_iter().cloned().collect());
+            self.follow_readers(limits, inputs.replica, key, &ongoing, is_uploading);
+        }
+    }
+
+    /// Applies the newest readings of a sensor's other readers, and the good ones before their `ongoing` episodes.
+    pub(super) fn follow_readers(
+        &mut self,
+        limits: &Limits,
+        replica: &Replica,
+        key: &Key,
+        ongoing: &[Episode],
+        is_uploading: bool,
+    ) {
+        let Some(others) = self.others.get(key).cloned() else { return };
+        let mut readings: Vec<_> = others.iter().flat_map(|other| readings_of(replica, other, ongoing)).collect();
+        readings.sort_by_key(|other| other.reading.time);
+        let Some(newest) = readings.last().map(|other| other.reading.time) else { return };
+
+        // After a downtime or a late reading, the other readers' values in between are unknown here. The evaluator has
+        // had them, so such an episode is left to it, once its upload is complete.
+        let about = About::of_sensor(key);
+        let started = self.started;
+        let has_gap = |episode: &Episode| {
+            let is_old = episode.until < started
+                || is_late(episode.until, episode.until + Duration::from_millis(episode.lag_ms));
+            episode.about == about && episode.start.is_none() && episode.until < newest && is_old
+        };
+        if self.series.open.values().any(has_gap) {
+            if is_uploading {
+                return;
+            }
+            self.series.give_up(has_gap);
+            self.previous.remove(&key.channel);
+        }
+
+        for other in readings {
+            self.series.check_other_reader(limits, key, &other);
+            if let Some(previous) = self.previous.get_mut(&key.channel).filter(|(time, _)| *time < other.reading.time)
+                && let Some(value) = other.reading.value
+            {
+                *previous = (other.reading.time, value);
+            }
+        }
+    }
+
+    /// Takes a superseded queue, whose `last` reading is the sensor's newest, out of its episodes.
+    fn undo_queue(&mut self, key: &Key, last: &Reading) {
+        let about = About::of_sensor(key);
+        let from = queued::earliest(last).unwrap_or(last.time);
+        self.series.give_up(|episode| episode.about == about && (episode.start.is_none() || from < episode.since));
+
+        // The other readers' values since its start then count, although they are older than the queue's arrival.
+        for episode in self.series.open.values_mut().filter(|episode| episode.about == about) {
+            episode.until = episode.since;
+        }
     }
 
     /// The time of a sensor's newest reading so far.
@@ -87,6 +205,7 @@ impl Live {
 
         if self.newest.len() > inputs.replica.count_of(inputs.me()) {
             self.newest.clear();
+            self.previous.clear();
         }
     }
 
@@ -144,6 +263,24 @@ impl Live {
             episode.until = episode.until.min(now.wall);
         }
     }
+}
+
+/// The newest reading of another reader, and the good ones before its `ongoing` episodes, as far as their times are true.
+fn readings_of<'a>(replica: &Replica, key: &'a Key, ongoing: &[Episode]) -> Vec<OtherReading<'a>> {
+    let Some(entry) = replica.get(key) else { return Vec::new() };
+    let Some(newest) = entry.value.reading().map(queued::as_state).filter(queued::is_live) else { return Vec::new() };
+
+    let mut readings = Vec::new();
+    for episode in ongoing.iter().filter(|episode| episode.about.sensor_key().as_ref() == Some(key)) {
+        if let Some((time, value)) = episode.previous_good() {
+            let reading = Reading { time, value: Some(value), ..newest.clone() };
+            readings.push(OtherReading { key, reading, lag_ms: 0, beyond_since: Some(episode.since) });
+        }
+    }
+
+    let lag_ms = entry.stamp.wall().millis_after(newest.time).max(0).unsigned_abs();
+    readings.push(OtherReading { key, reading: newest, lag_ms, beyond_since: None });
+    readings
 }
 
 fn published_time(replica: &Replica, key: &Key) -> Option<Wall> {

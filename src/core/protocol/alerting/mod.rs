@@ -1,4 +1,4 @@
-//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W15).
+//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W16).
 //!
 //! It reads [`Inputs`] and returns [`Fact`]s. The rules and the states of an alarm are in `crate::alarm`.
 //!
@@ -42,7 +42,8 @@
 //! - [`members`]: the other sensors of the groups that an upload is about.
 //! - [`downtime`]: what the upload after a restart says about the pending alarms of groups.
 //! - [`queue`]: what the readings that a broker has queued say about the past.
-//! - [`raised`]: the alarms that an upload must not raise again.
+//! - [`other_readers`]: what other gateways have read of the same devices.
+//! - [`raised`]: the alarms that an upload or another reader must not raise again.
 //! - [`listing`]: publishes the episodes as an [`episode_list`].
 //!
 //! On the evaluator:
@@ -71,6 +72,7 @@ mod upload;
 mod members;
 mod downtime;
 mod queue;
+mod other_readers;
 mod raised;
 mod listing;
 mod episode_list;
@@ -153,7 +155,7 @@ impl Alerting {
         self.list_episodes(cx.now, inputs, false);
         self.evaluator.recent.follow(self.finder.limits.as_ref());
         self.incidents.tick(cx.now, inputs, &mut self.facts);
-        self.evaluator.tick(cx, inputs, &self.incidents, &mut self.facts);
+        self.evaluator.tick(cx, inputs, &self.finder.superseded, &self.incidents, &mut self.facts);
         self.dispatch(cx, inputs);
     }
 
@@ -173,7 +175,7 @@ impl Alerting {
 
     /// The rules were evaluated.
     pub(crate) fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: Looked) {
-        self.evaluator.on_evaluated(cx.now, inputs, evaluation, &mut self.incidents, &mut self.facts);
+        self.evaluator.on_evaluated(cx.now, inputs, evaluation, &self.finder, &mut self.incidents, &mut self.facts);
         if inputs.leadership == Leadership::None {
             self.incidents.tick(cx.now, inputs, &mut self.facts);
             self.dispatch(cx, inputs);
@@ -240,6 +242,7 @@ impl Alerting {
     pub(crate) fn on_changed(&mut self, now: Mono, key: &Key, entry: &Entry) {
         if !key.channel.is_system() {
             self.evaluator.on_reading(now, key, entry);
+            self.finder.superseded.on_reading(now, key, entry);
         } else if key.channel.as_str() == system::ALARMS {
             self.finder.has_uncommitted_config = true;
         }

@@ -84,6 +84,9 @@ pub(super) struct Presence {
 enum Timer {
     /// A problem that is no failed poll.
     Problem(NodeId, u32),
+    /// When a gateway last had a problem, and since when its problems have been watched in this run of it.
+    LastHad(NodeId, ProblemId),
+    Watched(NodeId, Wall),
     Missing(NodeId),
     Unheard(NodeId),
     Healthy(NodeId, Wall),
@@ -481,14 +484,39 @@ impl Survey<'_> {
 
         let has_restarted = alarm_since.is_some_and(|since| since < info.start.wall());
         let delay = if has_restarted { HEALTHY_AFTER_RESTART } else { HEALTHY_AFTER };
-        let finding = if !problems.is_empty() {
+        let mut finding = if !problems.is_empty() {
             self.unhealthy(node, problems)
         } else if !is_failing && self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), delay) {
             Finding::new(Verdict::Right, Observation::default())
         } else {
             Finding::new(Verdict::Between, Observation::default())
         };
+
+        let recent = self.recent_problems(node, finding.problems.keys().copied(), delay);
+        if self.has_lasted(Timer::Watched(node.clone(), info.start.wall()), delay) {
+            finding.recent_problems = Some(recent);
+        }
         self.result.health.insert(node.clone(), finding);
+    }
+
+    /// The problems that a gateway has at `present`, or has had within `delay`.
+    fn recent_problems(
+        &mut self,
+        node: &NodeId,
+        present: impl Iterator<Item = ProblemId>,
+        delay: Duration,
+    ) -> Vec<ProblemId> {
+        let now = self.now.mono;
+        let first = Timer::LastHad(node.clone(), ProblemId { key: None, text_hash: 0 });
+        let earlier = self.timers.range(first..).map_while(|(timer, time)| match timer {
+            Timer::LastHad(of, id) if of == node => Some((*id, *time)),
+            _ => None,
+        });
+
+        let mut recent: BTreeMap<ProblemId, Mono> = earlier.filter(|(_, time)| now < *time + delay).collect();
+        recent.extend(present.map(|id| (id, now)));
+        self.result.timers.extend(recent.iter().map(|(id, time)| (Timer::LastHad(node.clone(), *id), *time)));
+        recent.into_keys().collect()
     }
 
     /// The finding about a gateway with these problems, each with its key unless a released version reports it.

@@ -10,6 +10,7 @@ use crate::alarm::queued;
 use crate::alarm::state::Alarms;
 use crate::alerting::Inputs;
 use crate::alerting::members::{self, Members};
+use crate::alerting::other_readers;
 use crate::reading::Reading;
 use crate::state::entry::Key;
 use crate::time::Wall;
@@ -28,6 +29,9 @@ impl Queue {
     /// Evaluates a complete upload. Returns the alarms that it has interrupted, each until its next possible start.
     pub(super) fn evaluate(&mut self, limits: &Limits, members: &Members, inputs: Option<&Inputs<'_>>) -> Vec<Episode> {
         let mut readings = std::mem::take(&mut self.readings);
+        if let Some(inputs) = inputs {
+            other_readers::drop_superseded(&mut readings, limits, inputs);
+        }
         readings.sort_by_key(|(_, reading)| reading.time);
         let from = readings.iter().filter_map(|(_, reading)| queued::earliest(reading)).min();
         let (Some(from), Some((_, last))) = (from, readings.last()) else { return Vec::new() };

@@ -8,6 +8,7 @@ use crate::alarm::episode::{Episode, Limits, Series};
 use crate::alarm::queued;
 use crate::alarm::state::Alarms;
 use crate::alerting::Inputs;
+use crate::alerting::other_readers::Superseded;
 use crate::fusion::groups::Groups;
 use crate::id::{Channel, NodeId};
 use crate::reading::Reading;
@@ -77,20 +78,22 @@ impl Recent {
     }
 
     /// Replays the readings, unless that is done for this table.
-    pub(super) fn replay_once(&mut self, now: Now, inputs: &Inputs<'_>, alarms: &Alarms) {
+    pub(super) fn replay_once(&mut self, now: Now, inputs: &Inputs<'_>, superseded: &Superseded, alarms: &Alarms) {
         if !self.is_replayed {
             self.is_replayed = true;
-            self.replayed = self.replay(now, inputs, alarms);
+            self.replayed = self.replay(now, inputs, superseded, alarms);
         }
     }
 
     /// The episodes of groups since the document with these alarms.
-    fn replay(&self, now: Now, inputs: &Inputs<'_>, alarms: &Alarms) -> Replayed {
+    fn replay(&self, now: Now, inputs: &Inputs<'_>, superseded: &Superseded, alarms: &Alarms) -> Replayed {
         let (Some(limits), Some(taken_at)) = (&self.limits, inputs.taken_at) else { return Replayed::default() };
 
         let decoded = |key: Key, value: &Value| {
             let is_watched = !inputs.cluster.is_remote(&key.origin) && limits.watch(&key, true);
-            Some((key, queued::as_state(is_watched.then(|| value.reading())??)))
+            let reading = queued::as_state(is_watched.then(|| value.reading())??);
+            let is_superseded = reading.queued_s.is_some() && superseded.contains(&key);
+            (!is_superseded).then_some((key, reading))
         };
         let recent: Vec<_> = self.readings.iter().filter_map(|(_, key, value)| decoded(key.clone(), value)).collect();
         // Each sensor begins with the oldest reading that is known of it.

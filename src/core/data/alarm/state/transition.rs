@@ -37,7 +37,9 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
     alarm.new_fault = finding.failed_member.and(Some(fault_since));
 
     if was_firing && finding.may_be_outdated && finding.verdict == Verdict::Right && alarm.sight.value.is_some() {
-        alarm.sight.mark_outdated(Some("a good value has waited at the broker, and may be too old"));
+        alarm
+            .sight
+            .mark_outdated(Some("a good value is from a broker's queue or a bridge's cache, and may be too old"));
     }
 
     let verdict = trusted_verdict(alarm, rule, &finding, fault_since, now);
@@ -77,6 +79,9 @@ pub(super) fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wal
             }
             alarm.sight = finding.sight;
             alarm.note_problems(rule, finding.problems, fault_since, now);
+            if let Some(recent) = &finding.recent_problems {
+                alarm.retain_problems(recent);
+            }
             alarm.evidence = alarm.evidence.max(finding.evidence).min(Some(now));
 
             // The condition has recurred, so the alarm stands for an excursion from now on.

@@ -132,12 +132,16 @@ fn uploads_of_a_flapping_value_are_sent_later_as_one_message() {
 }
 
 #[test]
-fn an_alarm_escalates_only_after_it_was_sent() {
+fn a_held_alarm_reaches_its_first_receivers_before_it_escalates() {
     let rule = Rule { escalate: vec!["boss".into()], escalate_after_ms: Some(60_000), ..warm() };
     let mut fleet = Fleet::with(SINGLE, rule, |params| params.alarms.sends.extend(["boss".to_owned()]));
-    play(&mut fleet, "gw-1", &[5.1, 4.9].repeat(5), 10);
-    assert_eq!(play(&mut fleet, "gw-1", &[5.1; 8], 10), []);
-    assert_eq!(play(&mut fleet, "gw-1", &[9.0; 8], 10), [Over, Ringing, Ringing]);
+    play(&mut fleet, "gw-1", &[5.1, 4.9].repeat(4), 10);
+    assert_eq!(play(&mut fleet, "gw-1", &[5.1, 4.9].repeat(2), 25), []);
+
+    fleet.put("gw-1", 5.1);
+    fleet.world.pass(SECONDS(20));
+    let sent: Vec<_> = fleet.world.told.iter().map(|(_, message)| (message.to.as_str(), message.alarm.state)).collect();
+    assert_eq!(sent, [("duty", Over), ("duty", Ringing), ("boss", Ringing)]);
 }
 
 #[test]

@@ -168,3 +168,47 @@ fn a_clock_that_jumps_does_not_prolong_the_grace() {
         assert_eq!(fleet.states(60).last(), Some(&State::Ringing), "{node}");
     }
 }
+
+#[test]
+fn an_error_code_that_the_diagnosis_has_marked_is_a_failed_reading() {
+    for rule in [warm(), warm_room(), Rule { above: None, below: Some(-30.0), ..warm() }] {
+        let code = if rule.above.is_some() { 85.0 } else { -127.0 };
+        let mut fleet = cold(rule.clone());
+        let put = |fleet: &mut Fleet, quality, note: Option<&str>| {
+            let reading = Reading { value: Some(code), quality, note: note.map(Into::into), ..failed(fleet, Some(60)) };
+            fleet.put_reading("gw-1", "temp", reading);
+        };
+
+        put(&mut fleet, Quality::Uncertain, Some("range: nothing was measured"));
+        assert_eq!(fleet.states(70), [], "{rule:?}");
+        put(&mut fleet, Quality::Good, None);
+        assert_eq!(fleet.states(3), [State::Ringing], "a true value rings at once: {rule:?}");
+    }
+}
+
+#[test]
+fn a_failed_report_without_a_retry_leaves_the_grace_that_began_with_the_first() {
+    for rule in [warm(), warm_room()] {
+        let mut fleet = cold(rule);
+        fail(&mut fleet, Some(300));
+        assert_eq!(fleet.states(10), []);
+        fail(&mut fleet, None);
+        assert_eq!(fleet.states(32), []);
+        assert_eq!(fleet.states(6), [State::Ringing]);
+    }
+}
+
+#[test]
+fn a_problem_that_returns_beside_another_is_sent_again_after_a_minute_without_it() {
+    let both = ["its disk is full", "source broker fails"];
+    let mut fleet = cold(gateways(When::Unhealthy));
+    report(&mut fleet, &both);
+    assert_eq!(fleet.states(70), [State::Ringing]);
+
+    for (seconds, messages) in [(40, 0), (70, 1)] {
+        report(&mut fleet, &both[..1]);
+        assert_eq!(fleet.states(seconds), []);
+        report(&mut fleet, &both);
+        assert_eq!(fleet.states(55).len(), messages, "after {seconds} s");
+    }
+}

@@ -305,3 +305,24 @@ fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hour
     fleet.world.told.retain(|(_, notification)| !notification.unconfirmed);
     assert_eq!(fleet.states(0), [State::Ringing]);
 }
+
+#[test]
+fn the_readings_of_a_sites_dead_observer_raise_no_alarm_in_the_hub() {
+    let mut fleet = Fleet::new(SITES, silent(10));
+    fleet.world.start_in("shop-2", "shop", &fleet.voters, 9);
+    fleet.states(15);
+
+    // Its `@node` expires some time before this reading.
+    fleet.put("shop-2", 1.0);
+    fleet.world.pass(Duration::from_millis(500));
+    fleet.world.kill("shop-2");
+    let has_expired = |world: &World| world.nodes["gw-1"].replica().member(&name("shop-2")).is_none();
+    fleet.world.run_until(RETAIN, has_expired);
+    fleet.restart("gw-1");
+    fleet.world.pass(RETAIN);
+
+    let about_observer =
+        fleet.world.told.iter().filter(|(_, message)| message.alarm.about.sensor.as_deref() == Some("shop-2:temp"));
+    let regions: BTreeSet<_> = about_observer.map(|(_, message)| message.region.clone()).collect();
+    assert_eq!(regions, [Some(region("shop"))].into());
+}
