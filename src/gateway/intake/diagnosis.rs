@@ -144,8 +144,9 @@ impl Diagnoser {
                 continue;
             };
 
-            // Alarms use a value that is uncertain only because it was queued, so it must not be an impossible one.
-            let is_queued = reading.quality == Quality::Uncertain && reading.queued_s.is_some();
+            // Alarms use a value that is uncertain only because it was queued or cached, so it must not be an impossible one.
+            let is_queued =
+                reading.quality == Quality::Uncertain && (reading.queued_s.is_some() || reading.may_be_cached());
             if !reading.quality.is_good() && !is_queued {
                 continue;
             }

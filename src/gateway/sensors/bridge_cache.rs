@@ -1,6 +1,7 @@
 //! Tells the reports of Zigbee devices from the cache of zigbee2mqtt, which sends each device's last state when it starts.
 //!
-//! The cache is no copy of the last message: it lacks `linkquality`, and may have nulls. So values are compared.
+//! The cache is no copy of the last message: it lacks `linkquality`, and may have nulls. So values are compared. After a
+//! crash it is up to five minutes older than that message, so a changed value may be from the cache too.
 //!
 //! Invariant: a value that may be from the cache never becomes a good reading with a new time.
 
@@ -13,6 +14,7 @@ use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::Origin;
 use crate::sensors::feed::Feed;
 use crate::sensors::tracker::CHANNELS_MAX;
+use sensorctl_core::reading::note::CACHED;
 use sensorctl_core::time::Wall;
 
 /// For how long after its start a bridge may be sending its cache.
@@ -50,9 +52,25 @@ pub(super) fn without_nulls(mut message: Value) -> Value {
     message
 }
 
-/// Takes the known values out of a message that may be from the cache: the first after a start, or one of an offline
-/// device. Returns whether the message shows that its device is alive.
-pub(super) fn drop_repeats(message: &mut Decoded, is_after_start: bool, is_offline: bool, feed: &Feed) -> bool {
+/// Why a message may be from the cache.
+#[derive(Clone, Copy)]
+pub(super) struct Doubt {
+    /// It is its device's first since the bridge has started.
+    pub is_after_start: bool,
+    pub is_offline: bool,
+    /// It has a `linkquality`, so the bridge has heard the device since its start.
+    pub is_heard: bool,
+}
+
+/// Whether a message has the link quality of a radio transmission.
+pub(super) fn has_link_quality(message: &Value) -> bool {
+    message.get("linkquality").is_some_and(Value::is_number)
+}
+
+/// Takes the known values out of a message that may be from the cache, and marks the doubtful ones. Returns whether the
+/// message shows that its device is alive.
+pub(super) fn drop_repeats(message: &mut Decoded, doubt: Doubt, feed: &Feed) -> bool {
+    let Doubt { is_after_start, is_offline, is_heard } = doubt;
     if message.has_time {
         let is_recent = message.values.first().is_some_and(|value| feed.now() < value.reading.time + SENDING);
         // A value keeps its own time, but must not take the place of an offline device's bad reading.
@@ -73,7 +91,7 @@ pub(super) fn drop_repeats(message: &mut Decoded, is_after_start: bool, is_offli
     message.skip("its bridge repeats it from its cache", |value| {
         held(value).is_some() && held(value) == value.reading.value
     });
-    let unknown = message.values.iter_mut().filter(|value| held(value).is_none());
-    mark_uncertain(unknown, "its bridge may have it from its cache");
-    has_changed
+    let doubtful = message.values.iter_mut().filter(|value| !is_heard || held(value).is_none());
+    mark_uncertain(doubtful, CACHED);
+    has_changed && is_heard
 }

@@ -1,6 +1,6 @@
 //! The interface through which a source sends readings, reports failures and exposes its status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -65,6 +65,8 @@ struct State {
     /// What was left out of the input: why, and how often.
     skipped: BTreeMap<String, (String, u64)>,
     last: Option<Mono>,
+    /// The channels whose last reading has failed, and has named the time of the next.
+    failed: BTreeSet<Channel>,
 }
 
 impl Feed {
@@ -179,13 +181,21 @@ impl Feed {
         let _ = self.out.send(Sensed { at, readings, question }).await;
     }
 
-    /// Applies the source-wide settings to the readings.
+    /// Applies the source-wide settings to the readings. Of several failed ones in a row, only the first says when the
+    /// next is due, since alarms wait for one retry.
     fn complete(&self, readings: &mut Readings) {
-        for (_, reading) in readings {
+        let failed = &mut self.state.lock().expect("the lock is not poisoned").failed;
+        for (channel, reading) in readings {
             self.defaults.apply(reading);
             reading.interval_s = self.interval.map_or(reading.interval_s, stated_interval);
-            if reading.usable_value().is_none() {
-                reading.retry_s = self.retry_s.or(reading.retry_s);
+            if reading.usable_value().is_some() && !reading.may_be_error_code() {
+                failed.remove(channel);
+                continue;
+            }
+
+            reading.retry_s = self.retry_s.or(reading.retry_s);
+            if reading.retry_s.is_some() && !failed.insert(channel.clone()) {
+                reading.retry_s = None;
             }
         }
     }

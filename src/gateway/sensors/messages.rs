@@ -177,6 +177,8 @@ impl Messages {
         let is_offline = origin.bridge.is_some() && self.presence.is_offline(&origin.device);
         let is_after_start = !message.is_retained && self.cache.is_first_since_start(&origin, now);
         let may_be_cached = is_after_start || is_offline;
+        let is_heard = parsed.as_ref().is_ok_and(bridge_cache::has_link_quality);
+        let doubt = bridge_cache::Doubt { is_after_start, is_offline, is_heard };
         let parsed = if may_be_cached { parsed.map(bridge_cache::without_nulls) } else { parsed };
         let mut decoded = match parsed {
             Ok(json) if self.picks.is_empty() => payload::measurements(&origin, &json, now, feed),
@@ -200,8 +202,7 @@ impl Messages {
             return self.presence.on_retained(decoded);
         }
 
-        let is_sign_of_life =
-            !may_be_cached || bridge_cache::drop_repeats(&mut decoded, is_after_start, is_offline, feed);
+        let is_sign_of_life = !may_be_cached || bridge_cache::drop_repeats(&mut decoded, doubt, feed);
         if self.has_returning_ids(&origin) {
             mark_uncertain(
                 &mut decoded.values,

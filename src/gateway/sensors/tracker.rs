@@ -5,7 +5,7 @@
 //! | has a known sensor | it keeps its channel |
 //! | has a new sensor whose name is taken, or one whose position in a list has changed | its channel gets a digest: see `naming` |
 //! | copies a sensor that has another channel | it is skipped |
-//! | has no number for a sensor, or lacks one that the device always lists | that sensor is bad, once |
+//! | has no number for a sensor, or lacks one that the device always lists | that sensor is bad; once more if alarms wait for that message |
 //!
 //! Invariant: two sensors never get the same channel, unless the user has named it.
 
@@ -303,16 +303,18 @@ impl Tracker {
         // The device's other sensors get a bad reading if this message shows that they are gone.
         let given: VecSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         for (channel, known) in &mut self.known {
-            if known.device != message.device || known.is_bad || given.contains(channel) {
+            let is_reported = known.is_bad && !known.awaits_retry;
+            if known.device != message.device || is_reported || given.contains(channel) {
                 continue;
             }
 
             let is_same_kind = known.came_with == Some(unlisted) && message.refused.is_empty();
+            let was_listed = known.is_listed || (known.awaits_retry && known.came_with.is_some());
             let why = if known.is_below(&message.empty) {
                 "the device sends no number for it"
             } else if known.is_below(&message.lists) || known.is_position_in(&message.named_lists) {
                 "its list has changed, so its position no longer tells which sensor it is"
-            } else if known.is_listed && (has_listed || is_same_kind) {
+            } else if was_listed && (has_listed || is_same_kind) {
                 // Otherwise each restart would restore a channel that the user has removed.
                 known.is_listed = false;
                 self.is_changed = true;
@@ -381,7 +383,7 @@ impl Tracker {
             reading.unit.clone_from(&known.unit);
         }
         known.keep_valve_quantity(&mut reading);
-        if reading.value.is_none() && !message.is_offline {
+        if (reading.value.is_none() || reading.may_be_error_code()) && !message.is_offline {
             let stated = reading.interval_s.map(|seconds| Duration::from_secs(seconds.into()));
             reading.retry_s = known.retry_s(interval.or(stated), now);
         }

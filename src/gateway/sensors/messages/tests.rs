@@ -104,6 +104,22 @@ async fn a_failed_report_says_when_the_next_is_due_and_an_offline_device_does_no
 }
 
 #[tokio::test]
+async fn only_the_first_failed_report_awaits_the_next() {
+    let probes = |second: &str| format!(r#"{{"DS18B20-1":{{"Id":"A","Temperature":5}}{second}}}"#);
+    let showing = |value: &str| probes(&format!(r#","DS18B20-2":{{"Id":"B","Temperature":{value}}}"#));
+    for failed in [showing("null"), showing("85"), showing("-127"), probes("")] {
+        let mut reader = Reader::new();
+        for _ in 0..2 {
+            for (message, retry_s) in [(&showing("4"), None), (&failed, Some(300)), (&failed, None)] {
+                let readings = reader.readings("tele/h/SENSOR", message).await;
+                let second = readings.iter().find(|(channel, _)| channel.as_str() == "h/ds18b20-b/temperature");
+                assert_eq!(second.map(|(_, reading)| reading.retry_s), Some(retry_s), "{message}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
 async fn without_a_stated_interval_the_next_report_is_due_after_the_last_pause() {
     let Reader { feed, mut sensed, .. } = Reader::new();
     for (second, value, retry_s) in [(1000, "4", None), (1060, "\"nan\"", Some(60))] {
@@ -148,14 +164,17 @@ async fn the_cache_of_a_bridge_gives_no_new_good_reading() {
 }
 
 #[tokio::test]
-async fn after_the_start_of_a_bridge_only_changed_values_of_a_first_message_count() {
+async fn after_the_start_of_a_bridge_a_changed_value_is_good_only_with_a_link_quality() {
     let (freezer, sink, bridge) = ("zigbee2mqtt/freezer", "zigbee2mqtt/sink", "zigbee2mqtt/bridge/state");
     let steps = [
         (freezer, r#"{"linkquality":9,"t":-19}"#, "freezer/linkquality 9, freezer/t -19"),
         (sink, r#"{"battery":90,"water_leak":false}"#, "sink/battery 90%, sink/water_leak 0"),
         (bridge, "online", ""),
         (freezer, r#"{"t":-19}"#, ""),
-        (sink, r#"{"battery":90,"water_leak":true}"#, "sink/water_leak 1"),
+        (sink, r#"{"battery":90,"water_leak":true}"#, "sink/water_leak uncertain"),
+        (bridge, "online", ""),
+        (sink, r#"{"battery":90,"linkquality":null,"water_leak":false}"#, "sink/water_leak uncertain"),
+        (freezer, r#"{"linkquality":8,"t":-19}"#, "freezer/linkquality 8"),
         (bridge, "online", ""),
         (freezer, r#"{"linkquality":null,"t":-19}"#, ""),
         (freezer, r#"{"linkquality":9,"t":-19}"#, "freezer/linkquality 9, freezer/t -19"),
