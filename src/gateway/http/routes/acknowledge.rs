@@ -1,6 +1,7 @@
 //! `/ack/{gateway}/{token}`: the signed link in a notification. `GET` shows its alarm and a button, and `POST` acknowledges.
 //!
-//! Invariants: a `GET` changes nothing, since chats and mail filters open links. A link shows nothing but its own alarm.
+//! Invariants: a `GET` changes nothing, since chats and mail filters open links. A link shows nothing but its own alarm,
+//! or the next one about its subject while the end of its own is held back.
 
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
     if gateway != api.node.params().node.as_str() {
         return forward_to_signer(api, caller, method, gateway, token).await.unwrap_or_else(invalid);
     }
-    let Some(linked) = LinkSigner::new(api.keyring.identity()).verify(token) else { return invalid() };
+    let Some(mut linked) = LinkSigner::new(api.keyring.identity()).verify(token) else { return invalid() };
 
     let rows = match alarms::of_lost_region(api, &linked.region).await {
         Some((rows, _)) => rows,
@@ -63,16 +64,24 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
         },
     };
 
+    let fired = rfc3339(linked.fired);
+    let is_linked = |row: &AlarmRow| row.number == Some(linked.number) && row.rang.as_ref() == Some(&fired);
+    // An alarm that is over stays listed until its all-clear is sent. For its receivers, the next one continues it.
+    let held = rows.iter().find(|row| is_linked(row) && row.state == AlarmState::Over && row.ended.is_none()).cloned();
+
     let ringing = rows.into_iter().filter(|row| row.state == AlarmState::Ringing);
     let mut ringing = ringing.map(|row| (alarm_of(&row), row));
-    let fired = rfc3339(linked.fired);
     // An unconfirmed alarm fires at another time on each gateway, and again when it gets a number.
     let Some((alarm, row)) = ringing.find(|(alarm, row)| {
-        let is_same_firing = row.number == Some(linked.number) && row.rang.as_ref() == Some(&fired);
-        is_same_firing || (alarm.handle() == linked.number && row.since <= fired)
+        let is_successor = held.as_ref().is_some_and(|held| held.name == row.name && held.about == row.about);
+        is_linked(row) || is_successor || (alarm.handle() == linked.number && row.since <= fired)
     }) else {
         return page(StatusCode::GONE, "This alarm no longer rings", "There is nothing to acknowledge.", "");
     };
+
+    if held.is_some() {
+        linked.number = row.number.unwrap_or_else(|| alarm.handle());
+    }
 
     let names = Names::of(api.node.params()).with_rules(api.node.rules().get());
     let text = sentence(&row.id.unwrap_or_default(), &row.region, &alarm, &names);
