@@ -40,6 +40,13 @@ impl Edition {
     pub(super) const DERIVED_TEMPLATES: Self = Self(5);
     /// The first in which the readings of `sensorctl load` have no estimates.
     pub(super) const WITHOUT_LOAD: Self = Self(5);
+    /// The newest that versions 0.1.2 to 0.1.4 can recompute.
+    #[doc(hidden)]
+    pub const FIFTH: Self = Self(5);
+    /// The first in which the scatter of a calibration record does not excuse a gross error.
+    pub(super) const GROSS_ERRORS: Self = Self(6);
+    /// The first in which an estimate says whether its sensors state their uncertainties.
+    pub(super) const STATED_SIGMAS: Self = Self(6);
     /// The edition of new ledgers.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 }

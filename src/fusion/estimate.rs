@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::circle::Cut;
 use crate::edition::Edition;
 use crate::grid::Cell;
+use crate::gross_error;
 use crate::interval;
 use crate::interval::{Interval, faults_tolerated};
 use crate::kind::Kind;
@@ -24,6 +25,8 @@ use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
 
 pub use crate::rejection::{COPY, OUTLIER};
+#[doc(hidden)]
+pub use crate::small::negligible_shift;
 
 /// The subject of an estimate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -124,6 +127,10 @@ pub struct Estimate {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<Rejected>,
+    /// Whether each sensor in a mean has a sigma of its own, stated or from a calibration record.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stated_sigmas: bool,
 }
 
 fn is_zero(value: &u64) -> bool {
@@ -254,6 +261,10 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
     if terms.edition >= Edition::MAJORITY && matches!(estimate.kind, Kind::Amount | Kind::Direction) {
         estimate.require_majority(sorted, terms, at);
     }
+    if terms.edition >= Edition::STATED_SIGMAS && estimate.used > 1 {
+        let mut averaged = parts.iter().filter(|part| part.sigma.is_some() && part.reason.is_none()).peekable();
+        estimate.stated_sigmas = averaged.peek().is_some() && averaged.all(|part| part.member.sigma.is_some());
+    }
     estimate.sort_rejected();
     (estimate, parts)
 }
@@ -276,7 +287,7 @@ fn by_reference<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms
 }
 
 /// Fills in the estimate of an amount or a direction. If calibrated sensors agree less well than during calibration,
-/// they are assumed to be in different places, and are evaluated without the scatter from their calibration records.
+/// they are assumed to be in different places, and are evaluated with their uncalibrated uncertainties.
 fn average<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<Part<'a>> {
     let before = voters.iter().any(|(member, _)| member.stated_sigma.is_some()).then(|| estimate.clone());
     let parts = weighted_average(estimate, voters, terms, at);
@@ -285,7 +296,7 @@ fn average<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Te
         return parts;
     }
 
-    let members: Vec<Member> = voters.iter().map(|(member, _)| member.apart()).collect();
+    let members = moved_apart(voters, terms, estimate.subject.unit.as_deref());
     let apart: Vec<(&Member, f64)> = members.iter().zip(voters).map(|(member, (_, value))| (member, *value)).collect();
     let wider_parts = weighted_average(&mut wider, &apart, terms, at);
     if wider.agreeing() <= estimate.agreeing() {
@@ -296,6 +307,22 @@ fn average<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Te
     let both = wider_parts.into_iter().zip(voters);
     both.map(|(Part { sigma, weight, off, reason, .. }, (member, _))| Part { member, sigma, weight, off, reason })
         .collect()
+}
+
+/// The voters as they count in different places. The scatter of a record remains as a lower bound of the uncertainty,
+/// which keeps a sensor whose peers agree by chance.
+fn moved_apart(voters: &[(&Member, f64)], terms: &Terms, unit: Option<&str>) -> Vec<Member> {
+    // A large bound would readmit broken sensors. Three dust or gas sensors need it: healthy ones pass their limit.
+    let needs_whole_scatter = voters.len() <= 3 && small::fixed_limit(terms.measure, unit).is_none();
+    let limits_scatter = terms.edition >= Edition::GROSS_ERRORS && !needs_whole_scatter;
+    let members = voters.iter().map(|(member, value)| {
+        let mut member = (*member).clone();
+        if limits_scatter && member.stated_sigma.is_some() {
+            member.sigma = member.sigma.map(|scatter| scatter.min(negligible_shift(*value, unit)));
+        }
+        member.apart()
+    });
+    members.collect()
 }
 
 /// Fills in the estimate of voters with the uncertainties that they have.
@@ -311,7 +338,9 @@ fn weighted_average<'a>(
     let priors = priors(&fresh, terms, at);
     let sigmas = small::sigma_range(&priors, terms, estimate.subject.unit.as_deref());
     let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
-    let agreement = if has_small_rules {
+    let agreement = if let Some(index) = gross_error::find(&fresh, terms, estimate.subject.unit.as_deref()) {
+        Agreement::Outlier(index)
+    } else if has_small_rules {
         small::compare(&priors, terms, estimate.subject.unit.as_deref())
     } else {
         Agreement::Usual
@@ -374,7 +403,7 @@ fn shared_sigma(parts: &[Part<'_>]) -> Option<f64> {
     (total > 0.0).then(|| known.map(|(weight, shared)| weight / total * shared).sum())
 }
 
-/// Assigns each value an uncertainty and computes the robust location. A small group's outlier is excluded from both.
+/// Assigns each value an uncertainty and computes the robust location. A known outlier is excluded from both.
 fn weigh_and_locate(
     priors: &[Prior],
     agreement: Agreement,
@@ -386,10 +415,10 @@ fn weigh_and_locate(
         return locate(&weighted, budget).map(|location| (weighted, location));
     };
 
-    let mut pair = priors.to_vec();
-    let far = pair.remove(outlier);
-    let mut weighted = small::weigh_within(&pair, sigmas);
-    let mut location = locate(&weighted, 0)?;
+    let mut others = priors.to_vec();
+    let far = others.remove(outlier);
+    let mut weighted = small::weigh_within(&others, sigmas);
+    let mut location = locate(&weighted, budget.saturating_sub(1))?;
 
     let sigma = far.sigma.unwrap_or(weighted.data[0].sigma.max(weighted.data[1].sigma));
     weighted.data.insert(outlier, Datum { value: far.value, sigma, count: 1 });
@@ -540,6 +569,7 @@ pub(super) fn blank(subject: Subject, faulty: u64, voters: u64, stale: u64, term
         reference: false,
         derived: None,
         marked: Vec::new(),
+        stated_sigmas: false,
     }
 }
 

@@ -23,6 +23,7 @@ mod members;
 mod small;
 mod circle;
 mod majority;
+mod gross_error;
 mod moments;
 pub mod grid;
 pub mod partial;

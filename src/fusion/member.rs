@@ -64,6 +64,10 @@ pub struct Member {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stated_sigma: Option<f64>,
+    /// The gain of that record, if it is below 1.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gain: Option<f64>,
 }
 
 fn is_zero(value: &f64) -> bool {
@@ -86,6 +90,7 @@ impl Member {
             reference: false,
             ttl_ms: None,
             stated_sigma: None,
+            gain: None,
         }
     }
 

@@ -1,10 +1,11 @@
 //! Groups of two and three sensors of which some state no uncertainty.
 //!
 //! Scatter cannot be estimated from so few values: an outlier inflates it and masks itself. They are compared with a
-//! fixed limit for the quantity instead. The numbers here belong to editions 3 to 5, and checkpoints are verified with
+//! fixed limit for the quantity instead. The numbers here belong to editions 3 to 6, and checkpoints are verified with
 //! them.
 
 use crate::edition::Edition;
+use crate::kind::Measure;
 use crate::location::Location;
 use crate::partial::Terms;
 use crate::robust::median_of;
@@ -47,7 +48,7 @@ const BY_UNIT: [(&str, f64, f64); 21] = [
 const DEFAULT_LIMITS: (f64, f64) = (10.0, 0.5);
 /// One of three values is an outlier if it is beyond the limit, and its distance is this multiple of the gap between
 /// the others.
-const FAR: f64 = 3.0;
+pub(super) const FAR: f64 = 3.0;
 /// If the quantity has no fixed limit, a value is also an outlier when its distance is this multiple of the gap between
 /// the others, and exceeds a tenth of their value.
 const VERY_FAR: f64 = 20.0;
@@ -55,6 +56,9 @@ const VERY_FAR: f64 = 20.0;
 /// multiple of the gap between the others.
 const FULL_WEIGHT_LIMITS: f64 = 1.0 / 6.0;
 const FULL_WEIGHT_GAPS: f64 = 2.0;
+
+/// A shift of a value by up to this fraction of the limit is negligible.
+const NEGLIGIBLE_LIMITS: f64 = 0.1;
 
 /// By how much two values of a quantity may differ without contradicting each other.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +69,7 @@ pub(super) struct Limit {
 
 impl Limit {
     pub(super) fn of(terms: &Terms, unit: Option<&str>) -> Self {
-        let (absolute, relative) = limit(terms, unit).unwrap_or(DEFAULT_LIMITS);
+        let (absolute, relative) = limit(terms.measure, terms.edition, unit).unwrap_or(DEFAULT_LIMITS);
         Self { absolute, relative }
     }
 
@@ -74,13 +78,21 @@ impl Limit {
     }
 }
 
+/// By how much one sensor may be off without moving an estimate noticeably: 0.3 K for a temperature.
+pub fn negligible_shift(value: f64, unit: Option<&str>) -> f64 {
+    // Without a known unit, only the value itself gives a scale.
+    let own = limit(Measure::of(None, unit), Edition::GROSS_ERRORS, unit);
+    let (absolute, relative) = own.unwrap_or((0.0, DEFAULT_LIMITS.1));
+    NEGLIGIBLE_LIMITS * Limit { absolute, relative }.between(value, value)
+}
+
 /// How the values of a small group relate to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Agreement {
     /// No contradiction was found. Also returned if all sensors state a sigma, or if there are not two or three of
     /// them.
     Usual,
-    /// Two agree, and the one with this index is far from both.
+    /// The one with this index is far from the others, which agree.
     Outlier(usize),
     /// They contradict each other, and nothing tells which is right.
     Contradiction,
@@ -92,7 +104,7 @@ pub(super) fn compare(values: &[Prior], terms: &Terms, unit: Option<&str>) -> Ag
         return Agreement::Usual;
     }
 
-    let fixed = fixed_limit(terms, unit);
+    let fixed = fixed_limit(terms.measure, unit);
     let limit = Limit::of(terms, unit);
     let contradict = |a: &Prior, b: &Prior| {
         let limit = limit.between(a.value, b.value);
@@ -164,7 +176,7 @@ pub(super) fn sigma_range(values: &[Prior], terms: &Terms, unit: Option<&str>) -
     if terms.edition < Edition::QUANTITY_LIMITS || !(2..=3).contains(&values.len()) {
         return None;
     }
-    let (absolute, relative) = limit(terms, unit)?;
+    let (absolute, relative) = limit(terms.measure, terms.edition, unit)?;
     let size = median_of(values.iter().map(|prior| prior.value.abs()))?;
     // A unit does not tell the range of an instrument, so small values have a smaller floor.
     let least = if relative > 0.0 { absolute.min(relative * size) } else { absolute };
@@ -189,11 +201,11 @@ pub(super) fn weigh_within(priors: &[Prior], range: Option<[f64; 2]>) -> Weighte
 }
 
 /// The absolute and the relative limit of a quantity, if it has its own.
-fn limit(terms: &Terms, unit: Option<&str>) -> Option<(f64, f64)> {
-    if let Some(fixed) = fixed_limit(terms, unit) {
+fn limit(measure: Measure, edition: Edition, unit: Option<&str>) -> Option<(f64, f64)> {
+    if let Some(fixed) = fixed_limit(measure, unit) {
         return Some((fixed, 0.0));
     }
-    if terms.edition < Edition::QUANTITY_LIMITS {
+    if edition < Edition::QUANTITY_LIMITS {
         return None;
     }
     let unit = units::find(unit?)?;
@@ -204,8 +216,9 @@ fn limit(terms: &Terms, unit: Option<&str>) -> Option<(f64, f64)> {
     Some((Conversion::between(Some(name), unit.name).ok()?.sigma(*absolute), *relative))
 }
 
-fn fixed_limit(terms: &Terms, unit: Option<&str>) -> Option<f64> {
+/// The limit of temperatures, directions and percentages, which does not depend on the value.
+pub(super) fn fixed_limit(measure: Measure, unit: Option<&str>) -> Option<f64> {
     let is_percent = unit.and_then(units::find).is_some_and(|unit| unit.name == "%");
-    let temperature = (terms.measure.least_sigma > 0.0).then_some(LEAST_SIGMAS * terms.measure.least_sigma);
-    temperature.or(terms.measure.turn.map(|turn| TURN * turn)).or(is_percent.then_some(PERCENT))
+    let temperature = (measure.least_sigma > 0.0).then_some(LEAST_SIGMAS * measure.least_sigma);
+    temperature.or(measure.turn.map(|turn| TURN * turn)).or(is_percent.then_some(PERCENT))
 }

@@ -63,12 +63,17 @@ pub(super) fn would_drop_metered(topology: Topology<'_>, candidate: &NodeId) -> 
 /// and calibrated values with the rules of each checkpoint, and would skip them otherwise. A gateway that has left counts
 /// until its entry expires: it may only be restarting.
 ///
-/// Needed for 0.1.1 and every 0.1.0.
+/// Needed for every version up to 0.1.4.
 pub(super) fn in_common_edition(replication: &Replication, rules: Arc<Rules>) -> Arc<Rules> {
-    if replication.local_members().all(|(_, info)| info.supports(Feature::FifthEdition)) {
+    let all_support = |feature| replication.local_members().all(|(_, info)| info.supports(feature));
+    if all_support(Feature::SixthEdition) {
         return rules;
     }
-    Rules::new(rules.to_params().in_fourth_edition()).map_or(rules, Arc::new)
+
+    let params = rules.to_params();
+    let params =
+        if all_support(Feature::FifthEdition) { params.in_fifth_edition() } else { params.in_fourth_edition() };
+    Rules::new(params).map_or(rules, Arc::new)
 }
 
 /// The gateways that prevent rules which documents name by hash (N5).

@@ -2,7 +2,7 @@
 //!
 //! A record is a set of keys of a sensor's rule, so documents carry it and readings stay raw. [`fit`] makes records.
 //!
-//! Invariant: nothing here changes a record. The numbers here belong to editions 3 to 5, and checkpoints are verified with them.
+//! Invariant: nothing here changes a record. The numbers here belong to editions 3 to 6, and checkpoints are verified with them.
 
 pub mod date;
 pub mod fit;
@@ -73,11 +73,13 @@ impl Record {
     /// The member with the corrected `value` and the uncertainties of that value.
     pub(super) fn apply(&self, member: Member, value: Option<f64>, edition: Edition) -> Member {
         let keeps_stated = self.scatter.is_some() && edition >= Edition::DATED_RECORDS;
+        let keeps_gain = keeps_stated && edition >= Edition::GROSS_ERRORS && self.gain.abs() < 1.0;
         let scale = |sigma: f64| self.gain.abs() * sigma;
         let at_value = |sigma: f64| member.value.map_or(sigma, |raw| self.sigma_at(sigma, raw, edition));
         Member {
             value,
             stated_sigma: keeps_stated.then(|| member.sigma.map_or(0.0, scale).min(f64::MAX)),
+            gain: keeps_gain.then_some(self.gain.abs()),
             sigma: self.scatter.map(at_value).or(member.sigma.map(scale)).map(|sigma| sigma.min(f64::MAX)),
             step: member.step.map(|step| scale(step).min(f64::MAX)),
             shared_sigma: self.shared_sigma.map(|sigma| at_value(sigma).min(f64::MAX)),

@@ -1,3 +1,4 @@
+mod calibrated;
 mod majority;
 
 use proptest::prelude::*;

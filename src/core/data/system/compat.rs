@@ -45,6 +45,8 @@ pub enum Feature {
     Borders,
     /// Campaigns at once when its leader is gone, or when an operator moves the leadership to it (C12, C13).
     Succession,
+    /// Recomputes estimates of edition 6.
+    SixthEdition,
 }
 
 impl NodeInfo {
@@ -60,7 +62,7 @@ impl NodeInfo {
             Feature::FifthEdition | Feature::RulesByHash | Feature::HostsAnySite | Feature::Episodes => (2, false),
             Feature::FilteredUplinks => (3, false),
             Feature::Borders => (4, false),
-            Feature::Succession => (5, false),
+            Feature::Succession | Feature::SixthEdition => (5, false),
         };
         self.level >= level || is_announced
     }

@@ -22,7 +22,12 @@ pub(super) fn without_repairs(message: Message) -> Option<Message> {
 }
 
 /// The message as it would be if `node` ran the first release.
-pub(super) fn as_released(node: &str, mut message: Message) -> Message {
+pub(super) fn as_released(node: &str, message: Message) -> Message {
+    at_level(0, node, message)
+}
+
+/// The message as if `node` had this protocol level, and announced no shared tree by its field.
+pub(super) fn at_level(level: u32, node: &str, mut message: Message) -> Message {
     let entries = match &mut message {
         Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
         Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
@@ -30,7 +35,7 @@ pub(super) fn as_released(node: &str, mut message: Message) -> Message {
     };
     for entry in entries.iter_mut().filter(|entry| entry.origin.as_str() == node) {
         if let Ok(info) = entry.value.read() {
-            entry.value = Value::of(&system::NodeInfo { shares_tree: false, level: 0, ..info });
+            entry.value = Value::of(&system::NodeInfo { shares_tree: false, level, ..info });
         }
     }
     message

@@ -1,6 +1,6 @@
 //! The end of an upgrade.
 
-use super::shared_tree::as_released;
+use super::shared_tree::{as_released, at_level};
 use super::*;
 use crate::fusion::params::Edition;
 use crate::params::Params;
@@ -44,7 +44,9 @@ fn checkpoints_have_the_edition_that_all_gateways_of_the_region_know() {
     };
     let mut world = World::new(&["gw-1"]);
     world.run_until(SECONDS(120), |w| edition(w) == Some(Edition::NEWEST));
-    world.tamper = Box::new(|_, _, message| Some(as_released("gw-2", message)));
-    world.start_with("gw-2", Params { bootstrap: vec!["gw-1".into()], ..params_of("gw-2", "main") }, 2);
-    world.run_until(SECONDS(120), |w| edition(w) == Some(Edition::FOURTH));
+    world.tamper = Box::new(|_, _, message| Some(as_released("gw-3", at_level(4, "gw-2", message))));
+    for (node, seed, common) in [("gw-2", 2, Edition::FIFTH), ("gw-3", 3, Edition::FOURTH)] {
+        world.start_with(node, Params { bootstrap: vec!["gw-1".into()], ..params_of(node, "main") }, seed);
+        world.run_until(SECONDS(120), |w| edition(w) == Some(common));
+    }
 }

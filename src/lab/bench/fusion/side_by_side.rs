@@ -2,7 +2,9 @@
 //! `fusion.md` are printed by `SENSORCTL_DATA=FOLDER cargo test -p sensorctl-lab side_by_side -- --ignored --nocapture`.
 //!
 //! Each table goes row by row through the functions that a gateway calls. Only what follows its first two days is scored.
-//! With `EDITION=4`, the estimates are those of that edition.
+//! With `EDITION=4` or `5`, the estimates are those of that edition.
+
+mod gross_faults;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,7 +14,7 @@ use sensorctl_core::fusion::calibration::fit::{Table, fit};
 use sensorctl_core::fusion::diagnosis::{Diagnosis, Levels, Limits, Observation};
 use sensorctl_core::fusion::estimate::{Estimate, OUTLIER, Status};
 use sensorctl_core::fusion::groups::Groups;
-use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
+use sensorctl_core::fusion::params::{Edition, FusionParams, GroupRule, Rules, SensorRule};
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::{Quality, Reading};
@@ -303,17 +305,30 @@ impl Recording {
         fitted.filter_map(|(i, fitted)| Some(fitted.ok()?.record.to_rule(self.channel(i)))).collect()
     }
 
-    /// The estimate after each row.
-    fn play(&self, columns: &[Column], mut rules: Vec<SensorRule>, sigma: Option<f64>) -> Vec<Estimate> {
-        let region = RegionId::new("main").unwrap();
-        let node = NodeId::new("gw").unwrap();
-        let row_ms = 3_600_000 / self.hour as u64;
+    fn row_ms(&self) -> u64 {
+        3_600_000 / self.hour as u64
+    }
+
+    /// One group of all sensors, which have these records and this sigma.
+    fn groups(&self, edition: Edition, mut rules: Vec<SensorRule>, sigma: Option<f64>) -> Groups {
         rules.push(SensorRule { sensors: "**".into(), sigma, spread: Some(self.spread), ..SensorRule::default() });
         let group = GroupRule { name: "all".into(), channels: vec!["**".into()], ..GroupRule::default() };
-        let params =
-            FusionParams { ttl_ms: row_ms * 17 / 10, groups: vec![group], sensors: rules, ..FusionParams::default() };
-        let params = if std::env::var("EDITION").as_deref() == Ok("4") { params.in_fourth_edition() } else { params };
-        let mut groups = Groups::new(Rules::new(params).unwrap());
+        let ttl_ms = self.row_ms() * 17 / 10;
+        let params = FusionParams { edition, ttl_ms, groups: vec![group], sensors: rules, ..FusionParams::default() };
+        Groups::new(Rules::new(params).unwrap())
+    }
+
+    /// The estimate after each row.
+    fn play(&self, columns: &[Column], rules: Vec<SensorRule>, sigma: Option<f64>) -> Vec<Estimate> {
+        let region = RegionId::new("main").unwrap();
+        let node = NodeId::new("gw").unwrap();
+        let row_ms = self.row_ms();
+        let edition = match std::env::var("EDITION").as_deref() {
+            Ok("4") => Edition::FOURTH,
+            Ok("5") => Edition::FIFTH,
+            _ => Edition::NEWEST,
+        };
+        let mut groups = self.groups(edition, rules, sigma);
         let mut levels = Levels::default();
 
         let limits = Limits {
