@@ -5,6 +5,7 @@ use jiff::Timestamp;
 use crate::api::history_page::PageRow;
 use crate::api::model::HistoryRow;
 use crate::formats::parse_quality;
+use sensorctl_core::fusion::estimate::negligible_shift;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::fault::Fault;
@@ -37,7 +38,8 @@ impl Record {
 
         // A summary covers only usable readings, unless an older gateway made it. It is marked if most readings are.
         let is_marked = row.marked.zip(row.count).is_some_and(|(marked, count)| marked > count / 2);
-        let spikes = spikes_in_mean(row);
+        let value = if matches!(row.summary.as_deref(), Some("increase" | "sum")) { row.last } else { *value };
+        let spikes = value.and_then(|mean| spikes_in_mean(row, mean));
         let quality = match parse_quality(&row.quality) {
             Some(Quality::Bad) => Quality::Bad,
             _ if spikes.is_some() => Quality::Uncertain,
@@ -45,7 +47,6 @@ impl Record {
             _ => Quality::Good,
         };
 
-        let value = if matches!(row.summary.as_deref(), Some("increase" | "sum")) { row.last } else { *value };
         let note = if quality == Quality::Good { None } else { spikes.or_else(|| row.note.clone()) };
 
         Some(Self {
@@ -100,12 +101,16 @@ impl Record {
     }
 }
 
-/// A mean is marked if more than one in so many of its readings is a spike. Fewer move it too little.
-const READINGS_PER_SPIKE: u64 = 1000;
+/// The part of a summary's note that counts its spikes, if they may have moved its mean noticeably. Live estimates left
+/// them out.
+fn spikes_in_mean(row: &HistoryRow, mean: f64) -> Option<String> {
+    let marked = row.marked? as f64;
+    let others = (row.count? as f64 - marked).max(1.0);
+    let [below, above] = [mean - row.min?, row.max? - mean];
 
-/// The part of a summary's note that counts its spikes, if they may have moved its mean. Live estimates left them out.
-fn spikes_in_mean(row: &HistoryRow) -> Option<String> {
-    if row.marked? <= row.count? / READINGS_PER_SPIKE {
+    // At worst all spikes lie at one extreme. The mean of the other readings is not beyond the opposite one.
+    let shift = |spike: f64, opposite: f64| (spike * marked / others).min(opposite);
+    if shift(above, below).max(shift(below, above)) <= negligible_shift(mean, row.unit.as_deref()) {
         return None;
     }
     Note::parts(row.note.as_deref()?).find(|part| part.fault() == Some(Fault::Spike)).map(|part| part.to_string())
@@ -120,28 +125,45 @@ pub fn parse_time(text: &str) -> Option<Wall> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_mean_is_marked_if_over_a_thousandth_of_its_readings_are_spikes() {
-        let note_of = |mark: &str, count: u64| {
-            let row = HistoryRow {
-                time: "2026-01-01T00:00:00Z".into(),
-                region: "main".into(),
-                node: "gw-1".into(),
-                channel: "temp".into(),
-                value: Some(67.7),
-                quality: "good".into(),
-                note: Some(format!("{mark}: 1 of {count} marked, and included; 2 replaced by later writes")),
-                count: Some(count),
-                marked: Some(1),
-                excluded: Some(0),
-                ..HistoryRow::default()
-            };
-            let reading = Record::of(&row.try_into().unwrap()).unwrap().reading;
-            assert_eq!((reading.quality.is_good(), reading.usable_value()), (reading.note.is_none(), Some(67.7)));
-            reading.note
+    /// The note of a mean of `count` readings at `level`, of which some have this mark and the value `spike`.
+    fn note_of(mark: &str, unit: &str, level: f64, (marked, spike): (u64, f64), count: u64) -> Option<String> {
+        let mean = level + (spike - level) * marked as f64 / count as f64;
+        let row = HistoryRow {
+            time: "2026-01-01T00:00:00Z".into(),
+            region: "main".into(),
+            node: "gw-1".into(),
+            channel: "temp".into(),
+            value: Some(mean),
+            unit: Some(unit.into()),
+            min: Some(level.min(spike)),
+            max: Some(level.max(spike)),
+            quality: "good".into(),
+            note: Some(format!("{mark}: {marked} of {count} marked, and included; 2 replaced by later writes")),
+            count: Some(count),
+            marked: Some(marked),
+            excluded: Some(0),
+            ..HistoryRow::default()
         };
-        assert_eq!(note_of("spike", 12).as_deref(), Some("spike: 1 of 12 marked, and included"));
-        assert!(note_of("spike", 999).is_some());
-        assert_eq!((note_of("spike", 1000), note_of("drift", 12)), (None, None));
+        let reading = Record::of(&row.try_into().unwrap()).unwrap().reading;
+        assert_eq!((reading.quality.is_good(), reading.usable_value()), (reading.note.is_none(), Some(mean)));
+        reading.note
+    }
+
+    #[test]
+    fn a_few_small_spikes_do_not_mark_an_hour_or_a_day() {
+        assert_eq!(note_of("spike", "°C", 5.4, (3, 8.4), 1440), None);
+        assert_eq!(note_of("spike", "°C", 5.4, (1, 8.4), 60), None);
+        assert_eq!(note_of("spike", "ppb", 30.0, (3, 5.0), 60), None);
+        assert_eq!(note_of("drift", "°C", 4.0, (1, 768.0), 12), None);
+    }
+
+    #[test]
+    fn one_wild_reading_marks_a_mean_that_it_moves() {
+        let note = note_of("spike", "°C", 4.0, (1, 768.0), 12);
+        assert_eq!(note.as_deref(), Some("spike: 1 of 12 marked, and included"));
+        for (count, spike) in [(1440, 4000.0), (8640, 4000.0), (1440, -4000.0)] {
+            assert!(note_of("spike", "°C", 4.0, (1, spike), count).is_some(), "{spike} in {count}");
+        }
+        assert!(note_of("spike", "widgets", 0.01, (1, 5.0), 60).is_some());
     }
 }
