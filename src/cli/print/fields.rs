@@ -138,6 +138,7 @@ mod tests {
             of::<EstimateRow>(&[ESTIMATE, LATEST_ESTIMATE].join(",")).join(","),
             ESTIMATE.to_owned()
                 + ",derived,marked,reference,shared_sigma,unreachable,checkpoint_age_ms,checkpoint_hash,checkpoint_index"
+                + ",stated_sigmas"
         );
     }
 }

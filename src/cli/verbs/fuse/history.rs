@@ -12,7 +12,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text};
 use crate::print::time::Since;
 use crate::print::{fields, output, time};
-use crate::verbs::fuse::{estimate_text, interval, notes};
+use crate::verbs::fuse::{SHARED_ERROR_NOTE, estimate_text, interval, notes, rests_on_agreement};
 use crate::verbs::get::view::{gap_notes, print_notes};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{EstimateRow, PastEstimate, PastEstimates};
@@ -81,6 +81,9 @@ pub async fn run(format: Format, client: &Client, query: &str, since: Since, arg
 
     if found.estimates.is_empty() && format.is_for_people() {
         eprintln!("the history has nothing in that time that could be fused");
+    }
+    if format.is_for_people() && rows.iter().any(|row| rests_on_agreement(&row.estimate)) {
+        eprintln!("{SHARED_ERROR_NOTE}");
     }
     print_notes(format, &omissions(&found));
     if found.silent.is_empty() {

@@ -198,25 +198,30 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
     output::print_rows(cx.format, estimates, (&columns, &flat(estimates)), |_| unreachable!("CSV has no table"))
 }
 
-/// Prints a hint if nothing was fused, or in an explanation what ± leaves out.
+/// Prints a hint if nothing was fused, or what ± leaves out.
 fn hint(estimates: &[EstimateRow], is_explained: bool) {
     if estimates.len() > 1 && estimates.iter().all(|row| is_automatic(row) && row.n + row.stale < 2) {
         eprintln!(
             "each of these estimates has one sensor: only gateways that have the same channel are fused by default. To fuse others, write \
              a [[fusion.group]] with their channels"
         );
-    } else if is_explained && estimates.iter().any(is_uncalibrated) {
-        eprintln!(
-            "without a reference or a calibration that states its uncertainty, ± only describes how well the sensors agree: \
-             an error that they share is not in it. See `sensorctl calibrate --help`"
-        );
+    } else if estimates.iter().any(if is_explained { lacks_shared_error } else { rests_on_agreement }) {
+        eprintln!("{SHARED_ERROR_NOTE}");
     }
 }
 
+const SHARED_ERROR_NOTE: &str = "without a calibration against a reference, ± only describes how well the sensors agree, and \
+    lacks any error that they share: see `sensorctl calibrate --help`";
+
 /// Whether the estimate is a mean whose uncertainty excludes the error common to its sensors.
-fn is_uncalibrated(row: &EstimateRow) -> bool {
+fn lacks_shared_error(row: &EstimateRow) -> bool {
     let is_mean = matches!(row.kind.as_str(), "amount" | "direction") && row.used > 1 && row.sigma.is_some();
     is_mean && row.shared_sigma.is_none() && !row.reference
+}
+
+/// Whether its uncertainty rests on no calibration and no stated accuracy. That of a derived value is its inputs'.
+fn rests_on_agreement(row: &EstimateRow) -> bool {
+    lacks_shared_error(row) && !row.stated_sigmas && row.derived.is_none()
 }
 
 const INCONSISTENT: &str = "inconsistent";
@@ -507,11 +512,13 @@ mod tests {
     }
 
     #[test]
-    fn a_mean_is_uncalibrated_without_a_shared_sigma_or_a_reference() {
-        assert!(is_uncalibrated(&temp()) && !is_uncalibrated(&EstimateRow { shared_sigma: Some(0.2), ..temp() }));
+    fn a_mean_rests_on_agreement_without_sigmas_a_shared_sigma_or_a_reference() {
+        let stated = EstimateRow { stated_sigmas: true, ..temp() };
+        assert!(rests_on_agreement(&temp()) && !rests_on_agreement(&stated) && lacks_shared_error(&stated));
+        assert!(!lacks_shared_error(&EstimateRow { shared_sigma: Some(0.2), ..temp() }));
         let from = Some(FromRow { node: "gw-2".into(), channel: "lab/temp".into() });
         let by_reference = EstimateRow { reference: true, from, used: 1, ..temp() };
-        assert_eq!((is_uncalibrated(&by_reference), &*notes(&by_reference)), (false, "reference: gw-2:lab/temp"));
+        assert_eq!((lacks_shared_error(&by_reference), &*notes(&by_reference)), (false, "reference: gw-2:lab/temp"));
     }
 
     #[test]

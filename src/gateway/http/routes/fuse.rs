@@ -285,6 +285,7 @@ pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
             .map(|sensor| FromRow { node: sensor.node.to_string(), channel: sensor.channel.to_string() }),
         shared_sigma: estimate.shared_sigma,
         reference: estimate.reference,
+        stated_sigmas: estimate.stated_sigmas,
         derived: estimate.derived.map(|operation| operation.as_str().to_owned()),
         contributions: contributions.collect(),
     }
