@@ -96,6 +96,137 @@ fn row_numbers_remarks_directions_and_states_split_nothing() {
     }
 }
 
+/// Two sensors with these labels and levels, whose rows have the times that `time` gives a sensor's samples.
+fn pair(names: [&str; 2], levels: [f64; 2], time: impl Fn(u64, u64) -> u64) -> Vec<Row> {
+    let sensor =
+        |j: usize| Vec::from_iter((0..120).map(|i| (time(j as u64, i), names[j].into(), levels[j] + ripple(i))));
+    let mut rows = [sensor(0), sensor(1)].concat();
+    rows.sort_by_key(|row| row.0);
+    rows
+}
+
+#[test]
+fn numbered_sensors_and_blocks_are_noticed_whatever_their_column_is_called() {
+    type Time = fn(u64, u64) -> u64;
+    let far = [4.5, -18.0];
+    let layouts: [(&str, [f64; 2], Time); 10] = [
+        ("read together", far, |j, i| i * 300 + j),
+        ("read together, nearly equal", [4.0, 4.15], |j, i| i * 300 + j),
+        ("evenly spaced", far, |j, i| i * 600 + j * 300),
+        ("at their own rates", far, |j, i| i * [60, 47][j as usize] + 3),
+        ("at random", far, |j, i| Rng::new(2 * i + j).below(86_400) as u64),
+        ("bursts in turn", far, |j, i| i / 5 * 600 + j * 300 + i % 5 * 2),
+        ("bursts in turn, nearly equal", [4.0, 4.4], |j, i| i / 3 * 600 + j * 300 + i % 3 * 2),
+        ("bursts read together", far, |j, i| i / 5 * 600 + j * 10 + i % 5 * 2),
+        ("even blocks", far, |j, i| (i / 6 * 12 + j * 6 + i % 6) * 10),
+        ("one after the other", far, |j, i| i * 300 + j),
+    ];
+    let imeis = ["356938035643809", "356938035643817"];
+
+    for (what, levels, time) in layouts {
+        for (header, names) in
+            [("tank", ["1", "2"]), ("x", ["0", "1"]), ("imei", imeis), ("nodeid", ["0", "1"]), ("place", ["a", "b"])]
+        {
+            let mut rows = pair(names, levels, time);
+            if what == "one after the other" {
+                rows.sort_by(|a, b| a.1.cmp(&b.1));
+            }
+            assert!(is_mixed(header, &rows), "{header}: {what}");
+            rows.reverse();
+            assert!(is_mixed(header, &rows), "{header}: {what}, newest first");
+        }
+    }
+    let chain = (0..200).map(|i| (i / 5 * 300 + i % 5, (i % 5 * 10).to_string(), (i % 5) as f64));
+    assert!(is_mixed("depth (cm)", &Vec::from_iter(chain)));
+    assert!(is_mixed("side", &pair(["N", "S"], far, |j, i| i * 600 + j * 300)));
+}
+
+#[test]
+fn a_sensor_that_reports_rarely_is_noticed() {
+    let row = |i: u64, labels: [&str; 2]| {
+        let j = usize::from(i % 50 == 7);
+        (i * 60, labels[j].to_owned(), [4.5, -18.0][j] + ripple(i))
+    };
+    assert!(is_mixed("place", &Vec::from_iter((0..300).map(|i| row(i, ["fridge", "freezer"])))));
+
+    let between = (0..6).map(|hour| (hour * 3600 + 7, "2".to_owned(), -18.0));
+    let mut rows = Vec::from_iter((0..360).map(|i| (i * 60, "1".to_owned(), 4.0 + ripple(i))).chain(between));
+    rows.sort_by_key(|row| row.0);
+    assert!(is_mixed("tank", &rows));
+}
+
+#[test]
+fn stages_measured_integers_and_calendar_numbers_split_nothing() {
+    type Layout = fn(u64) -> (u64, u64);
+    let layouts: [(&str, Layout); 8] = [
+        ("fan", |i| (i * 300, i % 3)),
+        ("x", |i| (i * 300, i / 12 % 3)),
+        ("x", |i| (i * 300, Rng::new(i).below(3) as u64)),
+        ("x", |i| (i * 300 + Rng::new(i).below(280) as u64, Rng::new(i + 999).below(3) as u64)),
+        ("x", |i| (i * 3600, i % 24)),
+        ("x", |i| (i * 86_400, i % 7)),
+        ("x", |i| (i / 2 * 3600 + i % 2 * 600, i % 2)),
+        ("pump", |i| (i / 2 * 3600 + i % 2 * 60, i % 2)),
+    ];
+    for (at, (header, layout)) in layouts.into_iter().enumerate() {
+        let rows = (0..300).map(|i| (layout(i), ripple(i / 5)));
+        let lines =
+            rows.map(|((time, n), noise)| format!("{},{n},{}\n", 1_700_000_000 + time, 40.0 * n as f64 + noise));
+        let table = format!("time,{header},power (W)\n{}", String::from_iter(lines));
+        assert_eq!(refusal_of(&table, Options::default()), None, "layout {at}");
+    }
+}
+
+#[test]
+fn weekdays_compass_words_switchings_and_mostly_empty_columns_split_nothing() {
+    let daily = |days: &str| {
+        let days = Vec::from_iter(days.split(' '));
+        Vec::from_iter((0..91).map(|i| (i * 86_400, days[i as usize % 7].to_owned(), (i % 7 / 5) as f64 * 9.0)))
+    };
+    let winds = |points: &[&str]| {
+        let drawn = (0..300).map(|i| (i, Rng::new(i).below(points.len())));
+        Vec::from_iter(drawn.map(|(i, point)| (i * 600, points[point].to_owned(), point as f64 * 45.0 + ripple(i))))
+    };
+    let remark = |hour: u64| match hour % 24 {
+        6 => (hour * 3600, "thawing".to_owned(), 9.0),
+        7 => (hour * 3600, "delivery".to_owned(), 7.0),
+        _ => (hour * 3600, String::new(), 4.0),
+    };
+
+    for rows in [
+        daily("Mon Tue Wed Thu Fri Sat Sun"),
+        daily("Weekday Weekday Weekday Weekday Weekday Weekend Weekend"),
+        daily("lun mar mer jeu ven sam dim"),
+        winds(&["East", "South"]),
+        winds(&["North", "North-East", "Southwest", "Calm"]),
+        Vec::from_iter((0..720).map(remark)),
+        pair(["Start", "Stop"], [40.0, 12.0], |j, i| i * 3600 + j * 60),
+    ] {
+        assert!(!is_mixed("x", &rows), "{:?}", &rows[..3]);
+    }
+
+    let facades =
+        (0..200).map(|i| (i / 4 * 300 + i % 4, ["north", "east", "south", "west"][i as usize % 4].into(), i % 4));
+    assert!(is_mixed("x", &Vec::from_iter(facades.map(|(time, label, value)| (time, label, value as f64)))));
+}
+
+#[test]
+fn measured_integers_are_not_named_beside_the_labels_and_one_option_settles_it() {
+    for (header, names) in [("place", ["a", "b"]), ("tank", ["1", "2"])] {
+        let rows = pair(names, [4.5, -18.0], |j, i| i * 300 + j);
+        let line = |(second, label, value): &Row| {
+            format!("{},{},{label},{value}\n", 1_700_000_000 + second, 40 + second % 2 * 30 + second / 9000)
+        };
+        let table = format!("time,humidity,{header},temp\n{}", String::from_iter(rows.iter().map(line)));
+
+        let why = refusal_of(&table, Options::default()).unwrap();
+        assert!(why.contains(header) && !why.contains("humidity"), "{why}");
+        let several = Options { sensor_columns: vec![header.into()], ..Options::default() };
+        let one = Options { ignored_columns: vec![header.into()], ..Options::default() };
+        assert_eq!((refusal_of(&table, several), refusal_of(&table, one)), (None, None));
+    }
+}
+
 #[test]
 fn either_option_settles_it() {
     let rows = Vec::from_iter((0..20).map(|i| (i * 60, ["a", "b"][i as usize % 2].to_owned(), (i % 2) as f64)));
@@ -118,8 +249,12 @@ fn is_mixed(header: &str, rows: &[Row]) -> bool {
 
 fn refusal(header: &str, rows: &[Row], options: Options) -> Option<String> {
     let lines = rows.iter().map(|(second, label, value)| format!("{},{label},{value:.2}\n", 1_700_000_000 + second));
+    refusal_of(&format!("time,{header},temp\n{}", String::from_iter(lines)), options)
+}
+
+fn refusal_of(table: &str, options: Options) -> Option<String> {
     let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(file.path(), format!("time,{header},temp\n{}", String::from_iter(lines))).unwrap();
+    fs::write(file.path(), table).unwrap();
 
     match Logger::open_with(file.path(), options) {
         Ok(logger) => logger.mixed_labels().map(ToString::to_string),
