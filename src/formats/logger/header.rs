@@ -20,6 +20,8 @@ const IDENTIFYING_SETTINGS: &[&str] =
     &["logger", "probe", "sensor", "device", "serial", "serial number", "time zone", "timezone"];
 /// Column types that SMA exports list in a header row between the column names and their units.
 const SMA_TYPES: &[&str] = &["", "Counter", "Analog", "Status"];
+/// Headers of the only column beside the times in a table of a logger's notes.
+const NOTES: &[&str] = &["note", "notes", "comment", "comments", "event", "events", "message", "messages"];
 /// Numbers below this, the year 2001 in Unix seconds, count as times only if their header says so.
 const SECONDS_MIN: f64 = 1e9;
 
@@ -109,7 +111,7 @@ impl Head<'_> {
         let requested = &self.options.settings.times;
         let mut narrow = None;
         for (at, row) in self.rows.iter().enumerate() {
-            if columns::find_times(row, requested, &[]).is_none() {
+            if columns::find_times(row, requested, &[]).is_none() || self.begins_notes(at) {
                 continue;
             }
 
@@ -137,6 +139,16 @@ impl Head<'_> {
             narrow.get_or_insert(located);
         }
         narrow
+    }
+
+    /// Whether row `at` is the header of a logger's notes, which In-Situ writes above the header of the readings.
+    fn begins_notes(&self, at: usize) -> bool {
+        let [_, name] = filled(&self.rows[at]) else { return false };
+        let is_other_header = |row: &Vec<String>| {
+            let names_times = columns::find_times(filled(row), &self.options.settings.times, &[]).is_some();
+            names_times && *row != self.rows[at]
+        };
+        NOTES.contains(&&*columns::words(name)) && self.rows[at + 1..].iter().any(is_other_header)
     }
 
     /// The columns of times by their names. A sample row may show that date and time of day have a column each.

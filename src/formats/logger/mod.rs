@@ -30,7 +30,7 @@ use header::{Header, Kind};
 use labels::{Census, Labels};
 use rows::{Device, Field, RawCells, Spelling, UnreadableCause, has_digit, time_text};
 use series::Series;
-use zone::Stated;
+use zone::{ClockChanges, Seasonal, Stated};
 
 #[doc(hidden)]
 pub use labels::MixedLabels;
@@ -52,6 +52,11 @@ pub enum LoggerError {
     IgnoredSensorColumn { name: String },
     #[error("{name:?} does not name one time zone: say which, as in --timezone America/Chicago")]
     AmbiguousZone { name: String },
+    #[error(
+        "{name:?} may or may not have daylight saving time, and no row tells which: pass --timezone {place} if the \
+         logger's clock is set forward in spring, or --timezone {fixed} if it is not"
+    )]
+    DaylightSaving { name: String, place: String, fixed: String },
     #[error("{0}")]
     DateOrder(String),
     #[error("it has a header and no rows")]
@@ -345,6 +350,8 @@ impl Logger {
         let stated_zone = zone::stated(&header, &machine);
         let zone = match (&options.settings.zone, &stated_zone) {
             (Some(zone), _) | (None, Stated::Zone(zone)) => zone.clone(),
+            // Every local time exists at a fixed offset, so the survey cannot fail for it.
+            (None, Stated::Seasonal(seasonal)) => TimeZone::fixed(seasonal.fixed),
             (None, Stated::Nothing | Stated::Unclear(_)) => machine,
         };
         let mut logger = Self {
@@ -372,13 +379,48 @@ impl Logger {
         logger.learn()?;
         logger.survey()?;
 
-        if logger.is_local
-            && logger.settings.zone.is_none()
-            && let Stated::Unclear(name) = logger.stated_zone
-        {
-            return Err(LoggerError::AmbiguousZone { name });
+        if logger.is_local && logger.settings.zone.is_none() {
+            match logger.stated_zone.clone() {
+                Stated::Unclear(name) => return Err(LoggerError::AmbiguousZone { name }),
+                Stated::Seasonal(seasonal) => {
+                    logger.zone = logger.choose_zone(seasonal)?;
+                    logger.stated_zone = Stated::Zone(logger.zone.clone());
+                }
+                Stated::Nothing | Stated::Zone(_) => {}
+            }
         }
         Ok(logger)
+    }
+
+    /// Chooses between the two readings of a zone, after a survey with its fixed offset.
+    fn choose_zone(&mut self, seasonal: Seasonal) -> Result<TimeZone, LoggerError> {
+        let fixed = TimeZone::fixed(seasonal.fixed);
+        let Some(period_ms) = self.period_ms else { return Ok(fixed) };
+        if !zone::differ(&fixed, &seasonal.place, period_ms) {
+            return Ok(fixed);
+        }
+
+        let mut changes = ClockChanges::new(&seasonal.place, seasonal.fixed, period_ms);
+        let mut rows = LineCount::default();
+        self.fields(|field| {
+            if let Field::Cell { line, time_ms, .. } = field
+                && rows.add(line)
+            {
+                changes.add(time_ms);
+            }
+            true
+        })?;
+
+        match changes.were_followed() {
+            Some(true) => Ok(seasonal.place),
+            Some(false) => Ok(fixed),
+            None if seasonal.is_fixed_by_default => Ok(fixed),
+            None => Err(LoggerError::DaylightSaving {
+                name: seasonal.text,
+                place: zone::name(&seasonal.place),
+                fixed: zone::name(&fixed),
+            }),
+        }
     }
 
     fn series(&self) -> impl Iterator<Item = &Series> {

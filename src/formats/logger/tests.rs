@@ -327,6 +327,35 @@ fn a_stated_zone_is_used_unless_the_user_names_one() {
 }
 
 #[test]
+fn the_rows_decide_whether_a_named_zone_has_daylight_saving_time() {
+    const BERLIN: &str = "Time zone,UTC+01:00 (Berlin)\nTime";
+    let noon = |head: &str, day: &str, hours: &[u32], settings| {
+        let rows = hours.iter().chain(&[12]).map(|hour| format!("2024-{day} {hour:02}:00,1\n"));
+        let parsed = parse_table(&format!("{head},t\n{}", String::from_iter(rows)), settings)?;
+        Ok::<_, String>(parsed.readings.last().unwrap().1[3..].to_owned())
+    };
+
+    for (head, day, hours, expected) in [
+        (BERLIN, "03-31", &[0, 1, 3, 4][..], "10:00"),
+        (BERLIN, "03-31", &[0, 1, 2, 3, 4], "11:00"),
+        (BERLIN, "10-27", &[0, 1, 2, 2, 3, 4], "11:00"),
+        (BERLIN, "01-15", &[], "11:00"),
+        ("Time zone,\"(UTC+09:00) Osaka, Sapporo, Tokyo\"\nTime", "07-15", &[], "03:00"),
+        ("(UTC-05:00) Eastern Time (US & Canada)\nTime", "03-10", &[0, 1, 3, 4], "16:00"),
+        ("Time zone,UTC-05:00\nTime", "03-10", &[0, 1, 3, 4], "17:00"),
+        ("Time (NZST)", "09-29", &[0, 1, 3, 4], "23:00"),
+        ("Time (CET)", "07-15", &[], "11:00"),
+    ] {
+        assert_eq!(noon(head, day, hours, Settings::default()).as_deref(), Ok(expected), "{head} {day} {hours:?}");
+    }
+
+    let why = noon(BERLIN, "07-15", &[], Settings::default()).unwrap_err();
+    assert!(why.contains("--timezone Europe/Berlin") && why.contains("--timezone UTC+01"), "{why}");
+    assert_eq!(noon(BERLIN, "07-15", &[], berlin()).unwrap(), "10:00");
+    assert_eq!(noon(BERLIN, "03-31", &[0, 1, 3, 4], utc()).unwrap(), "12:00");
+}
+
+#[test]
 fn a_star_stands_for_the_degree_sign() {
     let table = "time,a,b (*F),c\n2024-03-01,21.7*C,70,45.1%\n";
     assert_eq!(all_of(table), ["a 01 00:00 21.7°C", "b 01 00:00 70°F", "c 01 00:00 45.1%"]);
@@ -369,4 +398,17 @@ fn a_repeated_header_with_another_logger_or_zone_is_another_table() {
     assert!(joined(["Logger,fridge", "Logger,freezer"]).unwrap_err().contains("line 4: Logger is \"freezer\" here"));
     assert!(joined(["Time zone,Europe/Berlin", "Time zone,Europe/London"]).is_err());
     assert_eq!((joined(["Logger,fridge"; 2]), joined(["Operator,Ann", "Operator,Bob"])), (Ok(2), Ok(2)));
+}
+
+#[test]
+fn a_table_of_notes_above_the_readings_is_skipped() {
+    let table = "Device;Sonde\nLog Notes:\nDate and Time;Note\n01.03.2024 09:00:00;Started by hand\n\nLog Data:\nRecord Count;1\n\
+        Date and Time;Depth (m)  ;Temperature (C)  ;\n01.03.2024 10:00:00;   1.25;   4.5;\n";
+    let expected = ["Depth 01 10:00 1.25m", "Temperature 01 10:00 4.5°C"];
+    assert_eq!(all_of(table), expected);
+    let named = Settings { times: vec!["Date and Time".into()], ..utc() };
+    assert_eq!(render(&parse_table(table, named).unwrap()), expected);
+
+    assert_eq!(all_of("time,event\n2024-03-01,1\ntime,event\n2024-03-02,2\n").len(), 2);
+    assert!(parse_table("time,a\n2024-03-01,NaN\ntime,b,a\n2024-03-02,2,1\n", utc()).is_err());
 }

@@ -1,5 +1,8 @@
 //! The time zone that a table states for its local times: in the header of the times, or in the rows above it.
 
+mod clock_changes;
+mod place;
+
 use std::collections::BTreeSet;
 
 use jiff::tz::{Offset, TimeZone};
@@ -7,6 +10,8 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::header::Header;
 use crate::{columns, times};
+
+pub(super) use clock_changes::ClockChanges;
 
 /// The column with the offset of all times, in a table above the header.
 const UTC_OFFSET: &str = "utc_offset_seconds";
@@ -21,8 +26,22 @@ const MONTH: SignedDuration = SignedDuration::from_hours(30 * 24);
 pub(super) enum Stated {
     Nothing,
     Zone(TimeZone),
+    Seasonal(Seasonal),
     /// This text is about the zone, and does not determine it.
     Unclear(String),
+}
+
+/// A zone that can be read in two ways: loggers that name a place or a standard time may or may not follow its
+/// daylight saving time.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Seasonal {
+    pub text: String,
+    /// The offset that the text states.
+    pub fixed: Offset,
+    /// The zone of its place.
+    pub place: TimeZone,
+    /// Whether `fixed` applies unless the rows contradict it.
+    pub is_fixed_by_default: bool,
 }
 
 /// Finds the zone. `machine` is the one that applies if the table states none.
@@ -30,6 +49,13 @@ pub(super) fn stated(header: &Header, machine: &TimeZone) -> Stated {
     let names: Vec<&String> = header.columns.times.iter().filter_map(|column| header.names.get(*column)).collect();
     if let Some(name) = names.iter().find(|name| times::has_unclear_zone(name)) {
         return Stated::Unclear((*name).clone());
+    }
+
+    // Programs put the abbreviation that applies to all rows into the header, as in `Date-Time (EST)`.
+    if let Some(fixed) = header.columns.offset
+        && let Some(seasonal) = names.iter().find_map(|name| seasonal(name, fixed, machine))
+    {
+        return Stated::Seasonal(Seasonal { is_fixed_by_default: true, ..seasonal });
     }
 
     let in_header =
@@ -80,31 +106,74 @@ fn of_locations(preamble: &[Vec<String>]) -> Option<Stated> {
 
 /// The zone in a logger's settings, such as `Time zone,UTC+13:00`.
 fn of_settings(preamble: &[Vec<String>], machine: &TimeZone) -> Stated {
-    let has_daylight_saving = preamble.iter().any(|row| switches_on_daylight_saving(row));
+    let daylight_saving = preamble.iter().filter_map(|row| daylight_saving_setting(row)).max();
     let mut found = Stated::Nothing;
     // An offset that holds only for a part of the year, and that the machine's zone never has.
     let mut foreign = None;
 
     for text in preamble.iter().flat_map(|row| statements(row)) {
         let Some(zone) = zone_in(text) else { return Stated::Unclear(text.to_owned()) };
-        if let Ok(offset) = zone.to_fixed_offset()
-            && (has_daylight_saving || is_seasonal(text))
-        {
-            // Programs stamp their reports in UTC wherever the logger is.
-            if offset != Offset::UTC && !has_offset(machine, offset) {
-                foreign = Some(text);
-            }
-        } else if found == Stated::Nothing || found == Stated::Zone(zone.clone()) {
-            found = Stated::Zone(zone);
-        } else {
-            return Stated::Unclear(text.to_owned());
-        }
+        let fixed = zone.to_fixed_offset().ok();
+        let here = match (fixed.and_then(|fixed| seasonal(text, fixed, machine)), daylight_saving) {
+            (Some(seasonal), None) => Stated::Seasonal(seasonal),
+            (Some(seasonal), Some(true)) => Stated::Zone(seasonal.place),
+            (Some(_), Some(false)) => Stated::Zone(zone),
+            (None, _) => match fixed {
+                Some(offset) if daylight_saving == Some(true) || may_change(text) => {
+                    // Programs stamp their reports in UTC wherever the logger is.
+                    if offset != Offset::UTC && !has_offset(machine, offset) {
+                        foreign = Some(text);
+                    }
+                    continue;
+                }
+                _ => Stated::Zone(zone),
+            },
+        };
+
+        let Some(both) = found.and(here) else { return Stated::Unclear(text.to_owned()) };
+        found = both;
     }
 
     match (found, foreign) {
         (Stated::Nothing, Some(text)) => Stated::Unclear(text.to_owned()),
         (found, _) => found,
     }
+}
+
+impl Stated {
+    /// What two statements say together; `None` if they contradict each other. A zone settles a seasonal one.
+    fn and(self, other: Self) -> Option<Self> {
+        match (self, other) {
+            (Self::Nothing, other) => Some(other),
+            (Self::Seasonal(one), Self::Seasonal(other)) => (one.fixed == other.fixed).then_some(Self::Seasonal(one)),
+            (Self::Seasonal(seasonal), Self::Zone(zone)) | (Self::Zone(zone), Self::Seasonal(seasonal)) => {
+                let fits = has_offset(&zone, seasonal.fixed)
+                    || zone.to_fixed_offset().is_ok_and(|offset| has_offset(&seasonal.place, offset));
+                fits.then_some(Self::Zone(zone))
+            }
+            (one, other) => (one == other).then_some(one),
+        }
+    }
+}
+
+/// The two readings of a text that has the offset `fixed`, if it names a place or a standard time.
+fn seasonal(text: &str, fixed: Offset, machine: &TimeZone) -> Option<Seasonal> {
+    if is_of_moment(text) {
+        return None;
+    }
+
+    // In a sentence, a city need not be that of the zone.
+    let is_zone_name = text.ends_with(')') || ["(", "UTC", "GMT"].iter().any(|start| text.starts_with(start));
+    let city = if is_zone_name { place::of_city(text) } else { None };
+    let place = city.or_else(|| {
+        let usual = place::of_standard_time(text)?;
+        // Places that share a standard time differ in summer, as Denver and Phoenix do.
+        let is_abbreviation = after_utc(text).is_none();
+        let is_of_machine = is_abbreviation && offsets(machine).min() == Some(fixed);
+        Some(if is_of_machine { machine.clone() } else { usual })
+    })?;
+
+    has_offset(&place, fixed).then(|| Seasonal { text: text.to_owned(), fixed, place, is_fixed_by_default: false })
 }
 
 /// The texts of a row that are about the zone: the value of a setting, or any text with `UTC+9`.
@@ -168,25 +237,35 @@ fn utc_offset(text: &str) -> Option<Offset> {
     times::zone(&format!("UTC{sign}{}", number.trim_end_matches([':', '.']))).1
 }
 
-/// Whether an offset may change with the season: it is that of one moment, or of a Windows zone such as
-/// `(UTC+01:00) Amsterdam, Berlin`.
-fn is_seasonal(text: &str) -> bool {
+/// Whether an offset without a known place may change with the season: it is that of one moment, or of a Windows zone
+/// such as `(UTC-03:30) Newfoundland`.
+fn may_change(text: &str) -> bool {
     let is_of_windows = text.starts_with('(') && !text.ends_with(')');
-    let before_offset = after_utc(text).map_or("", |rest| &text[..text.len() - rest.len()]);
-    is_of_windows || before_offset.split(['T', ' ']).any(times::is_time_of_day)
+    is_of_windows || is_of_moment(text)
 }
 
-fn switches_on_daylight_saving(row: &[String]) -> bool {
+/// Whether an offset follows a time of day, as in `Exported 2024-08-01 09:00 UTC+02:00`.
+fn is_of_moment(text: &str) -> bool {
+    let before_offset = after_utc(text).map_or("", |rest| &text[..text.len() - rest.len()]);
+    before_offset.split(['T', ' ']).any(times::is_time_of_day)
+}
+
+/// Whether daylight saving time is switched on, if the row is about it.
+fn daylight_saving_setting(row: &[String]) -> Option<bool> {
     let words = columns::words(&row.join(" "));
     let has_any = |wanted: &[&str]| words.split(' ').any(|word| wanted.contains(&word));
     has_any(&["daylight", "dst", "sommerzeit"])
-        && !has_any(&["no", "not", "without", "off", "false", "disabled", "nein", "aus"])
+        .then(|| !has_any(&["no", "not", "without", "off", "false", "disabled", "nein", "aus", "ohne"]))
 }
 
-/// Whether a zone has had this offset within the last year.
 fn has_offset(zone: &TimeZone, offset: Offset) -> bool {
+    offsets(zone).any(|had| had == offset)
+}
+
+/// The offsets of a zone in each month of the last year.
+fn offsets(zone: &TimeZone) -> impl Iterator<Item = Offset> {
     let now = Timestamp::now();
-    (0..12).any(|months| zone.to_offset(now - MONTH * months) == offset)
+    (0..12).map(move |months| zone.to_offset(now - MONTH * months))
 }
 
 /// Whether a header ends in what looks like the abbreviation of a zone, as `Date-Time (NPT)` does.
@@ -212,6 +291,7 @@ mod tests {
         match stated(&header, &TimeZone::get("Europe/Berlin").unwrap()) {
             Stated::Nothing => "nothing".to_owned(),
             Stated::Zone(zone) => name(&zone),
+            Stated::Seasonal(seasonal) => format!("{} or {}", seasonal.fixed, name(&seasonal.place)),
             Stated::Unclear(_) => "unclear".to_owned(),
         }
     }
@@ -235,6 +315,25 @@ mod tests {
     }
 
     #[test]
+    fn a_place_or_a_standard_time_has_two_readings_unless_a_setting_chooses() {
+        for (head, zone) in [
+            ("(UTC-05:00) Eastern Time (US & Canada)", "-05 or America/New_York"),
+            ("Time zone;(UTC+00:00) Dublin, Edinburgh, Lisbon, London", "+00 or Europe/Dublin"),
+            ("Time zone;UTC+01:00 (Amsterdam, Berlin, Rome)", "+01 or Europe/Amsterdam"),
+            ("Time zone;CET", "+01 or Europe/Berlin"),
+            ("Time zone;PST", "-08 or America/Los_Angeles"),
+            ("Time zone;CEST", "UTC+02"),
+            ("Time zone;UTC+01:00 (standard time)", "UTC+01"),
+            ("Site Berlin, Mitte, all times in UTC+1", "UTC+01"),
+            ("Time zone;CET\nDaylight saving;off", "UTC+01"),
+            ("Time zone;(UTC-05:00) Eastern Time (US & Canada) DST", "America/New_York"),
+            ("Time zone;CET\nUTC offset;+01:00", "UTC+01"),
+        ] {
+            assert_eq!(found(&format!("{head}\nTime;T")), zone, "{head}");
+        }
+    }
+
+    #[test]
     fn a_zone_that_is_not_determined_is_asked_for() {
         for head in [
             "Date-Time (NPT);T",
@@ -243,7 +342,8 @@ mod tests {
             "Time zone;CST\nTime;T",
             "Time zone;UTC+5.5\nTime;T",
             "Time zone;UTC+1\nTime zone;UTC+2\nTime;T",
-            "Time zone;(UTC-05:00) Eastern Time (US & Canada) DST\nTime;T",
+            "Time zone;(UTC-03:30) Newfoundland\nTime;T",
+            "Time zone;CET\nTime zone;UTC+9\nTime;T",
             "Started 2024-07-15 12:00 UTC+09:00\nTime;T",
         ] {
             assert_eq!(found(head), "unclear", "{head}");
@@ -261,7 +361,7 @@ mod tests {
             "Logger;GMT-200\nTime;T",
             "Report created;2024-08-01 09:00 UTC+00:00\nTime;T",
             "Time zone;local\nTime;T",
-            "Time zone;(UTC+01:00) Amsterdam, Berlin\nTime;T",
+            "Time zone;(UTC+01:00) Westeuropa\nTime;T",
             "Time zone;UTC+01:00\nDaylight saving;Yes\nTime;T",
             "Exported 2024-08-01 09:00 UTC+02:00\nTime;T",
         ] {
