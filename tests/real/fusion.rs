@@ -76,7 +76,7 @@ fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute
     assert_eq!(agreed["contributions"].as_array().unwrap().len(), 5, "{agreed}");
     let verdict = c.json(&["checkpoint", "verify"]);
     assert!(verdict["ok"] == true && verdict["estimates_checked"].as_u64().unwrap() >= 2, "{verdict}");
-    assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":5,"groups":[{"#));
+    assert!(c.ok(&["checkpoint", "export", &index]).contains(r#""fused":{"params":{"edition":6,"groups":[{"#));
     let unlisted = c.run(&["fuse", "no-such-quantity", "--at", &index]);
     assert!(
         String::from_utf8_lossy(&unlisted.stderr).contains(&format!("no estimate of checkpoint {index}")),
@@ -359,6 +359,8 @@ fn a_record_follows_a_rename_outlasts_a_file_and_ends_with_a_replacement() {
     let period = ["--since", "2026-01-01T10:00Z", "--until", "2026-01-01T10:01Z", "--every", "1m"];
     let rename = ["--node", "gw-1", "history", "rename", "gw-1:hall/a/heat", "hall/b/heat"];
     c.until("it is renamed", || c.run(&rename).status.success().then_some(()));
+    let gaps = c.json(&[&["--node", "gw-1", "fuse", "--room", "hall"], &period[..]].concat())["gaps"].to_string();
+    assert!(!gaps.contains("hall/a/heat"), "{gaps}");
     let file = c.dir("gw-1").with_extension("rules.toml");
     std::fs::write(&file, "[[fusion.derived]]\nname = \"top\"\noperation = \"maximum\"\nof = [\"hall:heat\"]\n")
         .unwrap();

@@ -14,6 +14,7 @@ use crate::history::local::Rows;
 use crate::history::members::Members;
 use crate::history::parse_time;
 use crate::spans::Spans;
+use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::series::Span;
 use sensorctl_core::time::Wall;
@@ -28,6 +29,8 @@ const UNCOVERED_MS_MIN: f64 = 1_800_000.0;
 /// Incomplete spans that are closer than this are read by one query.
 const QUERIES_APART: Duration = Duration::from_secs(7 * 24 * 3600);
 const PAGE_ROWS: usize = 10_000;
+/// Maximum sensors without rows whose whole past is looked at. Each takes a query.
+const EMPTIED_MAX: usize = 32;
 
 /// A summary that ends with the last reading, for each sensor that has readings from [`LOOKBACK`] before `period_start` to `until`.
 pub(crate) async fn earlier_rows<S: PageSource>(
@@ -38,13 +41,11 @@ pub(crate) async fn earlier_rows<S: PageSource>(
 ) -> Result<Rows, S::Error> {
     let first = Span::Hour.start(period_start - LOOKBACK).min(until);
     let recently = Span::Hour.start(until - RECENT).max(first);
-    // Spans are counted from 1970, so all that time is in the first.
-    let one_span = Spans::fixed(until.as_millis().max(1).next_multiple_of(HOUR_MS));
 
     let mut found = BTreeSet::new();
     let mut all = Rows::new();
     for time in [recently..until, first..recently] {
-        let cursor = Cursor::new(patterns, time, Some(one_span.clone()), PAGE_ROWS);
+        let cursor = Cursor::new(patterns, time, Some(one_span(until)), PAGE_ROWS);
         let mut cursor = cursor.without_held_values().skipping(found.clone());
         while let Some(rows) = cursor.next_page(source).await? {
             for row in rows.into_iter().filter(|row| row.template.has_readings()) {
@@ -59,11 +60,41 @@ pub(crate) async fn earlier_rows<S: PageSource>(
     Ok(all)
 }
 
+/// Those of these sensors whose readings are all struck out, as after `history rename`. The history lacks nothing of them.
+async fn emptied<'a, S: PageSource>(
+    source: &mut S,
+    sensors: &[&'a Sensor],
+    now: Wall,
+) -> Result<Vec<&'a Sensor>, S::Error> {
+    let mut emptied = Vec::new();
+    for sensor in sensors.iter().take(EMPTIED_MAX) {
+        let channel = sensor.channel.written();
+        let Ok(pattern) = Pattern::parse(&format!("{}:{channel}", sensor.node)) else { continue };
+        let cursor = Cursor::new(&[pattern], Wall::default()..now, Some(one_span(now)), PAGE_ROWS);
+        let mut cursor = cursor.without_held_values();
+
+        let mut rows = Rows::new();
+        while let Some(page) = cursor.next_page(source).await? {
+            rows.extend(page);
+        }
+        if !rows.is_empty() && !rows.iter().any(|row| row.template.has_readings()) {
+            emptied.push(*sensor);
+        }
+    }
+    Ok(emptied)
+}
+
+/// Spans are counted from 1970, so all time before `until` is in the first of these.
+fn one_span(until: Wall) -> Spans {
+    Spans::fixed(until.as_millis().max(1).next_multiple_of(HOUR_MS))
+}
+
 /// The summaries of a room's members.
 pub(crate) struct Summaries<'a> {
     pub patterns: &'a [Pattern],
     /// It must not reach into the future.
     pub period: Range<Wall>,
+    pub now: Wall,
     pub spans: &'a Spans,
     /// See [`earlier_rows`].
     pub earlier: Rows,
@@ -82,7 +113,11 @@ impl Summaries<'_> {
         let has_long_spans = self.spans.millis() > HOUR_MS;
         let finest = if has_long_spans { &hours } else { self.spans };
         let mut gaps = Gaps::new(self.period.clone(), Some(finest.clone()));
-        members.expect_live_ones(&mut gaps);
+        let unseen = members.add_live_ones();
+        let emptied = emptied(source, &unseen, self.now).await?;
+        for sensor in unseen.into_iter().filter(|sensor| !emptied.contains(sensor)) {
+            gaps.expect(sensor.node.as_str(), &sensor.channel.written());
+        }
         for row in &self.earlier {
             gaps.add(row);
         }

@@ -57,14 +57,17 @@ impl<'a> Members<'a> {
         is_member
     }
 
-    /// Notes the members of the live estimates, so that one without rows has a gap.
-    pub(super) fn expect_live_ones(&mut self, gaps: &mut Gaps) {
-        let sensors = self.sensors;
-        for (region, sensor, reading) in sensors.latest() {
-            if self.put(region, sensor, reading) {
-                gaps.expect(sensor.node.as_str(), &sensor.channel.written());
+    /// Adds the members of the live estimates, and returns those of which no reading has been admitted.
+    pub(super) fn add_live_ones(&mut self) -> Vec<&'a Sensor> {
+        let mut unseen = Vec::new();
+        for (region, sensor, reading) in self.sensors.latest() {
+            let checked = self.checked.get(&format!("{}:{}", sensor.node, sensor.channel.written()));
+            let is_seen = checked.is_some_and(|checked| checked.is_member);
+            if self.put(region, sensor, reading) && !is_seen {
+                unseen.push(sensor);
             }
         }
+        unseen
     }
 
     /// The times in which all sensors of an estimate have a gap.

@@ -96,7 +96,7 @@ pub(in crate::http) async fn load(
     };
     query.read_period(&mut history, &mut replay, takes).await?;
 
-    let summaries = Summaries { patterns, period: period.start..period.end.min(now), spans, earlier, rows };
+    let summaries = Summaries { patterns, period: period.start..period.end.min(now), now, spans, earlier, rows };
     let gaps = summaries.gaps(&mut history, &mut members).await?;
     Ok(Past { replay, outages: members.outages(&gaps), gaps: gaps.list(), completeness: history.completeness })
 }
