@@ -16,6 +16,8 @@ mod token;
 // Errors with their lines.
 mod error;
 mod text;
+mod value_limit;
+mod size;
 mod locator;
 mod findings;
 // The sections of a file, each with its defaults and checks.

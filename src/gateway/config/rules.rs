@@ -14,7 +14,7 @@ use crate::config::error::{self, ConfigError};
 use crate::config::findings::Findings;
 use crate::config::parse::SettingsFile;
 use crate::config::raw::RawNode;
-use crate::config::{fusion, text};
+use crate::config::{fusion, text, value_limit};
 use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::rules::{ALARM, ByName, Table};
 use sensorctl_core::time::Wall;
@@ -49,7 +49,7 @@ fn read(path: &Path) -> Result<String, ConfigError> {
 /// Whether a file has rules, and none of the other sections of a gateway's file.
 pub fn is_rules_file(path: &Path) -> bool {
     let text = read(path).unwrap_or_default();
-    if count_alarms(&text) > ALARMS_MAX {
+    if count_alarms(&text) > ALARMS_MAX || value_limit::is_exceeded(&text) {
         return true;
     }
     let table = text.parse::<toml::Table>().unwrap_or_default();
@@ -63,6 +63,8 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     if alarms > ALARMS_MAX {
         return Err(ConfigError::new(format!("{file}: {ALARM} {}", too_many(alarms))));
     }
+
+    value_limit::check(text, file)?;
 
     let settings = SettingsFile::of_text(text, file);
     let (mut written, mut f) = settings.table()?;

@@ -37,7 +37,8 @@ fn all_parse_errors_are_reported_at_once() {
 #[test]
 fn a_common_mistake_gets_one_plain_message() {
     for (text, end) in [
-        ("[history]\nsize_max = \"1 kB\"\n", "expected a whole number, 0 or more"),
+        ("[history]\nsize_max = \"much\"\n", "such as \"2GiB\" or \"500MB\""),
+        ("[gossip]\nflush_bytes = \"1 kB\"\n", "expected a whole number, 0 or more"),
         ("[fusion]\nwalk = \"far\"\n", "expected a number"),
         ("[sources]\nkind = \"system\"\n", "write [[sources]], with double brackets"),
         ("[fusion]\ncoverage = -1.0\n", "it must be above 0 and at most 1000"),

@@ -4,6 +4,7 @@ use std::io::Read;
 use std::path::Path;
 
 use crate::config::error::ConfigError;
+use crate::config::value_limit;
 
 /// Magic bytes of files that are not UTF-8, with their descriptions. Longer prefixes come first.
 const KINDS: &[(&[u8], &str)] = &[
@@ -40,12 +41,14 @@ const BYTES_MAX: u64 = 2 << 20;
 /// The file's text.
 ///
 /// # Errors
-/// If the file is unreadable or not UTF-8. The error names the detected format or the first invalid line.
+/// If the file is unreadable, too large or not UTF-8. The error names the detected format or the first invalid line.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
-    read_at_most(path, BYTES_MAX, "settings")
+    let text = read_at_most(path, BYTES_MAX, "settings")?;
+    value_limit::check(&text, &path.display().to_string())?;
+    Ok(text)
 }
 
-/// Like [`read`], for `what` has another limit.
+/// Like [`read`], for `what` has another limit. The caller counts its values.
 pub(super) fn read_at_most(path: &Path, bytes_max: u64, what: &str) -> Result<String, ConfigError> {
     let file = path.display();
     let mut bytes = Vec::new();

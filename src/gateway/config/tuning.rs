@@ -42,6 +42,7 @@ parameters! {
 settings! {
     pub struct RawHistory {
         pub keep: bool = true,
+        #[serde(deserialize_with = "crate::config::size::bytes")]
         pub size_max: u64 = history::SIZE_MAX; within 16 << 20..=1 << 44,
     }
 }

@@ -1,0 +1,70 @@
+//! Refuses a TOML text with too many values before it is parsed: the parser takes up to a kilobyte for each.
+
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind;
+
+use crate::config::error::ConfigError;
+
+/// Maximum values, tables and lists of a file.
+const VALUES_MAX: usize = 250_000;
+/// The parser also stores blanks, comments and line ends. So many tokens count as one value.
+const TOKENS_PER_VALUE: usize = 8;
+
+/// Fails if a text, which messages call `file`, has too many values.
+pub(super) fn check(text: &str, file: &str) -> Result<(), ConfigError> {
+    if !is_exceeded(text) {
+        return Ok(());
+    }
+    let hint = "is this the right file? Similar rules can be combined with `*` or `{room}`";
+    Err(ConfigError::new(format!(
+        "{file}: it has more than {VALUES_MAX} values, the most that a file may have; {hint}"
+    )))
+}
+
+pub(super) fn is_exceeded(text: &str) -> bool {
+    let mut values = 0;
+    // A dot in a key makes a table, and one in a number does not.
+    let mut dots = 0;
+    for (tokens, token) in Source::new(text).lex().enumerate() {
+        match token.kind() {
+            TokenKind::Dot => dots += 1,
+            TokenKind::Equals | TokenKind::RightSquareBracket => values += 1 + std::mem::take(&mut dots),
+            TokenKind::Comma | TokenKind::LeftCurlyBracket => {
+                values += 1;
+                dots = 0;
+            }
+            TokenKind::Newline => dots = 0,
+            _ => {}
+        }
+        if values.max(tokens / TOKENS_PER_VALUE) > VALUES_MAX {
+            return true;
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::rules;
+
+    #[test]
+    fn too_many_values_are_refused_in_any_form() {
+        let list = format!("a = [{}]", "1,".repeat(VALUES_MAX));
+        assert!(rules::parse(&list, "rules.toml").unwrap_err().to_string().contains("more than 250000 values"));
+        assert!(is_exceeded(&"a.b.c.d.e = 1\n".repeat(VALUES_MAX / 4)));
+        assert!(is_exceeded(&"\n".repeat(VALUES_MAX * TOKENS_PER_VALUE + 8)));
+    }
+
+    #[test]
+    fn commas_in_texts_do_not_count_and_the_rules_of_500_gateways_fit_twice() {
+        let commas = ",".repeat(VALUES_MAX + 1);
+        assert!(!is_exceeded(&format!("a = '{commas}' # {commas}")));
+
+        let room = "[[fusion.group]]\nname = 'a'\nchannels = ['a/*/temp']\n\n[[alarm]]\nname = 'a'\ngroup = 'a'\nabove = 8.0\n\n";
+        let record = "[[fusion.sensor]]\nsensors = 'gw-1:a/b/temp'\noffset = 0.1\ngain = 1.01\nscatter = 0.1\n\
+            shared_sigma = 0.2\nrange = [2.0, 8.0]\ndate = '2026-01-31'\norigin = 'ice bath'\n\n";
+        let gateway = room.repeat(5) + &record.repeat(10);
+        assert!(!is_exceeded(&gateway.repeat(2 * 500)));
+    }
+}
