@@ -13,6 +13,9 @@ const SUMMARY_CHARS_MAX: usize = 1024;
 const FIRING_FOR: SignedDuration = SignedDuration::from_hours(365 * 24);
 /// The lifetime of an alert that may not be followed by a resolution. Alertmanager keeps a later end that it knows.
 const SINGLE_FOR: SignedDuration = SignedDuration::from_mins(15);
+/// How far this clock may be ahead of Alertmanager's. An end that is in its future resolves nothing: it keeps the later
+/// end that it knows.
+const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_mins(5);
 
 /// An event for the service that has `routing_key`.
 pub(super) fn pagerduty(message: &Message, routing_key: Option<&str>) -> Value {
@@ -65,15 +68,9 @@ fn alert(message: &Message) -> Value {
     alert["annotations"]["summary"] = message.title.clone().into();
     alert["annotations"]["description"] = format!("{}, {}", message.text, message.when).into();
 
-    let now = Timestamp::now();
-    let ends = match message.kind {
-        Kind::Firing => now + FIRING_FOR,
-        Kind::Single | Kind::Refresh => now + SINGLE_FOR,
-        Kind::Resolved => now,
-    };
-    // Alertmanager rejects an alert that ends before it starts, which a site with a fast clock could cause.
-    let since = fields["since"].as_str().and_then(|since| since.parse().ok()).unwrap_or(now);
-    alert["startsAt"] = since.min(now).to_string().into();
+    let since = fields["since"].as_str().and_then(|since| since.parse().ok());
+    let (starts, ends) = lifetime(message.kind, since, Timestamp::now());
+    alert["startsAt"] = starts.to_string().into();
     alert["endsAt"] = ends.to_string().into();
 
     if let Some(link) = &message.link {
@@ -82,10 +79,43 @@ fn alert(message: &Message) -> Value {
     alert
 }
 
+/// The start and the end of an alert whose condition began at `since`.
+fn lifetime(kind: Kind, since: Option<Timestamp>, now: Timestamp) -> (Timestamp, Timestamp) {
+    let ends = match kind {
+        Kind::Firing => now + FIRING_FOR,
+        Kind::Single | Kind::Refresh => now + SINGLE_FOR,
+        Kind::Resolved => now - CLOCK_SKEW_MAX,
+    };
+    // Alertmanager rejects an alert that ends before it starts, as would a short alarm, or that of a site with a fast clock.
+    let starts = since.unwrap_or(now).min(now).min(ends);
+    (starts, ends)
+}
+
 /// The fields with these keys that are not null, each as a string.
 fn texts(fields: &Value, keys: &[&str]) -> Map<String, Value> {
     let present = keys.iter().map(|key| (*key, &fields[*key])).filter(|(_, value)| !value.is_null());
     present
         .map(|(key, value)| (key.to_owned(), value.as_str().map_or_else(|| value.to_string(), str::to_owned).into()))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_any_tolerated_clock_only_a_resolved_alert_has_ended_and_none_ends_before_it_starts() {
+        let now: Timestamp = "2026-12-24T12:00:00Z".parse().unwrap();
+        let after = |millis| now + SignedDuration::from_millis(millis);
+        for kind in [Kind::Firing, Kind::Refresh, Kind::Single, Kind::Resolved] {
+            for since in [None, Some(after(-3_600_000)), Some(after(-1000)), Some(after(3_600_000))] {
+                let (starts, ends) = lifetime(kind, since, now);
+                assert!(starts <= ends && starts <= now, "{kind:?} {since:?}");
+                for their_now in [-300_000, -10, 0, 300_000].map(after) {
+                    assert_eq!(ends <= their_now, kind == Kind::Resolved, "{kind:?} at {their_now}");
+                }
+            }
+        }
+        assert_eq!(lifetime(Kind::Resolved, Some(after(-3_600_000)), now).0, after(-3_600_000));
+    }
 }
