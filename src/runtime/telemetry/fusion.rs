@@ -24,8 +24,7 @@ pub struct StandingFault {
 type Labels = Vec<(&'static str, String)>;
 type Number = Family<Labels, Gauge<f64, AtomicU64>>;
 
-/// The metrics, without `# EOF`. Only current series are included. A lone sensor has no estimate here, since that would
-/// repeat its reading.
+/// The metrics, without `# EOF`. Only current series are included.
 pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
     let mut registry = Registry::with_prefix("sensorctl");
     let [value, sigma, lower, upper, inflation] = std::array::from_fn(|_| Number::default());
@@ -34,7 +33,7 @@ pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
     let tolerated: Family<Labels, Gauge> = Family::default();
     let faults: Family<Labels, Gauge> = Family::default();
 
-    for estimate in estimates.iter().filter(|estimate| estimate.n + estimate.stale > 1) {
+    for estimate in estimates {
         let subject = &estimate.subject;
         let labels: Labels = vec![
             ("quantity", written(&subject.quantity).into_owned()),

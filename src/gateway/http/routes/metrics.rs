@@ -1,15 +1,21 @@
 //! `/metrics`: readings, estimates, faults, alarms and counters for Prometheus.
 
+use std::collections::BTreeSet;
+
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::fusion::EstimateFilter;
+use crate::fusion::{EstimateFilter, EstimateView};
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::state::Api;
+use crate::status::rooms::is_automatic;
+use sensorctl_core::fusion::estimate::Estimate;
+use sensorctl_core::fusion::groups::Groups;
+use sensorctl_core::id::RegionId;
 use sensorctl_core::node::Node;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::{Entry, Key, KeyRef};
@@ -35,8 +41,8 @@ enum Whose {
 pub(super) async fn metrics(State(api): State<Api>, Query(query): Query<MetricsQuery>) -> Result<Response, Failure> {
     api.intake.drop_gone().await;
     let stored = api.node.inspect(move |node, _| stored_readings(node, query.readings)).await?;
-    let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;
-    let estimates: Vec<_> = estimates.into_iter().map(|fused| fused.estimate).collect();
+    let views = api.fuser.estimates(&EstimateFilter::default(), false).await?;
+    let estimates = exported(views, &api.fuser.with_groups(|groups, _| calibrated_channels(groups)).await?);
     let (view, fired) =
         api.node.inspect(|node, now| (node.view(now), node.alarms().cloned().unwrap_or_default())).await?;
     let params = api.node.params();
@@ -49,6 +55,26 @@ pub(super) async fn metrics(State(api): State<Api>, Query(query): Query<MetricsQ
     Ok((form, text).into_response())
 }
 
+/// The estimates that outputs send too: all but those that only repeat the reading of a lone sensor.
+fn exported(views: Vec<EstimateView>, calibrated: &BTreeSet<(RegionId, String)>) -> Vec<Estimate> {
+    let adds_to_readings = |view: &EstimateView| {
+        let Estimate { subject, n, stale, .. } = &view.estimate;
+        let is_calibrated = |region: &RegionId| calibrated.contains(&(region.clone(), subject.quantity.clone()));
+        !is_automatic(view) || n + stale > 1 || subject.region.as_ref().is_some_and(is_calibrated)
+    };
+    views.into_iter().filter(adds_to_readings).map(|view| view.estimate).collect()
+}
+
+/// The channels, by region, of the sensors that have a calibration record.
+fn calibrated_channels(groups: &Groups) -> BTreeSet<(RegionId, String)> {
+    let calibrated = groups.sensors().filter_map(|(sensor, time)| {
+        let (_, region) = groups.of(sensor).first()?;
+        groups.rules().calibration(region, &sensor.node, &sensor.channel, time)?;
+        Some((region.clone(), sensor.channel.as_str().to_owned()))
+    });
+    calibrated.collect()
+}
+
 fn stored_readings(node: &Node, whose: Whose) -> Vec<(Key, Reading)> {
     let read = |(key, entry): (KeyRef<'_>, &Entry)| Some((key.to_key(), entry.value.reading()?));
     let replica = node.replica();
@@ -56,5 +82,32 @@ fn stored_readings(node: &Node, whose: Whose) -> Vec<(Key, Reading)> {
         Whose::Own => replica.of_origin(&node.params().node).filter_map(read).collect(),
         Whose::All => replica.iter().filter(|(key, _)| node.gets_readings_of(key.origin)).filter_map(read).collect(),
         Whose::None => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules, SensorRule};
+    use sensorctl_core::time::Wall;
+
+    #[test]
+    fn a_room_of_one_sensor_and_a_calibrated_sensor_have_estimates_and_a_lone_sensor_has_none() {
+        let room = GroupRule { name: "freezer".into(), channels: vec!["chest/temp".into()], ..GroupRule::default() };
+        let record = SensorRule { sensors: "lab/temp".into(), offset: Some(0.5), ..SensorRule::default() };
+        let params = FusionParams { groups: vec![room], sensors: vec![record], ..FusionParams::default() };
+        let mut groups = Groups::new(Rules::new(params).unwrap());
+        let (region, now) = (RegionId::new("main").unwrap(), Wall::from_millis(1_700_000_000_000));
+        for sensor in ["a:chest/temp", "a:lab/temp", "a:lone/temp", "a:hall/temp", "b:hall/temp"] {
+            let (node, channel) = sensor.split_once(':').unwrap();
+            groups.put(&region, &node.parse().unwrap(), &channel.parse().unwrap(), &Reading::new(20.0, now));
+        }
+
+        let subjects = groups.subjects().into_iter();
+        let views = subjects.map(|(key, region)| EstimateView::plain(&groups.estimate(&key, region.as_ref(), now)));
+        let estimates = exported(views.collect(), &calibrated_channels(&groups));
+
+        let names: Vec<_> = estimates.iter().map(|it| (&*it.subject.group, &*it.subject.quantity)).collect();
+        assert_eq!(names, [("main", "hall/temp"), ("main", "lab/temp"), ("freezer", "temp")]);
     }
 }
