@@ -124,7 +124,8 @@ endpoints! {
     MONITOR: GET "/v1/monitor", ADMIN => Raw;
     /// estimates from the latest readings, or from a checkpoint's
     FUSE: GET "/v1/fuse", READER => Estimates as "sensorctl/fuse/v1";
-    /// estimates over time, from the means over each interval of length `every`, with the `gaps` of their sensors
+    /// estimates over time, from the means over each interval of length `every`, with the `gaps` of their sensors.
+    /// `format=csv` gives only the estimates, and fails if readings are missing
     FUSE_HISTORY: GET "/v1/fuse/history", READER => PastEstimates as "sensorctl/fuse-history/v1";
     /// this region's latest readings of the groups that span regions, in the form of `@summary`; for other gateways
     FUSE_SUMMARY: GET "/v1/fuse/summary", READER => Raw;

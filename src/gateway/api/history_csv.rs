@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::api::history_page::{PageRow, TimeTexts};
+use crate::api::model::PastEstimate;
 
 /// The columns that readings and summaries share.
 pub const HEADER: &str = "time,node,region,channel,value,unit,sigma,quality,note,min,max,last,count\n";
@@ -25,6 +26,38 @@ pub fn write(rows: &[PageRow], zone: Option<&TimeZone>, into: &mut Vec<u8>) {
     for row in rows {
         write_row(&mut csv, row, times.of(row.time), zone, &mut digits).expect("writing to a Vec cannot fail");
     }
+}
+
+/// Estimates over time, with their header. The columns have the names of those of `sensorctl fuse --since -o csv`.
+pub(crate) fn of_estimates(rows: &[PastEstimate]) -> Vec<u8> {
+    let mut text = Vec::from(ESTIMATES_HEADER);
+    let mut csv = csv::WriterBuilder::new().has_headers(false).from_writer(&mut text);
+    let mut digits = Vec::new();
+    for row in rows {
+        write_estimate(&mut csv, row, &mut digits).expect("writing to a Vec cannot fail");
+    }
+    drop(csv);
+    text
+}
+
+const ESTIMATES_HEADER: &str = "time,quantity,group,label,region,unit,status,\
+                                value,sigma,interval_low,interval_high,sensors_min,sensors_max,n,used\n";
+
+fn write_estimate(csv: &mut Writer<'_>, past: &PastEstimate, digits: &mut Vec<u8>) -> csv::Result<()> {
+    let row = &past.estimate;
+    for text in [&past.time, &row.quantity, &row.group] {
+        write_text(csv, Some(text))?;
+    }
+    for text in [&row.label, &row.region, &row.unit] {
+        write_text(csv, text.as_deref())?;
+    }
+    write_text(csv, Some(&row.status))?;
+
+    let (low, high) = row.interval.unzip();
+    for number in [row.value, row.sigma, low, high, past.sensors_min, past.sensors_max] {
+        write_number(csv, number, digits)?;
+    }
+    csv.write_record([row.n.to_string(), row.used.to_string()])
 }
 
 type Writer<'a> = csv::Writer<&'a mut Vec<u8>>;
@@ -104,8 +137,18 @@ fn is_control(c: char) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::model::HistoryRow;
+    use crate::api::model::{EstimateRow, HistoryRow};
     use sensorctl_core::time::Wall;
+
+    #[test]
+    fn an_estimate_has_a_cell_for_each_column_and_no_value_stays_empty() {
+        let (group, label, status) = ("hall".into(), Some("=A1, B".into()), "ok".into());
+        let estimate = EstimateRow { group, label, status, interval: Some((1.0, 2.5)), n: 3, ..EstimateRow::default() };
+        let past = PastEstimate { time: "T".into(), estimate, sensors_min: Some(-4.0), sensors_max: None };
+        let text = String::from_utf8(of_estimates(&[past])).unwrap();
+        assert_eq!(text.strip_prefix(ESTIMATES_HEADER), Some("T,,hall,\"'=A1, B\",,,ok,,,1.0,2.5,-4.0,,3,0\n"));
+        assert_eq!(ESTIMATES_HEADER.split(',').count(), 15);
+    }
 
     #[test]
     fn numbers_are_exact_and_texts_stay_texts() {

@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::State;
+use axum::http::HeaderMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::endpoints;
+use crate::api::history_csv;
 use crate::api::model::{EstimateRow, Outage, PastEstimate, PastEstimates};
 use crate::api::rfc3339;
 use crate::fusion::{EstimateFilter, EstimateView};
@@ -23,7 +24,8 @@ use crate::http::extract::Query;
 use crate::http::history::past::{Past, load};
 use crate::http::remote::regions;
 use crate::http::routes::fuse::{is_wanted, of_region, row};
-use crate::http::routes::history::{present, times};
+use crate::http::routes::history::{accepts_csv, check_complete, present, times};
+use crate::http::signature::JsonOrCsv;
 use crate::http::state::Api;
 use crate::spans::Spans;
 use sensorctl_core::time::Wall;
@@ -46,12 +48,31 @@ pub(super) struct BandQuery {
     every: Option<String>,
     /// The time zone of days, weeks and months; UTC without it.
     tz: Option<String>,
+    /// `json` or `csv`.
+    format: Option<String>,
 }
 
 pub(super) async fn band(
     State(api): State<Api>,
     Query(query): Query<BandQuery>,
-) -> Result<Json<PastEstimates>, Failure> {
+    headers: HeaderMap,
+) -> Result<JsonOrCsv<PastEstimates>, Failure> {
+    let is_csv = match query.format.as_deref() {
+        None => accepts_csv(&headers),
+        Some("json") => false,
+        Some("csv") => true,
+        Some(other) => return Err(Failure::bad_request(format!("format {other:?} is not json or csv"))),
+    };
+
+    let answer = past_estimates(api, query).await?;
+    if !is_csv {
+        return Ok(JsonOrCsv::Json(answer));
+    }
+    check_complete(&answer.silent)?;
+    Ok(JsonOrCsv::Csv(history_csv::of_estimates(&answer.estimates).into()))
+}
+
+async fn past_estimates(api: Api, query: BandQuery) -> Result<PastEstimates, Failure> {
     let now = present(&api).await?;
     let (since, until) = times(query.since, query.until, now)?;
     let length = until.millis_after(since).max(0) as u64;
@@ -103,7 +124,7 @@ pub(super) async fn band(
     if !completeness.proves_gaps() {
         gaps.clear();
     }
-    Ok(Json(PastEstimates {
+    Ok(PastEstimates {
         schema: PastEstimates::SCHEMA.into(),
         since: rfc3339(since),
         until: rfc3339(until),
@@ -113,7 +134,7 @@ pub(super) async fn band(
         gaps: Some(gaps),
         outages,
         notes: Vec::from_iter(completeness.notes),
-    }))
+    })
 }
 
 /// The estimates of each span. The first and the last cover only their part of the period.

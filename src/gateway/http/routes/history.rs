@@ -38,6 +38,8 @@ const SINCE: Duration = Duration::from_secs(3600);
 /// Default and maximum number of rows per page.
 const LIMIT: usize = 10_000;
 const LIMIT_MAX: usize = 100_000;
+/// A time in 1973. Smaller numbers are refused: they are rather seconds, or durations without a unit.
+const EPOCH_MILLIS_MIN: i64 = 100_000_000_000;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -71,7 +73,7 @@ pub(super) async fn history(
     headers: HeaderMap,
 ) -> Result<JsonOrCsv<HistoryPage>, Failure> {
     let format = match query.format.as_deref() {
-        None if headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/csv")) => Format::Csv,
+        None if accepts_csv(&headers) => Format::Csv,
         None | Some("json") => Format::Json,
         Some("csv") => Format::Csv,
         Some("packed") => Format::Packed,
@@ -88,6 +90,20 @@ pub(super) async fn history(
         Format::Csv => csv(api, request, here, first).map(JsonOrCsv::Csv),
         Format::Packed => Ok(JsonOrCsv::Json(first.into_packed())),
     }
+}
+
+/// Whether a request's `Accept` prefers CSV.
+pub(super) fn accepts_csv(headers: &HeaderMap) -> bool {
+    headers.get(ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/csv"))
+}
+
+/// Refuses an answer in CSV that would lack the readings of these gateways, since CSV cannot flag missing data.
+pub(super) fn check_complete(silent: &[String]) -> Result<(), Failure> {
+    if silent.is_empty() {
+        return Ok(());
+    }
+    let why = format!("no replica returns the readings of {}", silent.join(", "));
+    Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why).hint("format=json returns the remaining readings"))
 }
 
 /// The sensors of these rows whose values a calibration changes, at the start or the end of the period.
@@ -132,12 +148,7 @@ fn csv_lines(
     spans: Option<&Spans>,
     mut text: Vec<u8>,
 ) -> Result<(Vec<u8>, Option<Wall>), Failure> {
-    if !head.silent.is_empty() {
-        let why = format!("no replica returns the readings of {}", head.silent.join(", "));
-        return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why)
-            .hint("format=json returns the remaining readings"));
-    }
-
+    check_complete(&head.silent)?;
     history_csv::write(&rows, spans.map(Spans::zone).as_ref(), &mut text);
     Ok((text, head.next.and_then(|next| moment(&next, Wall::default()))))
 }
@@ -177,7 +188,8 @@ pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> 
 pub(super) fn time(name: &str, text: Option<String>, now: Wall) -> Result<Option<Wall>, Failure> {
     let Some(text) = text else { return Ok(None) };
     moment(&text, now).map(Some).ok_or_else(|| {
-        Failure::bad_request(format!("{name}={text:?} is not a valid time; write 1h, 7d or 2026-01-31T12:00:00Z"))
+        let forms = "1h, 7d, 2026-01-31T12:00:00Z, or milliseconds since 1970";
+        Failure::bad_request(format!("{name}={text:?} is not a valid time; write {forms}"))
     })
 }
 
@@ -186,7 +198,7 @@ pub(super) fn every(text: Option<&str>, zone: Option<&str>) -> Result<Option<Spa
     text.map(|every| Spans::parse(every, zone)).transpose().map_err(Failure::bad_request)
 }
 
-/// Parses a time: a duration before now, or a date with time and zone.
+/// Parses a time: a duration before now, a date with time and zone, or milliseconds since 1970.
 pub(super) fn moment(text: &str, now: Wall) -> Option<Wall> {
     // `17:55:00` would parse as a duration, but means a time of day in an unknown zone.
     if !text.contains(':')
@@ -194,7 +206,11 @@ pub(super) fn moment(text: &str, now: Wall) -> Option<Wall> {
     {
         return Some(before(now, ago.0));
     }
-    let time: Timestamp = text.parse().ok()?;
+    let time = match text.parse::<i64>() {
+        Ok(millis) if millis == 0 || millis >= EPOCH_MILLIS_MIN => Timestamp::from_millisecond(millis).ok()?,
+        Ok(_) => return None,
+        Err(_) => text.parse().ok()?,
+    };
     Some(Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0)))
 }
 
@@ -205,4 +221,26 @@ fn before(now: Wall, span: Duration) -> Wall {
 /// The time at which a query ends by default. If this machine's clock is behind, readings have the cluster's time.
 pub(super) async fn present(api: &Api) -> Result<Wall, Failure> {
     Ok(api.node.inspect(|_, now| now.wall).await?.max(api.node.clock().now().wall))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_is_a_time_only_in_milliseconds_since_1970() {
+        let now = Wall::from_millis(1_700_000_000_000);
+        for (text, expected) in [
+            ("1594671549254", Some(1_594_671_549_254)),
+            ("2020-07-13T20:19:09.254Z", Some(1_594_671_549_254)),
+            ("0", Some(0)),
+            ("1000ms", Some(1_699_999_999_000)),
+            ("1594671549", None),
+            ("3600", None),
+            ("-1594671549254", None),
+            ("1594671549254000000", None),
+        ] {
+            assert_eq!(moment(text, now), expected.map(Wall::from_millis), "{text}");
+        }
+    }
 }
