@@ -22,37 +22,81 @@ const FIELDS_MAX: usize = 10_000;
 /// The unit of a body's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Precision {
-    /// Units per millisecond, or milliseconds per unit.
-    ratio: i64,
-    is_finer: bool,
+    /// Nanoseconds per unit. `None` if the size of each timestamp tells its unit.
+    nanos: Option<i64>,
 }
 
+const MICROSECOND: i64 = 1_000;
+const MILLISECOND: i64 = 1_000_000;
+const SECOND: i64 = 1_000_000_000;
+
 impl Precision {
+    const AUTO: Self = Self { nanos: None };
+
     /// Reads the `precision` of a request; without one, times are nanoseconds.
     ///
     /// # Errors
     /// If the text names no precision.
     pub fn read(text: &str) -> Result<Self, String> {
-        let (ratio, is_finer) = match text {
-            "" | "n" | "ns" => (1_000_000, true),
-            "u" | "us" | "µ" | "µs" => (1_000, true),
-            "ms" => (1, true),
-            "s" => (1_000, false),
-            "m" => (60_000, false),
-            "h" => (3_600_000, false),
+        let nanos = match text {
+            "" | "n" | "ns" => 1,
+            "u" | "us" | "µ" | "µs" => MICROSECOND,
+            "ms" => MILLISECOND,
+            "s" => SECOND,
+            "m" => 60 * SECOND,
+            "h" => 3600 * SECOND,
             other => return Err(format!("invalid precision {other:?} (use ns, us, ms, s, m or h)")),
         };
-        Ok(Self { ratio, is_finer })
+        Ok(Self { nanos: Some(nanos) })
+    }
+
+    /// Reads the `precision` of a request to InfluxDB 3, whose default is `auto`.
+    ///
+    /// # Errors
+    /// If the text names no precision.
+    #[doc(hidden)]
+    pub fn read_v3(text: &str) -> Result<Self, String> {
+        let short = match text {
+            "" | "auto" => return Ok(Self::AUTO),
+            "nanosecond" => "ns",
+            "microsecond" => "us",
+            "millisecond" => "ms",
+            "second" => "s",
+            other => other,
+        };
+        Self::read(short).map_err(|_| {
+            format!("invalid precision {text:?} (use auto, nanosecond, microsecond, millisecond or second)")
+        })
+    }
+
+    /// When a line was measured, if it says so.
+    fn timestamp(self, text: &str) -> Result<Option<jiff::Timestamp>, LineError> {
+        if text.is_empty() {
+            return Ok(None);
+        }
+        let count: i64 = text.parse().map_err(|_| LineError::InvalidTimestamp)?;
+        let time = self.millis(count).and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
+        time.map(Some).ok_or(LineError::TimeOutOfRange)
     }
 
     fn millis(self, time: i64) -> Option<i64> {
-        if self.is_finer { Some(time.div_euclid(self.ratio)) } else { time.checked_mul(self.ratio) }
+        // As in InfluxDB 3, `auto` is the largest unit in which the time is before the year 2128.
+        let guessed = || match time.unsigned_abs() / 5_000_000_000 {
+            0 => SECOND,
+            1..1_000 => MILLISECOND,
+            1_000..1_000_000 => MICROSECOND,
+            _ => 1,
+        };
+        match self.nanos.unwrap_or_else(guessed) {
+            nanos @ ..MILLISECOND => Some(time.div_euclid(MILLISECOND / nanos)),
+            nanos => time.checked_mul(nanos / MILLISECOND),
+        }
     }
 }
 
 /// Why a line is invalid.
 #[derive(Debug, thiserror::Error)]
-enum LineError {
+pub(crate) enum LineError {
     #[error("missing measurement")]
     MissingMeasurement,
     #[error("missing tag key")]
@@ -103,13 +147,9 @@ impl<'a> Lines<'a> {
     /// The readings of the next lines, until there are `enough`; none at the end.
     pub fn next(&mut self, enough: usize, now: Wall) -> Readings {
         let mut readings = Readings::new();
-        while !self.rest.is_empty() && readings.len() < enough {
-            let (line, rest) = self.rest.split_at(line_end(self.rest));
-            self.rest = rest.strip_prefix('\n').unwrap_or(rest);
-            let line = line.trim_matches([' ', '\t', '\r', '\0']);
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
+        while readings.len() < enough
+            && let Some(line) = next_line(&mut self.rest)
+        {
             match self.line(line, now) {
                 Ok(found) => readings.extend(found),
                 Err(_) if self.refused.len() == LISTED_MAX => self.refused_count += 1,
@@ -125,20 +165,10 @@ impl<'a> Lines<'a> {
 
     /// All readings of a line, or none if something is wrong with it.
     fn line(&self, line: &str, now: Wall) -> Result<Readings, LineError> {
-        let (series, rest) = cut(line, ' ');
-        let (fields, time) = cut_fields(rest.trim_start_matches(' '));
-        if fields.is_empty() {
-            return Err(LineError::MissingFields);
-        }
-        let time = self.time(time.trim_matches(' '))?;
+        let Line { measurement, tags, fields, time } = Line::split(line)?;
+        let time = self.precision.timestamp(time)?.map(|time| time.to_string());
 
-        let (measurement, tags) = cut(series, ',');
-        if measurement.is_empty() {
-            return Err(LineError::MissingMeasurement);
-        }
-        let tags = sorted_tags(tags)?;
-
-        let mut name = format!("{}/{}", part(self.database), part(&plain(measurement)));
+        let mut name = format!("{}/{}", part(self.database), part(&measurement));
         for (key, value) in &tags {
             let _ = write!(name, "/{}/{}", part(key), part(value));
         }
@@ -148,16 +178,13 @@ impl<'a> Lines<'a> {
         let unit = unit.map(|(_, unit)| unit.clone());
 
         let mut readings = Readings::new();
-        let mut rest = fields;
-        while !rest.is_empty() {
-            let (field, value, more) = cut_field(rest)?;
-            rest = more;
-            let Some(value) = number(value)? else { continue };
+        for field in numeric_fields(fields) {
+            let (field, value) = field?;
             if readings.len() == FIELDS_MAX {
                 return Err(LineError::TooManyFields);
             }
 
-            let channel = short(&format!("{name}/{}", part(&plain(field))), NAME_BYTES_MAX);
+            let channel = short(&format!("{name}/{}", part(&field)), NAME_BYTES_MAX);
             // A device that is identified by tags counts once, even if it switches between gateways.
             let device = (!tags.is_empty()).then(|| short(&channel, DEVICE_BYTES_MAX));
             let pushed = PushReading {
@@ -176,16 +203,78 @@ impl<'a> Lines<'a> {
         }
         Ok(readings)
     }
+}
 
-    /// When a line was measured, as [`PushReading`] has it.
-    fn time(&self, text: &str) -> Result<Option<String>, LineError> {
-        if text.is_empty() {
-            return Ok(None);
+/// The parts of a line. Its fields and its time are not parsed yet.
+struct Line<'a> {
+    measurement: String,
+    /// Sorted by key.
+    tags: Vec<(String, String)>,
+    fields: &'a str,
+    time: &'a str,
+}
+
+impl<'a> Line<'a> {
+    fn split(line: &'a str) -> Result<Self, LineError> {
+        let (series, rest) = cut(line, ' ');
+        let (fields, time) = cut_fields(rest.trim_start_matches(' '));
+        if fields.is_empty() {
+            return Err(LineError::MissingFields);
         }
-        let count: i64 = text.parse().map_err(|_| LineError::InvalidTimestamp)?;
-        let time = self.precision.millis(count).and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
-        time.map(|time| Some(time.to_string())).ok_or(LineError::TimeOutOfRange)
+
+        let (measurement, tags) = cut(series, ',');
+        if measurement.is_empty() {
+            return Err(LineError::MissingMeasurement);
+        }
+        Ok(Self { measurement: plain(measurement), tags: sorted_tags(tags)?, fields, time: time.trim_matches(' ') })
     }
+}
+
+/// A parsed line, for a reader that names channels itself.
+pub(crate) struct Point {
+    pub measurement: String,
+    /// Sorted by key.
+    pub tags: Vec<(String, String)>,
+    pub fields: Vec<(String, f64)>,
+    pub time: Option<jiff::Timestamp>,
+}
+
+/// The point of each line of a text that names no precision, or why that line is invalid.
+pub(crate) fn points(mut text: &str) -> impl Iterator<Item = Result<Point, LineError>> {
+    std::iter::from_fn(move || next_line(&mut text)).map(|line| {
+        let Line { measurement, tags, fields, time } = Line::split(line)?;
+        let fields = numeric_fields(fields).collect::<Result<_, _>>()?;
+        Ok(Point { measurement, tags, fields, time: Precision::AUTO.timestamp(time)? })
+    })
+}
+
+/// Takes the next line off a text, leaving out empty ones and comments.
+fn next_line<'a>(text: &mut &'a str) -> Option<&'a str> {
+    while !text.is_empty() {
+        let (line, rest) = text.split_at(line_end(text));
+        *text = rest.strip_prefix('\n').unwrap_or(rest);
+        let line = line.trim_matches([' ', '\t', '\r', '\0']);
+        if !line.is_empty() && !line.starts_with('#') {
+            return Some(line);
+        }
+    }
+    None
+}
+
+/// The keys and numbers in `temp=21.5,open=f`, up to the first error.
+fn numeric_fields(mut text: &str) -> impl Iterator<Item = Result<(String, f64), LineError>> {
+    let mut next = move || {
+        while !text.is_empty() {
+            let (key, value, more) = cut_field(std::mem::take(&mut text))?;
+            let value = number(value)?;
+            text = more;
+            if let Some(value) = value {
+                return Ok(Some((plain(key), value)));
+            }
+        }
+        Ok(None)
+    };
+    std::iter::from_fn(move || next().transpose())
 }
 
 /// The keys and values in `room=attic,floor=2`, sorted by key.

@@ -4,6 +4,8 @@
 
 mod entries;
 mod senml;
+#[doc(hidden)]
+pub mod telegraf;
 mod walk;
 
 use std::sync::Arc;
@@ -200,7 +202,9 @@ pub fn all(origin: &Origin<'_>, message: &Value, now: Wall) -> Decoded {
 /// The numbers that the profile or an announcement lists, or every number if neither has a complete list.
 pub fn measurements(origin: &Origin<'_>, message: &Value, now: Wall, known: &dyn Known) -> Decoded {
     let mut decoded = numbers(origin, message, now, known);
-    if origin.profile.only_fields || known.lists_all_of(&origin.topic) {
+    // An announcement names a field, but not which of Telegraf's series it is of.
+    let is_all_announced = known.lists_all_of(&origin.topic) && origin.profile.format != Some(Format::Telegraf);
+    if origin.profile.only_fields || is_all_announced {
         decoded.skip(UNLISTED, |value| !value.is_described && !known.lists(&value.channel));
     }
     decoded
@@ -210,6 +214,7 @@ pub fn measurements(origin: &Origin<'_>, message: &Value, now: Wall, known: &dyn
 pub fn numbers(origin: &Origin<'_>, message: &Value, now: Wall, known: &dyn Known) -> Decoded {
     match origin.profile.format {
         Some(Format::Senml) => senml::numbers(origin, message, now),
+        Some(Format::Telegraf) => telegraf::numbers(origin, message, now),
         None => Walk::new(origin, message, now).all(known),
     }
 }
@@ -217,7 +222,8 @@ pub fn numbers(origin: &Origin<'_>, message: &Value, now: Wall, known: &dyn Know
 /// The picked numbers of a message. `open` are the parts of the topic that `{1}`, `{2}`, … stand for; `source` names the message
 /// in errors.
 pub fn pick(picks: &[Pick], open: &[&str], origin: &Origin<'_>, source: &str, message: &Value, now: Wall) -> Decoded {
-    let resolved = origin.profile.format.map(|Format::Senml| Value::from(senml::resolve(message, now)));
+    let is_senml = origin.profile.format == Some(Format::Senml);
+    let resolved = is_senml.then(|| Value::from(senml::resolve(message, now)));
     let message = resolved.as_ref().unwrap_or(message);
     let walk = Walk::new(origin, message, now);
     let mut decoded = Decoded { is_picked: true, ..walk.decoded.clone() };

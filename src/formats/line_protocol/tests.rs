@@ -94,6 +94,15 @@ fn timestamps_use_the_requested_precision() {
 }
 
 #[test]
+fn version_3_tells_the_precision_from_the_size_of_a_timestamp_unless_it_is_named() {
+    for time in [1_700_000_000, 1_700_000_000_000, 1_700_000_000_000_000, 1_700_000_000_000_000_000] {
+        assert_eq!(Precision::read_v3("").unwrap().millis(time), Some(1_700_000_000_000), "{time}");
+    }
+    assert_eq!(Precision::read_v3("millisecond").unwrap().millis(5000), Some(5000));
+    assert!(Precision::read_v3("day").unwrap_err().contains("nanosecond"));
+}
+
+#[test]
 fn a_unit_tag_that_names_a_service_is_no_unit_and_quoted_numbers_are_read() {
     let body = "s,unit=systemd-networkd-wait-online.service n=3i\ns,unit=cron.service a=\"2.5\",b=\"ON\",c=\"idle\"";
     let mut lines = Lines::new(body, "db", Precision::read("").unwrap());

@@ -8,10 +8,11 @@ use serde_json::Value;
 
 use super::patterns::{Captures, Template};
 use super::schema::{MessageRule, Scope};
-use super::{Profile, Profiles, Transport};
+use super::{Format, Profile, Profiles, Transport};
 use crate::description::Identity;
 use crate::names::digest;
 use crate::path;
+use crate::payload::telegraf;
 
 static UNKNOWN: LazyLock<Profile> = LazyLock::new(Profile::default);
 
@@ -91,6 +92,8 @@ pub struct Origin<'a> {
     pub is_relayed: bool,
     /// Whether other messages may carry the same measurements, and are preferred.
     pub is_copy: bool,
+    /// Whether its channels need no tags, since its topic has no other series of Telegraf.
+    pub has_one_series: bool,
 }
 
 impl Origin<'_> {
@@ -118,6 +121,7 @@ impl Origin<'_> {
             on_change: false,
             is_relayed: false,
             is_copy: false,
+            has_one_series: false,
         }
     }
 }
@@ -126,7 +130,9 @@ impl Profiles {
     /// Classifies a message by the first matching rule.
     pub fn classify(&self, envelope: &Envelope<'_>, message: &Value) -> (Option<Availability>, Content<'_>) {
         let levels: Vec<&str> = envelope.topic.split('/').collect();
-        let rules = self.iter().flat_map(|profile| profile.message.iter().map(move |rule| (profile, rule)));
+        let profiles =
+            self.iter().filter(|profile| profile.format != Some(Format::Telegraf) || telegraf::is_message(message));
+        let rules = profiles.flat_map(|profile| profile.message.iter().map(move |rule| (profile, rule)));
         let mut rules = rules.filter(|(_, rule)| rule.source == envelope.transport).filter_map(|(profile, rule)| {
             Some(Match { profile, rule, captures: rule.captures(envelope, &levels, message)?, message })
         });
@@ -222,6 +228,7 @@ impl<'a> Match<'a, '_> {
             on_change: rule.on_change,
             is_relayed: rule.bridge.is_some() || rule.scope == Scope::Worldwide,
             is_copy: rule.same_as.is_some(),
+            has_one_series: false,
         };
 
         if let Some(id) = self.device_id().map(Value::to_string) {

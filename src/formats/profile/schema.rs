@@ -48,6 +48,7 @@ pub struct Profile {
 #[serde(rename_all = "lowercase")]
 pub enum Format {
     Senml,
+    Telegraf,
 }
 
 /// The kinds of sources that profiles apply to.

@@ -175,6 +175,8 @@ endpoints! {
     INFLUX_1_WRITE: POST "/write", WRITER, Raw => Raw;
     /// writes readings in InfluxDB's line protocol, plain or as gzip, like InfluxDB 2
     INFLUX_2_WRITE: POST "/api/v2/write", WRITER, Raw => Raw;
+    /// writes readings in InfluxDB's line protocol, plain or as gzip, like InfluxDB 3
+    INFLUX_3_WRITE: POST "/api/v3/write_lp", WRITER, Raw => Raw;
     /// writes up to 10,000 readings of the past as with `ack=mirrored`: `{"templates": [READING], "readings": [[INDEX,
     /// MILLISECONDS, VALUE]]}`. In place of `readings`, `"packed"` is base64 of 20 bytes for each: the same three as
     /// little-endian `u32`, `u64` and `f64`, with NaN for no value. `"declared": [{"interval_s": 900, "kind": "sum"}]`

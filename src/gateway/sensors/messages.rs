@@ -12,12 +12,13 @@ use serde_json::Value;
 use crate::config::sources::without_share;
 use crate::connect::mqtt::{IncomingMessage, MESSAGE_BYTES_MAX};
 use crate::formats::description::{Identity, stated_interval};
-use crate::formats::payload::{Decoded, Measured, mark_uncertain};
+use crate::formats::payload::{Decoded, Measured, mark_uncertain, telegraf};
 use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
 use crate::formats::topics::Pick;
 use crate::formats::{payload, topics};
 use crate::sensors::bridge_cache::BridgeCache;
 use crate::sensors::feed::Feed;
+use crate::sensors::first_messages::{FirstMessage, FirstMessages};
 use crate::sensors::presence::{Presence, State, Subject};
 use crate::sensors::tracker::CHANNELS_MAX;
 use crate::sensors::{bridge_cache, retained, valves};
@@ -61,6 +62,7 @@ pub(super) struct Messages {
     cache: BridgeCache,
     /// By topic: recent values of an id that may identify messages rather than devices.
     recent_ids: BTreeMap<String, VecDeque<String>>,
+    first_messages: FirstMessages,
     valves_reviewed: Mono,
 }
 
@@ -77,6 +79,7 @@ impl Messages {
             bases: BTreeSet::new(),
             cache: BridgeCache::default(),
             recent_ids: BTreeMap::new(),
+            first_messages: FirstMessages::default(),
             valves_reviewed: Mono::ZERO,
         }
     }
@@ -94,6 +97,7 @@ impl Messages {
     /// Suspends, resumes and repeats readings as the states of their devices require.
     pub(super) async fn review(&mut self, feed: &Feed) {
         let now = feed.clocks().mono;
+        self.read_lone_series(now, feed).await;
         for message in self.presence.take_retained(now) {
             retained::send(message, feed).await;
         }
@@ -117,6 +121,59 @@ impl Messages {
 
     /// Sends the readings of a message, after recording what it says about units and availability.
     pub(super) async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) {
+        if let Some(first) = self.first_messages.take(&message.topic) {
+            let has_one_series = self.tagged_series(message).as_ref() == Some(&first.series);
+            self.read_first(first, has_one_series, feed).await;
+        }
+        self.read(message, delivery, None, feed).await;
+    }
+
+    /// Reads the first messages of the topics on which no other series has followed.
+    async fn read_lone_series(&mut self, now: Mono, feed: &Feed) {
+        for first in self.first_messages.take_due(now) {
+            self.read_first(first, true, feed).await;
+        }
+    }
+
+    async fn read_first(&mut self, first: FirstMessage, has_one_series: bool, feed: &Feed) {
+        let FirstMessage { message, waited, client, is_relayed, is_at_most_once, .. } = first;
+        let delivery = Delivery { waited, client: client.as_deref(), is_relayed, is_at_most_once };
+        self.read(&message, delivery, Some(has_one_series), feed).await;
+    }
+
+    /// See [`telegraf::tagged_series`].
+    fn tagged_series(&self, message: &IncomingMessage) -> Option<String> {
+        let json = parse(message).ok()?;
+        match self.profiles.classify(&Envelope::new(Transport::Mqtt, &message.topic), &json) {
+            (_, Content::Data(origin)) => telegraf::tagged_series(&origin, &json),
+            (_, Content::Ignored(..) | Content::Nothing) => None,
+        }
+    }
+
+    /// Holds back the first message of a topic of Telegraf.
+    fn hold_first(&mut self, message: &IncomingMessage, series: String, delivery: Delivery<'_>, arrived: Mono) {
+        let Delivery { waited, client, is_relayed, is_at_most_once } = delivery;
+        let message = message.clone();
+        let client = client.map(str::to_owned);
+        self.first_messages.hold(FirstMessage {
+            message,
+            series,
+            arrived,
+            waited,
+            client,
+            is_relayed,
+            is_at_most_once,
+        });
+    }
+
+    /// `has_one_series` is given for a first message that has waited.
+    async fn read(
+        &mut self,
+        message: &IncomingMessage,
+        delivery: Delivery<'_>,
+        has_one_series: Option<bool>,
+        feed: &Feed,
+    ) {
         let topic = message.topic.as_str();
         let now = feed.now();
         let base = topic.strip_suffix("/bridge/devices").or_else(|| topic.strip_suffix("/bridge/info"));
@@ -131,11 +188,7 @@ impl Messages {
             return feed.skip("sensorctl/#", "no device publishes there");
         }
 
-        let parsed = if message.payload.len() > MESSAGE_BYTES_MAX {
-            Err(topics::PayloadError::TooLarge { topic: topic.to_owned(), bytes_max: MESSAGE_BYTES_MAX })
-        } else {
-            topics::parse(topic, &message.payload)
-        };
+        let parsed = parse(message);
         let json = parsed.as_ref().unwrap_or(&Value::Null);
         let is_availability = feed.announced().record_availability(topic, json);
         let is_state = feed.announced().is_state_topic(topic);
@@ -164,7 +217,7 @@ impl Messages {
         if is_availability && !is_state && is_only_availability {
             return;
         }
-        let origin = match content {
+        let mut origin = match content {
             Content::Nothing => return,
             Content::Ignored(why, _) if self.picks.is_empty() => return feed.skip(topic, why),
             Content::Data(origin) | Content::Ignored(_, origin) => origin,
@@ -172,6 +225,16 @@ impl Messages {
         let may_hold_states = parsed.is_ok() && (origin.on_change || origin.bridge.is_some());
         if message.is_retained && !may_hold_states {
             return feed.skip(topic, RETAINED);
+        }
+
+        if self.picks.is_empty()
+            && let Some(series) = telegraf::tagged_series(&origin, json)
+        {
+            let known = has_one_series.or_else(|| feed.tracker().is_untagged(&origin, &series));
+            if known.is_none() && self.first_messages.has_room() {
+                return self.hold_first(message, series, delivery, feed.clocks().mono);
+            }
+            origin.has_one_series = known == Some(true);
         }
 
         let is_offline = origin.bridge.is_some() && self.presence.is_offline(&origin.device);
@@ -316,6 +379,13 @@ impl Messages {
             self.presence.set(Subject::Device(name), state);
         }
     }
+}
+
+fn parse(message: &IncomingMessage) -> Result<Value, topics::PayloadError> {
+    if message.payload.len() > MESSAGE_BYTES_MAX {
+        return Err(topics::PayloadError::TooLarge { topic: message.topic.clone(), bytes_max: MESSAGE_BYTES_MAX });
+    }
+    topics::parse(&message.topic, &message.payload)
 }
 
 /// Gives the values of a device that sleeps its interval. They stay valid while it is offline, and are not repeated,

@@ -6,6 +6,7 @@
 mod exec;
 mod bridge_cache;
 mod feed;
+mod first_messages;
 mod file;
 mod held;
 mod http;

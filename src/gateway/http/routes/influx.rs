@@ -1,5 +1,5 @@
-//! The InfluxDB write API: `POST /write` of version 1, `POST /api/v2/write` of version 2, and the requests that clients
-//! send first.
+//! The InfluxDB write API: `POST /write` of version 1, `POST /api/v2/write` of version 2, `POST /api/v3/write_lp` of
+//! version 3, and the requests that clients send first.
 //!
 //! [`translate`] accepts InfluxDB-style credentials and returns InfluxDB-style errors. Otherwise the same rules apply
 //! as to all writes.
@@ -42,7 +42,7 @@ const ERROR_BYTES_MAX: usize = 64 << 10;
 /// How long the node may take for a part of the readings.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The query parameters of a write. Clients of both versions send others, which are ignored.
+/// The query parameters of a write. Clients of all versions send others, which are ignored.
 #[derive(Default, Deserialize, JsonSchema)]
 pub(crate) struct WriteQuery {
     db: Option<String>,
@@ -57,10 +57,30 @@ pub(crate) async fn write(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<StatusCode, Failure> {
+    let precision = Precision::read(&query.precision).map_err(Failure::bad_request)?;
+    write_lines(&api, query, precision, &headers, body).await
+}
+
+pub(crate) async fn write_v3(
+    State(api): State<Api>,
+    Query(query): Query<WriteQuery>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<StatusCode, Failure> {
+    let precision = Precision::read_v3(&query.precision).map_err(Failure::bad_request)?;
+    write_lines(&api, query, precision, &headers, body).await
+}
+
+async fn write_lines(
+    api: &Api,
+    query: WriteQuery,
+    precision: Precision,
+    headers: &HeaderMap,
+    body: Bytes,
+) -> Result<StatusCode, Failure> {
     let database = query.db.or(query.bucket).filter(|name| !name.is_empty());
     let database = database.ok_or_else(|| Failure::bad_request("database is required: name it by db= or bucket="))?;
-    let precision = Precision::read(&query.precision).map_err(Failure::bad_request)?;
-    let body = as_utf_8(&api.budget, unpacked(&api.budget, &headers, body)?)?;
+    let body = as_utf_8(&api.budget, unpacked(&api.budget, headers, body)?)?;
     let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
 
     let mut lines = Lines::new(text, &database, precision);
@@ -173,7 +193,7 @@ pub(crate) async fn health() -> Json<Value> {
 /// Takes a token where InfluxDB's clients put it, and answers in the form that they read.
 pub(crate) async fn translate(mut request: Request, next: Next) -> Response {
     let is_v2 = match request.uri().path() {
-        "/write" | "/query" => false,
+        "/write" | "/query" | "/api/v3/write_lp" => false,
         "/api/v2/write" => true,
         _ => return next.run(request).await,
     };

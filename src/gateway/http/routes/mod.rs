@@ -109,6 +109,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::INFLUX_QUERY_FORM, influx::query)
         .route(endpoints::INFLUX_1_WRITE, influx::write)
         .route(endpoints::INFLUX_2_WRITE, influx::write)
+        .route(endpoints::INFLUX_3_WRITE, influx::write_v3)
         .route(endpoints::IMPORT, import::import)
         .route(endpoints::WRITE_STREAM, stream::push)
         .streaming(Streaming::Request)
@@ -181,6 +182,7 @@ mod tests {
                     | "/v1/history/import"
                     | "/write"
                     | "/api/v2/write"
+                    | "/api/v3/write_lp"
                     | "/query"
                     | "/v1/alarms/{id}/seen",
                 ) => Some(Role::Write),

@@ -1,5 +1,6 @@
 mod descriptions;
 mod renewal;
+mod telegraf;
 
 use tokio::sync::mpsc;
 

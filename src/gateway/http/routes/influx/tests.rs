@@ -52,6 +52,23 @@ async fn clients_of_both_versions_write_with_a_token_where_they_have_a_password(
 }
 
 #[tokio::test]
+async fn version_3_takes_a_bearer_token_and_reports_errors_in_its_own_form() {
+    let closed = closed("local = []").await;
+    let token = closed.token(Role::Write).to_string();
+    let post = |query: &str, body: &'static str| {
+        client().post(format!("https://{}/api/v3/write_lp?db=home{query}", closed.addr)).body(body)
+    };
+    for (query, body) in [("", "a v=1u 1700000000000000000"), ("&precision=second&no_sync=true", "b v=2 1700000000")] {
+        let answer = post(query, body).bearer_auth(&token).send().await.unwrap();
+        assert_eq!(status_and_error(answer, "error").await, (204, String::new()));
+    }
+    assert_eq!(stored_values(&closed).await, [("home/a/v".to_owned(), 1.0), ("home/b/v".to_owned(), 2.0)]);
+
+    let (status, why) = status_and_error(post("", "c v=3").send().await.unwrap(), "error").await;
+    assert!(status == 401 && why.contains("sensorctl token write"), "{status} {why}");
+}
+
+#[tokio::test]
 async fn a_latin_1_byte_does_not_refuse_the_body() {
     let closed = closed("").await;
     let request = client().post(format!("http://{}/write?db=home", closed.addr));
