@@ -62,6 +62,8 @@ def client(folder):
     program = re.search(r"```python\n(from sensorctl.*?)```", guide, re.DOTALL)[1]
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, cwd=folder)
     check("and writes and reads", "gw-1 lobby/temp 21.5 °C" in done.stdout, done.stdout + done.stderr[-600:])
+    done = subprocess.run([sys.executable, Path(__file__).with_name("check_client.py"), API], cwd=folder)
+    check("and calls every operation", done.returncode == 0, "see above")
 
 
 def main():

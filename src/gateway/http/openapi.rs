@@ -52,6 +52,7 @@ pub(super) fn describe(routes: &[Route]) -> Value {
 
     let mut schemas = request_schemas.take_definitions(true);
     schemas.extend(response_schemas.take_definitions(true));
+    schemas.values_mut().for_each(constants_to_enum);
     json!({
         "openapi": "3.1.0",
         "info": { "title": "sensorctl", "version": VERSION, "description": "Every gateway answers all of this." },
@@ -63,6 +64,25 @@ pub(super) fn describe(routes: &[Route]) -> Value {
             } },
         },
     })
+}
+
+/// Rewrites a choice of strings as an `enum`, with their descriptions in its own. Client generators read only the first
+/// `const` of a `oneOf`.
+fn constants_to_enum(schema: &mut Value) {
+    let Some(choices) = schema.get("oneOf").and_then(Value::as_array) else { return };
+    let mut names = Vec::new();
+    let mut description = schema["description"].as_str().unwrap_or_default().to_owned() + "\n";
+    for choice in choices {
+        match (&choice["const"], &choice["enum"]) {
+            (Value::String(name), _) => {
+                names.push(json!(name));
+                description += &format!("\n- `{name}`: {}", choice["description"].as_str().unwrap_or_default());
+            }
+            (_, Value::Array(undescribed)) if choice["type"] == "string" => names.extend(undescribed.iter().cloned()),
+            _ => return,
+        }
+    }
+    *schema = json!({ "type": "string", "enum": names, "description": description.trim() });
 }
 
 /// The Operation Object of a route. `error` is the schema of its error responses.
@@ -90,10 +110,17 @@ fn operation_object(
     });
 
     if let Some(media_type) = raw_media_type(&route.path) {
-        let schema = if media_type == "application/json" { json!({}) } else { json!({ "type": "string" }) };
-        // A page reports its errors as a page too.
+        let schema = match media_type {
+            "application/json" => json!({}),
+            "application/octet-stream" => json!({ "type": "string", "format": "binary" }),
+            _ => json!({ "type": "string" }),
+        };
+        // A page reports its own errors as a page too. Generated clients expect one media type for each status.
         if media_type == "text/html" {
-            operation["responses"]["default"]["content"][media_type] = json!({ "schema": schema });
+            for status in ["404", "410", "503"] {
+                operation["responses"][status] =
+                    json!({ "description": "why not", "content": { media_type: { "schema": schema } } });
+            }
         }
         operation["responses"]["2XX"]["content"][media_type] = json!({ "schema": schema });
     }
@@ -113,8 +140,11 @@ fn operation_object(
 fn raw_media_type(path: &str) -> Option<&'static str> {
     match path {
         "/metrics" => Some("application/openmetrics-text"),
-        "/v1/checkpoints/{index}" | "/v1/documents/{hash}" => Some("application/json"),
-        "/v1/checkpoints/{index}/body" => Some("application/x-ndjson"),
+        "/v1/checkpoints/{index}" | "/v1/documents/{hash}" | "/v1/fuse/summary" | "/v1/rules/sets/{hash}" => {
+            Some("application/json")
+        }
+        "/v1/checkpoints/{index}/body" | "/v1/readings/stream" => Some("application/x-ndjson"),
+        "/v1/history/blocks/{node}/{store}/{number}" => Some("application/octet-stream"),
         "/ack/{gateway}/{token}" => Some("text/html"),
         _ => None,
     }
@@ -123,7 +153,7 @@ fn raw_media_type(path: &str) -> Option<&'static str> {
 /// The schema of the errors of a route that answers as InfluxDB does.
 fn influx_error(path: &str) -> Option<Value> {
     let fields: &[&str] = match path {
-        "/write" | "/query" => &["error"],
+        "/write" | "/query" | "/api/v3/write_lp" => &["error"],
         "/api/v2/write" => &["code", "message"],
         _ => return None,
     };
@@ -142,6 +172,20 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+
+    #[test]
+    fn a_choice_of_strings_is_an_enum_that_keeps_their_descriptions_and_other_choices_stay() {
+        let described = describe(&crate::http::routes::all().into_listed());
+        let schemas = &described["components"]["schemas"];
+        assert_eq!(schemas["Severity"]["enum"], json!(["info", "warning", "critical"]));
+        assert!(schemas["Severity"]["description"].as_str().unwrap().contains("`critical`: Needs"));
+        assert!(!described.to_string().contains(r#""const":"#), "a client generator reads only the first constant");
+
+        let mixed = json!({ "oneOf": [{ "const": "all" }, { "type": "object" }] });
+        let mut rewritten = mixed.clone();
+        constants_to_enum(&mut rewritten);
+        assert_eq!(rewritten, mixed);
+    }
 
     #[test]
     fn every_endpoint_has_a_route_and_a_summary_and_every_schema_is_defined() {
@@ -181,7 +225,7 @@ mod tests {
             ("get /v1/checkpoints/{index}", "2XX", "application/json"),
             ("get /v1/checkpoints/{index}/body", "2XX", "application/x-ndjson"),
             ("get /v1/documents/{hash}", "2XX", "application/json"),
-            ("post /ack/{gateway}/{token}", "default", "text/html"),
+            ("post /ack/{gateway}/{token}", "410", "text/html"),
         ] {
             assert!(operations[name]["responses"][status]["content"][media_type].is_object(), "{name}");
         }
