@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
-from house import BROKER, WEB, broker, gateway, within
+from house import API, BROKER, WEB, broker, gateway, get, within
 from paho.mqtt import publish
 from report import check, end
 
@@ -148,7 +148,53 @@ def check_statistics(home: HomeAssistant) -> None:
     check("the Energy dashboard takes the meters", issues["energy_sources"] + issues["device_consumption"] == [[]] * 3, issues)
 
 
+def check_both_directions(program: str, exclude: list[str]) -> None:
+    """Home Assistant sends its entities to the gateway, by InfluxDB and by Statestream."""
+    home = HomeAssistant()
+    base = "statestream" if exclude else "ha"
+    filters = {"exclude": {"entity_globs": exclude}}
+    integrations = {
+        "influxdb": {"host": "127.0.0.1", "port": API, **filters},
+        "mqtt_statestream": {"base_topic": base, "publish_attributes": True, **filters},
+    }
+    settings = f"""
+        [mqtt]
+        server = "127.0.0.1:{BROKER}"
+        [[sources]]
+        kind = "mqtt"
+        topics = ["{base}/#"]
+        [[fusion.group]]
+        name = "porch"
+        channels = ["**/porch/value"]
+    """
+    thermometer = {"name": "porch", "state_topic": "porch", "unit_of_measurement": "°C"}
+
+    def channels() -> set[str]:
+        send(BROKER, "porch", 11 + int(time.time()) % 2 / 10)
+        WEB.open(f"http://127.0.0.1:{API}/v1/readings", b'{"channel": "freezer/temp", "value": -19}', timeout=30)
+        return {row["channel"] for row in get("/v1/readings")["readings"]}
+
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        (folder / "home-assistant").mkdir()
+        (folder / "home-assistant/integrations.json").write_text(json.dumps(integrations))
+        with broker(folder), gateway(program, folder, settings), home.running(folder):
+            send(BROKER, "homeassistant/sensor/porch/config", thermometer, retain=True)
+            own = {f"{base}/porch", "home_assistant/%C2%B0C/domain/sensor/entity_id/porch/value"}
+            comes_in = within(90, lambda: own <= channels())
+            check(f"with exclude = {exclude}, its own sensor comes in both ways", comes_in, channels())
+
+            expected = {"sensor.freezer_temp", "sensor.porch_value", "binary_sensor.porch_value_doubted"}
+            is_right = within(120, lambda: channels() and set(home.entities()) == expected)
+            grows = within(30, lambda: channels() and set(home.entities()) != expected)
+            check("only its room and the gateway's sensor are entities", is_right and not grows, set(home.entities()))
+            echoes = [channel for channel in channels() if "sensorctl" in channel]
+            check(f"{len(echoes)} channels repeat the gateway's entities", bool(echoes) != bool(exclude), echoes)
+
+
 def main(program: str, released: str | None = None) -> None:
+    for exclude in ([], ["*.*sensorctl_*"]):
+        check_both_directions(program, exclude)
     home = HomeAssistant()
     with tempfile.TemporaryDirectory() as name, ExitStack() as everything:
         folder = Path(name)

@@ -2,10 +2,12 @@
 
 home_assistant.py FOLDER BROKER_PORT HTTP_PORT
 
-Prints a token for the API, and ends with its standard input. FOLDER has its configuration and its data.
+Prints a token for the API, and ends with its standard input. FOLDER has its configuration and its data, and may have
+the settings of further integrations in `integrations.json`.
 """
 
 import asyncio
+import json
 import logging
 import sys
 from pathlib import Path
@@ -46,6 +48,9 @@ async def main(folder, broker, http):
     await hass.async_start()
     if not hass.config_entries.async_entries("mqtt"):
         await hass.config_entries.async_add(entry)
+    further = folder / "integrations.json"
+    for component, settings in json.loads(further.read_text() if further.exists() else "{}").items():
+        assert await async_setup_component(hass, component, {component: settings}), component
     user = await hass.auth.async_create_system_user("check", group_ids=["system-admin"])
     print(hass.auth.async_create_access_token(await hass.auth.async_create_refresh_token(user)), flush=True)
     lines = asyncio.StreamReader()

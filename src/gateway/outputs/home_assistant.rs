@@ -73,11 +73,15 @@ impl Device<'_> {
         topic.rsplit('/').nth(2) == Some(&self.id())
     }
 
+    /// Where an entity is announced.
+    pub(super) fn discovery_topic(&self, entity: &Entity) -> String {
+        let component = if entity.shows == Shows::Value { "sensor" } else { "binary_sensor" };
+        format!("{}/{component}/{}/{}/config", self.discovery, self.id(), entity.id())
+    }
+
     /// The discovery topic and payload of an entity. It is available while one of `gateways` is online.
     pub(super) fn announce<'b>(&self, entity: &Entity, gateways: impl Iterator<Item = &'b str>) -> (String, String) {
         let id = entity.id();
-        let component = if entity.shows == Shows::Value { "sensor" } else { "binary_sensor" };
-        let topic = format!("{}/{component}/{}/{id}/config", self.discovery, self.id());
 
         let availability: Vec<_> = gateways
             .take(GATEWAYS_MAX)
@@ -114,7 +118,7 @@ impl Device<'_> {
                 .insert("availability".into(), json!([{ "topic": entity.topic, "value_template": "{{ 'offline' }}" }]));
         }
 
-        (topic, config.to_string())
+        (self.discovery_topic(entity), config.to_string())
     }
 }
 

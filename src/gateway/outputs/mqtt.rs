@@ -3,6 +3,8 @@
 //! Messages are retained, so late subscribers see everything at once. There is no backfill after an outage: Home
 //! Assistant accepts no old values.
 
+mod imported;
+mod layout;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,7 @@ use tracing::info;
 use crate::config::mqtt::MqttConfig;
 use crate::connect::mqtt::{Ended, IncomingMessage, Link};
 use crate::formats::announced::Announced;
-use crate::fusion::{EstimateFilter, Fuser};
+use crate::fusion::{EstimateFilter, EstimateView, Fuser};
 use crate::outputs::home_assistant::{Device, Entity, Shows};
 use crate::outputs::monitor::Monitor;
 use crate::outputs::mqtt_rights::Rights;
@@ -31,7 +33,8 @@ use sensorctl_core::view::Liveness;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
-use topics::{Meters, Topic};
+use layout::{Layout, StoredLayout};
+use topics::{Context, Meters, Sensors, Topic};
 
 /// Interval for polling for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,9 +52,10 @@ const INBOX: usize = 100_000;
 pub(super) async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, monitor: Monitor) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     let mut reads_tasmota = true;
+    let mut layout = StoredLayout::open(node.storage().dir());
     loop {
         let began = node.clock().now().mono;
-        let why = match Session::open(&config, &node, &fuser, &monitor, &mut reads_tasmota).await {
+        let why = match Session::open(&config, &node, &fuser, &monitor, &mut layout, &mut reads_tasmota).await {
             Ok(session) => {
                 info!(host = config.broker.host, port = config.broker.port, "reached the MQTT broker");
                 session.run().await
@@ -82,6 +86,9 @@ struct Session<'a> {
     /// What others announce to Home Assistant at this broker.
     of_others: Announced,
     meters: Meters,
+    layout: &'a mut StoredLayout,
+    /// The choices that the broker retains.
+    retained_layout: Layout,
 }
 
 /// Why a connection cannot go on.
@@ -99,6 +106,7 @@ impl<'a> Session<'a> {
         node: &'a NodeHandle,
         fuser: &'a Fuser,
         monitor: &'a Monitor,
+        layout: &'a mut StoredLayout,
         reads_tasmota: &mut bool,
     ) -> Result<Self, String> {
         let me = node.params().node.as_str();
@@ -125,7 +133,7 @@ impl<'a> Session<'a> {
             }
 
             // The claim comes last, since it starts the sending.
-            for topic in [format!("{prefix}/status/+"), format!("{prefix}/sender")] {
+            for topic in [format!("{prefix}/rooms"), format!("{prefix}/status/+"), format!("{prefix}/sender")] {
                 link.listen(&topic).await?;
             }
             link.keep(&status, "online").await
@@ -150,6 +158,8 @@ impl<'a> Session<'a> {
             announced: BTreeMap::new(),
             of_others: Announced::default(),
             meters: Meters::default(),
+            layout,
+            retained_layout: Layout::default(),
         })
     }
 
@@ -200,6 +210,11 @@ impl<'a> Session<'a> {
                 }
                 self.table.on_status(gateway, is_online);
                 return self.claim().await;
+            }
+            Some(("rooms", "")) => {
+                self.retained_layout = serde_json::from_str(&text).unwrap_or_default();
+                self.layout.current.adopt(&self.retained_layout);
+                self.layout.save().await;
             }
             Some(_) => {}
             // Home Assistant has started, and asks for everything.
@@ -288,7 +303,8 @@ impl<'a> Session<'a> {
         let pattern = self.config.sensors.clone();
         let mut sensors = self.node.inspect(move |node, now| topics::sensors(node, pattern.as_ref(), now.wall)).await?;
         self.meters.hold_back_jumps(&mut sensors, self.node.clock().now().wall);
-        let mut all = topics::all(views, &sensors, &self.config.prefix, &self.node.rules().get(), &self.of_others);
+        let mut all = self.topics(views, &sensors);
+        self.share_layout().await?;
         all.extend(self.alarms().await?);
 
         let now = self.node.clock().now().mono;
@@ -316,6 +332,34 @@ impl<'a> Session<'a> {
             self.link.keep(&topic, "").await?;
         }
         Ok(())
+    }
+
+    /// The topics of estimates and sensors.
+    fn topics(&mut self, views: Vec<EstimateView>, sensors: &Sensors) -> Vec<Topic> {
+        let device = device(self.config, self.node, self.config.discovery.as_deref().unwrap_or_default());
+        let is_announced = |topic: &str| {
+            let entity = Entity { topic: topic.to_owned(), ..Entity::default() };
+            self.announced.contains_key(&device.discovery_topic(&entity))
+        };
+        let cx = Context {
+            prefix: device.prefix,
+            cluster: device.cluster,
+            rules: &self.node.rules().get(),
+            of_others: &self.of_others,
+            is_announced: &is_announced,
+        };
+        topics::all(views, sensors, &cx, &mut self.layout.current)
+    }
+
+    /// Stores the choices for new rooms, and gives the broker those that it lacks.
+    async fn share_layout(&mut self) -> Result<(), Ended> {
+        self.layout.save().await;
+        if self.layout.current == self.retained_layout {
+            return Ok(());
+        }
+        self.retained_layout = self.layout.current.clone();
+        let choices = serde_json::to_string(&self.retained_layout).expect("the choices are JSON");
+        self.link.keep(&format!("{}/rooms", self.config.prefix), choices).await
     }
 
     /// Announces new entities to Home Assistant, and removes those that are gone.

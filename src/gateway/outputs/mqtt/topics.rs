@@ -1,7 +1,8 @@
 //! The MQTT topics of estimates and sensors, each with its message and its entities in Home Assistant.
 //!
 //! Invariant: an entity that only repeats another is still announced, since automations may use it. It is disabled by
-//! default, which Home Assistant applies to new entities only.
+//! default, which Home Assistant applies to new entities only. What Home Assistant has sent itself has a topic, but no
+//! entity.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +14,11 @@ use crate::formats::announced::Announced;
 use crate::fusion::EstimateView;
 use crate::membership::regions::Regions;
 use crate::outputs::home_assistant::{Entity, Shows};
+use crate::outputs::mqtt::imported::Imported;
+use crate::outputs::mqtt::layout::Layout;
 use crate::outputs::published::Publication;
 use crate::status::rooms::{is_automatic, rounded, worthy};
-use sensorctl_core::fusion::estimate::Status;
+use sensorctl_core::fusion::estimate::{Status, Subject};
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
@@ -42,7 +45,7 @@ pub(super) struct Latest {
     is_selected: bool,
 }
 
-type Sensors = BTreeMap<Sensor, Latest>;
+pub(super) type Sensors = BTreeMap<Sensor, Latest>;
 
 /// How long a meter's jump waits for the next reading: two of Tasmota's periods.
 const JUMP_WAIT_MS: i64 = 600_000;
@@ -111,20 +114,54 @@ pub(super) fn sensors(node: &Node, selected: Option<&Pattern>, now: Wall) -> Sen
     sensors.collect()
 }
 
-/// The topics of estimates, of selected sensors, and of meters, which have no fused value. `of_others` is what Home
-/// Assistant has without this cluster.
-pub(super) fn all(
-    views: Vec<EstimateView>,
-    sensors: &Sensors,
-    prefix: &str,
-    rules: &Rules,
-    of_others: &Announced,
-) -> Vec<Topic> {
+/// What topics depend on besides estimates and readings.
+pub(super) struct Context<'a> {
+    pub prefix: &'a str,
+    pub cluster: &'a str,
+    pub rules: &'a Rules,
+    /// What Home Assistant has without this cluster.
+    pub of_others: &'a Announced,
+    /// Whether the broker has this cluster's entity for a topic.
+    pub is_announced: &'a dyn Fn(&str) -> bool,
+}
+
+/// The topics of estimates, of selected sensors, and of meters, which have no fused value. Adds new rooms to `layout`.
+pub(super) fn all(views: Vec<EstimateView>, sensors: &Sensors, cx: &Context<'_>, layout: &mut Layout) -> Vec<Topic> {
+    // What a device announces is not from Home Assistant, whatever its topic.
+    let unannounced = sensors.keys().map(|sensor| &sensor.channel).filter(|channel| !cx.of_others.covers(channel));
+    let channels: BTreeSet<&str> = unannounced.map(|channel| channel.as_str()).collect();
+    let imported = Imported::among(&channels, cx.cluster);
+    let is_imported = |channel: &str| channels.contains(channel) && imported.has(channel);
+    let repeats_home_assistant = |view: &EstimateView| {
+        if is_automatic(view) {
+            return is_imported(&view.estimate.subject.quantity);
+        }
+        // A pattern that takes the entities of rooms would make new rooms of them.
+        let mut members = view.contributions.iter().map(|part| part.sensor.channel.as_str());
+        members.len() > 0 && members.all(|channel| imported.is_echo(channel))
+    };
+
     let counters = views.iter().filter(|view| view.estimate.kind == Kind::Counter);
     let meters: VecSet<&Sensor> = counters.flat_map(|view| &view.contributions).map(|part| &part.sensor).collect();
-    let wanted = sensors.iter().filter(|(sensor, latest)| latest.is_selected || meters.contains(sensor));
-    let singles: Vec<Topic> = wanted.map(|(sensor, latest)| single(prefix, sensor, latest, of_others)).collect();
-    fused(views, sensors, prefix, rules, of_others).into_iter().chain(singles).collect()
+    let mut singles = Vec::new();
+    for (sensor, latest) in sensors.iter().filter(|(sensor, latest)| latest.is_selected || meters.contains(sensor)) {
+        let (mut entities, publication) = single(cx.prefix, sensor, latest, cx.of_others);
+        if is_imported(sensor.channel.as_str()) {
+            entities.clear();
+        }
+        singles.push((entities, publication));
+    }
+
+    let mut all = Vec::new();
+    for (topic, (view, name)) in fused(views, cx, layout) {
+        let (mut entities, publication) = of_estimate(&view, topic, name, sensors, cx.of_others);
+        if repeats_home_assistant(&view) {
+            entities.clear();
+        }
+        all.push((entities, publication));
+    }
+    all.extend(singles);
+    all
 }
 
 /// The topic of one sensor. One that has been silent for longer than its `ttl` has no value.
@@ -160,47 +197,62 @@ fn single(prefix: &str, sensor: &Sensor, latest: &Latest, of_others: &Announced)
     with_binary_sensor(entity, publication, latest.binary_meaning(), value)
 }
 
-/// The topics of the estimates worth showing, and of the channels in their groups.
+/// The estimates to publish, by topic, each with the name of its entity.
 fn fused(
-    views: Vec<EstimateView>,
-    sensors: &Sensors,
-    prefix: &str,
-    rules: &Rules,
-    of_others: &Announced,
-) -> Vec<Topic> {
+    mut views: Vec<EstimateView>,
+    cx: &Context<'_>,
+    layout: &mut Layout,
+) -> BTreeMap<String, (EstimateView, String)> {
     let has_value = |view: &EstimateView| view.estimate.kind != Kind::Counter;
-    let mut in_groups: Vec<EstimateView> =
-        views.iter().filter(|view| has_value(view) && is_automatic(view)).cloned().collect();
-    let shown: Vec<EstimateView> = worthy(views, true).into_iter().filter(has_value).collect();
-    let subjects: VecSet<_> = shown.iter().map(|view| &view.estimate.subject).collect();
-    in_groups.retain(|view| !subjects.contains(&view.estimate.subject));
+    let shown: Vec<EstimateView> = worthy(views.clone(), true).into_iter().filter(has_value).collect();
+    let subjects: VecSet<Subject> = shown.iter().map(|view| view.estimate.subject.clone()).collect();
+    let mut regions: BTreeSet<_> = subjects.iter().filter_map(|subject| subject.region.clone()).collect();
+    let has_several_regions = regions.len() > 1;
 
-    let mut regions: BTreeSet<_> = subjects.iter().filter_map(|subject| subject.region.as_ref()).collect();
-    let has_region_level = regions.len() > 1;
-    regions.extend(in_groups.iter().filter_map(|view| view.estimate.subject.region.as_ref()));
+    // Right after a start, the readings of other regions may still be missing. The broker then shows that there are some.
+    let rooms: Vec<_> = shown.iter().filter(|view| !is_automatic(view)).map(|view| &view.estimate.subject).collect();
+    layout.choose(&rooms, |room| {
+        let region = room.region.as_ref().map(|region| region.as_str());
+        has_several_regions || (cx.is_announced)(&topic_of(cx.prefix, room, region))
+    });
 
-    let mut all: BTreeMap<String, ((bool, u64), Topic)> = BTreeMap::new();
-    for view in shown.iter().chain(&in_groups) {
+    // Whether an estimate is worth showing changes with the sensors of other regions, and its entity must not.
+    views.retain(|view| {
         let subject = &view.estimate.subject;
+        let is_kept = subject.region.is_some() || layout.has_estimate_across_regions(subject);
+        has_value(view) && is_kept && !subjects.contains(subject)
+    });
+    regions.extend(views.iter().filter_map(|view| view.estimate.subject.region.clone()));
+
+    let rank = |view: &EstimateView| (subjects.contains(&view.estimate.subject), view.estimate.n + view.estimate.stale);
+    let mut all: BTreeMap<String, (EstimateView, String)> = BTreeMap::new();
+    for view in shown.into_iter().chain(views) {
+        let subject = &view.estimate.subject;
+        let region_level = if is_automatic(&view) { None } else { layout.region_level(subject, has_several_regions) };
+        let topic = topic_of(cx.prefix, subject, region_level);
+
         let quantity = written(&subject.quantity);
-        let region = subject.region.as_ref().map(|region| region.as_str()).filter(|region| *region != subject.group);
-        let region_level = if has_region_level { region } else { None };
-        let location: Vec<&str> = region_level.into_iter().chain([subject.group.as_str()]).collect();
-        let topic = format!("{prefix}/fused/{}/{}", topic_part(&quantity), topic_part(&location.join("/")));
-        let name = if is_automatic(view) && regions.len() == 1 {
+        let name = if is_automatic(&view) && regions.len() == 1 {
             quantity.to_string()
         } else {
-            format!("{} {quantity}", view.label(rules).unwrap_or_else(|| location.join(" ")))
+            format!("{} {quantity}", view.label(cx.rules).unwrap_or_else(|| location(subject, region_level).join(" ")))
         };
 
         // Sensors with no unit or a different unit form a separate group; only the larger group is published.
-        let rank = (subjects.contains(subject), view.estimate.n + view.estimate.stale);
-        if all.get(&topic).is_none_or(|(other, _)| *other < rank) {
-            all.insert(topic.clone(), (rank, of_estimate(view, topic, name, sensors, of_others)));
+        if all.get(&topic).is_none_or(|(other, _)| rank(other) < rank(&view)) {
+            all.insert(topic, (view, name));
         }
     }
+    all
+}
 
-    all.into_values().map(|(_, topic)| topic).collect()
+fn topic_of(prefix: &str, subject: &Subject, region_level: Option<&str>) -> String {
+    let location = location(subject, region_level).join("/");
+    format!("{prefix}/fused/{}/{}", topic_part(&written(&subject.quantity)), topic_part(&location))
+}
+
+fn location<'a>(subject: &'a Subject, region_level: Option<&'a str>) -> Vec<&'a str> {
+    region_level.into_iter().chain([subject.group.as_str()]).collect()
 }
 
 fn of_estimate(view: &EstimateView, topic: String, name: String, sensors: &Sensors, of_others: &Announced) -> Topic {
@@ -296,33 +348,4 @@ fn publication(fused: &EstimateView, topic: String) -> Publication {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_jump_of_a_meter_is_published_only_if_the_next_reading_confirms_it() {
-        let sensor = Sensor { node: "gw-1".parse().unwrap(), channel: "meter".parse().unwrap() };
-        let mut meters = Meters::default();
-        let values = [302.1, 14.21, 302.2, 0.1, 0.2, 0.0];
-        for ((at, value), expected) in (0..).zip(values).zip([302.1, 302.1, 302.2, 302.2, 0.2, 0.0]) {
-            let reading = Reading { device: Some("meter".into()), ..Reading::new(value, Wall::from_millis(at)) };
-            let latest = Latest { reading, calibrated: None, kind: Kind::Counter, is_stale: false, is_selected: true };
-            let mut sensors = Sensors::from([(sensor.clone(), latest)]);
-            meters.hold_back_jumps(&mut sensors, Wall::from_millis(at));
-            assert_eq!(sensors[&sensor].reading.value, Some(expected));
-        }
-    }
-
-    #[test]
-    fn a_silent_sensor_has_no_value_and_a_meter_stays_a_counter() {
-        let sensor = Sensor { node: "gw-1".parse().unwrap(), channel: "meter".parse().unwrap() };
-        let of = |is_stale| {
-            let reading = Reading::new(7.0, Wall::default());
-            let latest = Latest { reading, calibrated: None, kind: Kind::Counter, is_stale, is_selected: true };
-            single("p", &sensor, &latest, &Announced::default())
-        };
-        let [(alive, value), (dead, none)] = [false, true].map(of);
-        assert!(value.payload.contains(r#""value":7.0"#) && none.payload.contains(r#""value":null"#));
-        assert_eq!((alive[0].kind, alive[0].is_unavailable, dead[0].is_unavailable), (Kind::Counter, false, true));
-    }
-}
+mod tests;
