@@ -9,7 +9,7 @@
 //! | [`topics`], [`announced`] | MQTT messages, and the units that devices announce once |
 //! | `payload`, `path`, `conventions` | numbers in the JSON of devices |
 //! | `profile`, `description` | what is known of each make, and of one sensor |
-//! | `sunspec`, `weather` | SunSpec models, uploads of weather stations |
+//! | `sunspec`, `weather`, `telegraf` | SunSpec models, uploads of weather stations, metrics of Telegraf |
 //! | [`registers`], [`exposition`], [`line_protocol`] | Modbus registers, Prometheus exporters, InfluxDB lines |
 
 pub mod announced;
@@ -32,6 +32,7 @@ pub mod profile_examples;
 pub mod registers;
 pub mod sunspec;
 pub mod table;
+mod telegraf;
 pub mod times;
 pub mod topics;
 pub mod value;

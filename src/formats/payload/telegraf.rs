@@ -16,6 +16,7 @@ use crate::json::CLOCKS_SET;
 use crate::line_protocol::{Point, points};
 use crate::names::whole_part;
 use crate::profile::{Format, Origin};
+use crate::telegraf::{json_metrics, parts};
 use crate::{path, value};
 use sensorctl_values::id::Hash;
 use sensorctl_values::time::Wall;
@@ -32,18 +33,6 @@ struct Metric<'a> {
     /// All of it, if it has come as JSON.
     json: Option<&'a Value>,
     time: Option<Wall>,
-}
-
-/// Whether a message has one of Telegraf's forms.
-pub(crate) fn is_message(message: &Value) -> bool {
-    match message {
-        // A line of a log, such as `wifi rssi=-70`, has neither tags nor a time.
-        Value::String(text) => points(text)
-            .next()
-            .and_then(Result::ok)
-            .is_some_and(|point| !point.measurement.contains('=') && (point.time.is_some() || !point.tags.is_empty())),
-        _ => json_metrics(message).first().is_some_and(|first| Metric::of_json(first, Wall::default()).is_some()),
-    }
 }
 
 /// The id of a JSON message's only series, if its channels depend on whether its topic has other series.
@@ -90,15 +79,6 @@ fn metrics(message: &Value, now: Wall) -> impl Iterator<Item = Result<Metric<'_>
     of_lines.chain(of_json)
 }
 
-/// The entries of a batch, or else the object itself.
-fn json_metrics(message: &Value) -> &[Value] {
-    match message.get("metrics") {
-        Some(Value::Array(batch)) => batch,
-        _ if message.is_object() => std::slice::from_ref(message),
-        _ => &[],
-    }
-}
-
 impl<'a> Metric<'a> {
     fn of_point(Point { measurement, tags, fields, time }: Point, now: Wall) -> Self {
         let time = time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).map(Wall::from_millis);
@@ -107,10 +87,10 @@ impl<'a> Metric<'a> {
     }
 
     fn of_json(metric: &'a Value, now: Wall) -> Option<Self> {
-        let fields = metric.get("fields").filter(|fields| fields.is_object())?;
-        let name = metric.get("name")?.as_str()?.to_owned();
-        let tags = metric.get("tags")?.as_object()?.iter();
-        let mut tags: Vec<_> = tags.filter_map(|(key, value)| Some((key.clone(), path::name_in(value)?))).collect();
+        let (name, tags, fields) = parts(metric)?;
+        let name = name.to_owned();
+        let mut tags: Vec<_> =
+            tags.iter().filter_map(|(key, value)| Some((key.clone(), path::name_in(value)?))).collect();
         tags.sort();
         Some(Self {
             name,

@@ -11,8 +11,7 @@ use super::schema::{MessageRule, Scope};
 use super::{Format, Profile, Profiles, Transport};
 use crate::description::Identity;
 use crate::names::digest;
-use crate::path;
-use crate::payload::telegraf;
+use crate::{path, telegraf};
 
 static UNKNOWN: LazyLock<Profile> = LazyLock::new(Profile::default);
 
