@@ -4,6 +4,7 @@ pub mod escape;
 pub mod fields;
 pub mod flat;
 pub(crate) mod hints;
+mod layout;
 pub mod order;
 pub mod output;
 pub mod progress;
@@ -21,11 +22,21 @@ pub fn report(error: &CliError) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mut err = anstream::stderr().lock();
+    let width = wrap::width_of(&std::io::stderr());
+    let mut print = |label: &str, text: &str| {
+        let text = escape::lines(&hints::in_context(text));
+        // A text of several lines, such as an excerpt of a file, is laid out already.
+        let _ = match width {
+            Some(width) if !text.contains('\n') => writeln!(err, "{}", wrap::hanging(label, &text, width)),
+            _ => writeln!(err, "{label}{text}"),
+        };
+    };
+
     if !error.message.is_empty() {
-        let _ = writeln!(err, "\x1b[1;31merror:\x1b[0m {}", escape::lines(&hints::in_context(&error.message)));
+        print("\x1b[1;31merror:\x1b[0m ", &error.message);
     }
     if let Some(hint) = &error.hint {
-        let _ = writeln!(err, "  \x1b[36mhint:\x1b[0m {}", escape::lines(&hints::in_context(hint)));
+        print("  \x1b[36mhint:\x1b[0m ", hint);
     }
     ExitCode::from(error.kind as u8)
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use clap::ValueEnum;
 use schemars::JsonSchema;
 use serde::Serialize;
-use unicode_width::UnicodeWidthStr;
 
 use crate::error::CliError;
 pub use crate::print::escape::printable;
 use crate::print::hints::in_context;
-use crate::print::{escape, fields, flat};
+use crate::print::layout::{self, Cells};
+use crate::print::{escape, fields, flat, wrap};
 use sensorctl_gateway::text::duration;
 
 /// Formats of `-o`.
@@ -83,40 +83,24 @@ impl<T: ?Sized> Column<T> {
     }
 }
 
-const COLUMN_GAP: usize = 2;
-
-/// Rows as a table, `wide` or not; without a line break at its end.
+/// Rows as a table, `wide` or not; without a line break at its end. On a terminal, it fits the width.
 pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'a T>, wide: bool) -> String {
-    let listed: Vec<&Column<T>> = columns.iter().filter(|column| wide || !column.wide).collect();
-    let mut cells: Vec<String> = listed.iter().map(|column| column.name.to_uppercase()).collect();
-    cells.extend(rows.into_iter().flat_map(|row| listed.iter().map(move |column| column.text(row))));
+    table_within(columns, rows, wide, wrap::width())
+}
 
-    let cell_widths: Vec<usize> =
-        cells.iter().map(|cell| if cell.is_ascii() { cell.len() } else { cell.width() }).collect();
-    let widths: Vec<usize> = (0..listed.len())
-        .map(|column| cell_widths.iter().skip(column).step_by(listed.len()).copied().max().unwrap_or(0).max(1))
-        .collect();
-
-    let mut table = String::new();
-    // Spaces are written only before text, so that no line ends with them.
-    let mut spaces = 0;
-    for (i, (cell, cell_width)) in cells.iter().zip(&cell_widths).enumerate() {
-        let column = i % listed.len();
-        if column == 0 && i > 0 {
-            table.push('\n');
-        }
-
-        spaces = if column == 0 { 0 } else { spaces + COLUMN_GAP };
-        let padding = widths[column] - cell_width;
-        let (before, after) = if listed[column].is_right_aligned { (padding, 0) } else { (0, padding) };
-        spaces += before;
-        if !cell.is_empty() {
-            table.extend(std::iter::repeat_n(' ', std::mem::take(&mut spaces)));
-            table.push_str(cell);
-        }
-        spaces += after;
-    }
-    table
+/// Like [`table`], for this width.
+pub(crate) fn table_within<'a, T: 'a>(
+    columns: &[Column<T>],
+    rows: impl IntoIterator<Item = &'a T>,
+    wide: bool,
+    width: Option<usize>,
+) -> String {
+    let rows: Vec<&T> = rows.into_iter().collect();
+    let listed = columns.iter().filter(|column| wide || !column.wide).map(|column| {
+        let cells = rows.iter().map(|row| column.text(row)).collect();
+        Cells::new(column.name.to_uppercase(), cells, column.is_right_aligned)
+    });
+    layout::render(listed.collect(), width)
 }
 
 /// Prints a result: `document` as JSON, `items` as its rows in NDJSON and CSV and as a table.
@@ -181,7 +165,10 @@ pub fn print_with<T: Serialize>(
 ) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
     match format {
-        Format::Table | Format::Wide => writeln!(out, "{}", people(format == Format::Wide))?,
+        Format::Table | Format::Wide => {
+            let text = wrap::for_stream(&out, &people(format == Format::Wide));
+            writeln!(out, "{text}")?;
+        }
         Format::Json => {
             let json = serde_json::to_string_pretty(document).map_err(io::Error::from)?;
             writeln!(out, "{}", escape::json(&json))?;
@@ -207,7 +194,7 @@ fn csv_error(error: csv::Error) -> io::Error {
 
 /// Prints a note to stderr. A closed terminal is not an error.
 pub fn print_note(line: &str) {
-    let _ = writeln!(io::stderr(), "{}", escape::lines(&in_context(line)));
+    let _ = writeln!(io::stderr(), "{}", wrap::for_stream(&io::stderr(), &escape::lines(&in_context(line))));
 }
 
 /// Prints each of these notes to stderr.

@@ -19,7 +19,7 @@ const VERSION: &str = env!("PROGRAM_VERSION");
 
 /// Gateways that share sensor readings by gossip, elect a leader for checkpoints, and fuse sensors into estimates.
 #[derive(Parser)]
-#[command(name = "sensorctl", version = VERSION, max_term_width = 100, infer_subcommands = false)]
+#[command(name = "sensorctl", version = VERSION, max_term_width = overview::WIDTH_MAX, infer_subcommands = false)]
 #[command(after_help = "To get started, run `sensorctl cluster start --demo`. Exit codes: 0 done, 1 failed, 2 usage, \
     3 unhealthy, 4 unreachable or timed out, 5 threshold missed, 78 configuration, 130 interrupted.")]
 pub struct Cli {
@@ -47,6 +47,7 @@ pub fn main() -> ExitCode {
     abort_on_panic();
     sensorctl_gateway::version::set(VERSION);
     help::answer_completion();
+    sensorctl_cli::print::wrap::fit_terminal();
 
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     if arguments == ["help", "--all"] || arguments == ["--help", "--all"] {

@@ -4,6 +4,11 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
+use sensorctl_cli::print::wrap;
+
+/// The width of all help, unless the terminal is narrower.
+pub(super) const WIDTH_MAX: usize = 80;
+
 /// A verb and the arguments of its example, which may be none.
 type Example = (&'static str, &'static str);
 
@@ -91,6 +96,8 @@ pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
     let style = *program.get_styles().get_header();
     let literal = *program.get_styles().get_literal();
 
+    // clap wraps no text that is part of the template.
+    let width = wrap::width().map_or(WIDTH_MAX, |terminal| terminal.min(WIDTH_MAX));
     let mut list = String::new();
     for (heading, verbs) in GROUPS.iter().chain(if lists_all { FURTHER_GROUPS } else { &[] }) {
         // A build without the feature `lab` lacks some verbs.
@@ -100,11 +107,13 @@ pub(super) fn arranged(mut program: Command, lists_all: bool) -> Command {
         }
         for verb in known {
             let about = verb.get_about().map(ToString::to_string).unwrap_or_default();
-            let _ = writeln!(list, "  {literal}{:<11}{literal:#}  {about}", verb.get_name());
+            let name = format!("  {literal}{:<11}{literal:#}  ", verb.get_name());
+            let _ = writeln!(list, "{}", wrap::hanging(&name, &about, width));
         }
     }
     if !lists_all {
-        list += "\n`sensorctl help --all` adds the commands for calibration, installation, maintenance and testing.\n";
+        let more = "`sensorctl help --all` adds the commands for calibration, installation, maintenance and testing.";
+        let _ = writeln!(list, "\n{}", wrap::hanging("", more, width));
     }
 
     program = program.mut_subcommands(|verb| {
@@ -144,6 +153,20 @@ mod tests {
     fn the_short_help_has_the_everyday_verbs_and_points_to_the_rest() {
         let help = command().render_help().to_string();
         assert!(help.contains("\n  status ") && !help.contains("\n  rekey ") && help.contains("help --all"), "{help}");
+    }
+
+    #[test]
+    fn all_help_fits_80_columns() {
+        let mut program = command_listing(true);
+        program.build();
+        let mut commands = vec![program, command()];
+        let mut too_long = Vec::new();
+        while let Some(mut command) = commands.pop() {
+            let help = format!("{}{}", command.render_help(), command.render_long_help());
+            too_long.extend(help.lines().filter(|line| line.chars().count() > WIDTH_MAX).map(str::to_owned));
+            commands.extend(command.get_subcommands().filter(|verb| verb.get_name() != "help").cloned());
+        }
+        assert!(too_long.is_empty(), "{}", too_long.join("\n"));
     }
 
     #[test]

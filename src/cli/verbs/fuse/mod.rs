@@ -20,6 +20,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{
     Column, Format, duration_ms, json_line, number, or_dash, range_text, text, two_digits, value_text, wide,
 };
+use crate::print::wrap;
 use crate::print::{fields, flat, output};
 use crate::verbs::checkpoint::notes::{print_exceptions, print_origin};
 use crate::verbs::fuse::history::BandArgs;
@@ -201,12 +202,12 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
 /// Prints a hint if nothing was fused, or what ± leaves out.
 fn hint(estimates: &[EstimateRow], is_explained: bool) {
     if estimates.len() > 1 && estimates.iter().all(|row| is_automatic(row) && row.n + row.stale < 2) {
-        eprintln!(
+        output::print_note(
             "each of these estimates has one sensor: only gateways that have the same channel are fused by default. To fuse others, write \
-             a [[fusion.group]] with their channels"
+             a [[fusion.group]] with their channels",
         );
     } else if estimates.iter().any(if is_explained { lacks_shared_error } else { rests_on_agreement }) {
-        eprintln!("{SHARED_ERROR_NOTE}");
+        output::print_note(SHARED_ERROR_NOTE);
     }
 }
 
@@ -451,7 +452,8 @@ fn part_reason(part: &ContributionRow, of: &EstimateRow) -> String {
 fn explained(estimates: &Estimates) -> Result<(), CliError> {
     let mut out = anstream::stdout().lock();
     for row in &estimates.estimates {
-        writeln!(out, "\x1b[1m{}\x1b[0m", output::printable(&line(row)))?;
+        let heading = wrap::for_stream(&std::io::stdout(), &output::printable(&line(row)));
+        writeln!(out, "\x1b[1m{heading}\x1b[0m")?;
         if row.contributions.is_empty() {
             writeln!(out, "  too many sensors to list\n")?;
         } else {

@@ -22,6 +22,7 @@ enum HistoryVerb {
     /// Prove from checkpoints that no reading has been altered
     Verify(verify::VerifyArgs),
     /// Strike out the readings of a period; the original stays provable
+    #[command(override_usage = "sensorctl history strike [OPTIONS] --since <TIME> --until <TIME>\n       <PATTERN>")]
     Strike(correct::StrikeArgs),
     /// Rename a channel in the history, or move it to another gateway
     Rename(correct::RenameArgs),

@@ -1,6 +1,6 @@
-//! Formats the status to fit 80 columns, as long as names are short.
+//! Formats the status. With short names, its tables fit 80 columns without wrapping.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::Write as _;
 
@@ -57,14 +57,15 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     }
 
     let mut out = anstream::stdout().lock();
-    writeln!(out, "{}\n", summary(status, format == Format::Wide))?;
-    if fleet::is_large(status) && format != Format::Wide {
-        writeln!(out, "{}\n", fleet::regions(status))?;
+    let wide = format == Format::Wide;
+    let gateways = if fleet::is_large(status) && !wide {
+        fleet::regions(status) + "\n"
     } else if status.mode == "hierarchical" {
-        writeln!(out, "{}", tree(status, format == Format::Wide))?;
+        tree(status, wide)
     } else {
-        writeln!(out, "{}\n", table(status, &status.nodes, format == Format::Wide))?;
-    }
+        table(status, &status.nodes, wide, 0) + "\n"
+    };
+    writeln!(out, "{}", wrap::for_stream(&std::io::stdout(), &format!("{}\n\n{gateways}", summary(status, wide))))?;
 
     let width = wrap::width().unwrap_or(usize::MAX);
     for note in alarms_line(status).into_iter().chain(notes(status)) {
@@ -73,7 +74,7 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     if status.healthy {
         writeln!(out, "\x1b[32mhealthy\x1b[0m")?
     } else {
-        writeln!(out, "\x1b[1;31munhealthy\x1b[0m: {}", reasons(status, format == Format::Wide, width))?
+        writeln!(out, "\x1b[1;31munhealthy\x1b[0m: {}", reasons(status, wide, width))?
     }
     Ok(())
 }
@@ -144,7 +145,7 @@ fn tree(status: &Status, wide: bool) -> String {
         if !wide && all > GATEWAYS_LISTED {
             listed.retain(|node| Some(&node.id) == region.leader.as_ref() || !node.is_alive());
         }
-        for line in table(status, listed.iter().copied(), wide).lines() {
+        for line in table(status, listed.iter().copied(), wide, 2).lines() {
             let _ = writeln!(text, "  {line}");
         }
         if listed.len() < all {
@@ -158,7 +159,7 @@ fn tree(status: &Status, wide: bool) -> String {
     others.retain(|region| status.regions.iter().all(|known| known.id != *region));
     for region in others {
         let nodes = status.nodes.iter().filter(|node| node.region == region);
-        let _ = writeln!(text, "{region}  is not a region of the cluster\n{}\n", table(status, nodes, wide));
+        let _ = writeln!(text, "{region}  is not a region of the cluster\n{}\n", table(status, nodes, wide, 0));
     }
     text
 }
@@ -239,11 +240,11 @@ fn short(hash: &str) -> &str {
     hash.get(..12).unwrap_or(hash)
 }
 
-/// The table of these gateways.
-fn table<'a>(status: &'a Status, nodes: impl IntoIterator<Item = &'a NodeStatus>, wide: bool) -> String {
+/// The table of these gateways, which leaves room for this indentation.
+fn table<'a>(status: &'a Status, nodes: impl IntoIterator<Item = &'a NodeStatus>, wide: bool, indent: usize) -> String {
     let mut rows: Vec<Row<'a>> = nodes.into_iter().map(|node| (node, node.id == status.answered_by)).collect();
     rows.sort_by(|(a, _), (b, _)| natural(&a.id, &b.id));
-    output::table(&columns(), &rows, wide)
+    output::table_within(&columns(), &rows, wide, wrap::width().map(|width| width.saturating_sub(indent)))
 }
 
 fn neighbours_text(neighbours: &[String]) -> String {
@@ -331,7 +332,7 @@ mod tests {
                 "{}\n{}\n{}",
                 summary(&status, false),
                 tree(&status, false),
-                table(&status, &status.nodes, false)
+                table(&status, &status.nodes, false, 0)
             );
             for line in anstream::adapter::strip_str(&text).to_string().lines() {
                 assert!(line.chars().count() <= 80, "{} columns: {line}", line.chars().count());
