@@ -5,7 +5,7 @@ use std::fs::{self, OpenOptions};
 #[cfg(target_os = "linux")]
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use crate::client::{Client, Target};
 use crate::error::CliError;
 use crate::poll::until_every;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_runtime::storage::is_in_use;
 use std::process::Child;
 
 /// How long nodes may take to leave before they are killed.
@@ -184,9 +185,41 @@ pub fn running(cluster: &LocalCluster) -> Vec<(&LocalNode, u32)> {
     cluster.nodes.iter().filter_map(|node| Some((node, Processes::running(node)?))).collect()
 }
 
+/// Whether the gateway runs in a process that no `cluster` command has started. Only the lock on its store shows
+/// that. Its pid is not known, so it is never signalled.
+pub(crate) fn runs_by_hand(node: &LocalNode) -> bool {
+    Processes::running(node).is_none() && is_in_use(&data_dir(node))
+}
+
+/// Whether the gateway runs, however it was started.
+pub(crate) fn runs(node: &LocalNode) -> bool {
+    Processes::running(node).is_some() || is_in_use(&data_dir(node))
+}
+
+/// Fails if one of these gateways was started by hand. `consequence` says what the command has therefore not done.
+pub(crate) fn refuse_started_by_hand<'a>(
+    nodes: impl IntoIterator<Item = &'a LocalNode>,
+    consequence: &str,
+) -> Result<(), CliError> {
+    let names: Vec<&str> = nodes.into_iter().filter(|node| runs_by_hand(node)).map(|node| node.id.as_str()).collect();
+    let (verb, them) = match names.len() {
+        0 => return Ok(()),
+        1 => ("was started by hand or by a service manager, and still runs", "it"),
+        _ => ("were started by hand or by a service manager, and still run", "them"),
+    };
+    Err(CliError::failed(format!("{} {verb}; {consequence}", names.join(", ")))
+        .hint(format!("stop {them} there, as with Ctrl-C or `systemctl stop`")))
+}
+
+/// The data directory in the gateway's file, which may have mistakes elsewhere.
+fn data_dir(node: &LocalNode) -> PathBuf {
+    let file = fs::read_to_string(node.config_file()).unwrap_or_default().parse::<toml::Table>().unwrap_or_default();
+    node.dir.join(file.get("node").and_then(|section| section.get("data_dir")?.as_str()).unwrap_or("data"))
+}
+
 /// A client for the gateways that run now. It has no address if none does.
 pub(crate) fn client(cluster: &LocalCluster) -> Client {
-    cluster.client(running(cluster).into_iter().map(|(node, _)| node))
+    cluster.client(cluster.nodes.iter().filter(|node| runs(node)))
 }
 
 /// The last lines of a file.
@@ -251,7 +284,7 @@ mod tests {
         node
     }
 
-    fn runs(noted: &ProcessRef) -> bool {
+    fn is_found(noted: &ProcessRef) -> bool {
         Processes::running(&node_in(tempfile::tempdir().unwrap().path(), noted)).is_some()
     }
 
@@ -272,11 +305,29 @@ mod tests {
     #[test]
     fn a_process_is_found_again_when_the_clock_was_set() {
         let own = process_ref(std::process::id());
-        assert!(runs(&own));
-        assert!(runs(&ProcessRef { started: own.started - 3600, ..own.clone() }));
-        assert!(!runs(&ProcessRef { since_boot: Some("another boot:1".to_owned()), ..own.clone() }));
+        assert!(is_found(&own));
+        assert!(is_found(&ProcessRef { started: own.started - 3600, ..own.clone() }));
+        assert!(!is_found(&ProcessRef { since_boot: Some("another boot:1".to_owned()), ..own.clone() }));
         let by_the_clock = ProcessRef { since_boot: None, ..own };
-        assert!(runs(&by_the_clock));
-        assert!(!runs(&ProcessRef { started: by_the_clock.started - 3600, ..by_the_clock }));
+        assert!(is_found(&by_the_clock));
+        assert!(!is_found(&ProcessRef { started: by_the_clock.started - 3600, ..by_the_clock }));
+    }
+
+    #[tokio::test]
+    async fn a_gateway_started_by_hand_is_known_by_its_lock_and_an_old_pid_is_not_signalled() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut stranger = Command::new("sh").args(["-c", "read line"]).stdin(Stdio::piped()).spawn().unwrap();
+        let old = ProcessRef { since_boot: Some("another boot:1".to_owned()), ..process_ref(stranger.id()) };
+        let node = node_in(folder.path(), &old);
+        fs::write(node.config_file(), "[node]\ndata_dir = \"moved\"\n").unwrap();
+        fs::create_dir(folder.path().join("moved")).unwrap();
+        let lock = fs::File::create(folder.path().join("moved/lock")).unwrap();
+        assert!(!runs_by_hand(&node), "a lock file that nobody holds");
+
+        lock.lock().unwrap();
+        assert!(refuse_started_by_hand([&node], "so").unwrap_err().message.starts_with("gw-1 was started by hand"));
+        stop(&[&node]).await;
+        drop(stranger.stdin.take());
+        assert!(stranger.wait().unwrap().code().is_some(), "it has ended by itself");
     }
 }

@@ -42,7 +42,7 @@ use memory::Memory;
 
 pub use error::OpenError;
 pub use guard::abort_on_panic;
-pub use open::Opened;
+pub use open::{Opened, is_in_use};
 pub use read::ReadError;
 #[doc(hidden)]
 pub use recover::Succession;

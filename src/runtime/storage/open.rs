@@ -297,6 +297,14 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
     }
 }
 
+/// Whether a process has the store in this data directory open, however it was started.
+#[doc(hidden)]
+pub fn is_in_use(dir: &Path) -> bool {
+    let Ok(file) = File::open(dir.join(LOCK_FILE)) else { return false };
+    // Shared, so that two commands which look at once do not take each other for a gateway.
+    matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock))
+}
+
 /// Renames a store: nothing is ever deleted. `why` becomes part of its name.
 pub(super) fn set_aside(dir: &Path, path: &Path, why: &str) -> io::Result<PathBuf> {
     let free = (1..).map(|n| dir.join(format!("{STORE_FILE}.{why}-{n}"))).find(|candidate| !candidate.exists());

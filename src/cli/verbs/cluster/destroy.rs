@@ -9,6 +9,8 @@ use crate::error::CliError;
 use crate::local::process;
 use crate::verbs::cluster::ClusterName;
 
+const NOT_DELETED: &str = "nothing was deleted";
+
 #[derive(Args)]
 pub(super) struct DestroyArgs {
     /// Do not ask for confirmation
@@ -21,12 +23,15 @@ pub(super) struct DestroyArgs {
 pub(super) async fn run(cx: &Context, args: DestroyArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let name = cluster.name.clone();
+    process::refuse_started_by_hand(&cluster.nodes, NOT_DELETED)?;
     if !args.yes && !confirmed(&name)? {
-        return Err(CliError::failed("nothing was deleted"));
+        return Err(CliError::failed(NOT_DELETED));
     }
 
     let nodes: Vec<_> = cluster.nodes.iter().collect();
     process::stop(&nodes).await;
+    // One may have been started while the question was open.
+    process::refuse_started_by_hand(&cluster.nodes, NOT_DELETED)?;
     for node in &nodes {
         remove(&node.dir)?;
     }

@@ -49,7 +49,7 @@ pub(super) fn run(cx: &Context, _: ListArgs) -> Result<(), CliError> {
         clusters.push(Row {
             current: current.as_deref() == Some(&name),
             nodes: cluster.nodes.len(),
-            running: process::running(&cluster).len(),
+            running: cluster.nodes.iter().filter(|node| process::runs(node)).count(),
             api: first.map(|node| node.api.clone()).unwrap_or_default(),
             data: first.and_then(|node| node.dir.parent()).map(|dir| dir.display().to_string()).unwrap_or_default(),
             name,

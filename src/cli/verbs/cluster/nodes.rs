@@ -15,6 +15,9 @@ use crate::local::process::run_node;
 use crate::local::{files, keys, process};
 use crate::print::output::print_note;
 use crate::verbs::cluster::ClusterName;
+use sensorctl_gateway::api::endpoints;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub struct KillArgs {
@@ -43,6 +46,7 @@ pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
         ));
     }
 
+    process::refuse_started_by_hand([node], "nothing was killed")?;
     let restart = format!("`sensorctl cluster restart {}`", node.id);
     if !process::signal(node, Signal::KILL) {
         return Err(CliError::failed(format!("{} is not running", node.id)).hint(format!("{restart} starts it")));
@@ -60,7 +64,7 @@ pub(crate) fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliErr
             "all nodes of cluster {name} run in one process: single nodes cannot be added or removed"
         )));
     }
-    if process::running(cluster).is_empty() {
+    if !cluster.nodes.iter().any(process::runs) {
         Err(CliError::failed(format!("cluster {name} is not running"))
             .hint(format!("`sensorctl cluster start --name {name}` starts it")))
     } else {
@@ -71,12 +75,27 @@ pub(crate) fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliErr
 pub async fn add(cx: &Context, args: AddArgs) -> Result<(), CliError> {
     let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
     must_run_as_processes(&cluster)?;
+    if let Some(region) = &args.region {
+        check_region(&cluster, region).await?;
+    }
+
     let node = add_one(cx, &mut cluster, args.region.as_deref()).await?;
     eprintln!(
         "{} is running: API http://{}, peers {}; it is an observer until the leader needs another voter",
         node.id, node.api, node.listen
     );
     Ok(())
+}
+
+/// Fails unless the cluster has this region. A gateway in any other would take no part, and make it unhealthy.
+async fn check_region(cluster: &LocalCluster, region: &str) -> Result<(), CliError> {
+    let status = process::client(cluster).get(&endpoints::STATUS, STATUS_TIMEOUT).await?;
+    let names: Vec<&str> = status.regions.iter().map(|known| known.id.as_str()).collect();
+    if names.contains(&region) {
+        return Ok(());
+    }
+    Err(CliError::failed(format!("cluster {} has no region {region}", cluster.name))
+        .hint(format!("its regions: {}; `sensorctl cluster add-region NAME` adds one", names.join(", "))))
 }
 
 /// Adds a node, starts it and saves the cluster.

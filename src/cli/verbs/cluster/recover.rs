@@ -79,7 +79,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
             .hint("for a package or a container, add `--config /etc/sensorctl/gateway.toml`"));
     }
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
-    if !process::running(&cluster).is_empty() {
+    if cluster.nodes.iter().any(process::runs) {
         return Err(CliError::failed(format!("cluster {} is running; stop it before recovering", cluster.name))
             .hint(format!("`sensorctl cluster stop --name {}`", cluster.name)));
     }

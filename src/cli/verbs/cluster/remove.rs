@@ -54,6 +54,7 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
         return remove_remote(&process::client(&cluster), &args).await;
     };
 
+    process::refuse_started_by_hand([&node], "nothing was removed")?;
     if !args.force {
         handover::wait(&process::client(&cluster), &node.id).await?;
     }

@@ -62,7 +62,7 @@ pub(super) async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError>
 }
 
 async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
-    check_file(cluster, node, set).await?;
+    check_restart(cluster, node, set).await?;
     process::stop(&[node]).await;
 
     let began = Clock::default().now().mono;
@@ -73,8 +73,9 @@ async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Re
     Ok(())
 }
 
-/// Fails if the gateway would not start with its file and its disk.
-async fn check_file(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
+/// Fails if the gateway cannot be stopped from here, or would not start with its file and its disk.
+async fn check_restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
+    process::refuse_started_by_hand([node], "nothing was restarted")?;
     let new = NodeConfig::load(&node.config_file(), &overrides(set)?).map_err(refused)?;
     let Some(current) = running_settings(cluster, node).await else { return Ok(()) };
     preflight::check_space(new.data_dir.as_deref()).map_err(|full| CliError::failed(full.to_string()))?;
@@ -111,7 +112,7 @@ async fn running_settings(cluster: &LocalCluster, node: &LocalNode) -> Option<to
 /// hands over once.
 async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
     for node in &cluster.nodes {
-        check_file(cluster, node, set).await?;
+        check_restart(cluster, node, set).await?;
     }
 
     let running: Vec<&str> = process::running(cluster).iter().map(|(node, _)| node.id.as_str()).collect();

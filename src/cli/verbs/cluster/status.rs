@@ -19,7 +19,7 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let name = cluster.name.clone();
     let running = process::running(&cluster);
-    if running.is_empty() {
+    if !cluster.nodes.iter().any(process::runs) {
         return Err(CliError::unreachable(format!("cluster {name}: none of its gateways is running"))
             .hint(format!("`sensorctl cluster start --name {name}` resumes it")));
     }
@@ -27,20 +27,23 @@ pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> 
     let mut status = status::ask(&process::client(&cluster)).await?;
     for node in &cluster.nodes {
         let pid = running.iter().find(|(running, _)| running.id == node.id).map(|(_, pid)| *pid);
+        let runs = process::runs(node);
         match status.nodes.iter_mut().find(|known| known.id == node.id) {
-            Some(known) => known.own.pid = pid,
+            Some(known) if pid.is_some() || !runs => known.own.pid = pid,
+            // One that was started by hand has reported its pid itself.
+            Some(_) => {}
             // No gateway knows this one: it died before its first message.
             None => status.nodes.push(NodeStatus {
                 id: node.id.clone(),
                 region: node.region.clone(),
-                liveness: if pid.is_some() { "alive".into() } else { "dead".into() },
+                liveness: if runs { "alive".into() } else { "dead".into() },
                 addr: node.listen.clone(),
                 api: Some(node.api.clone()),
                 own: OwnStatus { pid, ..OwnStatus::default() },
                 ..NodeStatus::default()
             }),
         }
-        if pid.is_none() {
+        if !runs {
             status.reasons.push(format!(
                 "{}: its process is not running; `sensorctl cluster restart {}` starts it",
                 node.id, node.id

@@ -20,7 +20,9 @@ pub(super) async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
     partition::heal(&cluster)?;
 
     let running = process::running(&cluster);
+    let all_stopped = || process::refuse_started_by_hand(&cluster.nodes, &format!("cluster {name} is not stopped"));
     if running.is_empty() {
+        all_stopped()?;
         eprintln!("cluster {name} is not running");
         return Ok(());
     }
@@ -33,5 +35,5 @@ pub(super) async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
     } else {
         eprintln!("cluster {name}: {count} stopped, of which these had to be killed: {}", killed.join(", "))
     }
-    Ok(())
+    all_stopped()
 }

@@ -218,7 +218,7 @@ async fn install(cx: &Context, gateway: Gateway, args: &JoinArgs) -> Result<Loca
     let is_renamed = args.name.is_some() && args.port.is_some();
     let is_replaced = |node: &&LocalNode| {
         let is_removed = roster.removed_names().iter().any(|name| name.as_str() == node.id);
-        is_removed || (is_renamed && process::Processes::running(node).is_none())
+        is_removed || (is_renamed && !process::runs(node))
     };
     if let Some(cluster) = &known
         && let Some(former) =

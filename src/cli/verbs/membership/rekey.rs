@@ -36,7 +36,8 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
 
     let own = if cx.is_remote(None)? { None } else { cx.local_cluster(None).ok() };
     let own = own.filter(|cluster| !cluster.in_process);
-    let Some(node) = own.and_then(|cluster| cluster.node(id).ok().cloned()) else {
+    let Some(node) = own.and_then(|cluster| cluster.node(id).ok().cloned()).filter(|node| !process::runs_by_hand(node))
+    else {
         print_note(&format!("{id} takes its new key when it starts again: restart its program, where it runs"));
         return Ok(());
     };
