@@ -7,9 +7,11 @@ use clap::Args;
 
 use crate::client::Client;
 use crate::client::home::{LocalCluster, LocalNode};
+use crate::client::retry::is_transient;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
+use crate::poll::until_every;
 use crate::verbs::cluster::{ClusterName, nodes, remove};
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
@@ -22,9 +24,8 @@ use sensorctl_gateway::api::model::Status;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);
 /// Timeout for all gateways to learn of new nodes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Maximum attempts of a command during a leader change.
-const ATTEMPTS_MAX: u32 = 50;
+/// Pause between attempts of a command during a leader change.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 pub(super) struct GrowArgs {
@@ -171,23 +172,33 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
     Ok(in_region)
 }
 
-/// Retries until the region is removed: the top leader may belong to it, and then steps down.
+/// Retries until the region is removed. The top leader may belong to it: it then steps down without an answer, and
+/// the outcome is known only after the next election.
 async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliError> {
     let call = endpoints::REMOVE_REGION.at(region);
-    let mut response = client.try_command(&call, COMMIT_TIMEOUT).await;
-    let mut ticks = tokio::time::interval(Duration::from_millis(200));
-    for _ in 0..ATTEMPTS_MAX {
-        if !response.as_ref().is_err_and(|error| error.is("not_ready")) {
-            break;
+    let mut last = "no answer".to_owned();
+    let attempt = async || {
+        let error = match client.try_command(&call, COMMIT_TIMEOUT).await {
+            Ok(_) => return Some(Ok(())),
+            Err(error) => error,
+        };
+        let lacks_leader = error.is("not_ready") || error.is("redirect");
+        let error = CliError::from(error);
+        if !lacks_leader && !is_transient(&error) {
+            return Some(Err(error));
         }
 
-        ticks.tick().await;
-        if !has_region(&status::ask(client).await?, region) {
-            return Ok(());
-        }
-        response = client.try_command(&call, COMMIT_TIMEOUT).await;
-    }
-    Ok(response.map(|_| ())?)
+        last = error.message;
+        let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await.ok()?;
+        // A gateway that has just started knows no region but its own.
+        (status.mode == "hierarchical" && !has_region(&status, region)).then_some(Ok(()))
+    };
+
+    until_every(RETRY_INTERVAL, COMMIT_TIMEOUT, attempt).await.unwrap_or_else(|| {
+        let why =
+            format!("the removal of region {region} is not confirmed after {} s: {last}", COMMIT_TIMEOUT.as_secs());
+        Err(CliError::failed(why).hint("it may still take effect; run the same command again to finish it"))
+    })
 }
 
 /// A region's gateways, including unresponsive ones. The queried gateway comes last, since it can reach no peer once
@@ -207,11 +218,18 @@ async fn gateways_of(client: &Client, region: &str) -> Result<Vec<String>, CliEr
 pub(super) async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError> {
     let region = &args.region;
     let client = any_client(cx, &args.named)?;
+    let name = args.named.name.as_deref();
+    let is_remote = cx.is_remote(name)? || cx.local_cluster(name)?.is_part_of_fleet();
+    if !is_remote {
+        let cluster = cx.local_cluster(name)?;
+        let in_region = cluster.nodes.iter().filter(|node| node.region == *region);
+        process::refuse_started_by_hand(in_region, "nothing was removed")?;
+    }
+
     let gateways = gateways_of(&client, region).await?;
     remove_with_retries(&client, region).await?;
 
-    let name = args.named.name.as_deref();
-    if cx.is_remote(name)? || cx.local_cluster(name)?.is_part_of_fleet() {
+    if is_remote {
         for gateway in &gateways {
             remove::revoke_key(&client, gateway).await?;
         }

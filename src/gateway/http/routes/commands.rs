@@ -76,7 +76,26 @@ pub(super) async fn add_region(
 }
 
 pub(super) async fn remove_region(State(api): State<Api>, Path(region): Path<String>) -> Result<Json<Value>, Failure> {
-    run(&api, Command::RemoveRegion { region: parse_region(&region)? }, VOTERS_TIMEOUT).await
+    let region = parse_region(&region)?;
+    let wanted = region.clone();
+    if api.node.inspect(move |node, _| is_unheard_of(node, &wanted)).await? {
+        return Err(RefusedCommand::UnknownRegion(region).into());
+    }
+    run(&api, Command::RemoveRegion { region }, VOTERS_TIMEOUT).await
+}
+
+/// Whether nothing here has a region of this name. One that was removed is known, so that its removal can be repeated.
+fn is_unheard_of(node: &Node, region: &RegionId) -> bool {
+    // The node itself refuses to remove a region from a flat cluster.
+    let Some(header) = node.top().map(|top| top.newest().header()) else { return false };
+    let roster = node.roster();
+    let removed = roster.removed_gateways(&node.params().initial_voters);
+
+    let is_in_ledger = header.has_region(region) || header.regions.contains_key(region);
+    let has_gateway = node.replica().members().any(|(_, info)| info.region == *region);
+    let is_on_roster = roster.members().into_values().any(|bound| bound == Some(region))
+        || removed.values().any(|gateway| gateway.region == *region);
+    !is_in_ledger && !has_gateway && !is_on_roster
 }
 
 pub(super) fn parse_region(name: &str) -> Result<RegionId, Failure> {
