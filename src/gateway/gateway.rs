@@ -117,6 +117,7 @@ pub struct Gateway {
     /// Where its store was moved because it was corrupt, if it was.
     pub set_aside: Option<PathBuf>,
     intake: Intake,
+    events: Events,
     tasks: Arc<Tasks>,
     task: JoinHandle<Result<StopReason, StopError>>,
     /// The node task's result, cached so that [`Gateway::run`] may be cancelled and called again.
@@ -267,7 +268,7 @@ impl Gateway {
             Health::new(node.clone(), sources_status.clone(), intake.clone(), problems.clone(), node.storage().loss());
 
         let events = Events::open(config.data_dir.as_deref());
-        events.note_downtime(&node.params().node, last_run, node.clock().now().wall);
+        events.note_downtime(&node.params().node, &node.params().region, last_run, node.clock().now().wall);
         task::spawn(store_loss::watch(node.clone(), problems, receivers, events.clone()));
 
         let shutdown =
@@ -279,12 +280,12 @@ impl Gateway {
             let health = health.clone();
             let intake = intake.clone();
             let auth = AuthConfig { gate: origin_check, keyring, access: config.access, door: shutdown.clone() };
-            if process.is_none_or(|all| all.net.listeners() <= WATCHERS_MAX) {
+            if process.is_none_or(|all| all.net.listeners() <= WATCHERS_MAX) || watches_for_region(node.params()) {
                 task::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
             }
 
             let beginning = begun(node.clone());
-            let api = Api::new(node, sources_status, health, fuser, intake, auth, events);
+            let api = Api::new(node, sources_status, health, fuser, intake, auth, events.clone());
             api.use_tasks(&tasks);
             admit.send_replace(Some(crate::http::admission::of(&api)));
 
@@ -312,6 +313,7 @@ impl Gateway {
             node,
             set_aside: set_aside.map(|(path, _)| path),
             intake,
+            events,
             tasks,
             task,
             outcome: None,
@@ -364,7 +366,12 @@ impl Gateway {
     /// [`StopError`] if the node stopped because of a failure.
     pub async fn run(&mut self) -> Result<StopReason, StopError> {
         if self.outcome.is_none() {
-            self.outcome = Some((&mut self.task).await.unwrap_or(Ok(StopReason::Left)));
+            let outcome = (&mut self.task).await;
+            if matches!(outcome, Ok(Ok(StopReason::Left))) {
+                let params = self.node.params();
+                self.events.note_stop(&params.node, &params.region, self.node.clock().now().wall);
+            }
+            self.outcome = Some(outcome.unwrap_or(Ok(StopReason::Left)));
         }
         self.stop.cancel();
         if let Some(Err(error)) = &self.outcome {
@@ -388,6 +395,12 @@ impl Gateway {
         };
         let _ = tokio::time::timeout(CLOSES_WITHIN, closes).await;
     }
+}
+
+/// Whether a gateway of a shared process notes the events of its region, whose alarms no other region records.
+fn watches_for_region(params: &Params) -> bool {
+    let first_voter = params.initial_voters.get(&params.region).and_then(|voters| voters.first());
+    params.initial_voters.len() <= WATCHERS_MAX && first_voter == Some(&params.node)
 }
 
 /// Merges the seed roster and the stored one, so that either of them is enough to keep the cluster closed.

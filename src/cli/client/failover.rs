@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::select_ok;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 
 use crate::client::{Client, NoAnswer, check_timeout, gateway_of, unreachable};
@@ -17,6 +18,8 @@ use sensorctl_core::vec_map::VecSet;
 
 /// How long a gateway may take for the check, while other addresses remain.
 const QUICK_CHECK_TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long an address has to itself when several are checked at once.
+const HEAD_START: Duration = Duration::from_millis(300);
 /// Maximum addresses listed in the error when none responds.
 const FAILURES_LISTED: usize = 5;
 
@@ -31,6 +34,27 @@ impl Unresponsive {
 }
 
 impl Client {
+    /// This client, with the address first that answers first. For a request that any gateway answers alike, and that
+    /// itself waits for gateways that hang.
+    pub(crate) async fn quickest_first(mut self) -> Self {
+        if self.only.is_some() || self.target.addrs.len() < 2 {
+            return self;
+        }
+
+        let client = &self;
+        let checks = client.target.addrs.iter().enumerate().map(|(position, addr)| {
+            Box::pin(async move {
+                tokio::time::sleep(HEAD_START * position as u32).await;
+                client.check_quickly(addr, QUICK_CHECK_TIMEOUT).await.map(|()| position)
+            })
+        });
+        let quickest = async { select_ok(checks).await.ok().map(|(position, _)| position) };
+        if let Ok(Some(position)) = tokio::time::timeout(QUICK_CHECK_TIMEOUT, quickest).await {
+            self.target.addrs.rotate_left(position);
+        }
+        self
+    }
+
     /// The first response from any address, regardless of its status.
     pub(super) async fn reach(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
         let mut addrs = self.addrs().await?;

@@ -74,7 +74,7 @@ endpoints! {
     OVERVIEW: GET "/v1/overview", READER => Overview as "sensorctl/overview/v1";
     /// what happened, as the gateway saw it, newest first. If `since` is an event's `id`, it returns the later events,
     /// oldest first. `room=` and `channel=` filter them; `access=false`, here and in the overview, leaves out keys and
-    /// tokens
+    /// tokens. `cluster=true` merges the lists of all gateways, and names those that it lacks in `silent` and `metered`
     EVENTS: GET "/v1/events", READER => EventList as "sensorctl/events/v1";
     /// the status of this gateway alone, with the traffic of a metered `uplink`
     NODE: GET "/v1/node", READER => NodeStatus;

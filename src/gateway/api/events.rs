@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// Something that happened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Event {
-    /// Its number: later events of the same gateway have higher ones.
+    /// Its number at the gateway that answers: later events have higher ones. 0 if it has `recorded_by`.
     #[serde(default)]
     pub id: u64,
     /// The time of the event.
@@ -34,6 +34,12 @@ pub struct Event {
     /// The alarm, as commands name it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarm: Option<String>,
+    /// The term of an election.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub term: Option<u64>,
+    /// With `cluster=true`: the gateway that has recorded it, if the one that answers has not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded_by: Option<String>,
     /// What happened, for people.
     pub text: String,
 }
@@ -41,7 +47,17 @@ pub struct Event {
 impl Event {
     /// Whether it is about keys, tokens or who may administer.
     pub(crate) fn is_about_access(&self) -> bool {
-        ["token_made", "token_removed", "gateway_joined", "gateway_removed", "admin", "access"]
+        self.is_from_roster() || self.kind == "access"
+    }
+
+    /// Whether it follows from the roster, which all gateways have.
+    pub(crate) fn is_from_roster(&self) -> bool {
+        ["token_made", "token_removed", "gateway_joined", "gateway_removed", "admin"].contains(&self.kind.as_str())
+    }
+
+    /// Whether it is of a kind that a gateway records about itself, and that no other one may have.
+    pub(crate) fn is_first_hand(&self) -> bool {
+        ["gateway_off", "gateway_stopped", "gateway_started", "store_lost", "history_full", "access"]
             .contains(&self.kind.as_str())
     }
 }
@@ -55,4 +71,13 @@ pub struct EventList {
     pub answered_by: String,
     /// Newest first; with `since`, oldest first.
     pub events: Vec<Event>,
+    /// With `cluster=true`: the gateways, and the regions without a known gateway, whose lists are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
+    /// With `cluster=true`: the regions that were not asked, since a metered uplink leads there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub metered: Vec<String>,
+    /// What the list may lack, for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }

@@ -19,17 +19,27 @@ pub(super) struct AlarmEvents {
     /// The newest event of each alarm, and the cause for which it fires, by its number.
     newest: BTreeMap<u64, Event>,
     causes: BTreeMap<u64, Cause>,
+    /// The rule of each alarm that has been listed since the start.
+    rules: BTreeMap<u64, String>,
 }
 
 impl AlarmEvents {
     /// Restores the state from past events, oldest first.
     pub(super) fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
         let numbered = events.filter_map(|event| Some((event.alarm.as_deref().and_then(number)?, event.clone())));
-        Self { newest: numbered.collect(), causes: BTreeMap::new() }
+        Self { newest: numbered.collect(), ..Self::default() }
     }
 
     /// Takes a region's agreed alarms, and returns the events to emit. `prefix` goes before each alarm number.
-    pub(super) fn update(&mut self, region: &str, prefix: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
+    /// `is_watched` says whether the rule, if it is known, and the subject of an alarm's event still exist.
+    pub(super) fn update(
+        &mut self,
+        region: &str,
+        prefix: &str,
+        alarms: &Alarms,
+        names: &Names,
+        is_watched: impl Fn(Option<&str>, &Event) -> bool,
+    ) -> Vec<Event> {
         let mut new_events = Vec::new();
         let fired: VecMap<u64, &Alarm> =
             alarms.alarms.iter().filter_map(|alarm| Some((alarm.number?, alarm))).collect();
@@ -40,6 +50,7 @@ impl AlarmEvents {
                 new_events.push(firing_event.clone());
                 firing_event
             });
+            self.rules.entry(*number).or_insert_with(|| alarm.rule.clone());
             let id = known.alarm.clone().unwrap_or_default();
 
             let cause = if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.sight.cause } else { None };
@@ -66,10 +77,16 @@ impl AlarmEvents {
         self.newest.retain(|number, known| {
             let is_present = fired.contains_key(number);
             if !is_present && known.kind != RESOLVED {
-                new_events.push(next(known, RESOLVED));
+                let mut event = next(known, RESOLVED);
+                if !is_watched(self.rules.get(number).map(String::as_str), &event) {
+                    event.level = "warn".into();
+                    event.text += "; its rule or its subject was removed";
+                }
+                new_events.push(event);
             }
             is_present
         });
+        self.rules.retain(|number, _| fired.contains_key(number));
         self.causes.retain(|number, _| fired.contains_key(number));
         new_events
     }
@@ -111,7 +128,7 @@ fn firing_event(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
 /// Advances to an alarm's next event, which keeps the subject of the previous one.
 fn next(known: &mut Event, kind: &str) -> Event {
     // The alarm is no longer listed, so the reason why it ended is unknown.
-    let (level, prefix) = if kind == SEEN { ("info", SEEN_PREFIX) } else { ("good", "Over. It was: ") };
+    let (level, prefix) = if kind == SEEN { ("info", SEEN_PREFIX) } else { ("good", "No longer ringing: ") };
     let text = format!("{prefix}{}", known.text.trim_start_matches(SEEN_PREFIX));
     *known = Event { level: level.into(), kind: kind.into(), text, ..known.clone() };
     known.clone()
@@ -151,7 +168,7 @@ mod tests {
         let mut tracker = AlarmEvents::default();
         let mut all = Vec::new();
         let mut update = |tracker: &mut AlarmEvents, alarms: &Alarms| {
-            let emitted = tracker.update("main", "", alarms, &Names::default());
+            let emitted = tracker.update("main", "", alarms, &Names::default(), |_, _| true);
             all.extend(emitted.clone());
             emitted.into_iter().map(|event| event.text).collect::<Vec<_>>()
         };
@@ -172,12 +189,25 @@ mod tests {
 
     #[test]
     fn a_restart_repeats_no_event() {
-        let before = AlarmEvents::default().update("main", "main:", &alarm(State::Ringing, false), &Names::default());
+        let before =
+            AlarmEvents::default()
+                .update("main", "main:", &alarm(State::Ringing, false), &Names::default(), |_, _| true);
         let mut tracker = AlarmEvents::after(before.iter());
-        assert_eq!(tracker.update("main", "main:", &alarm(State::Ringing, false), &Names::default()), []);
-        let over = tracker.update("main", "main:", &Alarms::default(), &Names::default()).remove(0);
-        assert!(over.text.starts_with("Over. It was: too warm: main gw-1"), "{}", over.text);
+        assert_eq!(tracker.update("main", "main:", &alarm(State::Ringing, false), &Names::default(), |_, _| true), []);
+        let over = tracker.update("main", "main:", &Alarms::default(), &Names::default(), |_, _| true).remove(0);
+        assert!(over.text.starts_with("No longer ringing: too warm: main gw-1"), "{}", over.text);
         let mut tracker = AlarmEvents::after(before.iter().chain([&over]));
-        assert_eq!(tracker.update("main", "main:", &Alarms::default(), &Names::default()), []);
+        assert_eq!(tracker.update("main", "main:", &Alarms::default(), &Names::default(), |_, _| true), []);
+    }
+
+    #[test]
+    fn an_alarm_that_vanishes_with_its_rule_is_no_good_news() {
+        let level_of_end = |remaining_rule: &str| {
+            let is_watched = |rule: Option<&str>, _: &Event| rule == Some(remaining_rule);
+            let mut tracker = AlarmEvents::default();
+            tracker.update("main", "", &alarm(State::Ringing, false), &Names::default(), is_watched);
+            tracker.update("main", "", &Alarms::default(), &Names::default(), is_watched).remove(0).level
+        };
+        assert_eq!(["too warm", "too cold"].map(level_of_end), ["good", "warn"]);
     }
 }

@@ -45,6 +45,11 @@ struct ChangeId {
 /// Separates an event's description from its actor.
 const ACTOR_SEPARATOR: &str = ", by ";
 
+/// An event's text without its actor, whom a gateway may not know yet when it logs the change.
+pub(super) fn without_actor(text: &str) -> &str {
+    text.split_once(ACTOR_SEPARATOR).map_or(text, |(what, _)| what)
+}
+
 impl ChangeId {
     fn new(at: Wall, what: &str) -> Self {
         // A token's name must not be mistaken for the end of the event's description.

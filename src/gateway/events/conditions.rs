@@ -3,15 +3,21 @@
 //! Pure logic, without clock or file. A condition with a broader cause is *covered*, such as the gateways of an
 //! unreachable region or the sensors of a lost gateway. Its events are suppressed while that cause lasts and shortly
 //! after.
+//!
+//! Invariant: a recovery is reported only on evidence, never because a condition is no longer seen.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::events::Event;
+use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::Mono;
 
 /// Time for a covered condition to clear once its cause is gone.
 const GRACE: Duration = Duration::from_secs(30);
+
+/// The kind of event that ends a condition without a recovery.
+pub(super) const UNLISTED: &str = "unlisted";
 
 /// What a condition is about: its kind, region, room, gateway and channel.
 type Key = (String, [Option<String>; 4]);
@@ -29,6 +35,17 @@ pub(super) struct Condition {
     pub covered: bool,
 }
 
+/// What has become of a condition that is no longer active.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// Its subject is seen to be well.
+    Recovered,
+    /// Its subject is gone, or it no longer applies; with the text that says so.
+    Unlisted(String),
+    /// Nothing says that it has ended.
+    Unknown,
+}
+
 /// What is known of a condition.
 #[derive(Clone, Debug)]
 struct State {
@@ -36,9 +53,11 @@ struct State {
     is_reported: bool,
     /// When its start or end will be reported.
     due: Mono,
-    /// Whether it was active at the last evaluation.
+    /// Whether it was active at the last evaluation, or may have been.
     is_active: bool,
-    end_event: Option<Event>,
+    start_event: Event,
+    /// `None` if it began before a restart, and has not been seen since.
+    end_event: Option<(&'static str, String)>,
     delay: Duration,
 }
 
@@ -49,47 +68,75 @@ pub(super) struct Debouncer(BTreeMap<Key, State>);
 impl Debouncer {
     /// Restores the state from past events, oldest first.
     pub(super) fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
-        let started = State { is_reported: true, due: Mono::NEVER, is_active: true, end_event: None, delay: GRACE };
-        Self(standing(events).into_iter().map(|event| (key(&event.kind, event), started.clone())).collect())
+        let started = |event: &Event| State { is_reported: true, ..State::new(event, Mono::NEVER, GRACE) };
+        Self(standing(events).into_iter().map(|event| (key(&event.kind, event), started(event))).collect())
     }
 
-    /// Takes all currently active conditions, and returns the events to emit.
-    pub(super) fn evaluate(&mut self, now: Mono, active: Vec<Condition>) -> Vec<Event> {
+    /// Takes all currently active conditions, and returns the events to emit. `outcome_of` gets the start event of
+    /// each reported condition that is not among them.
+    pub(super) fn evaluate(
+        &mut self,
+        now: Mono,
+        active: Vec<Condition>,
+        outcome_of: impl Fn(&Event) -> Outcome,
+    ) -> Vec<Event> {
         let mut new_events = Vec::new();
-        let mut inactive: Vec<Key> = self.0.keys().cloned().collect();
+        let mut inactive: BTreeSet<Key> = self.0.keys().cloned().collect();
 
-        for Condition { start_event, end_event: (kind, text), delay, covered } in active {
+        for Condition { start_event, end_event, delay, covered } in active {
             let key = key(&start_event.kind, &start_event);
-            inactive.retain(|other| *other != key);
-            let fresh = State { is_reported: false, due: now + delay, is_active: true, end_event: None, delay };
-            let state = self.0.entry(key).or_insert(fresh);
+            inactive.remove(&key);
+            let state = self.0.entry(key).or_insert_with(|| State::new(&start_event, now + delay, delay));
             state.is_active = true;
             state.delay = delay;
-            state.end_event = Some(Event { level: "good".into(), kind: kind.into(), text, ..start_event.clone() });
+            state.end_event = Some(end_event);
 
             if covered {
                 state.due = now + delay.max(GRACE);
             } else if !state.is_reported && now >= state.due {
                 state.is_reported = true;
-                new_events.push(start_event);
+                new_events.push(start_event.clone());
             }
+            state.start_event = start_event;
         }
 
         for key in inactive {
             let Some(state) = self.0.get_mut(&key) else { continue };
-            if state.is_active {
-                state.is_active = false;
-                state.due = now + state.delay;
-            }
-
             if !state.is_reported {
                 self.0.remove(&key);
-            } else if now >= state.due {
-                new_events.push(state.end_event.take().unwrap_or_else(|| end_after_restart(&key)));
+            } else if let Some(end) = state.end(now, outcome_of(&state.start_event)) {
+                // A sensor that is gone may end two conditions with the same event.
+                if !new_events.contains(&end) {
+                    new_events.push(end);
+                }
                 self.0.remove(&key);
             }
         }
         new_events
+    }
+}
+
+impl State {
+    fn new(start_event: &Event, due: Mono, delay: Duration) -> Self {
+        Self { is_reported: false, due, is_active: true, start_event: start_event.clone(), end_event: None, delay }
+    }
+
+    /// The event that ends the condition, once its outcome has been known for its delay.
+    fn end(&mut self, now: Mono, outcome: Outcome) -> Option<Event> {
+        let (level, (kind, text)) = match outcome {
+            Outcome::Recovered => ("good", self.end_event.clone().unwrap_or_else(|| well_again(&self.start_event))),
+            Outcome::Unlisted(text) => ("info", (UNLISTED, text)),
+            Outcome::Unknown => {
+                self.is_active = true;
+                return None;
+            }
+        };
+
+        if self.is_active {
+            self.is_active = false;
+            self.due = now + self.delay;
+        }
+        (now >= self.due).then(|| Event { level: level.into(), kind: kind.into(), text, ..self.start_event.clone() })
     }
 }
 
@@ -98,6 +145,7 @@ const ENDS: &[(&str, &str)] = &[
     ("region_lost", "region_back"),
     ("gateway_lost", "gateway_back"),
     ("gateway_off", "gateway_started"),
+    ("gateway_stopped", "gateway_started"),
     ("no_leader", "leader_back"),
     ("not_saved", "saved"),
     ("sensors_disagree", "sensors_agree"),
@@ -105,17 +153,38 @@ const ENDS: &[(&str, &str)] = &[
     ("sensor_silent", "sensor_back"),
 ];
 
+/// The kind that ends the condition which an event of this kind begins or ends. `None` for other events.
+pub(super) fn end_of(kind: &str) -> Option<&'static str> {
+    let pair = ENDS.iter().find(|(begin, end)| *begin == kind || *end == kind);
+    pair.map(|(_, end)| *end).or((kind == UNLISTED).then_some(UNLISTED))
+}
+
 /// The events whose conditions are still active, oldest first.
 pub fn standing<'a>(events: impl Iterator<Item = &'a Event>) -> Vec<&'a Event> {
     let mut active: Vec<&Event> = Vec::new();
     for event in events {
-        match ENDS.iter().find(|(_, end)| *end == event.kind) {
-            Some((begin, _)) => active.retain(|started| key(&started.kind, started) != key(begin, event)),
-            None if ENDS.iter().any(|(begin, _)| *begin == event.kind) => active.push(event),
-            None => {}
+        let Some(end) = end_of(&event.kind) else { continue };
+        if end != event.kind {
+            active.push(event);
+            continue;
         }
+
+        let is_ended = |started: &Event| end == UNLISTED || end_of(&started.kind) == Some(end);
+        active.retain(|started| !is_ended(started) || key(end, started) != key(end, event));
     }
     active
+}
+
+/// The event of an orderly stop, as the gateway and its peers record it.
+pub(super) fn stopped(node: &NodeId, region: &RegionId) -> Event {
+    Event {
+        level: "info".into(),
+        kind: "gateway_stopped".into(),
+        region: Some(region.to_string()),
+        gateway: Some(node.to_string()),
+        text: format!("{node} was stopped"),
+        ..Event::default()
+    }
 }
 
 fn key(kind: &str, event: &Event) -> Key {
@@ -123,24 +192,16 @@ fn key(kind: &str, event: &Event) -> Key {
     (kind.to_owned(), subject)
 }
 
-/// The end event for a condition that began before a restart and has not been seen since.
-fn end_after_restart((kind, [region, room, gateway, channel]): &Key) -> Event {
-    let end = ENDS.iter().find(|(begin, _)| begin == kind).map_or("", |(_, end)| *end);
+/// Kind and text of the recovery from a condition that began before a restart and has not been seen since.
+fn well_again(Event { kind, region, room, gateway, channel, .. }: &Event) -> (&'static str, String) {
     let subject = channel.as_ref().or(gateway.as_ref()).or(room.as_ref()).or(region.as_ref());
-    Event {
-        level: "good".into(),
-        kind: end.into(),
-        text: format!("{} is well again", subject.map_or("the cluster", String::as_str)),
-        region: region.clone(),
-        room: room.clone(),
-        gateway: gateway.clone(),
-        channel: channel.clone(),
-        ..Event::default()
-    }
+    (end_of(kind).unwrap_or_default(), format!("{} is well again", subject.map_or("the cluster", String::as_str)))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
 
     fn lost(gateway: &str, covered: bool) -> Condition {
@@ -160,9 +221,13 @@ mod tests {
     }
 
     /// The events emitted at each second, given these active conditions.
-    fn emitted(debouncer: &mut Debouncer, seconds: std::ops::Range<u64>, active: &[Condition]) -> Vec<String> {
+    fn emitted(debouncer: &mut Debouncer, seconds: Range<u64>, active: &[Condition]) -> Vec<String> {
+        events_with(debouncer, seconds, active, &Outcome::Recovered).into_iter().map(|event| event.text).collect()
+    }
+
+    fn events_with(debouncer: &mut Debouncer, seconds: Range<u64>, active: &[Condition], end: &Outcome) -> Vec<Event> {
         let at = |second| Mono::ZERO + Duration::from_secs(second);
-        seconds.flat_map(|second| debouncer.evaluate(at(second), active.to_vec())).map(|event| event.text).collect()
+        seconds.flat_map(|second| debouncer.evaluate(at(second), active.to_vec(), |_| end.clone())).collect()
     }
 
     #[test]
@@ -196,5 +261,26 @@ mod tests {
         let mut debouncer = Debouncer::after([&started].into_iter());
         assert_eq!(emitted(&mut debouncer, 0..20, &[]), [""; 0], "who has just started knows nobody yet");
         assert_eq!(emitted(&mut debouncer, 20..40, &[]), ["a is well again"]);
+    }
+
+    #[test]
+    fn a_condition_that_is_no_longer_seen_stands_until_its_outcome_is_known() {
+        let mut debouncer = Debouncer::default();
+        assert_eq!(emitted(&mut debouncer, 0..9, &[lost("a", false)]), ["a is lost"]);
+        assert_eq!(events_with(&mut debouncer, 9..99, &[], &Outcome::Unknown), []);
+        assert_eq!(emitted(&mut debouncer, 99..101, &[]), [""; 0], "the delay begins with the evidence");
+        assert_eq!(emitted(&mut debouncer, 101..110, &[]), ["a is back"]);
+    }
+
+    #[test]
+    fn the_condition_of_a_subject_that_is_gone_ends_without_good_news() {
+        let mut debouncer = Debouncer::default();
+        let gone = Outcome::Unlisted("a is gone".into());
+        let mut events = events_with(&mut debouncer, 0..9, &[lost("a", false), lost("b", false)], &gone);
+        events.extend(events_with(&mut debouncer, 9..99, &[lost("b", false)], &gone));
+
+        let levels: Vec<&str> = events.iter().map(|event| event.level.as_str()).collect();
+        assert_eq!(levels, ["bad", "bad", "info"]);
+        assert_eq!(standing(events.iter()), [&events[1]]);
     }
 }

@@ -1,11 +1,14 @@
 //! What happened in the cluster, as this gateway saw it: one event for each cause.
 //!
 //! [`watch()`] polls the node and logs conditions that begin and end; other modules log their events with
-//! [`Events::note`].
+//! [`Events::note`]. Events are not replicated: the lists of several gateways are merged on request.
 
 mod audit;
 mod conditions;
+mod elections;
 mod log;
+mod merge;
+mod recovery;
 mod alarms;
 mod watch;
 
@@ -14,7 +17,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::api::events::Event;
 use crate::api::rfc3339;
-use sensorctl_core::id::NodeId;
+use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::Wall;
 
 use log::Log;
@@ -22,6 +25,9 @@ use log::Log;
 pub(crate) use alarms::ringing;
 pub(crate) use audit::{Audit, token_name, token_role};
 pub use conditions::standing;
+#[doc(hidden)]
+pub use merge::Occurrences;
+pub(crate) use merge::merge;
 pub use watch::watch;
 
 /// The events that a gateway has noted. Cheap to clone.
@@ -40,19 +46,26 @@ impl Events {
         self.0.lock().expect("the lock is not poisoned").add(Event { time: rfc3339(now), ..event })
     }
 
+    /// Notes that this gateway stops in good order.
+    pub(crate) fn note_stop(&self, node: &NodeId, region: &RegionId, now: Wall) {
+        self.note(conditions::stopped(node, region), now);
+    }
+
     /// Notes that this gateway was off. It has not run after `last_run`, its stored clock watermark, which is up to a
     /// minute late.
-    pub(crate) fn note_downtime(&self, node: &NodeId, last_run: Wall, now: Wall) {
-        if last_run == Wall::default() || last_run >= now {
+    pub(crate) fn note_downtime(&self, node: &NodeId, region: &RegionId, last_run: Wall, now: Wall) {
+        let stop = conditions::stopped(node, region);
+        let own = self.list(|event| event.gateway == stop.gateway);
+        let was_stopped = standing(own.iter()).iter().any(|event| event.kind == stop.kind);
+        if last_run == Wall::default() && !was_stopped {
             return;
         }
-        for (kind, text, time) in [
-            ("gateway_off", format!("{node} is not running, and records no events"), last_run),
-            ("gateway_started", format!("{node} has started"), now),
-        ] {
-            let gateway = Some(node.to_string());
-            self.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, time);
+
+        if !was_stopped && last_run < now {
+            let text = format!("{node} is not running, and records no events");
+            self.note(Event { kind: "gateway_off".into(), text, ..stop.clone() }, last_run);
         }
+        self.note(Event { kind: "gateway_started".into(), text: format!("{node} has started"), ..stop }, now);
     }
 
     /// The events that match `wanted`, oldest first.

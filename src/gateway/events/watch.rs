@@ -9,20 +9,22 @@ use tokio::time::MissedTickBehavior;
 use crate::alarms::Names;
 use crate::api::events::Event;
 use crate::events::alarms::AlarmEvents;
-use crate::events::conditions::{Condition, Debouncer};
+use crate::events::conditions::{Condition, Debouncer, stopped};
+use crate::events::elections::Elections;
+use crate::events::recovery::{Evidence, Membership, room_name};
 use crate::events::{Audit, Events};
 use crate::fusion::{EstimateView, Fuser};
 use crate::offload::offload;
 use crate::status::reasons::stale_after;
 use crate::status::regions::RegionState;
-use crate::status::rooms::all;
+use crate::status::rooms::{all, is_automatic};
 use sensorctl_core::fusion::estimate::{Contribution, Status};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::spelling::written;
-use sensorctl_core::time::{Now, Wall};
+use sensorctl_core::time::Now;
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::{Liveness, View};
 use sensorctl_runtime::runner::NodeHandle;
@@ -31,12 +33,12 @@ use sensorctl_runtime::runner::NodeHandle;
 const INTERVAL: Duration = Duration::from_secs(3);
 /// How often a gateway that has just started looks for a leader.
 const ELECTION_POLL: Duration = Duration::from_millis(50);
-/// What `sensorctl events` lists by default.
-const LISTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The gateways of a partitioned region are declared dead one by one. This delay detects the partition before any is
 /// reported.
 const LOST_AFTER: Duration = Duration::from_secs(6);
 const REGION_LOST_AFTER: Duration = Duration::from_secs(2);
+/// A gateway that only restarts is back sooner, and records that itself.
+const STOPPED_AFTER: Duration = Duration::from_secs(2);
 /// Debounce time, since a sensor may be wrong only briefly.
 const SUSPECT_AFTER: Duration = Duration::from_secs(15);
 /// This many or more silent sensors of one gateway are reported as one event.
@@ -49,10 +51,10 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let mut alarm_events = AlarmEvents::after(before.iter());
     let names = Names::of(node.params());
     let audit = Arc::new(Audit::new(events.clone()));
-    let mut top_leader =
-        before.iter().rfind(|event| event.kind == "top_leader").and_then(|event| event.gateway.clone());
     let Ok(started) = node.inspect(|_: &Node, now| now.wall).await else { return };
-    let mut leaders = listed_leaders(before, started);
+    let mut elections = Elections::after(&before, started);
+    let mut silent_together = BTreeMap::new();
+    drop(before);
 
     // Otherwise a cluster that is healthy would have no leader in its events until the second poll.
     let _ = tokio::time::timeout(INTERVAL, await_leader(&node)).await;
@@ -64,9 +66,16 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         let inspected = node.inspect(|node: &Node, now| {
             let agreed = node.group().and_then(|group| group.committed());
             let alarms = agreed.map(|document| document.header().alarms.as_deref().cloned());
-            (node.view(now), now, alarms, node.newest_rules().clone())
+            (
+                node.view(now),
+                now,
+                alarms,
+                node.newest_rules().clone(),
+                node.alarm_rules(),
+                Membership::of(node.roster()),
+            )
         });
-        let Ok((view, now, alarms, rule_set)) = inspected.await else { return };
+        let Ok((view, now, alarms, rule_set, alarm_rules, membership)) = inspected.await else { return };
         let rules = node.rules().get();
 
         let audit = audit.clone();
@@ -76,30 +85,30 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         let Ok(rooms) = offload(async move { all(&fusing).await }).await else { return };
         let mut active = of_gateways(&view);
         active.extend(of_saving(&node, &view, now));
-        active.extend(of_sensors(&view, &rules, &rooms));
+        active.extend(of_sensors(&view, &rules, &rooms, &mut silent_together));
+        let evidence =
+            Evidence { view: &view, rooms: &rooms, membership: &membership, silent_together: &silent_together };
 
-        let mut changed = new_leaders(&view, &mut leaders);
-        changed.extend(new_top_leader(&view, &mut top_leader));
+        let mut changed = elections.update(&view);
         changed.extend(of_deletions(&node));
         if let Some(alarms) = alarms {
             let region = node.params().region.as_str();
             let prefix = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
-            changed.extend(alarm_events.update(region, &prefix, &alarms.unwrap_or_default(), &names.with_rules(rules)));
+            let is_watched = |rule: Option<&str>, event: &Event| {
+                let has_rule = rule.is_none_or(|rule| alarm_rules.iter().any(|known| known.rule().name == rule));
+                has_rule && !evidence.is_subject_gone(event)
+            };
+            let names = names.with_rules(rules);
+            changed.extend(alarm_events.update(region, &prefix, &alarms.unwrap_or_default(), &names, is_watched));
         }
+        changed.extend(detector.evaluate(now.mono, active, |start| evidence.outcome_of(start)));
 
-        for event in changed.into_iter().chain(detector.evaluate(now.mono, active)) {
+        for event in changed {
             // Now and then the file of events is written anew and synced.
             let events = events.clone();
             offload(async move { events.note(event, now.wall) }).await;
         }
     }
-}
-
-/// The last leader of each region in these events. One that is too old to be listed is left out, and so logged again.
-fn listed_leaders(events: Vec<Event>, now: Wall) -> BTreeMap<String, String> {
-    let since = crate::api::rfc3339(now - LISTED_FOR);
-    let leaderships = events.into_iter().filter(|event| event.kind == "leader" && event.time >= since);
-    leaderships.filter_map(|event| Some((event.region?, event.gateway?))).collect()
 }
 
 /// Returns once the node knows the leader of its region, or has stopped.
@@ -131,30 +140,6 @@ fn region_name<'a>(view: &'a View, region: &'a RegionId) -> &'a str {
     label.unwrap_or(region.as_str())
 }
 
-fn new_leaders(view: &View, leaders: &mut BTreeMap<String, String>) -> Vec<Event> {
-    let leaderships = view.regions.iter().filter_map(|region| Some((&region.id, region.leader.as_ref()?)));
-    let changed = leaderships.filter_map(|(region, leader)| {
-        let before = leaders.insert(region.to_string(), leader.to_string());
-        let text = match before {
-            Some(before) if before == leader.as_str() => return None,
-            Some(before) => format!("{leader} leads {} now, after {before}", region_name(view, region)),
-            None => format!("{leader} leads {}", region_name(view, region)),
-        };
-        Some(Event { gateway: Some(leader.to_string()), ..event("info", "leader", region, text) })
-    });
-    changed.collect()
-}
-
-fn new_top_leader(view: &View, known: &mut Option<String>) -> Option<Event> {
-    let leader = view.top.as_ref()?.leader.as_ref()?.to_string();
-    let text = match known.replace(leader.clone()) {
-        Some(before) if before == leader => return None,
-        Some(before) => format!("{leader} is the top-level leader now, after {before}"),
-        None => format!("{leader} is the top-level leader"),
-    };
-    Some(Event { level: "info".into(), kind: "top_leader".into(), gateway: Some(leader), text, ..Event::default() })
-}
-
 fn of_gateways(view: &View) -> Vec<Condition> {
     let unreachable: VecSet<&RegionId> = view
         .regions
@@ -180,7 +165,15 @@ fn of_gateways(view: &View) -> Vec<Condition> {
             covered: unreachable.contains(&member.region),
         }
     });
-    regions.chain(gateways).collect()
+
+    let left = view.members.iter().filter(|member| member.liveness == Liveness::Left);
+    let stops = left.map(|member| Condition {
+        start_event: stopped(&member.node, &member.region),
+        end_event: ("gateway_started", format!("{} has started", member.node)),
+        delay: STOPPED_AFTER,
+        covered: false,
+    });
+    regions.chain(gateways).chain(stops).collect()
 }
 
 /// Conditions on whether this gateway's region has a leader and its readings are checkpointed.
@@ -211,7 +204,13 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Condition> {
     leader.into_iter().chain(saved).collect()
 }
 
-fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Condition> {
+/// Conditions on rooms and sensors. Notes in `silent_together` which channels of a gateway share a condition.
+fn of_sensors(
+    view: &View,
+    rules: &Rules,
+    rooms: &[EstimateView],
+    silent_together: &mut BTreeMap<String, BTreeSet<String>>,
+) -> Vec<Condition> {
     let alive: VecSet<&NodeId> =
         view.members.iter().filter(|member| member.liveness == Liveness::Alive).map(|member| &member.node).collect();
     let mut active = Vec::new();
@@ -220,8 +219,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
 
     for room in rooms {
         let subject = &room.estimate.subject;
-        let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
-        let group = if is_automatic { written(&subject.quantity).into_owned() } else { subject.group.clone() };
+        let group = room_name(room);
         let name = room.label(rules).unwrap_or_else(|| group.clone());
         let room_event = |level: &str, kind: &str, text: String| Event {
             level: level.into(),
@@ -234,13 +232,11 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
 
         let is_contradiction = room.estimate.status == Status::Inconsistent;
         // Automatic groups may mix unrelated sensors, so their inconsistency is not reported.
-        if is_contradiction && !is_automatic {
+        if is_contradiction && !is_automatic(room) {
+            let start_event =
+                room_event("bad", "sensors_disagree", format!("{name}: the sensors contradict each other"));
             active.push(Condition {
-                start_event: room_event(
-                    "bad",
-                    "sensors_disagree",
-                    format!("{name}: the sensors contradict each other"),
-                ),
+                start_event: Event { quantity: Some(written(&subject.quantity).into_owned()), ..start_event },
                 end_event: ("sensors_agree", format!("{name}: the sensors agree again")),
                 delay: SUSPECT_AFTER,
                 covered: false,
@@ -289,11 +285,16 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
         }
     }
 
-    for (node, all) in silent {
-        match all.len() {
-            0..SILENT_TOGETHER => active.extend(all),
-            _ => active.push(together(node, all)),
+    for (node, mut all) in silent {
+        if all.len() >= SILENT_TOGETHER {
+            active.push(together(node, &all));
+            let channels = all.iter().filter_map(|one| one.start_event.channel.clone());
+            silent_together.insert(node.to_string(), channels.collect());
+            for one in &mut all {
+                one.covered = true;
+            }
         }
+        active.extend(all);
     }
     active
 }
@@ -314,9 +315,9 @@ fn why(part: &Contribution, reason: Rejection<'_>, unit: Option<&str>) -> String
 }
 
 /// Merges many silent sensors of one gateway into one condition.
-fn together(node: &NodeId, all: Vec<Condition>) -> Condition {
+fn together(node: &NodeId, all: &[Condition]) -> Condition {
     let covered = all.iter().all(|one| one.covered);
-    let region = all.into_iter().find_map(|one| one.start_event.region);
+    let region = all.iter().find_map(|one| one.start_event.region.clone());
     let start_event = Event {
         level: "warn".into(),
         kind: "sensor_silent".into(),
@@ -334,45 +335,4 @@ fn together(node: &NodeId, all: Vec<Condition>) -> Condition {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::{NodeConfig, Overrides};
-    use crate::gateway::Gateway;
-    use sensorctl_runtime::task;
-
-    #[tokio::test]
-    async fn a_gateway_logs_the_leader() {
-        let text = "[node]\nlisten = \"127.0.0.1:0\"\napi = \"\"\ndata_dir = \":memory:\"\n[cluster.voters]\nmain = [\"gw-1\"]\n";
-        let config = NodeConfig::parse(text, "node.toml", &Overrides::default()).unwrap();
-        let gateway = Gateway::start(config, None).await.unwrap();
-        let events = Events::default();
-        let fuser = Fuser::new(gateway.node.clone(), 0.0);
-        let watching = task::spawn(watch(gateway.node.clone(), fuser, events.clone()));
-        let noted = async {
-            let mut ticks = tokio::time::interval(Duration::from_millis(50));
-            loop {
-                ticks.tick().await;
-                if let Some(event) = events.newest(1, |event| event.kind == "leader").pop() {
-                    return event;
-                }
-            }
-        };
-        let event = tokio::time::timeout(Duration::from_secs(60), noted).await.unwrap();
-        assert_eq!((event.region.as_deref(), event.gateway.as_deref()), (Some("main"), Some("gw-1")));
-        assert_eq!(event.text, "gw-1 leads main");
-        watching.abort();
-    }
-
-    #[test]
-    fn a_start_logs_the_same_leader_again_only_if_its_event_is_no_longer_listed() {
-        let elected = Wall::from_millis(1_700_000_000_000);
-        let logged = Event {
-            time: crate::api::rfc3339(elected),
-            gateway: Some("gw-1".into()),
-            ..event("info", "leader", &RegionId::new("main").unwrap(), String::new())
-        };
-
-        assert_eq!(listed_leaders(vec![logged.clone()], elected + LISTED_FOR / 2)["main"], "gw-1");
-        assert!(listed_leaders(vec![logged], elected + LISTED_FOR * 2).is_empty());
-    }
-}
+mod tests;

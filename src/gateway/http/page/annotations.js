@@ -32,7 +32,7 @@ export function fromEvents(events) {
   for (const { kind, time, text, alarm, room, gateway, channel } of events.toReversed()) {
     const key = alarm ?? `${room} ${gateway}:${channel}`;
     const begun = open.get(key);
-    if (begun && ['alarm_over', 'sensor_believed'].includes(kind)) {
+    if (begun && ['alarm_over', 'sensor_believed', 'unlisted'].includes(kind)) {
       begun.to = Date.parse(time);
       open.delete(key);
     } else if (!begun && ['alarm_rings', 'sensor_doubted'].includes(kind)) {

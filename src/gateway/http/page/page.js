@@ -53,7 +53,7 @@ const SCREENS = {
   'edit-alarm': { draw: alarmForm, ask: askAlarmForm, every: PAST_MS },
   rooms: { draw: roomList, ask: askRooms, every: SENSORS_MS },
   'edit-room': { draw: roomForm, ask: askRules, every: PAST_MS },
-  events: { draw: events, ask: askEvents },
+  events: { draw: events, ask: askEvents, every: PAST_MS },
 };
 
 const at = id => document.getElementById(id);

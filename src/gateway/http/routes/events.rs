@@ -1,14 +1,15 @@
-//! `GET /v1/events`: what happened in the cluster, as the gateway that answers saw it.
+//! `GET /v1/events`: what happened in the cluster, as the gateway that answers saw it, or as all gateways did.
 
 use axum::Json;
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::events::{Event, EventList};
+use crate::api::events::EventList;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::routes::history::{moment, time};
+use crate::http::routes::cluster_events::{self, Filter, Part};
+use crate::http::routes::history::time;
 use crate::http::state::Api;
 
 /// Default and maximum number of events per response.
@@ -29,6 +30,11 @@ pub(super) struct EventsQuery {
     channel: Option<String>,
     /// False leaves out the events about keys and tokens.
     access: Option<bool>,
+    /// Merge the lists of all gateways.
+    #[serde(default)]
+    cluster: bool,
+    /// For a gateway that merges: only what this one adds about its `region`, or about the `gateway` itself.
+    part: Option<Part>,
 }
 
 pub(super) async fn events(
@@ -38,22 +44,36 @@ pub(super) async fn events(
     let now = api.node.clock().now().wall;
     api.audit.catch_up(&api.keyring.roster(), now);
 
-    let from = time("from", query.from, now)?;
-    let to = time("to", query.to, now)?;
-    let is_selected = |event: &Event| {
-        let at = moment(&event.time, now);
-        query.since.is_none_or(|since| event.id > since)
-            && (query.room.is_none() || query.room == event.room)
-            && (query.channel.is_none() || query.channel == event.channel)
-            && (query.access != Some(false) || !event.is_about_access())
-            && from.is_none_or(|from| at.is_some_and(|at| at >= from))
-            && to.zip(at).is_none_or(|(to, at)| at < to)
+    let filter = Filter {
+        from: time("from", query.from, now)?,
+        to: time("to", query.to, now)?,
+        room: query.room,
+        channel: query.channel,
+        has_access: query.access != Some(false),
+        limit: query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX),
+    };
+    let params = api.node.params();
+    let is_selected = |event: &_| {
+        filter.selects(event) && query.part.is_none_or(|part| part.has(event, &params.node, &params.region))
     };
 
-    let limit = query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let events = match query.since {
-        None => api.events.newest(limit, is_selected),
-        Some(_) => api.events.list(is_selected).into_iter().take(limit).collect(),
+        None => api.events.newest(filter.limit, is_selected),
+        Some(_) if query.cluster => {
+            return Err(Failure::bad_request("since is a number in one gateway's list; with cluster=true, use from"));
+        }
+        Some(since) => {
+            api.events.list(|event| event.id > since && is_selected(event)).into_iter().take(filter.limit).collect()
+        }
     };
-    Ok(Json(EventList { schema: EventList::SCHEMA.into(), answered_by: api.node.params().node.to_string(), events }))
+
+    let own = EventList {
+        schema: EventList::SCHEMA.into(),
+        answered_by: params.node.to_string(),
+        events,
+        silent: Vec::new(),
+        metered: Vec::new(),
+        notes: Vec::new(),
+    };
+    Ok(Json(if query.cluster { cluster_events::add_others(&api, own, &filter).await? } else { own }))
 }

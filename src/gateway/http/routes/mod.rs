@@ -10,6 +10,7 @@ mod baselines;
 mod calibrations;
 mod checkpoint_names;
 mod checkpoints;
+mod cluster_events;
 mod commands;
 mod compat;
 mod config;

@@ -174,11 +174,15 @@ mod tests {
             log.note(Event { alarm: Some("1".into()), ..event(second, kind, None) }, at(second));
         }
         let me = NodeId::new("gw-1").unwrap();
-        log.note_downtime(&me, at(30), at(40));
+        let region = "main".parse().unwrap();
+        log.note_downtime(&me, &region, at(30), at(40));
         // A first start, and one within a minute of the last run.
-        log.note_downtime(&me, Wall::default(), at(50));
-        log.note_downtime(&me, at(65), at(60));
+        log.note_downtime(&me, &region, Wall::default(), at(50));
+        log.note_downtime(&me, &region, at(65), at(60));
+        log.note_stop(&me, &region, at(80));
+        log.note_downtime(&me, &region, at(85), at(90));
+        assert_eq!(log.list(|event| event.kind == "gateway_off").len(), 1, "an orderly stop is no outage besides");
         let count_at = |second| problems(&log.list(|event| event.time <= rfc3339(at(second)))).len();
-        assert_eq!([5, 12, 17, 25, 35, 45, 55, 70].map(count_at), [0, 1, 1, 0, 1, 0, 0, 0]);
+        assert_eq!([5, 12, 17, 25, 35, 45, 55, 70, 82, 95].map(count_at), [0, 1, 1, 0, 1, 0, 0, 0, 1, 0]);
     }
 }

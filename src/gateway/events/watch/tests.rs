@@ -1,0 +1,152 @@
+use serde_json::json;
+
+use super::*;
+use crate::config::{NodeConfig, Overrides};
+use crate::gateway::Gateway;
+use sensorctl_core::time::Mono;
+use sensorctl_core::view::MemberView;
+use sensorctl_runtime::task;
+
+#[tokio::test]
+async fn a_gateway_logs_the_leader() {
+    let text =
+        "[node]\nlisten = \"127.0.0.1:0\"\napi = \"\"\ndata_dir = \":memory:\"\n[cluster.voters]\nmain = [\"gw-1\"]\n";
+    let config = NodeConfig::parse(text, "node.toml", &Overrides::default()).unwrap();
+    let gateway = Gateway::start(config, None).await.unwrap();
+    let events = Events::default();
+    let fuser = Fuser::new(gateway.node.clone(), 0.0);
+    let watching = task::spawn(watch(gateway.node.clone(), fuser, events.clone()));
+    let noted = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(50));
+        loop {
+            ticks.tick().await;
+            if let Some(event) = events.newest(1, |event| event.kind == "leader").pop() {
+                return event;
+            }
+        }
+    };
+    let event = tokio::time::timeout(Duration::from_secs(60), noted).await.unwrap();
+    assert_eq!((event.region.as_deref(), event.gateway.as_deref()), (Some("main"), Some("gw-1")));
+    assert_eq!((event.text.as_str(), event.term), ("gw-1 leads main (term 1)", Some(1)));
+    watching.abort();
+}
+
+#[tokio::test]
+async fn a_gateway_is_back_only_when_it_is_alive() {
+    let mut scene = Scene::new().await;
+    assert_eq!(scene.with_peer(Some(Liveness::Dead)), ["bad gw-2 is offline"]);
+    assert_eq!(scene.with_peer(Some(Liveness::Suspect)), [""; 0]);
+    assert_eq!(scene.with_peer(Some(Liveness::Alive)), ["good gw-2 is back"]);
+
+    assert_eq!(scene.with_peer(Some(Liveness::Left)), ["info gw-2 was stopped"]);
+    assert_eq!(scene.with_peer(Some(Liveness::Alive)), ["good gw-2 has started"]);
+
+    assert_eq!(scene.with_peer(Some(Liveness::Dead)), ["bad gw-2 is offline"]);
+    assert_eq!(scene.with_peer(None), ["info gw-2 is no longer listed as a gateway"]);
+}
+
+#[tokio::test]
+async fn a_further_silent_sensor_brings_no_other_back() {
+    let mut scene = Scene::new().await;
+    assert_eq!(scene.with_sensors(&["stale", "stale", "stale", ""]).len(), 3);
+    assert_eq!(scene.with_sensors(&["stale"; 4]), ["warn several sensors of gw-1 are offline"]);
+
+    let first_returns = scene.with_sensors(&["", "stale", "stale", "stale"]);
+    assert_eq!(first_returns[..2], ["info 3 sensors of gw-1 are still offline", "good lab: gw-1 s0 is back online"]);
+    assert_eq!(first_returns[2..], ["warn lab: gw-1 s3 is offline"]);
+}
+
+#[tokio::test]
+async fn silent_sensors_are_back_if_they_report_and_not_if_they_are_forgotten() {
+    let mut scene = Scene::new().await;
+    scene.with_sensors(&["stale"; 4]);
+    assert_eq!(scene.with_sensors(&[""; 4]), ["good the sensors of gw-1 are back online"]);
+
+    scene.with_sensors(&["stale"; 4]);
+    assert_eq!(scene.with_sensors(&[]), ["info no sensor of gw-1 is listed as offline any more"]);
+
+    assert_eq!(scene.with_sensors(&["stale", "outlier"]).len(), 2);
+    let forgotten = scene.with_sensors(&[]);
+    assert!(forgotten.len() == 2 && forgotten.iter().all(|text| text.ends_with("no longer listed")), "{forgotten:?}");
+}
+
+#[tokio::test]
+async fn sensors_do_not_agree_because_one_of_them_is_silent() {
+    let mut scene = Scene::new().await;
+    scene.rooms = vec![room(&["", ""], Status::Inconsistent)];
+    assert_eq!(scene.two_minutes(), ["bad lab: the sensors contradict each other"]);
+    assert_eq!(scene.with_sensors(&["", "stale"]), ["warn lab: gw-1 s1 is offline"]);
+    assert!(scene.with_sensors(&["", ""]).contains(&"good lab: the sensors agree again".to_owned()));
+}
+
+/// What gw-1 sees, and what it remembers.
+struct Scene {
+    view: View,
+    rules: Arc<Rules>,
+    rooms: Vec<EstimateView>,
+    detector: Debouncer,
+    silent_together: BTreeMap<String, BTreeSet<String>>,
+    now: Mono,
+}
+
+impl Scene {
+    async fn new() -> Self {
+        let closed = crate::testing::closed("").await;
+        Self {
+            view: closed.view_as_member().await,
+            rules: closed.gateway.node.rules().get(),
+            rooms: Vec::new(),
+            detector: Debouncer::default(),
+            silent_together: BTreeMap::new(),
+            now: Mono::ZERO,
+        }
+    }
+
+    fn with_peer(&mut self, liveness: Option<Liveness>) -> Vec<String> {
+        self.view.members.truncate(1);
+        if let Some(liveness) = liveness {
+            let peer = MemberView { node: "gw-2".parse().unwrap(), liveness, ..self.view.members[0].clone() };
+            self.view.members.push(peer);
+        }
+        self.two_minutes()
+    }
+
+    fn with_sensors(&mut self, reasons: &[&str]) -> Vec<String> {
+        self.rooms = vec![room(reasons, Status::Ok)];
+        self.two_minutes()
+    }
+
+    /// The level and text of each event.
+    fn two_minutes(&mut self) -> Vec<String> {
+        let mut events = Vec::new();
+        for _ in 0..40 {
+            self.now = self.now + INTERVAL;
+            let mut active = of_gateways(&self.view);
+            active.extend(of_sensors(&self.view, &self.rules, &self.rooms, &mut self.silent_together));
+
+            let Self { view, rooms, silent_together, .. } = self;
+            let evidence = Evidence { view, rooms, membership: &Membership::default(), silent_together };
+            events.extend(self.detector.evaluate(self.now, active, |start| evidence.outcome_of(start)));
+        }
+        events.iter().map(|event| format!("{} {}", event.level, event.text)).collect()
+    }
+}
+
+/// The room `lab`, with a sensor of gw-1 for each reason of rejection. An empty one stands for none.
+fn room(reasons: &[&str], status: Status) -> EstimateView {
+    let used = reasons.iter().filter(|reason| reason.is_empty()).count();
+    let estimate = json!({
+        "quantity": "temp", "group": "lab", "region": "main", "n": used, "used": used, "rejected": [], "stale": 0,
+        "tolerates": 0, "status": status, "inflation": 1.0,
+    });
+    let contribution = |(number, reason): (usize, &&str)| {
+        let reason = (!reason.is_empty()).then_some(reason);
+        let part = json!({"node": "gw-1", "channel": format!("s{number}"), "time": 0, "weight": 0.0, "reason": reason});
+        serde_json::from_value(part).unwrap()
+    };
+
+    EstimateView {
+        contributions: reasons.iter().enumerate().map(contribution).collect(),
+        ..EstimateView::plain(&serde_json::from_value(estimate).unwrap())
+    }
+}

@@ -1,0 +1,309 @@
+//! Collects the events of other gateways for `GET /v1/events?cluster=true`.
+//!
+//! Each gateway records most of what happens, so whole lists would grow with the square of the cluster's size. A few
+//! gateways of each region report for it, and the others only for themselves.
+//!
+//! Invariant: every list that is not merged is named in the answer.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use futures_util::{StreamExt as _, stream};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::api::events::{Event, EventList};
+use crate::api::{endpoints, rfc3339};
+use crate::events::merge;
+use crate::history::parse_time;
+use crate::http::error::Failure;
+use crate::http::remote;
+use crate::http::state::Api;
+use crate::offload::offload;
+use crate::status::members;
+use crate::text::first_few;
+use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::time::Wall;
+use sensorctl_core::view::{Liveness, MemberView, View};
+
+/// Time for all gateways together. One that hangs counts as alive for some seconds.
+const TIMEOUT: Duration = Duration::from_millis(1800);
+/// Concurrent requests. A link queues twice as many.
+const AT_ONCE: usize = 256;
+/// Gateways that report for their region.
+const WITNESSES: usize = 5;
+/// Maximum names in a note.
+const LISTED_MAX: usize = 8;
+
+/// Which events a client wants.
+pub(super) struct Filter {
+    pub from: Option<Wall>,
+    pub to: Option<Wall>,
+    pub room: Option<String>,
+    pub channel: Option<String>,
+    pub has_access: bool,
+    pub limit: usize,
+}
+
+impl Filter {
+    pub(super) fn selects(&self, event: &Event) -> bool {
+        let at = parse_time(&event.time);
+        (self.room.is_none() || self.room == event.room)
+            && (self.channel.is_none() || self.channel == event.channel)
+            && (self.has_access || !event.is_about_access())
+            && self.from.is_none_or(|from| at.is_some_and(|at| at >= from))
+            && self.to.zip(at).is_none_or(|(to, at)| at < to)
+    }
+}
+
+/// A part of a gateway's list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(inline)]
+pub(super) enum Part {
+    Region,
+    Gateway,
+}
+
+impl Part {
+    /// Whether it has this event of a gateway's list. A region that is cut off takes all others for lost, so what it
+    /// says of them is left out.
+    pub(super) fn has(self, event: &Event, gateway: &NodeId, region: &RegionId) -> bool {
+        match self {
+            Self::Region => {
+                let is_of_region = event.region.as_deref().is_none_or(|subject| subject == region.as_str());
+                (is_of_region || event.alarm.is_some()) && !event.is_from_roster()
+            }
+            Self::Gateway => event.is_first_hand() && event.gateway.as_deref() == Some(gateway.as_str()),
+        }
+    }
+
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Region => "region",
+            Self::Gateway => "gateway",
+        }
+    }
+}
+
+/// A gateway to ask, for its whole list or a part.
+#[derive(Clone, Debug)]
+struct Source {
+    gateway: NodeId,
+    region: RegionId,
+    part: Option<Part>,
+}
+
+/// Whom to ask, and whom not.
+#[derive(Default)]
+struct Plan {
+    sources: Vec<Source>,
+    metered: Vec<String>,
+    /// Regions of which no gateway is known here.
+    unknown: Vec<String>,
+    /// Regions with observers that only they know.
+    partly_known: Vec<String>,
+}
+
+/// Merges the events of the other gateways into this one's answer.
+pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Result<EventList, Failure> {
+    let params = api.node.params();
+    let (view, absent) = api.node.inspect(|node, now| (members::view(node, now), node.absent_regions())).await?;
+    let outposts: Vec<NodeId> = api.keyring.roster().outposts().cloned().collect();
+    let mut plan = Plan::new(&view, &params.node, &params.region, &outposts);
+    plan.unknown.extend(absent.keys().map(RegionId::to_string));
+
+    let requests = stream::iter(plan.sources.clone()).map(|source: Source| async move {
+        let events = ask(api, &source, filter).await?;
+        Some((source.gateway.to_string(), events))
+    });
+    let answers = requests.buffer_unordered(AT_ONCE).take_until(tokio::time::sleep(TIMEOUT));
+    let mut lists: Vec<(String, Vec<Event>)> = answers.collect::<Vec<_>>().await.into_iter().flatten().collect();
+
+    let has_answered = |source: &Source| lists.iter().any(|(gateway, _)| gateway == source.gateway.as_str());
+    let (silent, notes) = plan.gaps(&params.region, has_answered);
+
+    let answered_by = own.answered_by.clone();
+    lists.push((own.answered_by.clone(), own.events));
+    let merged = offload(async move { merge(&answered_by, &lists) }).await;
+    let events = merged.into_iter().rev().take(filter.limit).map(with_point_of_view).collect();
+    Ok(EventList { events, silent, metered: plan.metered, notes, ..own })
+}
+
+impl Plan {
+    fn new(view: &View, me: &NodeId, home: &RegionId, outposts: &[NodeId]) -> Self {
+        let mut plan = Self::default();
+        let is_home_metered = view.regions.iter().any(|region| region.id == *home && region.pays_for_traffic());
+
+        for region in &view.regions {
+            let is_home = region.id == *home;
+            if !is_home && (is_home_metered || region.pays_for_traffic()) {
+                plan.metered.push(region.id.to_string());
+                continue;
+            }
+
+            let mut members: Vec<&MemberView> =
+                view.members.iter().filter(|member| member.region == region.id && member.node != *me).collect();
+            members.sort_by_key(|member| (member.liveness != Liveness::Alive, !member.voter));
+            let observers = members.iter().filter(|member| !member.voter).count() as u64;
+            if members.is_empty() && !is_home {
+                plan.unknown.push(region.id.to_string());
+            } else if region.observers.is_some_and(|reported| reported > observers) {
+                plan.partly_known.push(region.id.to_string());
+            }
+
+            // The peers of the own region have seen what this gateway would have, had it been running.
+            let of_witness = if is_home { None } else { Some(Part::Region) };
+            for (rank, member) in members.into_iter().enumerate() {
+                // An outpost may be stolen, and so speaks only for itself.
+                let is_witness = rank < WITNESSES && !outposts.contains(&member.node);
+                let part = if is_witness { of_witness } else { Some(Part::Gateway) };
+                plan.sources.push(Source { gateway: member.node.clone(), region: region.id.clone(), part });
+            }
+        }
+
+        // Witnesses go first, in case the time runs out.
+        plan.sources.sort_by_key(|source| source.part == Some(Part::Gateway));
+        plan
+    }
+
+    /// The names of what has not answered, and notes on all that is missing.
+    fn gaps(&self, home: &RegionId, has_answered: impl Fn(&Source) -> bool) -> (Vec<String>, Vec<String>) {
+        let (answered, silent): (Vec<&Source>, Vec<&Source>) =
+            self.sources.iter().partition(|source| has_answered(source));
+        let is_covered = |region: &RegionId| {
+            region == home
+                || answered.iter().any(|source| source.region == *region && source.part == Some(Part::Region))
+        };
+        let (of_covered, of_lost): (Vec<&Source>, Vec<&Source>) =
+            silent.iter().partition(|source| is_covered(&source.region));
+
+        let mut lost: Vec<String> = of_lost.iter().map(|source| source.region.to_string()).collect();
+        lost.extend(self.unknown.iter().cloned());
+        lost.sort();
+        lost.dedup();
+        let gateways: Vec<String> = of_covered.iter().map(|source| source.gateway.to_string()).collect();
+
+        let notes = [
+            ("no answer from", &lost, "alarms and other events there may be missing"),
+            ("no answer from", &gateways, "events that no other gateway has recorded are missing"),
+            ("not asked across a metered uplink:", &self.metered, "alarms and other events there may be missing"),
+            ("not asked: the observers of", &self.partly_known, "what they record about themselves is missing"),
+        ];
+        let notes = notes.into_iter().filter(|(_, names, _)| !names.is_empty());
+        let notes = notes.map(|(cause, names, effect)| format!("{cause} {}; {effect}", first_few(names, LISTED_MAX)));
+
+        let silent = silent.iter().map(|source| source.gateway.to_string()).chain(self.unknown.iter().cloned());
+        (silent.collect(), notes.collect())
+    }
+}
+
+/// The events of one gateway; `None` if it does not answer.
+async fn ask(api: &Api, source: &Source, filter: &Filter) -> Option<Vec<Event>> {
+    let period = endpoints::EVENTS
+        .with_some("from", filter.from.map(rfc3339))
+        .with_some("to", filter.to.map(rfc3339))
+        .with("limit", filter.limit);
+    let filtered = period
+        .clone()
+        .with_some("room", filter.room.as_ref())
+        .with_some("channel", filter.channel.as_ref())
+        .with_some("access", (!filter.has_access).then_some(false))
+        .with_some("part", source.part.map(Part::as_str));
+
+    let mut answer = remote::bytes(api, &source.gateway, &filtered, TIMEOUT).await;
+    // Earlier versions refuse the filters that they lack.
+    if answer.as_ref().is_err_and(|error| error.status == Some(StatusCode::BAD_REQUEST)) {
+        answer = remote::bytes(api, &source.gateway, &period, TIMEOUT).await;
+    }
+
+    let bytes = answer.ok()?;
+    let mut events = offload(async move { serde_json::from_slice::<EventList>(&bytes) }).await.ok()?.events;
+    events.retain(|event| {
+        filter.selects(event) && source.part.is_none_or(|part| part.has(event, &source.gateway, &source.region))
+    });
+    Some(events)
+}
+
+/// Says who has seen an outage that this gateway has not. It may have been the observer that was cut off.
+fn with_point_of_view(mut event: Event) -> Event {
+    let is_outage = ["gateway_lost", "region_lost", "no_leader", "not_saved"].contains(&event.kind.as_str());
+    if is_outage && let Some(observer) = &event.recorded_by {
+        event.text += &format!(" (seen by {observer})");
+    }
+    event
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::view::RegionView;
+
+    /// The view of gw-1 in `main`, with further gateways in these regions. `paid` is metered, and `shop` filtered.
+    async fn view_with(regions: &[(&str, usize)]) -> View {
+        let mut view = crate::testing::closed("").await.view_as_member().await;
+        for (name, count) in regions {
+            let id: RegionId = name.parse().unwrap();
+            for number in 1..=*count {
+                let node = format!("{name}-{number}").parse().unwrap();
+                view.members.push(MemberView { node, region: id.clone(), ..view.members[0].clone() });
+            }
+            if *name != "main" {
+                let metered = ["paid", "shop"].contains(name);
+                view.regions.push(RegionView { id, metered, filtered: *name == "shop", ..view.regions[0].clone() });
+            }
+        }
+        view
+    }
+
+    fn plan_at(view: &View, gateway: &str, region: &str) -> Plan {
+        Plan::new(view, &gateway.parse().unwrap(), &region.parse().unwrap(), &["yard-1".parse().unwrap()])
+    }
+
+    #[tokio::test]
+    async fn no_request_crosses_a_metered_uplink() {
+        let view = view_with(&[("paid", 2), ("shop", 1)]).await;
+        let asked = |plan: &Plan| plan.sources.iter().map(|it| it.gateway.to_string()).collect::<Vec<_>>().join(" ");
+
+        let at_hub = plan_at(&view, "gw-1", "main");
+        assert_eq!((asked(&at_hub), at_hub.metered.join(" ")), ("shop-1".into(), "paid".into()));
+        let at_site = plan_at(&view, "paid-1", "paid");
+        assert_eq!((asked(&at_site), at_site.metered.join(" ")), ("paid-2".into(), "main shop".into()));
+    }
+
+    #[tokio::test]
+    async fn of_500_gateways_only_a_few_send_more_than_their_own_records() {
+        let plan = plan_at(&view_with(&[("main", 249), ("us", 250)]).await, "gw-1", "main");
+        let count = |part| plan.sources.iter().filter(|source| source.part == part).count();
+        assert_eq!([None, Some(Part::Region), Some(Part::Gateway)].map(count), [5, 5, 489]);
+    }
+
+    #[tokio::test]
+    async fn an_outpost_reports_only_about_itself() {
+        let plan = plan_at(&view_with(&[("yard", 2)]).await, "gw-1", "main");
+        let parts: Vec<_> = plan.sources.iter().map(|source| (source.gateway.as_str(), source.part)).collect();
+        assert_eq!(parts, [("yard-2", Some(Part::Region)), ("yard-1", Some(Part::Gateway))]);
+    }
+
+    #[tokio::test]
+    async fn what_is_missing_is_named_and_nothing_else() {
+        let plan = plan_at(&view_with(&[("eu", 2), ("us", 2)]).await, "gw-1", "main");
+        let home = "main".parse().unwrap();
+        assert_eq!(plan.gaps(&home, |_| true), (Vec::new(), Vec::new()));
+
+        let (silent, notes) = plan.gaps(&home, |source| source.gateway.as_str() == "eu-1");
+        assert_eq!(silent, ["eu-2", "us-1", "us-2"]);
+        assert!(notes[0].starts_with("no answer from us; alarms") && notes[1].starts_with("no answer from eu-2;"));
+    }
+
+    #[test]
+    fn a_region_reports_its_alarms_but_not_what_it_believes_of_others() {
+        let has = |kind: &str, region: &str, alarm: Option<&str>| {
+            let alarm = alarm.map(str::to_owned);
+            let event = Event { kind: kind.into(), region: Some(region.into()), alarm, ..Event::default() };
+            Part::Region.has(&event, &"us-1".parse().unwrap(), &"us".parse().unwrap())
+        };
+        assert!(has("gateway_lost", "us", None) && has("alarm_rings", "eu", Some("us:1")));
+        assert!(!has("region_lost", "eu", None));
+    }
+}
