@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::alarm::rule::Checked;
-use crate::alarm::state::{Alarms, State};
+use crate::alarm::state::{Alarm, Alarms, State};
 use crate::alerting::{Alerting, Room};
 use crate::archive::Archive;
 use crate::consensus::Group;
@@ -274,13 +274,18 @@ impl RuleState {
         }
 
         let led = if topology.is_leader() { topology.committed_alarms() } else { None };
+        let firing = || alerting.evaluated().or(led).into_iter().flat_map(|alarms| &alarms.alarms);
+        let ringing = firing_by_rule(firing(), rules_report::FIRING_BYTES_MAX);
+        let silenced = firing_by_rule(firing().filter(|alarm| alarm.silenced), rules_report::SILENCED_BYTES_MAX);
+
         let mut report = RulesReport {
             number: self.set.number,
             refused: self.refused.as_ref().map(|(_, why)| why.clone()),
             file: self.file.clone(),
             receivers: alerting.receiver_states(now.mono),
             flaws: alerting.warnings().cloned(),
-            ringing: firing_by_rule(alerting.evaluated().or(led)),
+            ringing,
+            silenced,
             firing: alerting
                 .evaluated()
                 .filter(|alarms| alarms.last > 0 && topology.count_regions() > 1)
@@ -382,14 +387,13 @@ pub(super) fn reports(replica: &Replica) -> BTreeMap<NodeId, Value> {
     replica.of_channel(rules_report::CHANNEL).map(|(node, entry)| (node.clone(), entry.value.clone())).collect()
 }
 
-/// As the leader or while there is none, the number of firing alarms of each rule.
-fn firing_by_rule(alarms: Option<&Alarms>) -> BTreeMap<String, u64> {
+/// The number of firing alarms of each rule, for as many rules as fit into `bytes_max`.
+fn firing_by_rule<'a>(alarms: impl Iterator<Item = &'a Alarm>, bytes_max: usize) -> BTreeMap<String, u64> {
     let mut firing = BTreeMap::new();
-    let alarms = alarms.into_iter().flat_map(|alarms| &alarms.alarms);
     for alarm in alarms.filter(|alarm| alarm.state == State::Ringing) {
         *firing.entry(alarm.rule.clone()).or_default() += 1;
     }
-    let mut room = Room(rules_report::FIRING_BYTES_MAX);
+    let mut room = Room(bytes_max);
     firing.into_iter().take_while(|counted| room.take(counted)).collect()
 }
 

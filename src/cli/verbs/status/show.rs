@@ -94,15 +94,21 @@ pub(crate) fn notes(status: &Status) -> Vec<String> {
     faults(status).into_iter().chain(rejected(status)).chain(status.notes.clone()).chain(config_notes).collect()
 }
 
-/// Which alarms ring.
+/// Which alarms ring, and which are silenced.
 pub(crate) fn alarms_line(status: &Status) -> Option<String> {
-    let rules: Vec<String> = status.ringing.keys().cloned().collect();
-    let count = match status.ringing.values().sum::<u64>() {
-        0 => return None,
-        1 => "1 alarm is".to_owned(),
-        count => format!("{count} alarms are"),
+    let part = |by_rule: &BTreeMap<String, u64>, state: &str| {
+        let rules: Vec<String> = by_rule.keys().cloned().collect();
+        let count = match by_rule.values().sum::<u64>() {
+            0 => return None,
+            1 => "1 alarm is".to_owned(),
+            count => format!("{count} alarms are"),
+        };
+        Some(format!("{count} {state}: {}; ", first_of(&rules)))
     };
-    Some(format!("{count} ringing: {}; see `sensorctl alarms`", first_of(&rules)))
+
+    let parts: String =
+        part(&status.ringing, "ringing").into_iter().chain(part(&status.silenced, "silenced")).collect();
+    (!parts.is_empty()).then(|| parts + "see `sensorctl alarms`")
 }
 
 fn rejected(status: &Status) -> Option<String> {
@@ -309,6 +315,7 @@ mod tests {
             healthy: true,
             reasons: Vec::new(),
             ringing: Default::default(),
+            silenced: Default::default(),
             rejected: Vec::new(),
             notes: Vec::new(),
             cluster: ClusterRef { name: "greenhouse".into(), id: Some("a".repeat(64)) },

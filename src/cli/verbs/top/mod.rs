@@ -294,6 +294,7 @@ mod tests {
             healthy: false,
             reasons: vec!["voter gw-3 is dead".into()],
             ringing: Default::default(),
+            silenced: Default::default(),
             rejected: Vec::new(),
             notes: Vec::new(),
             cluster: ClusterRef { name: "lab".into(), id: None },

@@ -19,9 +19,12 @@ pub struct Status {
     /// Noteworthy conditions that match the configuration, one sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// The number of firing alarms per rule, as last reported by the region leaders.
+    /// The number of firing alarms per rule that are not silenced, as last reported by the region leaders.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub ringing: std::collections::BTreeMap<String, u64>,
+    /// The same for the silenced ones.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub silenced: std::collections::BTreeMap<String, u64>,
     /// With `rejected=true`: the sensors, `NODE:CHANNEL`, that fusion leaves out of the readings which this gateway has.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rejected: Vec<String>,

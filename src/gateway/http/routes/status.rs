@@ -66,13 +66,15 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
     // The flat leader, or the top-level one.
     let agreed = view.top.as_ref().unwrap_or(&view.group);
     let checkpoint = agreed.checkpoint.as_ref().map(|checkpoint| age(checkpoint, now.wall));
+    let (ringing, silenced) = firing(&view, &roster);
 
     Ok(Json(Status {
         schema: Status::SCHEMA.into(),
         healthy: problems.is_empty(),
         reasons: problems.into_iter().map(|problem| problem.text).collect(),
         notes: notes(&api, &view).into_iter().chain(single_senders(&view, &configs)).collect(),
-        ringing: ringing(&view, &roster),
+        ringing,
+        silenced,
         rejected: if query.rejected { rejected(&api).await? } else { Vec::new() },
         cluster: ClusterRef {
             name: api.node.params().cluster.clone(),
@@ -91,18 +93,31 @@ pub(super) async fn status(State(api): State<Api>, Query(query): Query<StatusQue
     }))
 }
 
-/// The number of firing alarms per rule. A region without a leader contributes its last report.
-fn ringing(view: &View, roster: &Roster) -> BTreeMap<String, u64> {
-    let mut all = BTreeMap::new();
+/// The numbers of ringing and of silenced alarms per rule. A region without a leader contributes its last report.
+fn firing(view: &View, roster: &Roster) -> (BTreeMap<String, u64>, BTreeMap<String, u64>) {
+    let mut ringing = BTreeMap::new();
+    let mut silenced = BTreeMap::new();
     for region in view.regions.iter().filter(|region| !roster.is_region_closed(&region.id)) {
         let reporters =
             region.voters.iter().filter(|voter| region.leader.as_ref().is_none_or(|leader| *leader == voter.node));
         let reports = reporters.filter_map(|voter| view.rules_reports.get(&voter.node)?.read::<RulesReport>().ok());
-        for (rule, count) in reports.flat_map(|report| report.ringing).collect::<BTreeMap<_, _>>() {
-            *all.entry(rule).or_default() += count;
+        let mut of_region = BTreeMap::new();
+        for report in reports {
+            for (rule, count) in report.ringing {
+                let held_back = report.silenced.get(&rule).copied().unwrap_or(0);
+                of_region.insert(rule, (count.saturating_sub(held_back), held_back));
+            }
+        }
+
+        for (rule, (count, held_back)) in of_region {
+            *ringing.entry(rule.clone()).or_default() += count;
+            *silenced.entry(rule).or_default() += held_back;
         }
     }
-    all
+
+    ringing.retain(|_, count| *count > 0);
+    silenced.retain(|_, count| *count > 0);
+    (ringing, silenced)
 }
 
 async fn rejected(api: &Api) -> Result<Vec<String>, Failure> {
