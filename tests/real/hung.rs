@@ -61,3 +61,13 @@ fn silent_gateways_are_unreachable_and_only_a_majority_converges_without_them() 
     let refusal = c.fails(4, &["wait", "converged", "--timeout", "3"]);
     assert!(refusal.contains("no majority") && refusal.contains("gw-2, gw-3"), "{refusal}");
 }
+
+#[test]
+fn a_wait_that_begins_before_a_silence_is_noticed_does_not_converge() {
+    let c = Cluster::prepare().busy().started();
+    c.ok(&["wait", "converged"]);
+
+    let _hung = ["gw-2", "gw-3"].map(|gateway| Hung::new(&c, gateway));
+    c.ok(&["put", "door", "2", "--node", "gw-1"]);
+    c.fails(4, &["wait", "converged", "--timeout", "2"]);
+}

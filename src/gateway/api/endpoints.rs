@@ -26,6 +26,7 @@ use crate::api::overview::Overview;
 use crate::api::probes::{ProbeRequest, ProbeResult, ProbeTargets};
 use crate::api::request::{Endpoint, Raw};
 use crate::api::rules::{AgreedRules, EditRule, NewSilence, ReceiverTests, ReplaceRules, RulesApplied};
+use crate::api::stamps::Stamps;
 use sensorctl_core::roster::Role;
 
 /// Such an endpoint reveals only that the gateway is running, or its handler checks a secret.
@@ -100,6 +101,8 @@ endpoints! {
     DISK: GET "/v1/disk", READER => DiskUse as "sensorctl/disk/v1";
     /// the latest readings, or those of the checkpoint `as_of`: its index in the region, `top:INDEX`, or its hash
     READINGS: GET "/v1/readings", READER => Readings as "sensorctl/get/v1";
+    /// the stamps of this gateway's latest readings, by which `sensorctl wait converged` compares gateways
+    STAMPS: GET "/v1/readings/stamps", READER => Stamps as "sensorctl/stamps/v1";
     /// past readings, or their summaries. With `struck=true`, struck readings have their values. Days are counted in
     /// the time zone `tz`, by default UTC. For the next page, pass the answer's `next` as `since`. `format=csv` streams
     /// all pages, and breaks off if a part is missing. With `format=packed`, `rows` are templates without time and

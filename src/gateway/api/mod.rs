@@ -39,6 +39,8 @@ pub mod request;
 #[doc(hidden)]
 pub mod rules;
 #[doc(hidden)]
+pub mod stamps;
+#[doc(hidden)]
 pub mod uplink;
 #[doc(hidden)]
 pub mod warning;

@@ -159,7 +159,7 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
 }
 
 /// Whether a request from the region `home` to `region` would use a metered uplink.
-fn crosses_metered_link(status: &Status, home: Option<&String>, region: &String) -> bool {
+pub(crate) fn crosses_metered_link(status: &Status, home: Option<&String>, region: &String) -> bool {
     let mut metered =
         status.regions.iter().filter(|known| known.uplink.as_ref().is_some_and(|uplink| !uplink.filtered));
     Some(region) != home && metered.any(|known| Some(&known.id) == home || known.id == *region)

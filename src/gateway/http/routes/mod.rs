@@ -43,6 +43,7 @@ mod sensor_edits;
 mod rules;
 mod silences;
 mod snapshot;
+mod stamps;
 mod status;
 mod stream;
 mod tokens;
@@ -76,6 +77,7 @@ pub(super) fn all() -> Routes {
         .route(endpoints::ACCESS, access_mode::show)
         .route(endpoints::DISK, disk::disk)
         .route(endpoints::READINGS, readings::list)
+        .route(endpoints::STAMPS, stamps::stamps)
         .route(endpoints::HISTORY, history::history)
         .route(endpoints::TAILS, blocks::tails)
         .route(endpoints::CHAINS, blocks::chains)

@@ -1,6 +1,7 @@
 //! `sensorctl wait`: blocks a script until the cluster reaches a state.
 
-use std::cell::RefCell;
+mod coverage;
+
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -13,6 +14,7 @@ use crate::poll::until;
 use crate::print::output;
 use crate::values::seconds;
 use crate::verbs::status;
+use coverage::Coverage;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{NodeStatus, Status};
 use sensorctl_gateway::text::first_few;
@@ -40,8 +42,8 @@ enum Condition {
     Leader,
     /// A checkpoint is committed
     Checkpoint,
-    /// All reachable gateways hold the same readings, and they include a majority of this region and a gateway of each
-    /// other region. Stopped gateways and closed regions are ignored
+    /// Every reading that was written before has reached all reachable gateways, and they include a majority of this
+    /// region and a gateway of each other region. Stopped gateways, closed regions and metered sites are ignored
     Converged,
     /// The queried gateway accepts readings, regardless of the others
     Ready,
@@ -63,7 +65,9 @@ struct Waited {
 /// Maximum gateways named in a message.
 const LISTED_MAX: usize = 8;
 
-/// Timeout of a readiness request.
+const NO_ANSWER: &str = "no gateway has answered";
+
+/// Timeout of one request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
@@ -73,25 +77,12 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let limit = Duration::from_secs_f64(args.timeout);
 
-    let last_status = RefCell::new(None);
-    let poll = async || {
-        let status = status::ask(&client).await?;
-        let missing = missing(args.what, args.index, &status);
-        last_status.replace(Some(status));
-        Ok(missing)
-    };
+    let mut silent = Vec::new();
     let missing = match args.what {
         Condition::Ready => until_ready(&client, limit).await,
-        _ => until_complete(limit, poll).await,
+        Condition::Converged => until_converged(&client, limit, &mut silent).await,
+        what => until_complete(limit, async || Ok(missing(what, args.index, &status::ask(&client).await?))).await,
     };
-
-    let mut silent = Vec::new();
-    if let (Condition::Converged, Some(status)) = (args.what, last_status.into_inner()) {
-        silent = silent_gateways(&status).map(|node| node.id.clone()).collect();
-    }
-    if !silent.is_empty() {
-        output::print_note(&format!("silent, and not compared: {}", first_few(&silent, LISTED_MAX)));
-    }
 
     if !cx.format.is_for_people() {
         let holds = missing.is_none();
@@ -110,9 +101,45 @@ pub(crate) async fn until_ready(client: &Client, limit: Duration) -> Option<Stri
     until_complete(limit, async || client.get_bytes(&endpoints::READYZ, RESPONSE_TIMEOUT).await.map(|_| None)).await
 }
 
+/// Like [`until_ready`], until the readings have converged. Names the gateways that were not compared, and puts the
+/// `silent` ones there.
+async fn until_converged(client: &Client, limit: Duration, silent: &mut Vec<String>) -> Option<String> {
+    let mut coverage = Coverage::default();
+    let mut unasked = Vec::new();
+    let mut has_begun = false;
+
+    let poll = async || {
+        // All requests of a round go through one gateway, so that a partition shows as its peers' silence.
+        let (client, _) = client.pinned().await?;
+        let status = client.get(&endpoints::STATUS, RESPONSE_TIMEOUT).await?;
+        *silent = silent_gateways(&status).map(|node| node.id.clone()).collect();
+        unasked = coverage::behind_metered_uplink(&status);
+        has_begun = true;
+
+        match missing(Condition::Converged, 0, &status) {
+            None => Ok(coverage.compare(&client, &status).await),
+            why => Ok(why),
+        }
+    };
+    let mut missing = until_complete(limit, poll).await;
+    if has_begun && missing.as_deref() == Some(NO_ANSWER) {
+        missing = Some("not all gateways have said which readings they hold".to_owned());
+    }
+
+    for (why, names) in [("silent", &*silent), ("metered", &unasked), ("of an older version", &coverage.older())] {
+        if !names.is_empty() {
+            output::print_note(&format!("{why}, and not compared: {}", first_few(names, LISTED_MAX)));
+        }
+    }
+    missing
+}
+
 /// Polls for up to `limit` until nothing is missing. Returns what is still missing, if anything.
-async fn until_complete(limit: Duration, poll: impl AsyncFn() -> Result<Option<String>, CliError>) -> Option<String> {
-    let mut last = "no gateway has answered".to_owned();
+async fn until_complete(
+    limit: Duration,
+    mut poll: impl AsyncFnMut() -> Result<Option<String>, CliError>,
+) -> Option<String> {
+    let mut last = NO_ANSWER.to_owned();
     let is_complete = async || {
         match poll().await {
             Ok(None) => return Some(()),
@@ -208,6 +235,7 @@ mod tests {
             healthy: false,
             reasons: vec!["gw-3 is dead".into(), "gw-4 is dead".into()],
             ringing: Default::default(),
+            silenced: Default::default(),
             rejected: Vec::new(),
             notes: Vec::new(),
             cluster: ClusterRef { name: "lab".into(), id: None },
@@ -231,7 +259,7 @@ mod tests {
     }
 
     /// A status at gw-1 in which all comparisons are equal. Each gateway is `REGION STATE`.
-    fn converged_among(gateways: &[&str]) -> Status {
+    pub(super) fn converged_among(gateways: &[&str]) -> Status {
         let region = |id| serde_json::json!({"id": id, "term": 1, "alive": 1, "voters": 1, "closed": id == "winter"});
         let mut status: Status = serde_json::from_value(serde_json::json!({
             "schema": "", "healthy": false, "reasons": [], "cluster": {"name": "lab"}, "mode": "hierarchical", "term": 1,
