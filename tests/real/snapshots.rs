@@ -75,7 +75,7 @@ fn a_global_checkpoint_has_the_readings_of_all_regions_or_names_the_missing_one(
     let changed = c.json(&["checkpoint", "diff", &name, &later]);
     assert_eq!((&changed["group"], &changed["from"]), (&"top".into(), &index.into()));
     let mut differences = changed["differences"].as_array().unwrap().clone();
-    differences.retain(|row| row["change"] != "changed");
+    differences.retain(|row| row["change"] != "changed" && row["change"] != "repeated");
     assert!(differences.len() == 1 && differences[0]["channel"] == "far/door", "{changed}");
     assert!(c.fails(2, &["checkpoint", "diff", "1", &later]).contains("name both as top:N"));
 

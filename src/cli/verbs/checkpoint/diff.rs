@@ -85,7 +85,7 @@ fn common_ledger(before: &Readings, after: &Readings) -> Result<Option<String>, 
 
     // The first document is in both ledgers, and has no readings.
     if before.group != after.group && before.index > 0 && after.index > 0 {
-        let why = format!("one checkpoint is of {}, and the other of {}", before.group, after.group);
+        let why = format!("{} and {} are in different ledgers", notes::name(before), notes::name(after));
         return Err(CliError::usage(why).hint("name both as top:N, or both by their index in the region"));
     }
     Ok(Some(after.group.clone()))
@@ -111,8 +111,10 @@ fn compare(before: &Named, after: &Named) -> Vec<Difference> {
             let change = match (old, new) {
                 (None, Some(_)) => "added",
                 (Some(_), None) => "gone",
-                (Some(old), Some(new)) if old.stamp != new.stamp => "changed",
-                _ => return None,
+                (Some(old), Some(new)) if old.stamp == new.stamp => return None,
+                (Some(old), Some(new)) if has_same_content(old, new) => "repeated",
+                (Some(_), Some(_)) => "changed",
+                (None, None) => return None,
             };
             Some(Difference {
                 node: key.0.clone(),
@@ -126,6 +128,20 @@ fn compare(before: &Named, after: &Named) -> Vec<Difference> {
         .collect()
 }
 
+/// Whether a sensor has only measured the same again.
+fn has_same_content(old: &ReadingRow, new: &ReadingRow) -> bool {
+    old.value == new.value && old.unit == new.unit && old.quality == new.quality
+}
+
+impl Difference {
+    /// One of its two values, with all digits if the usual ones would hide the change.
+    fn text_of(&self, value: Option<f64>) -> String {
+        let rounded = |value: Option<f64>| or_dash(value.map(|value| value_text(value, None)));
+        let is_hidden = self.before != self.after && rounded(self.before) == rounded(self.after);
+        if is_hidden { or_dash(value) } else { rounded(value) }
+    }
+}
+
 /// Columns of `-o csv`.
 const FIELDS: &[&str] = &["node", "channel", "change", "before", "after", "unit"];
 
@@ -133,7 +149,31 @@ const COLUMNS: &[Column<Difference>] = &[
     text("node", |row| row.node.clone()),
     text("channel", |row| row.channel.clone()),
     text("change", |row| row.change.to_owned()),
-    number("before", |row| or_dash(row.before.map(|value| value_text(value, None)))),
-    number("after", |row| or_dash(row.after.map(|value| value_text(value, None)))),
+    number("before", |row| row.text_of(row.before)),
+    number("after", |row| row.text_of(row.after)),
     text("unit", |row| row.unit.clone().unwrap_or_default()),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(value: f64, stamp: &str) -> Named {
+        let row = serde_json::json!({
+            "node": "gw-1", "region": "eu", "channel": "load", "value": value, "quality": "good", "stamp": stamp,
+            "time": "", "age_ms": 0,
+        });
+        [(("gw-1".to_owned(), "load".to_owned()), serde_json::from_value(row).unwrap())].into()
+    }
+
+    #[test]
+    fn only_another_value_is_a_change_and_its_digits_show_it() {
+        let after = |value, stamp| {
+            let row = compare(&reading(100.0, "1.0"), &reading(value, stamp)).pop()?;
+            Some(format!("{} {} {}", row.change, row.text_of(row.before), row.text_of(row.after)))
+        };
+        assert_eq!(after(100.0, "1.0"), None);
+        assert_eq!(after(100.0, "2.0").unwrap(), "repeated 100 100");
+        assert_eq!(after(100.000_01, "2.0").unwrap(), "changed 100 100.00001");
+    }
+}

@@ -6,14 +6,17 @@ use sensorctl_gateway::api::model::{CheckpointInfo, Omission, RegionPart};
 
 /// Names the ledger of a checkpoint, since the same index is in several.
 pub(crate) fn print_origin(checkpoint: &CheckpointInfo) {
-    let CheckpointInfo { group, index, hash, .. } = checkpoint;
-    let name = match group.strip_prefix("region:") {
+    let CheckpointInfo { index, hash, .. } = checkpoint;
+    let short_hash = hash.get(..12).unwrap_or(hash);
+    print_note(&format!("{} ({short_hash}), taken {}", name(checkpoint), taken_at(*index, &checkpoint.taken_at)));
+}
+
+/// A checkpoint's index and ledger in words.
+pub(super) fn name(CheckpointInfo { group, index, .. }: &CheckpointInfo) -> String {
+    match group.strip_prefix("region:") {
         Some(region) => format!("checkpoint {index} of region {region}"),
         None => format!("global checkpoint {index}"),
-    };
-
-    let short_hash = hash.get(..12).unwrap_or(hash);
-    print_note(&format!("{name} ({short_hash}), taken {}", taken_at(*index, &checkpoint.taken_at)));
+    }
 }
 
 /// Names the regions of a global checkpoint whose readings are old or left out.

@@ -29,7 +29,7 @@ pub struct CheckpointRow {
     pub proposer: String,
     /// How many readings it covers.
     pub readings: u64,
-    /// Whether this node still holds the readings themselves.
+    /// Whether this node still holds the readings themselves; for a global checkpoint, whether the regions do.
     pub body_held: bool,
 }
 

@@ -62,14 +62,46 @@ impl Api {
         let document = storage
             .document(&position.hash)?
             .ok_or_else(|| Failure::gone(format!("document {} is not held here", position.hash.short())))?;
-        let has_body = document.header().body.map(|body| storage.holds_body(&body)).transpose()?;
-        Ok(checkpoint_row(group, position.index, &document, has_body.unwrap_or(true)))
+        let is_kept = match document.header().group {
+            GroupId::Top => self.are_regional_bodies_kept(position.index, &document)?,
+            GroupId::Region(_) => holds_body(storage, &document)?,
+        };
+        Ok(checkpoint_row(group, position.index, &document, is_kept))
+    }
+
+    /// Whether the regions still have the readings of a global checkpoint. All of them prune by the same rule, so the
+    /// own one stands for the others.
+    fn are_regional_bodies_kept(&self, index: Index, global: &Document) -> Result<bool, ReadError> {
+        let storage = self.node.storage();
+        let params = self.node.params();
+        let parts = snapshot::regional_documents(global, &self.keyring.roster());
+        let Some(newest) = storage.newest(&GroupId::Top)? else { return Ok(true) };
+
+        // A region that is removed takes its readings with it.
+        if let Some(present) = storage.document(&newest.hash)?
+            && parts.iter().any(|(region, _)| !present.header().has_region(region))
+        {
+            return Ok(false);
+        }
+
+        match parts.iter().find(|(region, _)| *region == params.region) {
+            Some((_, hash)) => storage.document(hash)?.map_or(Ok(false), |own| holds_body(storage, &own)),
+            None => {
+                let age = newest.index.get().saturating_sub(index.get());
+                Ok(parts.is_empty() || age < params.consensus.bodies_kept as u64)
+            }
+        }
     }
 
     /// The checkpoint of this name. An index counts in the ledger of `group`, by default that of the own region.
     pub(super) async fn checkpoint(&self, name: &str, group: Option<&str>) -> Result<Checkpoint, Failure> {
         resolve(self, self.group(group)?, name).await
     }
+}
+
+/// Whether the store has the readings of a region's checkpoint. The first one has none to lose.
+fn holds_body(storage: &Storage, document: &Document) -> Result<bool, ReadError> {
+    document.header().body.map_or(Ok(true), |body| storage.holds_body(&body))
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -194,7 +194,7 @@ fn omission(header: &Header, roster: &Roster, region: &RegionId) -> Option<Omiss
 }
 
 /// The documents that have the readings of a global checkpoint.
-fn regional_documents(global: &Document, roster: &Roster) -> Vec<(RegionId, Hash)> {
+pub(super) fn regional_documents(global: &Document, roster: &Roster) -> Vec<(RegionId, Hash)> {
     let header = global.header();
     if let GroupId::Region(founder) = &header.group {
         return vec![(founder.clone(), global.hash())];
