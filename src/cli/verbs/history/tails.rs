@@ -3,14 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
+
 use crate::client::Client;
 use crate::error::CliError;
 use sensorctl_core::id::Voter;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::api::model::{Status, Tails};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a gateway that has not answered yet is looked up in the status.
+const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Concurrent requests. An answer may have an hour of readings.
+const AT_ONCE: usize = 4;
 
 /// The segments of each chain, and the unresponsive gateways whose segments may be missing. `status` is the answer of
 /// the same client.
@@ -18,15 +24,18 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
     let home = status.home();
     let mut all = BTreeMap::<Voter, BTreeMap<_, _>>::new();
     let mut silent = Vec::new();
-    for node in status.nodes.iter().filter(|node| Some(&node.region) == home) {
-        let call = if node.id == status.answered_by { endpoints::TAILS } else { endpoints::TAILS.via(&node.id) };
-        match client.get(&call, TIMEOUT).await {
-            Ok(found) => {
+    let in_region = status.nodes.iter().filter(|node| Some(&node.region) == home);
+    let requests =
+        stream::iter(in_region).map(|node| async move { (node, of_gateway(client, status, &node.id).await) });
+    let mut answers = requests.buffered(AT_ONCE);
+    while let Some((node, answer)) = answers.next().await {
+        match answer {
+            Some(found) => {
                 for HistoryReturn { chain, pieces } in found.tails {
                     all.entry(chain).or_default().extend(pieces.into_iter().map(|segment| (segment.place, segment)));
                 }
             }
-            Err(_) => silent.push(node.id.clone()),
+            None => silent.push(node.id.clone()),
         }
     }
 
@@ -41,6 +50,28 @@ pub(crate) async fn tails(client: &Client, status: &Status) -> Result<(Vec<Histo
             .collect(),
         silent,
     ))
+}
+
+/// The tails of one gateway. A long answer may take its time, but only while that gateway counts as alive.
+async fn of_gateway(client: &Client, status: &Status, id: &str) -> Option<Tails> {
+    if id == status.answered_by {
+        return client.get(&endpoints::TAILS, TIMEOUT).await.ok();
+    }
+
+    let is_lost = async {
+        loop {
+            tokio::time::sleep(LIVENESS_INTERVAL).await;
+            let current = client.get(&endpoints::STATUS, TIMEOUT).await;
+            if current.is_ok_and(|current| current.nodes.iter().any(|node| node.id == id && !node.is_alive())) {
+                return;
+            }
+        }
+    };
+    let call = endpoints::TAILS.via(id);
+    tokio::select! {
+        answer = client.get(&call, TIMEOUT) => answer.ok(),
+        () = is_lost => None,
+    }
 }
 
 /// The region's gateways whose newest readings may be on no reachable replica. Empty if the gateway keeps no history.
