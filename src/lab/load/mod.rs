@@ -224,7 +224,7 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
         loop {
             let why = failing(&report, bound);
             let held = why.is_none();
-            eprintln!("{:>9.0}/s {}", job.plan.ramp.to, why.as_deref().unwrap_or("holds"));
+            output::print_note(&format!("{:>9.0}/s {}", job.plan.ramp.to, why.as_deref().unwrap_or("holds")));
             steps.push(Step {
                 rate: job.plan.ramp.to,
                 held,
@@ -399,7 +399,9 @@ async fn run_once(
 
     // The rate is averaged over at least the planned time, unless the run was interrupted.
     let planned_s = if stop.load(Ordering::Relaxed) { 0.0 } else { job.plan.duration.as_secs_f64() };
-    let seconds = (result.stats.last_us as f64 / 1e6).max(1e-3).max(planned_s);
+    // The last writes wait for a checkpoint that is not due yet, which says nothing about the rate.
+    let end_us = if args.ack == "checkpoint" { result.stats.last_sent_us } else { result.stats.last_us };
+    let seconds = (end_us as f64 / 1e6).max(1e-3).max(planned_s);
     let convergence = (!job.watched.is_empty())
         .then(|| stats::convergence(&result.acked, &result.seen, result.gaps, |op, number| job.key(op, number)).0);
     let stats = &result.stats;
@@ -516,7 +518,10 @@ fn check_thresholds(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
     verdict(&missed)?;
 
     if !report.unwatched.is_empty() {
-        eprintln!("not watched (offline, or API unreachable from here): {}", report.unwatched.join(", "));
+        output::print_note(&format!(
+            "not watched (offline, or API unreachable from here): {}",
+            report.unwatched.join(", ")
+        ));
     }
     match report.max_rate {
         Some(None) => verdict(&["no rate holds".to_owned()]),
@@ -531,37 +536,51 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
         return Ok(());
     }
 
-    let errors: Vec<String> = report.errors.iter().map(|(kind, n)| counted(*n, &format!("{kind} error"))).collect();
+    let errors: Vec<String> = report.errors.iter().map(|(kind, n)| failures_text(kind, *n)).collect();
     let errors = if errors.is_empty() { "no errors".to_owned() } else { errors.join(", ") };
-    eprintln!(
+    output::print_note(&format!(
         "\n{} of {} sent at {}, {:.0}/s succeeded; {errors}; {} sent late",
         report.sent,
         report.scheduled,
         report.target_rate,
         report.rate,
         counted(report.missed_sends, "request")
-    );
+    ));
 
     if let Some(why) = report.invalid_reason() {
-        eprintln!("{why}. The figures reflect a lower rate");
+        output::print_note(&format!("{why}. The figures reflect a lower rate"));
     }
     if let Some(Convergence { unseen, watched, gaps, .. }) = report.convergence
         && (unseen > 0 || gaps > 0)
     {
-        eprintln!(
+        output::print_note(&format!(
             "{unseen} acknowledged readings did not reach all {watched} gateways in time; \
              the watchers lagged and missed {gaps} changes"
-        );
+        ));
     }
 
     match report.max_rate {
-        Some(Some(rate)) => {
-            eprintln!("the highest sustainable rate is {rate:.0}/s, found in {} steps", report.steps.len())
-        }
-        Some(None) => eprintln!("no rate holds"),
+        Some(Some(rate)) => output::print_note(&format!(
+            "the highest sustainable rate is {rate:.0}/s, found in {} steps",
+            report.steps.len()
+        )),
+        Some(None) => output::print_note("no rate holds"),
         None => {}
     }
     Ok(())
+}
+
+/// The requests that have failed in one way, in words.
+fn failures_text(kind: &str, count: u64) -> String {
+    let how = match kind {
+        "connection" => "without a connection",
+        "timeout" => "timed out",
+        "not_ready" => "refused for lack of a leader",
+        "redirect" => "redirected to the leader",
+        "not_sent" => "never sent",
+        other => other,
+    };
+    format!("{} {how}", counted(count, "request"))
 }
 
 fn render(report: &Report, wide: bool) -> String {

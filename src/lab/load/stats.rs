@@ -74,7 +74,7 @@ pub(super) struct Stats {
     /// When the last answer arrived.
     pub last_us: u64,
     /// When the last request was sent. An answer that waits for a checkpoint comes seconds later, also on schedule.
-    last_sent_us: u64,
+    pub last_sent_us: u64,
     lateness_allowed_us: u64,
 }
 
