@@ -11,10 +11,13 @@ use sensorctl_core::time::Wall;
 
 /// How long a stuck sensor sticks.
 const STUCK_FOR: Duration = Duration::from_secs(60);
+/// A running source's noise ends at this many standard deviations. Otherwise chance would get a healthy sensor rejected
+/// every few minutes, which looks like a fault that nobody has configured.
+const LIVE_NOISE_MAX: f64 = 2.0;
 
 pub(super) async fn run(config: SimulatedSource, node: &NodeId, feed: &Feed) {
     let Ok(channel) = Channel::new(&config.channel) else { return };
-    let mut sensor = Simulated::new(config, node, feed.now());
+    let mut sensor = Simulated { noise_max: LIVE_NOISE_MAX, ..Simulated::new(config, node, feed.now()) };
     let mut ticks = tokio::time::interval(sensor.config.interval.0);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -31,13 +34,15 @@ pub struct Simulated {
     rng: Rng,
     began: Wall,
     stuck: Option<(f64, Wall)>,
+    /// In standard deviations.
+    noise_max: f64,
 }
 
 impl Simulated {
     pub fn new(config: SimulatedSource, node: &NodeId, now: Wall) -> Self {
         let name = format!("{node}:{}", config.channel);
         let seed = config.seed.unwrap_or_else(|| xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
-        Self { config, rng: Rng::new(seed), began: now, stuck: None }
+        Self { config, rng: Rng::new(seed), began: now, stuck: None, noise_max: f64::INFINITY }
     }
 
     /// What it would read at `now` without noise or fault.
@@ -54,7 +59,8 @@ impl Simulated {
         let hours = now.millis_after(self.began).max(0) as f64 / 3_600_000.0;
         let drift_max = c.drift_max.unwrap_or(f64::INFINITY).abs();
         let drifted = (c.drift * hours).max(-drift_max).min(drift_max);
-        let mut value = truth + c.bias + drifted + c.noise * gauss(&mut self.rng);
+        let mut value =
+            truth + c.bias + drifted + c.noise * gauss(&mut self.rng).clamp(-self.noise_max, self.noise_max);
 
         // Draw all random numbers every time, so that one fault's rate does not affect the other faults.
         let spike = self.rng.chance(c.spike_rate);
