@@ -87,6 +87,9 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
                 events = Reconnect::default()
                     .retry(&error, async || Events::open(&client, &selection.pattern, true).await)
                     .await?;
+                print_note(
+                    "watching again; of each sensor's readings meanwhile, only the newest is shown. `sensorctl get --since` has all",
+                );
                 printed.is_replaying = true;
             }
             Err(error) => return Err(error),

@@ -11,6 +11,7 @@ use crate::preflight::FREE_BYTES_MIN;
 use crate::status::lost_store;
 use crate::status::problems::Problems;
 use crate::text::duration;
+use sensorctl_core::id::GroupId;
 use sensorctl_core::system::Problem;
 use sensorctl_core::time::{Mono, Now};
 use sensorctl_core::view::Condition;
@@ -201,8 +202,12 @@ impl Health {
 fn peer_problems(condition: &Condition) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (group, fork) in &condition.forks {
+        let ledger = match group {
+            GroupId::Region(region) => format!("region {region}"),
+            GroupId::Top => "the top level".to_owned(),
+        };
         let text = format!(
-            "checkpoint {} ({}) of {group} was committed and is held here, and the other gateways have lost it: most \
+            "checkpoint {} ({}) of {ledger} was committed and is held here, and the other gateways have lost it: most \
              of them run on older copies of their data. This gateway no longer takes part in their consensus. \
              To keep their history, stop it, delete its data directory and start it again; to keep this one, \
              `sensorctl checkpoint export {}` here, and `sensorctl cluster recover` with that file",

@@ -9,7 +9,7 @@ use crate::status::health::Health;
 use crate::status::members::is_cut_off;
 use crate::status::regions::voters_alive;
 use crate::status::rules::Reports;
-use crate::text::duration;
+use crate::text::{duration, first_few};
 use sensorctl_core::id::{NodeId, RegionId, Voter};
 use sensorctl_core::roster::{Closed, Roster};
 use sensorctl_core::system::{Addr, is_loopback};
@@ -18,7 +18,7 @@ use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, Vie
 use sensorctl_runtime::runner::NodeHandle;
 
 /// The last-resort remedy, if no top-level group is left to help.
-const RECOVER: &str = "stop the gateways, and run `sensorctl cluster recover` on one";
+const RECOVER: &str = "stop all gateways, and run `sensorctl cluster recover` on a gateway";
 /// Comes before any remedy for voters that do not answer.
 const CHECK_NETWORK: &str = "Check the network first, since the others may be running. If they are down";
 /// A metered region learns of global checkpoints this much later.
@@ -376,7 +376,7 @@ fn lost_majority(me: &NodeId, view: &View, region: &RegionView) -> Option<String
 
     let other_voting = view.regions.iter().filter(|other| other.id != *id && !other.top_voters.is_empty()).count();
     let remedy = if view.top.is_none() || (!region.top_voters.is_empty() && other_voting < 2) {
-        format!("{RECOVER} of {id} that has its store, or else `sensorctl restore FILE` there")
+        format!("{RECOVER} that is in region {id} and still has its data; without one, use `sensorctl restore FILE`")
     } else if members().any(|member| member.liveness == Liveness::Alive) {
         format!("`sensorctl regions recover {id}`")
     } else {
@@ -516,10 +516,21 @@ pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
     is_last
         .then(|| format!("checkpoints stop if one more voter fails: {}", alive.join(", ")))
         .into_iter()
+        .chain(fragile_regions(view, &node.params().region))
         .chain(fragile_top(view, &node.params().initial_voters))
         .chain(view.regions.iter().filter_map(|region| not_filtered(view, region)))
         .chain(Reports::of(view).findings().notes.into_iter().map(|note| note.text))
         .collect()
+}
+
+/// A note on the other regions that have lost voters, and cannot lose another.
+fn fragile_regions(view: &View, home: &RegionId) -> Option<String> {
+    let is_fragile = |region: &&RegionView| {
+        let running = region.voters.iter().filter(|voter| !is_gone(view, voter)).count();
+        region.id != *home && running < region.voters.len() && running == region.voters.len() / 2 + 1
+    };
+    let names: Vec<&RegionId> = view.regions.iter().filter(is_fragile).map(|region| &region.id).collect();
+    (!names.is_empty()).then(|| format!("one more failed voter would stop the checkpoints of {}", first_few(names, 8)))
 }
 
 /// A warning with a remedy, if programs on other machines can change the cluster without authenticating.

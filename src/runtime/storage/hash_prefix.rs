@@ -41,7 +41,11 @@ pub fn find(storage: &Storage, group: &GroupId, text: &str) -> Result<Result<Pos
         }
         next = from.checked_sub(1).filter(|next| *next >= oldest);
     }
-    Ok(found.ok_or_else(|| format!("no checkpoint of {group} has a hash that begins with {text}")))
+    let checkpoint = match group {
+        GroupId::Region(region) => format!("checkpoint of region {region}"),
+        GroupId::Top => "global checkpoint".to_owned(),
+    };
+    Ok(found.ok_or_else(|| format!("no {checkpoint} has a hash that begins with {text}")))
 }
 
 #[cfg(test)]

@@ -49,7 +49,8 @@ pub fn log_notice(notice: &Notice, metrics: &Metrics) {
         Notice::Alive { node } => info!(peer = %node, "alive"),
         Notice::Campaign { group, term, leader, silent_for, pre } => {
             let silent_ms = silent_for.as_millis() as u64;
-            info!(%group, term = term.get(), leader = ?leader, silent_ms, pre, "campaigns");
+            let leader = leader.as_ref().map(tracing::field::display);
+            info!(%group, term = term.get(), leader, silent_ms, pre, "campaigns");
         }
         Notice::Voted { group, term, candidate } => {
             info!(%group, term = term.get(), candidate = %candidate.node, "voted");
@@ -59,7 +60,8 @@ pub fn log_notice(notice: &Notice, metrics: &Metrics) {
         }
         Notice::BecameLeader { group, term } => info!(%group, term = term.get(), "became leader"),
         Notice::BecameFollower { group, term, leader } => {
-            info!(%group, term = term.get(), leader = ?leader, "became follower");
+            let leader = leader.as_ref().map(tracing::field::display);
+            info!(%group, term = term.get(), leader, "became follower");
         }
         Notice::SteppedDown { group, term, why } => match why {
             StepDown::NoQuorum | StepDown::SlowDisk | StepDown::Forked => {

@@ -183,7 +183,8 @@ pub(super) async fn stream(
     }
     let text = axum::body::to_bytes(body, ANSWER_BYTES_MAX).await.unwrap_or_default();
     let message = serde_json::from_slice::<ApiErrorBody>(&text).map(|body| body.error.message).unwrap_or_default();
-    Err(RemoteError { why: format!("{node} answers {}: {message}", head.status), status: Some(head.status) })
+    let why = if message.is_empty() { format!("{node} answers {}", head.status) } else { format!("{node}: {message}") };
+    Err(RemoteError { why, status: Some(head.status) })
 }
 
 /// The whole body of a successful response.
