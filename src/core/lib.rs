@@ -2,11 +2,13 @@
 //!
 //! The protocol, in reading order:
 //!
-//! 1. [Push](gossip) sends each new entry along its origin's tree: `protocol/gossip/push`.
-//! 2. [Repair](gossip) compares two replicas, and mends what push has missed: `protocol/gossip/repair.rs`.
-//! 3. [Election](consensus) chooses a region's leader: `protocol/consensus/election.rs`.
-//! 4. [Checkpoints](consensus) are proposed by the leader and committed by a majority: `protocol/consensus/checkpoint.rs`.
-//! 5. [Hierarchy](hierarchy) runs the same agreement among regions: `protocol/hierarchy`.
+//! 1. Last writer wins: a [replica] keeps the newest entry of each channel, by `Entry::supersedes` in `data/state/entry.rs`.
+//! 2. [Push](gossip) sends each new entry along its origin's tree: `protocol/gossip/push`.
+//! 3. [Anti-entropy](gossip) compares two replicas, and repairs what push has missed: `protocol/gossip/repair.rs`.
+//! 4. [Election](consensus) chooses a region's leader: `protocol/consensus/election.rs`.
+//! 5. [Checkpoints](consensus) are proposed by the leader and committed by a majority: `protocol/consensus/checkpoint.rs`.
+//! 6. [Hierarchy](hierarchy) runs the same agreement among regions: `protocol/hierarchy`. The top-level leader's proposals
+//!    are in `node/reporting.rs`.
 //!
 //! Each folder is a layer, and imports only those declared before it. Their modules are used without the layer's name, as in
 //! `crate::ledger`.

@@ -116,39 +116,43 @@ type Scopes = Vec<(String, Vec<BTreeSet<RegionId>>)>;
 
 /// Removes `regions` from all tables, and everything but rules from the file.
 fn take_regions(written: &mut toml::Table, f: &mut Findings<'_>) -> Scopes {
-    const LOCAL: &str = "is not a rule that a cluster agrees on; leave it in the file of each gateway that needs it";
     let mut scopes = Scopes::new();
-    let mut take = |path: &[&str], list: &mut toml::Value| {
-        let is_rule = path == [ALARM] || path.len() == 2;
-        let Some(list) = list.as_array_mut().filter(|list| is_rule && list.iter().all(toml::Value::is_table)) else {
-            f.add(path, LOCAL);
-            return false;
-        };
-
-        let tables = list.iter_mut().filter_map(toml::Value::as_table_mut).enumerate();
-        let regions = tables.map(|(index, table)| {
-            let Some(regions) = table.remove(REGIONS) else { return BTreeSet::new() };
-            let names: Option<BTreeSet<_>> = regions
-                .as_array()
-                .and_then(|names| names.iter().map(|name| RegionId::new(name.as_str()?).ok()).collect());
-            names.filter(|names| !names.is_empty()).unwrap_or_else(|| {
-                let why = "must be a list of names of regions; without it a rule applies in all";
-                f.add(&[path, &[&index.to_string(), REGIONS]].concat(), why);
-                BTreeSet::new()
-            })
-        });
-        scopes.push((path.join("."), regions.collect()));
-        true
-    };
-
     written.retain(|key, value| match (key, value) {
         ("fusion", toml::Value::Table(fusion)) => {
-            fusion.retain(|key, list| take(&["fusion", key], list));
+            fusion.retain(|key, list| take_regions_of_list(&["fusion", key], list, &mut scopes, f));
             true
         }
-        (key, list) => take(&[key], list),
+        (key, list) => take_regions_of_list(&[key], list, &mut scopes, f),
     });
     scopes
+}
+
+/// Moves the `regions` of one kind of table to `scopes`. Returns false if `list` is not a list of rules.
+fn take_regions_of_list(path: &[&str], list: &mut toml::Value, scopes: &mut Scopes, f: &mut Findings<'_>) -> bool {
+    let is_rule = path == [ALARM] || path.len() == 2;
+    let Some(list) = list.as_array_mut().filter(|list| is_rule && list.iter().all(toml::Value::is_table)) else {
+        f.add(path, "is not a rule that a cluster agrees on; leave it in the file of each gateway that needs it");
+        return false;
+    };
+
+    let mut of_tables = Vec::new();
+    for (index, table) in list.iter_mut().filter_map(toml::Value::as_table_mut).enumerate() {
+        // An empty set stands for all regions.
+        let regions = table.remove(REGIONS).map_or(Some(BTreeSet::new()), |names| parse_regions(&names));
+        if regions.is_none() {
+            let why = "must be a list of names of regions; without it a rule applies in all";
+            f.add(&[path, &[&index.to_string(), REGIONS]].concat(), why);
+        }
+        of_tables.push(regions.unwrap_or_default());
+    }
+    scopes.push((path.join("."), of_tables));
+    true
+}
+
+/// `None` unless this is a list of at least one valid name.
+fn parse_regions(names: &toml::Value) -> Option<BTreeSet<RegionId>> {
+    let names = names.as_array().filter(|names| !names.is_empty())?;
+    names.iter().map(|name| RegionId::new(name.as_str()?).ok()).collect()
 }
 
 /// The tables of all kinds: those of fusion first, each kind in the order of the file.
@@ -189,10 +193,9 @@ fn check_alarms(raw: &RawNode, tables: &[Table], f: &mut Findings<'_>) {
 
 /// The keys of a table as a file has them, with `regions`.
 pub fn keys_of(table: &Table) -> Map<String, Value> {
-    let alarm = Some(table).filter(|table| table.kind == ALARM);
-    let alarm = alarm.and_then(|table| serde_json::from_value(Value::Object(table.keys.clone())).ok());
-    let written = alarm.and_then(|rule| serde_json::to_value(RawAlarm::of(rule)).ok());
-    let mut keys = written.and_then(|keys| keys.as_object().cloned()).unwrap_or_else(|| table.keys.clone());
+    let mut keys = written_alarm_keys(table).unwrap_or_else(|| table.keys.clone());
+
+    // Defaults are left out, as a person would write the table.
     if table.keys.get("for_ms") == Some(&Value::from(0)) {
         keys.remove("for");
     }
@@ -200,6 +203,15 @@ pub fn keys_of(table: &Table) -> Map<String, Value> {
         keys.insert(REGIONS.to_owned(), table.regions.iter().map(ToString::to_string).collect());
     }
     keys
+}
+
+/// An alarm is stored with other keys than a file has, such as `for_ms` in place of `for`. `None` for other tables.
+fn written_alarm_keys(table: &Table) -> Option<Map<String, Value>> {
+    if table.kind != ALARM {
+        return None;
+    }
+    let rule = serde_json::from_value(Value::Object(table.keys.clone())).ok()?;
+    serde_json::to_value(RawAlarm::of(rule)).ok()?.as_object().cloned()
 }
 
 /// A file that has these rules.

@@ -221,7 +221,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// True if `self` replaces `other`: the larger stamp, and of equal stamps the larger value bytes, then scope.
+    /// Last writer wins (S2): true if `self` replaces `other`. The larger stamp wins, then the larger value bytes, then
+    /// the scope. This order is total, so replicas keep the same entry in whatever order they receive them.
     pub fn supersedes(&self, other: &Self) -> bool {
         (self.stamp, self.value.as_str(), self.scope) > (other.stamp, other.value.as_str(), other.scope)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::alarm::state::Alarms;
 use crate::consensus::membership::without_voting;
-use crate::consensus::{AfterWrite, Documents, Fact, Group, Part};
+use crate::consensus::{AfterWrite, Documents, Fact, Group, RoleState};
 use crate::cx::Cx;
 use crate::fusion::document::Fused;
 use crate::hard_state::{Accepted, Position, Record};
@@ -63,7 +63,7 @@ impl Group {
     ///
     /// Does nothing unless this node leads and its last proposal is committed in its term.
     pub fn propose(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, snapshot: Snapshot) {
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         if !leading.settled {
             return;
         }
@@ -142,7 +142,7 @@ impl Group {
     fn send_proposal(&mut self, cx: &mut Cx<'_>) {
         let accepted = self.hard.accepted;
         let resend_due = cx.now.mono + self.params.election_timeout;
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         leading.acks = BTreeSet::new();
         leading.settled = false;
         leading.resend_due = resend_due;
@@ -156,7 +156,7 @@ impl Group {
 
     /// Sends the proposal again to voters that have not acknowledged it.
     pub(super) fn resend_proposal(&mut self, wanted: impl Fn(&Voter) -> bool) {
-        let Part::Leader(leading) = &self.part else { return };
+        let RoleState::Leader(leading) = &self.role_state else { return };
         if leading.settled {
             return;
         }
@@ -301,7 +301,7 @@ impl Group {
         }
 
         let voters = self.voters_of(&self.accepted);
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         leading.acks.insert(voter.clone());
         let acked = |voter: &Voter| leading.acks.contains(voter);
         if leading.settled || !voters.counts_region_of(&voter, acked) || !voters.is_quorum(acked) {

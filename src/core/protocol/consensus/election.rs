@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, LeaderState, Part};
+use crate::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, LeaderState, RoleState};
 use crate::cx::Cx;
 use crate::hard_state::Position;
 use crate::id::{GroupId, Hash, NodeId, Round, Term, Voter};
@@ -28,7 +28,7 @@ impl Group {
 
         // A node whose disk hangs could not even vote for itself.
         if !self.may_campaign() || cx.writes.oldest_wait(cx.now.mono) >= self.params.election_timeout {
-            self.part = Part::Follower;
+            self.role_state = RoleState::Follower;
             return;
         }
 
@@ -61,7 +61,7 @@ impl Group {
 
     fn campaign(&mut self, cx: &mut Cx<'_>, campaign: Campaign) {
         let request = self.election_request(&campaign);
-        self.part = Part::Candidate(campaign);
+        self.role_state = RoleState::Candidate(campaign);
         let electorate = self.electorate();
         let others = electorate.iter().filter(|voter| **voter != self.me).map(|voter| voter.node.clone());
         self.ask_after(cx, self.term_write, others.collect(), request);
@@ -90,7 +90,7 @@ impl Group {
 
     pub(super) fn on_own_vote(&mut self, cx: &mut Cx<'_>, term: Term) {
         let me = self.me.clone();
-        if let Part::Candidate(campaign) = &mut self.part
+        if let RoleState::Candidate(campaign) = &mut self.role_state
             && campaign.term == term
             && !campaign.pre
         {
@@ -100,7 +100,7 @@ impl Group {
     }
 
     fn count_votes(&mut self, cx: &mut Cx<'_>) {
-        let Part::Candidate(campaign) = &self.part else { return };
+        let RoleState::Candidate(campaign) = &self.role_state else { return };
         if !self.electorate().is_quorum(|voter| campaign.granted.contains(voter)) {
             return;
         }
@@ -115,7 +115,7 @@ impl Group {
         let now = cx.now.mono;
         self.leader = Some(self.me.node.clone());
         self.leader_gone_at = None;
-        self.part = Part::Leader(Box::new(LeaderState {
+        self.role_state = RoleState::Leader(Box::new(LeaderState {
             acks: BTreeSet::new(),
             settled: false,
             current: false,
@@ -192,18 +192,18 @@ impl Group {
     /// id, gives up. A node that is not campaigning yet waits for a while.
     fn yield_to_candidate(&mut self, cx: &mut Cx<'_>, request: &ElectionRequest) {
         let now = cx.now.mono;
-        match &self.part {
-            Part::Candidate(campaign) if campaign.pre => {
+        match &self.role_state {
+            RoleState::Candidate(campaign) if campaign.pre => {
                 let ours = (self.hard.accepted.pair(), &self.me);
                 if (request.accepted.pair(), &request.candidate) > ours {
-                    self.part = Part::Follower;
+                    self.role_state = RoleState::Follower;
                     self.rearm_election(cx);
                 }
             }
-            Part::Follower => {
+            RoleState::Follower => {
                 self.election_due = self.election_due.max(now + self.params.election_timeout / YIELD_DIVISOR);
             }
-            Part::Candidate(_) | Part::Leader(_) => {}
+            RoleState::Candidate(_) | RoleState::Leader(_) => {}
         }
     }
 
@@ -243,7 +243,7 @@ impl Group {
             self.move_to_term(cx, vote.term);
         }
 
-        if let Part::Candidate(campaign) = &mut self.part
+        if let RoleState::Candidate(campaign) = &mut self.role_state
             && vote.granted
             && vote.pre == campaign.pre
             && vote.term == campaign.term
@@ -344,7 +344,7 @@ impl Group {
             return false;
         }
 
-        self.part = Part::Follower;
+        self.role_state = RoleState::Follower;
         if self.leader.as_ref() != Some(leader) {
             self.leader = Some(leader.clone());
             let group = self.id.clone();
@@ -364,7 +364,7 @@ impl Group {
         if ack.term > self.hard.term {
             return self.move_to_term(cx, ack.term);
         }
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         if ack.term != self.hard.term || ack.round > leading.round {
             return;
         }
@@ -389,7 +389,7 @@ impl Group {
 
         let checkpoint_interval = self.params.checkpoint_interval;
         let resend_interval = self.params.election_timeout;
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         if leading.settled && leading.checkpoint_due <= now {
             leading.checkpoint_made = now;
             leading.checkpoint_due = now + checkpoint_interval;
@@ -399,7 +399,9 @@ impl Group {
             self.resend_proposal(|_| true);
         }
 
-        if matches!(&self.part, Part::Leader(leading) if leading.heartbeat_due <= now) && !self.retry_heartbeats(cx) {
+        if matches!(&self.role_state, RoleState::Leader(leading) if leading.heartbeat_due <= now)
+            && !self.retry_heartbeats(cx)
+        {
             self.start_heartbeat_round(cx);
         }
     }
@@ -407,7 +409,7 @@ impl Group {
     /// True if a quorum has responded within an election timeout. At the start of a term, all voters count as
     /// responsive.
     fn is_quorum_active(&self, now: Mono) -> bool {
-        let Part::Leader(leading) = &self.part else { return false };
+        let RoleState::Leader(leading) = &self.role_state else { return false };
         let is_responsive = |voter: &Voter| {
             let last_seen = leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
             *voter == self.me || now.since(last_seen) < self.answer_timeout()
@@ -418,7 +420,7 @@ impl Group {
     /// Begins the next round of heartbeats.
     pub(super) fn start_heartbeat_round(&mut self, cx: &mut Cx<'_>) {
         let due = cx.now.mono + self.params.heartbeat_interval;
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         leading.round = leading.round.next();
         leading.round_began = cx.now.mono;
         leading.heartbeat_due = due;
@@ -428,7 +430,7 @@ impl Group {
 
     /// Sends the heartbeats of a round, with the newest committed document.
     pub(super) fn send_heartbeats(&mut self, round: Round) {
-        let Part::Leader(leading) = &self.part else { return };
+        let RoleState::Leader(leading) = &self.role_state else { return };
         let message = self.heartbeat(round);
         let to: Vec<NodeId> = self.recipients(leading).into_iter().map(|voter| voter.node).collect();
         if !to.is_empty() {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::consensus::{AfterWrite, Group, Part, VoterChange};
+use crate::consensus::{AfterWrite, Group, RoleState, VoterChange};
 use crate::hard_state::{Accepted, HardState, Position};
 use crate::id::{Hash, NodeId, Voter};
 use crate::message::AgreementMessage;
@@ -176,14 +176,14 @@ impl Group {
         encoder.node(Some(&self.me.node));
         encoder.hard(&self.hard);
 
-        match &self.part {
-            Part::Follower => encoder.number(0),
-            Part::Candidate(campaign) => {
+        match &self.role_state {
+            RoleState::Follower => encoder.number(0),
+            RoleState::Candidate(campaign) => {
                 encoder.number(if campaign.pre { 1 } else { 2 });
                 encoder.number(campaign.term.get());
                 encoder.nodes(&campaign.granted);
             }
-            Part::Leader(leading) => {
+            RoleState::Leader(leading) => {
                 encoder.number(3 + 2 * u64::from(leading.settled) + u64::from(leading.current));
                 encoder.nodes(&leading.acks);
                 encoder.nodes(&leading.learners);

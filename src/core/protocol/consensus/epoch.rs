@@ -2,7 +2,7 @@
 //!
 //! Invariant: a member handles messages of its own epoch only, and enters a later one only by its first document.
 
-use crate::consensus::{Documents, Group, Part};
+use crate::consensus::{Documents, Group, RoleState};
 use crate::cx::Cx;
 use crate::hard_state::{Accepted, Position};
 use crate::id::RegionId;
@@ -17,7 +17,7 @@ impl Group {
 
     /// At the top: puts the first document of a region's next epoch into the next global document.
     pub(crate) fn plan_epoch(&mut self, cx: &Cx<'_>, region: RegionId, first: &Document) {
-        if let Part::Leader(leading) = &mut self.part {
+        if let RoleState::Leader(leading) = &mut self.role_state {
             leading.epochs.insert(region, first.bytes().to_owned());
             leading.checkpoint_due = cx.now.mono;
         }

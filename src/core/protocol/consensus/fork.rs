@@ -4,7 +4,7 @@
 //! and then decides differently. A node that detects a fork stops participating in the group until an operator has
 //! chosen one history (C9).
 
-use crate::consensus::{Group, Part};
+use crate::consensus::{Group, RoleState};
 use crate::cx::Cx;
 use crate::hard_state::{Fork, Position};
 use crate::ledger::document::Document;
@@ -37,7 +37,7 @@ impl Group {
         }
 
         self.become_follower(cx, StepDown::Forked);
-        self.part = Part::Follower;
+        self.role_state = RoleState::Follower;
         self.catch_up_to = None;
         self.bodyless = None;
         self.learning = None;

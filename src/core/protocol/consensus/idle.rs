@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::consensus::{Fact, Group, LeaderState, Part};
+use crate::consensus::{Fact, Group, LeaderState, RoleState};
 use crate::cx::Cx;
 use crate::id::{NodeId, Voter};
 use crate::time::Mono;
@@ -15,7 +15,7 @@ impl Group {
     /// Sets the time between rounds of heartbeats while this node leads. Zero is `heartbeat_interval`.
     pub(crate) fn set_idle_interval(&mut self, now: Mono, interval: Duration) {
         let shorter_by = std::mem::replace(&mut self.idle_interval, interval).saturating_sub(interval);
-        if let Part::Leader(leading) = &mut self.part
+        if let RoleState::Leader(leading) = &mut self.role_state
             && !shorter_by.is_zero()
         {
             // Responses that were fresh under the old interval stay fresh until the next round is answered.
@@ -41,7 +41,7 @@ impl Group {
     pub(crate) fn on_voter_returned(&mut self, now: Mono, node: &NodeId) {
         let until = now + self.leader_timeout();
         let votes = self.voters().of_node(node).is_some();
-        if let Part::Leader(leading) = &mut self.part
+        if let RoleState::Leader(leading) = &mut self.role_state
             && votes
             && !self.idle_interval.is_zero()
         {
@@ -70,7 +70,7 @@ impl Group {
     /// Between two rounds, repeats the heartbeat for those who need it. Returns false if a new round is due instead.
     pub(super) fn retry_heartbeats(&mut self, cx: &Cx<'_>) -> bool {
         let now = cx.now.mono;
-        let Part::Leader(leading) = &self.part else { return false };
+        let RoleState::Leader(leading) = &self.role_state else { return false };
         if leading.round_began + self.idle_interval <= now {
             return false;
         }
@@ -81,7 +81,7 @@ impl Group {
             self.facts.push(Fact::Ask { to, message: self.heartbeat(leading.round) });
         }
 
-        if let Part::Leader(leading) = &mut self.part {
+        if let RoleState::Leader(leading) = &mut self.role_state {
             leading.heartbeat_due = now + self.params.heartbeat_interval;
             leading.returned.retain(|_, until| now < *until);
         }

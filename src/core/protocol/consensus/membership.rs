@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::consensus::{Group, Part};
+use crate::consensus::{Group, RoleState};
 use crate::cx::Cx;
 use crate::id::{GroupId, NodeId, RegionId, Voter};
 use crate::notice::Notice;
@@ -47,7 +47,7 @@ impl Group {
         let voters = self.voters_of(&self.accepted);
         let ready = step.as_ref().is_some_and(|step| self.is_ready(now, &voters, step));
 
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         // A new voter gets heartbeats before it votes. Its answers tell which documents it holds.
         leading.learners = match &step {
             Some(VoterChange::Add(newcomer)) => BTreeSet::from([newcomer.clone()]),
@@ -62,7 +62,7 @@ impl Group {
     /// Drops a planned change that is no longer wanted, just before the next checkpoint.
     pub fn reconsider(&mut self, now: Mono, members: &[Member], unwanted: &BTreeSet<NodeId>) {
         let step = self.wanted_step(now, members, unwanted);
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         leading.change.take_if(|change| step.as_ref() != Some(change));
     }
 
@@ -82,11 +82,11 @@ impl Group {
     pub fn plan_regions(&mut self, cx: &mut Cx<'_>, wanted: &BTreeMap<RegionId, BTreeSet<Voter>>) {
         let voters = self.voters_of(&self.accepted);
         let now = cx.now.mono;
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         // New voters get heartbeats before they vote. Their answers tell which documents they hold.
         leading.learners = wanted.values().flatten().filter(|voter| !voters.contains(voter)).cloned().collect();
 
-        let Part::Leader(leading) = &self.part else { return };
+        let RoleState::Leader(leading) = &self.role_state else { return };
         if !leading.settled || leading.next.is_some() {
             return;
         }
@@ -100,7 +100,7 @@ impl Group {
         let added = next.iter().filter(|voter| !voters.contains(voter)).last().cloned();
         let removed = voters.iter().filter(|voter| !next.contains(voter)).last().cloned();
         cx.notice(Notice::VotersChanging { group: self.id.clone(), added, removed });
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         leading.next = Some(next);
         leading.checkpoint_due = now;
     }
@@ -109,7 +109,7 @@ impl Group {
     /// document that takes their vote.
     pub(crate) fn plan_metered(&mut self, cx: &Cx<'_>, metered: BTreeMap<RegionId, BTreeSet<Voter>>) {
         let header = self.accepted.header();
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         let voters = leading.next.as_ref().unwrap_or(&header.voters);
         let listed = without_voting(metered, voters);
         if !listed.keys().eq(header.metered.keys()) {
@@ -154,7 +154,7 @@ impl Group {
     }
 
     fn is_up_to_date(&self, now: Mono, newcomer: &Voter) -> bool {
-        let Part::Leader(leading) = &self.part else { return false };
+        let RoleState::Leader(leading) = &self.role_state else { return false };
         if *newcomer == self.me {
             return true;
         }
@@ -165,7 +165,7 @@ impl Group {
     }
 
     fn answers(&self, now: Mono, voter: &Voter) -> bool {
-        let Part::Leader(leading) = &self.part else { return false };
+        let RoleState::Leader(leading) = &self.role_state else { return false };
         *voter == self.me
             || leading.last_answers.get(voter).is_some_and(|answer| now.since(answer.at) < self.answer_timeout())
     }

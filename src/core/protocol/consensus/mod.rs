@@ -8,7 +8,7 @@
 //! Invariants: no message leaves that depends on a write which is not durable. A document is accepted only together
 //! with its body.
 //!
-//! Source: ballots after Lamport, The Part-Time Parliament, 1998, over one slot with parent hashes; terms,
+//! Source: ballots after Lamport, The RoleState-Time Parliament, 1998, over one slot with parent hashes; terms,
 //! pre-vote and read rounds after Ongaro, Consensus: Bridging Theory and Practice, 2014.
 
 mod checkpoint;
@@ -95,7 +95,7 @@ pub struct Group {
     committed: Option<Document>,
     /// The newest document whose commit this node has persisted.
     durable_commit: Option<Position>,
-    part: Part,
+    role_state: RoleState,
     leader: Option<NodeId>,
     /// True from an election timeout until a leader is heard again.
     is_leader_silent: bool,
@@ -152,9 +152,9 @@ enum AfterWrite {
     },
 }
 
-/// The role of this node.
+/// The role of this node, with the state that only this role has.
 #[derive(Clone, Debug)]
-enum Part {
+enum RoleState {
     Follower,
     Candidate(Campaign),
     Leader(Box<LeaderState>),
@@ -246,7 +246,7 @@ impl Group {
             hard,
             accepted,
             committed,
-            part: Part::Follower,
+            role_state: RoleState::Follower,
             leader: None,
             is_leader_silent: false,
             leader_seen_at: cx.now.mono,
@@ -271,7 +271,7 @@ impl Group {
 
     /// True if this node leads and its last proposal is committed in its own term.
     pub fn is_settled(&self) -> bool {
-        matches!(&self.part, Part::Leader(leading) if leading.settled)
+        matches!(&self.role_state, RoleState::Leader(leading) if leading.settled)
     }
 
     /// Takes the facts since the last call, in order.
@@ -291,12 +291,12 @@ impl Group {
 
     /// True if this node leads and its next checkpoint changes the voters.
     pub fn is_changing(&self) -> bool {
-        matches!(&self.part, Part::Leader(leading) if leading.change.is_some())
+        matches!(&self.role_state, RoleState::Leader(leading) if leading.change.is_some())
     }
 
     /// True if this node leads the top and its next checkpoint changes voters or regions.
     pub(crate) fn is_changing_regions(&self) -> bool {
-        let Part::Leader(leading) = &self.part else { return false };
+        let RoleState::Leader(leading) = &self.role_state else { return false };
         leading.next.is_some() || leading.metered.is_some() || !leading.epochs.is_empty()
     }
 
@@ -338,7 +338,7 @@ impl Group {
 
     /// The newest committed document that `node` has reported to this leader.
     pub fn holds(&self, node: &NodeId) -> Option<Position> {
-        let Part::Leader(leading) = &self.part else { return None };
+        let RoleState::Leader(leading) = &self.role_state else { return None };
         leading
             .last_answers
             .iter()
@@ -348,16 +348,16 @@ impl Group {
 
     /// True while this node leads.
     pub fn is_leader(&self) -> bool {
-        matches!(self.part, Part::Leader(_))
+        matches!(self.role_state, RoleState::Leader(_))
     }
 
     /// The role of this node.
     pub fn role(&self) -> Role {
-        match &self.part {
-            Part::Leader(_) => Role::Leader,
-            Part::Candidate(_) => Role::Candidate,
-            Part::Follower if self.is_voter() => Role::Follower,
-            Part::Follower => Role::Observer,
+        match &self.role_state {
+            RoleState::Leader(_) => Role::Leader,
+            RoleState::Candidate(_) => Role::Candidate,
+            RoleState::Follower if self.is_voter() => Role::Follower,
+            RoleState::Follower => Role::Observer,
         }
     }
 
@@ -373,12 +373,12 @@ impl Group {
 
     /// The group's next deadline.
     pub fn deadline(&self) -> Mono {
-        match &self.part {
-            Part::Leader(leading) => {
+        match &self.role_state {
+            RoleState::Leader(leading) => {
                 let work = if leading.settled { leading.checkpoint_due } else { leading.resend_due };
                 leading.heartbeat_due.min(work)
             }
-            Part::Candidate(_) | Part::Follower => self.election_due,
+            RoleState::Candidate(_) | RoleState::Follower => self.election_due,
         }
     }
 
@@ -433,7 +433,8 @@ impl Group {
     }
 
     fn is_request_current(&self, message: &AgreementMessage) -> bool {
-        let (Part::Candidate(campaign), AgreementMessage::ElectionRequest(request)) = (&self.part, message) else {
+        let (RoleState::Candidate(campaign), AgreementMessage::ElectionRequest(request)) = (&self.role_state, message)
+        else {
             return false;
         };
         (campaign.term, campaign.pre) == (request.term, request.pre)
@@ -446,8 +447,8 @@ impl Group {
 
     /// Resends what some voters may have missed: a leader's heartbeat and proposal, or a candidate's vote request.
     pub fn remind(&mut self, wanted: impl Fn(&Voter) -> bool) {
-        match &self.part {
-            Part::Leader(leading) => {
+        match &self.role_state {
+            RoleState::Leader(leading) => {
                 let to: Vec<NodeId> =
                     self.recipients(leading).into_iter().filter(&wanted).map(|voter| voter.node).collect();
                 if !to.is_empty() {
@@ -456,7 +457,7 @@ impl Group {
                     self.resend_proposal(wanted);
                 }
             }
-            Part::Candidate(campaign) if self.id == GroupId::Top => {
+            RoleState::Candidate(campaign) if self.id == GroupId::Top => {
                 let electorate = self.electorate();
                 let silent = electorate.iter().filter(|voter| **voter != self.me && !campaign.granted.contains(*voter));
                 let to: Vec<NodeId> = silent.filter(|voter| wanted(voter)).map(|voter| voter.node.clone()).collect();
@@ -465,7 +466,7 @@ impl Group {
                     self.facts.push(Fact::Ask { to, message });
                 }
             }
-            Part::Candidate(_) | Part::Follower => {}
+            RoleState::Candidate(_) | RoleState::Follower => {}
         }
     }
 
@@ -522,27 +523,27 @@ impl Group {
 
     /// Makes the next checkpoint due at once.
     pub fn checkpoint_now(&mut self, cx: &Cx<'_>) {
-        if let Part::Leader(leading) = &mut self.part {
+        if let RoleState::Leader(leading) = &mut self.role_state {
             leading.checkpoint_due = cx.now.mono;
         }
     }
 
     /// Makes the next checkpoint due at this time at the latest.
     pub(crate) fn checkpoint_by(&mut self, at: Mono) {
-        if let Part::Leader(leading) = &mut self.part {
+        if let RoleState::Leader(leading) = &mut self.role_state {
             leading.checkpoint_due = leading.checkpoint_due.min(at);
         }
     }
 
     /// Since when this node leads.
     pub(crate) fn leads_since(&self) -> Option<Mono> {
-        let Part::Leader(leading) = &self.part else { return None };
+        let RoleState::Leader(leading) = &self.role_state else { return None };
         Some(leading.since)
     }
 
     /// Makes the next checkpoint due this long after the last one, unless it is due sooner.
     pub fn checkpoint_within(&mut self, interval: Duration) {
-        if let Part::Leader(leading) = &mut self.part {
+        if let RoleState::Leader(leading) = &mut self.role_state {
             leading.checkpoint_due = leading.checkpoint_due.min(leading.checkpoint_made + interval);
         }
     }
@@ -601,14 +602,14 @@ impl Group {
     fn become_follower(&mut self, cx: &mut Cx<'_>, why: StepDown) {
         // Drop the requests queued as leader or candidate. Only a removed leader still announces the commit that
         // removed it.
-        if why != StepDown::Removed && !matches!(self.part, Part::Follower) {
+        if why != StepDown::Removed && !matches!(self.role_state, RoleState::Follower) {
             self.facts.retain(|fact| !matches!(fact, Fact::Ask { .. }));
         }
 
-        match std::mem::replace(&mut self.part, Part::Follower) {
-            Part::Follower => {}
-            Part::Candidate(_) => self.rearm_election(cx),
-            Part::Leader(leading) => {
+        match std::mem::replace(&mut self.role_state, RoleState::Follower) {
+            RoleState::Follower => {}
+            RoleState::Candidate(_) => self.rearm_election(cx),
+            RoleState::Leader(leading) => {
                 let failed = leading.reads.iter().map(|read| Fact::ReadFailed { request: read.request });
                 self.facts.extend(failed);
                 self.facts.push(Fact::LeadershipChanged);

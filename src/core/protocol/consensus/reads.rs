@@ -1,6 +1,6 @@
 //! Linearizable reads of the newest committed checkpoint (C10).
 
-use crate::consensus::{Fact, Group, LeaderState, Part, Read};
+use crate::consensus::{Fact, Group, LeaderState, Read, RoleState};
 use crate::cx::Cx;
 use crate::id::{RequestId, Round, Voter};
 
@@ -8,7 +8,7 @@ impl Group {
     /// Reads the newest committed checkpoint. The answer comes when a quorum has confirmed this leader in a round of
     /// heartbeats that begins after the call, and something is committed in its term.
     pub fn read_latest(&mut self, cx: &mut Cx<'_>, request: RequestId) {
-        let Part::Leader(leading) = &mut self.part else {
+        let RoleState::Leader(leading) = &mut self.role_state else {
             self.facts.push(Fact::ReadFailed { request });
             return;
         };
@@ -18,13 +18,13 @@ impl Group {
 
     /// Begins a round of heartbeats for new reads, once something is committed in this term.
     pub(super) fn start_reads(&mut self, cx: &mut Cx<'_>) {
-        let Part::Leader(leading) = &self.part else { return };
+        let RoleState::Leader(leading) = &self.role_state else { return };
         if !leading.current || leading.reads.iter().all(|read| read.round.is_some()) {
             return;
         }
 
         self.start_heartbeat_round(cx);
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         let round = leading.round;
         for read in leading.reads.iter_mut().filter(|read| read.round.is_none()) {
             read.round = Some(round);
@@ -34,7 +34,7 @@ impl Group {
 
     /// Answers the reads whose round a quorum has answered.
     pub(super) fn answer_reads(&mut self) {
-        let Part::Leader(leading) = &self.part else { return };
+        let RoleState::Leader(leading) = &self.role_state else { return };
         if leading.reads.is_empty() {
             return;
         }
@@ -48,7 +48,7 @@ impl Group {
         });
 
         let latest = self.hard.committed;
-        let Part::Leader(leading) = &mut self.part else { return };
+        let RoleState::Leader(leading) = &mut self.role_state else { return };
         leading.reads = waiting;
         self.facts.extend(ready.iter().map(|read| Fact::ReadReady { request: read.request, latest }));
     }

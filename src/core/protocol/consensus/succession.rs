@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::consensus::{Group, Part};
+use crate::consensus::{Group, RoleState};
 use crate::cx::Cx;
 use crate::id::GroupId;
 use crate::message::agreement::ElectionRequest;
@@ -45,7 +45,7 @@ impl Group {
     /// probably overtaken the voter's own evidence, so it is repeated soon.
     pub(super) fn retry_pre_vote(&mut self, now: Mono) {
         let Some(gone_at) = self.leader_gone_at else { return };
-        let is_asking = matches!(&self.part, Part::Candidate(campaign) if campaign.pre);
+        let is_asking = matches!(&self.role_state, RoleState::Candidate(campaign) if campaign.pre);
         let waited = now.since(gone_at);
 
         // A voter that still refuses after an election timeout really hears the leader.
@@ -70,7 +70,7 @@ impl Group {
     /// behind, the refusals make it catch up and campaign again (C3).
     #[doc(hidden)]
     pub fn take_over(&mut self, cx: &mut Cx<'_>) {
-        let is_elected_soon = matches!(&self.part, Part::Candidate(campaign) if !campaign.pre);
+        let is_elected_soon = matches!(&self.role_state, RoleState::Candidate(campaign) if !campaign.pre);
         if self.may_campaign() && !self.is_leader() && !is_elected_soon {
             self.catch_up_to = None;
             self.start_election(cx);

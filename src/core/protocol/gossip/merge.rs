@@ -207,7 +207,7 @@ impl Gossip {
         is_newcomer: bool,
     ) {
         let link = arrival.link;
-        let offer = Offer::From { link, repaired: self.gets_mark(now.mono, arrival, key) };
+        let offer = Offer::From { link, repaired: self.should_mark_repaired(now.mono, arrival, key) };
         let marked_on = matches!(arrival.tree, Tree::Shared(_)).then_some(link);
         let entry = SharedEntry { key, stamp: arrival.stamp, lag: arrival.lag(now), marked_on };
 
@@ -239,7 +239,7 @@ impl Gossip {
     }
 
     /// True if a new entry travels on with the mark of P14. A reading on its tree may also begin a retest (P21).
-    fn gets_mark(&mut self, now: Mono, arrival: &Arrival, key: &Key) -> bool {
+    fn should_mark_repaired(&mut self, now: Mono, arrival: &Arrival, key: &Key) -> bool {
         if arrival.mechanism == Mechanism::Uplink || arrival.begins_tree {
             return false;
         }

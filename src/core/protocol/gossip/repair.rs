@@ -1,4 +1,5 @@
-//! Repair: compares the replicas of two nodes, and sends each one what it lacks (rules R1 to R11 of the protocol page).
+//! Anti-entropy: compares the replicas of two nodes, and sends each one what it lacks. One such exchange is a *repair*
+//! (rules R1 to R11 of the protocol page).
 //!
 //! An exchange has these steps:
 //! 1. The opener sends the number and the sum of its fingerprints. If the other has the same, the exchange is over.

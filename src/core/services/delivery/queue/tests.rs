@@ -53,7 +53,7 @@ fn readings_that_the_history_has_deleted_are_counted() {
 }
 
 #[test]
-fn of_adopted_segments_only_those_are_sent_that_the_target_may_lack() {
+fn adopted_segments_are_sent_only_if_the_target_may_lack_them() {
     let lost = Voter { node: "gw-2".parse().unwrap(), store: StoreId(2) };
     for is_sealed in [false, true] {
         let mut sender = Sender::new();
