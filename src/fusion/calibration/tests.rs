@@ -52,6 +52,27 @@ fn the_errors_of_a_record_replace_the_stated_ones_and_grow_outside_its_range() {
 }
 
 #[test]
+fn a_large_constant_offset_is_corrected_and_a_later_fault_is_rejected() {
+    let record =
+        |name: &str, offset: f64| Record { offset, scatter: Some(0.7), ..PLAIN }.to_rule(format!("{name}/temp"));
+    let records = vec![record("a", -8.0), record("b", 0.0), record("c", 0.0), record("d", 0.0)];
+    let mut groups = Groups::new(rules(records).unwrap());
+    let (region, node, now) = (RegionId::new("eu").unwrap(), NodeId::new("gw").unwrap(), Wall::from_millis(1));
+
+    for (raw, used) in [(12.0, 4), (18.0, 3), (4.0, 3)] {
+        for (name, value) in [("a", raw), ("b", 3.9), ("c", 4.0), ("d", 4.1)] {
+            let reading = Reading { unit: Some("°C".into()), ..Reading::new(value, now) };
+            groups.put(&region, &node, &Channel::new(&format!("{name}/temp")).unwrap(), &reading);
+        }
+        let mut subjects = groups.subjects().into_iter();
+        let (key, _) = subjects.find(|(key, _)| key.rule.is_some()).unwrap();
+        let found = groups.estimate(&key, Some(&region), now);
+        assert_eq!((found.status, found.used), (Status::Ok, used), "{raw}");
+        assert!((found.value.unwrap() - 4.0).abs() < 0.01, "{found:?}");
+    }
+}
+
+#[test]
 fn a_record_that_is_invalid_is_refused() {
     let why = |record: Record| rules(vec![record.to_rule("a".into())]).unwrap_err();
     assert!(why(Record { gain: 0.0, ..PLAIN }).starts_with("gain must be"));
