@@ -82,7 +82,8 @@ impl Change {
             return None;
         }
         let is_dense = before.last_ms - before.first_ms >= 20 * MINUTE_MS;
-        let is_hourly = earlier.rows.max(later.rows) > 0 && (before.first_ms - after.first_ms).abs() <= 10 * MINUTE_MS;
+        let are_alike = |one: Hour, other: Hour| one.rows > 0 && (one.first_ms - other.first_ms).abs() <= 5 * MINUTE_MS;
+        let is_hourly = are_alike(before, after) && (are_alike(earlier, before) || are_alike(later, after));
         if !is_dense && !is_hourly {
             return None;
         }
@@ -94,7 +95,7 @@ impl Change {
         let least = before.rows.min(after.rows).min(changed.rows);
         // With one or two rows an hour, equal numbers may be chance.
         let is_aligned = [changed, after].iter().all(|hour| (hour.first_ms - before.first_ms).abs() < MINUTE_MS);
-        if 2 * changed.rows >= 3 * most {
+        if 4 * changed.rows >= 7 * most {
             Some(true)
         } else if 10 * least >= 9 * most.max(changed.rows) && (least > 2 || is_aligned) {
             Some(false)
