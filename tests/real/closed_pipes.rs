@@ -24,7 +24,7 @@ fn no_verb_panics_on_a_closed_pipe() {
     fs::write(c.home.path().join("table.csv"), "time,temp\n2021-01-01T00:00:00Z,1\n").unwrap();
     let help = c.ok(&["--help"]);
     let verbs = help.split("Options").next().unwrap().lines().filter_map(|line| line.strip_prefix("  "));
-    for verb in verbs.map(|line| line.split(' ').next()) {
+    for verb in verbs.filter(|line| !line.starts_with(' ')).map(|line| line.split(' ').next()) {
         let mut lines = WORKING.split("; ").chain(OTHERS.split("; "));
         assert!(lines.any(|line| line.split(' ').next() == verb), "add a command for {verb:?}");
     }

@@ -52,7 +52,7 @@ use clap::Subcommand;
 pub enum Verb {
     /// Create a cluster with this machine as its first gateway
     Init(membership::init::InitArgs),
-    /// Join this machine to a cluster, with a token from one of its gateways
+    /// Join this machine to a cluster, with a token from a gateway
     Join(membership::join::JoinArgs),
     /// Set up this machine as a gateway that starts at boot, as the packages do
     Setup(setup::SetupArgs),
@@ -112,7 +112,7 @@ pub enum Verb {
     Forget(forget::ForgetArgs),
     /// Back up the newest checkpoint and the history to a file
     Backup(backup::BackupArgs),
-    /// Create a new cluster from the checkpoint and the readings of a backup
+    /// Create a new cluster from a backup's checkpoint and readings
     Restore(restore::RestoreArgs),
     /// Check or show a configuration
     Config(config::ConfigArgs),
@@ -122,7 +122,7 @@ pub enum Verb {
     Top(top::TopArgs),
     /// Show rooms, alarms and the gossip links in a browser
     Web(web::WebArgs),
-    /// Show what happened: elections, outages, alarms and rejected sensors
+    /// Show what happened: elections, outages, alarms, rejected sensors
     Events(events::EventsArgs),
     /// Show the messages between gateways as they are sent
     Monitor(monitor::MonitorArgs),

@@ -88,7 +88,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
                     .retry(&error, async || Events::open(&client, &selection.pattern, true).await)
                     .await?;
                 print_note(
-                    "watching again; of each sensor's readings meanwhile, only the newest is shown. `sensorctl get --since` has all",
+                    "watching again; of each sensor's readings meanwhile, only the newest is shown. `sensorctl get --since 1h` has all",
                 );
                 printed.is_replaying = true;
             }

@@ -156,10 +156,9 @@ impl Reports {
         for (receiver, rules) in by_receiver {
             let rules = list_names(rules);
             match receiver {
-                "" => found.notes.push(
-                    format!("nobody is notified of {rules}: add a receiver with `sensorctl alarms add-receiver`")
-                        .into(),
-                ),
+                "" => {
+                    found.notes.push(format!("nobody is notified of {rules}: no running gateway has a receiver").into())
+                }
                 _ => found.reasons.push(
                     format!("{receiver:?} is not notified of {rules}: no running gateway has a receiver of that name")
                         .into(),
