@@ -80,7 +80,8 @@ impl Monitors {
         match message {
             Message::Session(SessionMessage::Hello(hello)) if direction == Direction::Received => {
                 // Our own HELLO went first, when its recipient had no name yet.
-                if self.peers.insert(link, hello.node.clone()).is_none() {
+                let is_new_link = self.peers.insert(link, hello.node.clone()).is_none();
+                if is_new_link {
                     self.show(Direction::Sent, link, message);
                 }
             }
