@@ -127,3 +127,17 @@ fn uploads_beyond_the_budget_must_retry_and_a_sensor_still_writes() {
     drop(uploads);
     c.until("the budget is free again", || upload().1.contains(" 100 ").then_some(()));
 }
+
+#[test]
+fn only_an_admin_can_monitor_messages() {
+    let c = Cluster::start();
+    let head_with = |role: &str| {
+        let token = token(&c, &[role, "--node", "gw-1"]);
+        open(&c.apis[0], "GET /v1/monitor", &format!("Authorization: {token}")).1
+    };
+
+    let [reader, writer, admin] = ["read", "write", "admin"].map(head_with);
+
+    assert!(reader.contains(" 403 ") && writer.contains(" 403 "), "{reader}{writer}");
+    assert!(admin.contains(" 200 "), "{admin}");
+}

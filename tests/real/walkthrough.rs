@@ -125,8 +125,8 @@ fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) 
     let mut greeting = [0; "cluster demo is healthy".len()];
     terminal.stdout.as_mut().unwrap().read_exact(&mut greeting).unwrap();
     c.until("the demo is healthy", || c.run(status).status.success().then_some(()));
-    c.ok(&quoted(README, "cluster kill gw-2"));
-    c.ok(&quoted(README, "cluster restart gw-2"));
+    c.ok(&quoted(README, "cluster kill gw-1"));
+    c.ok(&quoted(README, "cluster restart gw-1"));
     c.until("the roof's sensor is rejected", || {
         String::from_utf8_lossy(&c.run(fuse).stdout).contains("gw-3:greenhouse/roof/temp").then_some(())
     });
