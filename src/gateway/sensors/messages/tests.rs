@@ -78,17 +78,18 @@ impl Reader {
 }
 
 #[tokio::test]
-async fn a_value_that_becomes_null_or_a_text_is_bad_once() {
+async fn a_value_that_becomes_null_or_a_text_is_bad_in_the_first_two_reports() {
     let steps = [
         ("m", r#"{"a":1,"b":{"c":2},"never":null}"#, "m/a 1, m/b/c 2"),
         ("m", r#"{"a":"error","b":null}"#, "m/a bad, m/b/c bad"),
+        ("m", r#"{"a":"error"}"#, "m/a bad"),
         ("m", r#"{"a":"error"}"#, ""),
         ("m", r#"{"a":3}"#, "m/a 3"),
     ];
     let mut reader = Reader::new();
     reader.expect(&steps).await;
     let status = reader.feed.status();
-    assert!(status.ok && status.skipped.iter().any(|input| input.what == "m/a" && input.count == 2), "{status:?}");
+    assert!(status.ok && status.skipped.iter().any(|input| input.what == "m/a" && input.count == 3), "{status:?}");
 }
 
 #[tokio::test]
