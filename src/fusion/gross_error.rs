@@ -8,7 +8,8 @@ use crate::member::{Member, Terms};
 use crate::robust::median_of;
 use crate::small::{FAR, Limit};
 
-/// Among more than three sensors, a gross error is this multiple of the range of the others away from the nearest.
+/// Among more than three sensors, this multiple of both the limit and the range of the others is far enough. A nearer
+/// sensor may be in the warm corner of a room, and needs [`FAR`] times that range, as among three.
 const FAR_FROM_SEVERAL: f64 = 1.5;
 /// A smaller gain rather converts a raw signal, in which the limit of the quantity means nothing.
 const GAIN_MIN: f64 = 0.25;
@@ -28,13 +29,15 @@ pub(super) fn find(voters: &[(&Member, f64)], terms: &Terms, unit: Option<&str>)
     sorted.sort_by(|a, b| a.1.total_cmp(&b.1));
 
     let limit = Limit::of(terms, unit);
-    let factor = if voters.len() == 3 { FAR } else { FAR_FROM_SEVERAL };
     let last = sorted.len() - 1;
     [[0, 1, last], [last, last - 1, 0]].into_iter().find_map(|positions| {
         let [(index, value), (neighbour, nearest), (_, farthest)] = positions.map(|position| sorted[position]);
         let excused = terms.coverage * (known_sigma(voters[index].0) + known_sigma(voters[neighbour].0));
-        let allowed = limit.between(value, nearest).max(excused).max(factor * (nearest - farthest).abs());
-        ((value - nearest).abs() > allowed).then_some(index)
+        let (distance, range, limit) =
+            ((value - nearest).abs(), (nearest - farthest).abs(), limit.between(value, nearest));
+
+        let is_far_from_several = voters.len() > 3 && distance > FAR_FROM_SEVERAL * limit.max(range);
+        (distance > limit.max(excused) && (distance > FAR * range || is_far_from_several)).then_some(index)
     })
 }
 

@@ -52,7 +52,10 @@ fn a_small_gain_hides_no_error_and_a_tiny_one_invents_none() {
 
 #[test]
 fn sensors_that_were_moved_apart_all_count() {
-    for values in [&[2.8, 3.6, 4.4, 5.2][..], &[2.0, 3.0, 4.0, 6.5], &[0.0, 2.0, 4.0, 6.0], &[3.5, 4.0, 6.0]] {
+    let warm_corner = [19.0, 20.0, 21.0, 24.3];
+    for values in
+        [&warm_corner[..], &[2.8, 3.6, 4.4, 5.2], &[2.0, 3.0, 4.0, 6.5], &[0.0, 2.0, 4.0, 6.0], &[3.5, 4.0, 6.0]]
+    {
         for scatter in [0.02, 0.2, 1.0] {
             assert_eq!(used("°C", calibrated(scatter, values)), (Status::Ok, values.len() as u64), "{values:?}");
         }
