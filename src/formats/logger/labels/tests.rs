@@ -178,6 +178,16 @@ fn stages_measured_integers_and_calendar_numbers_split_nothing() {
 }
 
 #[test]
+fn a_machine_on_a_timer_is_one_sensor_unless_its_column_has_another_name() {
+    let rows = pair(["0", "1"], [45.0, 160.0], |j, i| (i / 4 * 8 + j * 4 + i % 4) * 900);
+
+    for header in ["burner", "defrost", "Brenner", "Ventil"] {
+        assert!(!is_mixed(header, &rows), "{header}");
+    }
+    assert!(is_mixed("tank", &rows));
+}
+
+#[test]
 fn weekdays_compass_words_switchings_and_mostly_empty_columns_split_nothing() {
     let daily = |days: &str| {
         let days = Vec::from_iter(days.split(' '));

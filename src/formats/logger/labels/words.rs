@@ -10,8 +10,8 @@ const DESCRIPTIVE_HEADERS: &str = "state status mode action trigger reason alarm
     conditions weather summary observation observations initials wind dir direction heading bearing day weekday shift tariff \
     zustand modus bemerkung kommentar richtung windrichtung";
 /// Words in the headers of columns that hold the setting of a machine, or number several machines.
-const SETTING_HEADERS: &str =
-    "fan pump valve relay heater compressor door stage step speed gear program setpoint lüfter pumpe stufe";
+const SETTING_HEADERS: &str = "fan pump valve relay ssr heater heating burner boiler defrost compressor door stage step speed gear \
+    program setpoint lüfter pumpe ventil relais heizung brenner kompressor stufe";
 /// Labels of something that is switched, besides those that are read as on and off.
 const SWITCH_STATES: &str = "0 1 0.0 1.0 start stop started stopped running idle";
 /// Labels that are other states.
