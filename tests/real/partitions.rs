@@ -2,6 +2,7 @@
 
 use crate::closed::{Machine, port};
 use crate::harness::Cluster;
+use crate::regions::three_regions;
 use crate::restarts::Running;
 
 #[test]
@@ -27,7 +28,7 @@ fn a_partition_is_silent_outlasts_a_restart_and_heals() {
         text_of(&["status"]).contains("a partition cuts gw-1 off from the others; `sensorctl cluster heal` ends it")
     );
     c.until("gw-1 has no leader", || {
-        text_of(&["leader", "--node", "gw-1"]).contains("voters are reachable").then_some(())
+        text_of(&["leader", "--node", "gw-1"]).contains("of main are dead or unreachable from gw-1").then_some(())
     });
 
     c.ok(&["cluster", "restart", "gw-1"]);
@@ -45,6 +46,22 @@ fn a_partition_is_silent_outlasts_a_restart_and_heals() {
     }
     c.ok(&["cluster", "stop"]);
     assert!(text_of(&["cluster", "heal"]).contains("has no partition"));
+}
+
+#[test]
+fn a_follower_of_the_top_level_leader_knows_that_its_region_is_cut_off() {
+    let c = three_regions(2, "").started();
+    c.ok(&["leader", "move", "gw-1"]);
+    c.until("gw-1 leads the top", || {
+        c.run(&["leader", "move", "gw-1", "--group", "top"]).status.success().then_some(())
+    });
+    let reasons = || c.status_of("gw-2").map(|status| status["reasons"].to_string());
+    assert!(reasons().is_some_and(|reasons| !reasons.contains("reaches no gateway")));
+
+    c.ok(&["cluster", "partition", "eu"]);
+
+    let known = c.until("gw-2 knows", || reasons().filter(|reasons| reasons.contains("region eu reaches no gateway")));
+    assert!(!known.contains("remove-region"), "{known}");
 }
 
 #[test]

@@ -12,7 +12,10 @@ use crate::print::output::{Column, number, or_dash, text};
 use crate::verbs::status;
 use sensorctl_core::id::NodeId;
 use sensorctl_gateway::api::endpoints;
+use sensorctl_gateway::text::first_few;
 
+/// Regions that an error names.
+const LISTED_MAX: usize = 4;
 /// Longer than a gateway waits for the new leader.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -83,8 +86,14 @@ async fn show(cx: &Context) -> Result<(), CliError> {
         return Ok(());
     }
 
-    // Without a majority no election can succeed, and the reasons of `status` say who is missing.
-    let lacks_majority = status.regions.iter().any(|region| 2 * region.voters_alive <= region.voters);
-    let why = if lacks_majority { status.reasons.join("; ") } else { "a new one is being elected".to_owned() };
-    Err(CliError::new(Kind::Unhealthy, format!("there is no leader now; {why}")))
+    // Without a majority no election can succeed.
+    let minorities = status.regions.iter().filter(|region| 2 * region.voters_alive <= region.voters);
+    let names = Vec::from_iter(minorities.map(|region| region.id.as_str()));
+    if names.is_empty() {
+        return Err(CliError::new(Kind::Unhealthy, "there is no leader now; a new one is being elected"));
+    }
+
+    let (regions, asked) = (first_few(names, LISTED_MAX), &status.answered_by);
+    let why = format!("there is no leader now: too many voters of {regions} are dead or unreachable from {asked}");
+    Err(CliError::new(Kind::Unhealthy, why).hint("`sensorctl status` names them"))
 }

@@ -89,7 +89,8 @@ pub(super) fn is_cut_off(params: &Params, view: &View) -> bool {
     let is_remote =
         |region: &RegionId| *region != params.region && view.regions.iter().any(|known| known.id == *region);
     let remote = || view.members.iter().filter(|member| is_remote(&member.region) && member.liveness != Liveness::Left);
-    let has_top = view.members.iter().any(|member| Some(&member.node) == top.leader.as_ref() && is_alive(member));
+    // A top-level leader of this region proves nothing: its followers still name it after it has been cut off.
+    let has_top = remote().any(|member| Some(&member.node) == top.leader.as_ref() && is_alive(member));
     if has_top || remote().any(|member| is_alive(member) && member.last_heard.is_some()) {
         return false;
     }
