@@ -47,6 +47,8 @@ impl Elections {
         let term = term.get();
         let text = match self.0.insert(region.clone(), (leader.to_string(), Some(term))) {
             None => format!("{leader} {role} (term {term})"),
+            // The view is polled, so another gateway may have led in a term that was skipped.
+            Some((_, Some(before))) if before + 1 < term => format!("{leader} {role} now (term {term})"),
             Some((before, _)) if before != leader.as_str() => {
                 format!("{leader} {role} now, after {before} (term {term})")
             }
@@ -82,6 +84,7 @@ mod tests {
         assert_eq!(logged(&mut elections, "gw-1", 1), None);
         assert_eq!(logged(&mut elections, "gw-1", 2).unwrap(), "gw-1 leads main again (term 2)");
         assert_eq!(logged(&mut elections, "gw-2", 3).unwrap(), "gw-2 leads main now, after gw-1 (term 3)");
+        assert_eq!(logged(&mut elections, "gw-3", 5).unwrap(), "gw-3 leads main now (term 5)");
     }
 
     #[test]
