@@ -37,7 +37,7 @@ pub fn obeyed_file(cluster: &LocalCluster) -> Result<&Path, CliError> {
     let running = if cluster.in_process { Vec::new() } else { process::running(cluster) };
     match running.iter().find(|(_, pid)| !process::obeys_partitions(*pid)) {
         Some((node, _)) => Err(CliError::failed(format!("{} was started in a way that allows no partition", node.id))
-            .hint("restart the gateways with `sensorctl cluster restart`")),
+            .hint(format!("restart it with `sensorctl cluster restart {}`", node.id))),
         None => Ok(file),
     }
 }

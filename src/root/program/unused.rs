@@ -29,6 +29,8 @@ pub(super) fn check(matches: &ArgMatches) -> Result<(), CliError> {
         | ["cluster", "start" | "stop" | "kill" | "restart" | "add-node" | "destroy" | "recover"] => {
             &["node", "output", "json"]
         }
+        ["cluster", "partition" | "heal"] => &["node", "output", "json"],
+        ["leader", "move"] => &["output", "json"],
         _ => &[],
     };
 

@@ -90,7 +90,7 @@ impl Diagram {
 }
 
 /// Drops whole words from the end of a label that is too long, so that no number is cut.
-fn shortened(label: &str, room: usize) -> String {
+pub(super) fn shortened(label: &str, room: usize) -> String {
     if label.chars().count() <= room {
         return label.to_owned();
     }

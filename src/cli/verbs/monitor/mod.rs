@@ -109,6 +109,8 @@ struct Screen {
     diagram: Option<Diagram>,
     /// The width of the columns with names in the table.
     name_width: usize,
+    /// The width to which lines are shortened; `None` if they are printed whole.
+    width: Option<usize>,
 }
 
 impl Screen {
@@ -119,7 +121,7 @@ impl Screen {
         let width = if format == Format::Table { wrap::width() } else { None };
 
         let diagram = width.and_then(|width| Diagram::fitting(gateways, width));
-        Self { format, types, summary: is_folded.then(Summary::default), diagram, name_width }
+        Self { format, types, summary: is_folded.then(Summary::default), diagram, name_width, width }
     }
 
     fn begin(&mut self) -> Result<(), CliError> {
@@ -169,11 +171,11 @@ impl Screen {
             Format::Csv => print(flat::csv_row(&CSV_FIELDS, row).trim_end()),
             Format::Table | Format::Wide => {
                 let clock = clock(&row.time);
-                let about = [row.carries.as_deref().unwrap_or_default(), &row.about].join(" ");
-                let label = format!("{} {}", row.kind, about.trim());
+                let kinds = [row.kind.as_str(), row.carries.as_deref().unwrap_or_default()].join(" ");
+                let label = format!("{} {}", kinds.trim(), row.about);
 
                 let drawn = self.diagram.as_mut().and_then(|diagram| diagram.arrow(&clock, &row.from, &row.to, &label));
-                print(&drawn.unwrap_or_else(|| self.table_row(&clock, &row.from, &row.to, &row.kind, about.trim())))
+                print(&drawn.unwrap_or_else(|| self.table_row(&clock, &row.from, &row.to, kinds.trim(), &row.about)))
             }
         }
     }
@@ -189,7 +191,8 @@ impl Screen {
 
     fn table_row(&self, clock: &str, from: &str, to: &str, kind: &str, about: &str) -> String {
         let width = self.name_width;
-        printable(format!("{clock:12}  {from:width$}  {to:width$}  {kind:18}  {about}").trim_end())
+        let row = printable(format!("{clock:12}  {from:width$}  {to:width$}  {kind:18}  {about}").trim_end());
+        diagram::shortened(&row, self.width.unwrap_or(usize::MAX))
     }
 }
 

@@ -144,7 +144,8 @@ impl Source {
 
     fn refusal(&self, error: CliError) -> CliError {
         let message = format!("{} cannot be monitored: {}", self.gateway, error.message);
-        let hint = error.hint.unwrap_or_else(|| "it needs version 0.1.5 or later, and the admin role".to_owned());
+        let needs = "it needs version 0.1.5 or later, and the admin role";
+        let hint = error.hint.map_or(needs.to_owned(), |hint| format!("{needs}; {hint}"));
         CliError::new(error.kind, message).hint(hint)
     }
 }
