@@ -8,7 +8,7 @@ use crate::harness::{Cluster, TIMEOUT};
 const WORKING: &str = "put a/temp 1 --ack checkpoint; put --lines; get; get -o csv; get nothing; get --since 1h -o csv; \
     get --since 1h --pivot; fuse; fuse --explain; fuse --watch; fuse --since 1h -o csv; plot temp; watch; status; \
     status --watch; web; web --share; alarms; events; events -o csv; sensors; outputs; regions; leader; wait; reload; \
-    checkpoint ls; checkpoint latest; checkpoint verify; history verify; backup site.backup; config show; config example; \
+    monitor --for 1s; checkpoint ls; checkpoint latest; checkpoint verify; history verify; backup site.backup; config show; config example; \
     config check test.toml; rules; rules history; context ls; token read; token gateway; token ls; completions bash; man; \
     import table.csv --dry-run; forget a/temp; cluster list; cluster status; cluster logs; restart gw-1; cluster restart gw-1";
 

@@ -14,9 +14,10 @@ fn a_read_goes_to_the_successor_of_a_hung_leader_and_a_change_says_that_it_may_h
     // With these timeouts, the follower still takes the hung gateway for its leader when the requests come.
     let c = Cluster::prepare();
     let text = std::fs::read_to_string(c.file()).unwrap();
-    let text = text.replace("[defaults.consensus]\n", "[defaults.consensus]\nelection_timeout = \"3s\"\n");
-    let slow_to_suspect = "[defaults.liveness]\nsilence_max = \"5s\"\n";
-    std::fs::write(c.file(), format!("{text}{slow_to_suspect}")).unwrap();
+    let text = text.replace("[defaults.consensus]\n", "[defaults.consensus]\nelection_timeout = \"5s\"\n");
+    let slow_to_suspect = "[defaults.liveness]\nsilence_max = \"8s\"\n";
+    let alarm = "[[defaults.alarm]]\nname = \"warm\"\nsensor = \"cold/temp\"\nabove = 5.0\n";
+    std::fs::write(c.file(), format!("{text}{slow_to_suspect}{alarm}")).unwrap();
     let c = c.started();
     move_leader(&c, &["gw-1"]);
 
