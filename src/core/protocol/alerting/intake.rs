@@ -18,7 +18,7 @@ use crate::alerting::Inputs;
 use crate::alerting::downtime::{began_with, has_lapsed};
 use crate::alerting::episode_list::EpisodeList;
 use crate::alerting::finder::Finder;
-use crate::alerting::other_readers::Uninterrupted;
+use crate::alerting::other_readers::{self, Outage, Uninterrupted};
 use crate::alerting::replay::Replayed;
 use crate::alerting::upload::UPLOAD_GRACE;
 use crate::id::NodeId;
@@ -217,11 +217,14 @@ impl<'a> Intake<'a> {
             return true;
         }
         if let Some(from) = episode.earliest {
+            let newest = episode.about.sensor_key().and_then(|key| other_readers::newest(self.inputs.replica, &key));
+            let outage = Outage { from, until: episode.until, last_value: newest.and_then(|reading| reading.value) };
+
             let uninterrupted = self.uninterrupted.get_or_init(|| Uninterrupted::new(self.inputs));
             let mut keys = others.iter().filter_map(|name| name.sensor_key()).filter(|key| key.origin != *node);
             let region = &self.inputs.params.region;
             if keys.any(|key| {
-                report.rule.watches_sensor(region, &key, self.inputs.fusion) && uninterrupted.has_read(&key, from)
+                report.rule.watches_sensor(region, &key, self.inputs.fusion) && uninterrupted.has_read(&key, outage)
             }) {
                 return true;
             }

@@ -19,6 +19,10 @@ use crate::time::{Mono, Wall};
 
 /// A gateway that has just started knows the other readers within this time.
 const KNOWN_WITHIN: Duration = Duration::from_secs(60);
+/// A reader without a reading for longer than this at the end of an outage may have missed some.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// A queue that has overflowed holds at least this many readings, so its sensor reports this often in the outage.
+const QUEUE_PLACES_MIN: u32 = 100;
 
 /// A channel's newest reading, as alarms take it.
 pub(super) fn newest(replica: &Replica, key: &Key) -> Option<Reading> {
@@ -78,10 +82,31 @@ impl<'a> Uninterrupted<'a> {
         Self { replica: inputs.replica, since }
     }
 
-    /// Whether a channel has got all readings since `from`. One without any may have lost its broker unnoticed.
-    pub(super) fn has_read(&self, key: &Key, from: Wall) -> bool {
-        self.since.get(&key.origin).is_some_and(|since| *since <= from)
-            && newest(self.replica, key).is_some_and(|reading| is_direct(&reading) && from <= reading.time)
+    /// Whether a channel has got all readings of an outage. One that has fallen silent may have lost its broker, or the
+    /// radio signal, unnoticed. It counts only if the sensor has had nothing new to report.
+    pub(super) fn has_read(&self, key: &Key, outage: Outage) -> bool {
+        let Some(reading) = newest(self.replica, key).filter(is_direct) else { return false };
+        let has_run = self.since.get(&key.origin).is_some_and(|since| *since <= outage.from);
+
+        let length = Duration::from_millis(outage.until.millis_after(outage.from).unsigned_abs());
+        let is_recent = outage.until <= reading.time + SILENCE_MAX.max(length / QUEUE_PLACES_MIN);
+        has_run && outage.from <= reading.time && (is_recent || reading.value == outage.last_value)
+    }
+}
+
+/// The time for which a broker has queued a sensor's readings.
+#[derive(Clone, Copy)]
+pub(super) struct Outage {
+    pub from: Wall,
+    /// When the queue has arrived.
+    pub until: Wall,
+    pub last_value: Option<f64>,
+}
+
+impl Outage {
+    /// The outage whose queue ends with this reading; `None` if that was not queued.
+    fn ending_with(reading: &Reading) -> Option<Self> {
+        Some(Self { from: queued::earliest(reading)?, until: reading.time, last_value: reading.value })
     }
 }
 
@@ -126,11 +151,11 @@ impl Superseded {
         let readers = Readers::of(inputs, queued.iter().filter_map(|(_, reading)| reading.device.clone()));
         let uninterrupted = Uninterrupted::new(inputs);
         for (key, reading) in queued {
-            let Some(from) = queued::earliest(&reading) else {
+            let Some(outage) = Outage::ending_with(&reading) else {
                 self.undecided.remove(&key);
                 continue;
             };
-            let other = readers.others(&key.origin, &reading).find(|other| uninterrupted.has_read(other, from));
+            let other = readers.others(&key.origin, &reading).find(|other| uninterrupted.has_read(other, outage));
             if let Some(other) = other {
                 self.undecided.remove(&key);
                 self.decided.insert(key, (reading.time, other.clone()));
@@ -162,11 +187,15 @@ pub(super) fn drop_superseded(readings: &mut Vec<(Key, Reading)>, limits: &Limit
 
     let readers = Readers::of(inputs, devices.into_iter());
     let uninterrupted = Uninterrupted::new(inputs);
+    // The readings are in the order of their arrival, so each channel's last one stays in the map.
+    let outages: BTreeMap<Key, Outage> =
+        readings.iter().filter_map(|(key, reading)| Some((key.clone(), Outage::ending_with(reading)?))).collect();
+
     readings.retain(|(key, reading)| {
-        let Some(from) = queued::earliest(reading) else { return true };
+        let Some(outage) = outages.get(key).filter(|_| reading.queued_s.is_some()) else { return true };
         !readers
             .others(&key.origin, reading)
-            .any(|other| limits.watch_alike(key, other) && uninterrupted.has_read(other, from))
+            .any(|other| limits.watch_alike(key, other) && uninterrupted.has_read(other, *outage))
     });
 }
 

@@ -45,10 +45,9 @@ pub(super) fn led_by_first(rule: Rule) -> Fleet {
         params.liveness.silence_max = SECONDS(10);
         params.gossip.repair_interval = SECONDS(5);
     });
-    while let Some(other) = fleet.world.leader().filter(|leader| leader != "gw-1") {
-        fleet.world.kill(&other);
-        fleet.world.run_until(SECONDS(30), |world| world.leader().is_some());
-        fleet.restart(&other);
+    if fleet.world.leader().is_none_or(|leader| leader != "gw-1") {
+        fleet.world.ask("gw-1", Command::TakeOver { top: false });
+        fleet.world.run_until(SECONDS(30), |world| world.leader().is_some_and(|leader| leader == "gw-1"));
         fleet.world.pass(SECONDS(3));
     }
     fleet
@@ -225,6 +224,30 @@ fn a_queue_counts_if_the_other_reader_has_missed_it() {
     fleet.states(20);
     dequeue(&mut fleet, "gw-3", &[9.0], from);
     assert_eq!(fleet.states(10), [Ringing]);
+}
+
+#[test]
+fn a_queue_counts_from_where_the_other_reader_has_fallen_silent() {
+    let cases: [(&[f64], &[_]); 3] = [
+        (&[9.0], &[(Some(Cause::Above), None)]),
+        (&[9.0, 1.0], &[(Some(Cause::Above), Some(Ending::Past))]),
+        (&[], &[]),
+    ];
+    for (rule, (missed, expected)) in [warm(), warm_room()].iter().flat_map(|rule| cases.map(|case| (rule, case))) {
+        let mut fleet = led_by_first(rule.clone());
+        report(&mut fleet, &READERS, 1.0);
+        fleet.states(3);
+        let from = fleet.world.now.wall;
+        fleet.world.kill("gw-3");
+        fleet.states(4);
+        report(&mut fleet, &["gw-2"], 1.2);
+        fleet.states(20);
+
+        fleet.restart("gw-3");
+        dequeue(&mut fleet, "gw-3", &[&[1.2], missed].concat(), from);
+
+        assert_eq!(fleet.causes(25), expected, "{rule:?} {missed:?}");
+    }
 }
 
 #[test]
