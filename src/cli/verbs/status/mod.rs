@@ -14,8 +14,8 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::partition;
 use crate::poll;
-use crate::print::hints;
 use crate::print::output::print_note;
+use crate::print::{hints, wrap};
 use crate::values::seconds;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{NodeStatus, Status};
@@ -87,7 +87,7 @@ fn mention_partition(cx: &Context, client: &Client) -> Result<(), CliError> {
 
     let sentence = hints::in_context(&sentence);
     if cx.format.is_for_people() {
-        writeln!(std::io::stdout(), "{sentence}")?;
+        writeln!(std::io::stdout(), "{}", wrap::for_stream(&std::io::stdout(), &sentence))?;
     } else {
         print_note(&sentence);
     }

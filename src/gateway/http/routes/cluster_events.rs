@@ -225,9 +225,11 @@ async fn ask(api: &Api, source: &Source, filter: &Filter) -> Option<Vec<Event>> 
     Some(events)
 }
 
-/// Says who has seen an outage that this gateway has not. It may have been the observer that was cut off.
+/// Says who has seen an outage, or its end, that this gateway has not. It may have been the observer that was cut off.
 fn with_point_of_view(mut event: Event) -> Event {
-    let is_outage = ["gateway_lost", "region_lost", "no_leader", "not_saved"].contains(&event.kind.as_str());
+    let outages = ["gateway_lost", "region_lost", "no_leader", "not_saved"];
+    let ends = ["gateway_back", "region_back", "leader_back"];
+    let is_outage = outages.iter().chain(&ends).any(|kind| *kind == event.kind);
     if is_outage && let Some(observer) = &event.recorded_by {
         event.text += &format!(" (seen by {observer})");
     }

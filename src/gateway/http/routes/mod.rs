@@ -176,7 +176,7 @@ mod tests {
         for Route { method, path, role, .. } in routes {
             let expected = match (method.as_str(), &*path) {
                 (_, "/livez" | "/readyz" | "/ping" | "/health" | "/v1/sessions" | LINK) => None,
-                ("GET", "/v1/config" | "/v1/roster/backup") => Some(Role::Admin),
+                ("GET", "/v1/config" | "/v1/roster/backup" | "/v1/monitor") => Some(Role::Admin),
                 ("GET", _) | ("POST", "/v1/alarms/try") => Some(Role::Read),
                 (
                     "POST",
