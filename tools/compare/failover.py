@@ -194,7 +194,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("programs", nargs="+", metavar="PROGRAM")
     parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--shape", choices=["flat", "regions", "hub"], default="flat", help="with regions, the top's leader is lost")
+    parser.add_argument("--shape", choices=["flat", "regions", "hub"], default="flat", help="regions lose the top leader")
     args = parser.parse_args()
 
     with ExitStack() as cleanup:
