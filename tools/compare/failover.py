@@ -85,9 +85,11 @@ class Gateways:
                 words = self.run(1, "token", "gateway", "--region", region).split()
                 token = next(word for word in words if word.startswith("sctl_"))
                 self.run(number, "join", token, *self.address(number))
+            # Gateways join as observers, and get their votes one at a time.
+            until(lambda: any(region["voters"] == 3 for region in request(self.api(1), "/v1/status").get("regions", [])))
         else:
             layout = ["--regions", "3"] if shape == "regions" else ["--flat"]
-            self.run(1, "cluster", "start", *layout, "--detach", "--base-port", str(self.port + 1))
+            self.run(1, "cluster", "start", *layout, "--detach", "--base-port", str(self.port))
 
     def address(self, number: int) -> list[str]:
         return ["--name", f"gw-{number}", "--address", "127.0.0.1", "--port", str(self.port + number)]

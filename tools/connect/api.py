@@ -44,7 +44,7 @@ def differs(described, path, operation):
 def answers_as_described(described):
     operations = {path: of_path["get"] for path, of_path in described["paths"].items() if "get" in of_path}
     # Streams do not end, and `/query` wants a statement.
-    asked = [path for path in operations if "{" not in path and not path.endswith("/watch") and path != "/query"]
+    asked = [path for path in operations if "{" not in path and not path.endswith(("/watch", "/monitor", "/query"))]
     found = [error for path in asked for error in differs(described, path, operations[path])]
     check(f"{len(asked)} paths answer as described", len(asked) > 20 and not found, found[:5])
 

@@ -59,7 +59,7 @@ BODIES: dict[str, Any] = {
 # Other parameters of paths name nothing, so that the client has to read an error.
 ARGUMENTS = {"db": "home", "q": "SHOW DATABASES", "index": "1", "sensor": "gw-1:freezer/temp"}
 # A generated function waits for the end of its answer.
-STREAMS = {"get_watch": "/v1/watch?initial=true", "get_fuse_watch": "/v1/fuse/watch"}
+STREAMS = {"get_watch": "/v1/watch?initial=true", "get_fuse_watch": "/v1/fuse/watch", "get_monitor": "/v1/monitor"}
 # In this order, since the gateway may not answer after them.
 LAST = ["post_rekey", "post_leave"]
 
