@@ -161,7 +161,9 @@ impl Screen {
         if !(self.types.is_empty() || is_selected(&row.kind) || row.carries.as_deref().is_some_and(is_selected)) {
             return Ok(());
         }
-        if let Some(summary) = self.summary.as_mut().filter(|_| row.routine) {
+        if row.routine
+            && let Some(summary) = &mut self.summary
+        {
             summary.count(row);
             return Ok(());
         }

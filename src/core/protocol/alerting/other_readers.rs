@@ -192,7 +192,10 @@ pub(super) fn drop_superseded(readings: &mut Vec<(Key, Reading)>, limits: &Limit
         readings.iter().filter_map(|(key, reading)| Some((key.clone(), Outage::ending_with(reading)?))).collect();
 
     readings.retain(|(key, reading)| {
-        let Some(outage) = outages.get(key).filter(|_| reading.queued_s.is_some()) else { return true };
+        if reading.queued_s.is_none() {
+            return true;
+        }
+        let Some(outage) = outages.get(key) else { return true };
         !readers
             .others(&key.origin, reading)
             .any(|other| limits.watch_alike(key, other) && uninterrupted.has_read(other, *outage))

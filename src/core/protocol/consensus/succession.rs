@@ -58,7 +58,10 @@ impl Group {
     /// True if a request at the top shows that the leader has lost its region (H19): only a region's leader campaigns
     /// there (H1), and this one is of the leader's region, and knows the leader's term.
     pub(super) fn is_from_successor(&self, request: &ElectionRequest) -> bool {
-        let Some(leader) = self.leader.as_ref().filter(|_| self.id == GroupId::Top) else { return false };
+        if self.id != GroupId::Top {
+            return false;
+        }
+        let Some(leader) = &self.leader else { return false };
         let voters = self.voters();
         let is_of_same_region =
             voters.region_of(leader).is_some_and(|home| voters.region_of(&request.candidate.node) == Some(home));
