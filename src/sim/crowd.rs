@@ -6,6 +6,7 @@
 //!
 //! Invariant: runs of the same plan are identical.
 
+mod hub;
 mod partition;
 mod places;
 
@@ -48,6 +49,8 @@ pub struct Links {
 
 /// Time after which TCP sends a lost message again, in µs.
 const RETRANSMIT_US: u64 = 200_000;
+/// Time after which a gateway gives up a dial, in µs.
+const DIAL_TIMEOUT_US: u64 = 3_000_000;
 /// Usual time until a write is durable, in µs.
 pub const DISK_US: u64 = 200;
 /// What all wall clocks show at the start, in ms since 1970.
@@ -93,11 +96,15 @@ impl Plan {
         RegionId::new(&format!("r{}", self.region_of(node))).expect("a good name")
     }
 
-    fn params(&self, node: usize) -> Params {
-        let mut voters: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
-        for index in 0..(self.regions * self.voters).min(self.nodes) {
-            voters.entry(self.region(index)).or_default().push(name(index));
-        }
+    /// The first voters of a region.
+    fn voters_of(&self, region: usize) -> Vec<NodeId> {
+        (region..self.nodes).step_by(self.regions).take(self.voters).map(name).collect()
+    }
+
+    /// The settings of a gateway in a cluster that was founded by this many regions.
+    fn params(&self, node: usize, first_regions: usize) -> Params {
+        let voters: BTreeMap<RegionId, Vec<NodeId>> =
+            (0..first_regions.min(self.nodes)).map(|region| (self.region(region), self.voters_of(region))).collect();
         let mut params = Params::new("crowd", name(node), self.region(node), addr(node));
         params.bootstrap = voters.values().flatten().map(|id| id.as_str().into()).collect();
         params.initial_voters = voters;
@@ -142,6 +149,8 @@ struct Conn {
     /// For each direction, when its last message arrives. Later messages arrive no earlier.
     last: [u64; 2],
     open: bool,
+    /// For each end, whether its gateway has got `LinkDown`.
+    is_down: [bool; 2],
 }
 
 /// A simulated gateway.
@@ -166,6 +175,8 @@ pub type Traffic = BTreeMap<&'static str, (u64, u64)>;
 pub struct ScaleSim {
     plan: Plan,
     places: Places,
+    /// Number of regions that found the cluster. The others join later.
+    first_regions: usize,
     /// True if regions make checkpoints as often as while a client waits for one.
     has_frequent_checkpoints: bool,
     /// What was sent since the last [`ScaleSim::take_crossings`].
@@ -199,6 +210,18 @@ impl ScaleSim {
     /// Like [`ScaleSim::new`], at these places and with default timers.
     #[doc(hidden)]
     pub fn at_places(plan: Plan, apart_us: u64, places: Places) -> Self {
+        let mut scale_sim = Self::unstarted(plan, places);
+        scale_sim.start_in_turn(0..scale_sim.plan.nodes, apart_us);
+        scale_sim
+    }
+
+    fn start_in_turn(&mut self, nodes: impl Iterator<Item = usize>, apart_us: u64) {
+        for (turn, node) in (0..).zip(nodes) {
+            self.queue.after(turn * apart_us, ScaleEvent::Start { node });
+        }
+    }
+
+    fn unstarted(plan: Plan, places: Places) -> Self {
         let members = (0..plan.nodes).map(|_| Gateway {
             node: None,
             links: Vec::new(),
@@ -207,7 +230,7 @@ impl ScaleSim {
             documents: BTreeMap::new(),
             bodies: BTreeMap::new(),
         });
-        let mut scale_sim = Self {
+        Self {
             members: members.collect(),
             conns: Vec::new(),
             queue: Queue::default(),
@@ -224,13 +247,9 @@ impl ScaleSim {
             has_frequent_checkpoints: false,
             crossings: Crossings::default(),
             partition: None,
+            first_regions: plan.regions,
             plan,
-        };
-
-        for node in 0..scale_sim.plan.nodes {
-            scale_sim.queue.at(node as u64 * apart_us, ScaleEvent::Start { node });
         }
-        scale_sim
     }
 
     /// Like [`ScaleSim::at_places`], but every gateway knows all others before it dials. Otherwise the news of each
@@ -399,7 +418,9 @@ impl ScaleSim {
             }
             ScaleEvent::Down { conn, side } | ScaleEvent::ClosedByPeer { conn, side } => {
                 let (node, link) = self.conns[conn].ends[side];
-                self.step(node, Event::LinkDown { link });
+                if !std::mem::replace(&mut self.conns[conn].is_down[side], true) {
+                    self.step(node, Event::LinkDown { link });
+                }
             }
             ScaleEvent::Ready { node, link } => self.step(node, Event::LinkReady { link }),
             ScaleEvent::Persisted { node, seq } => self.step(node, Event::Persisted { seq }),
@@ -420,7 +441,7 @@ impl ScaleSim {
         let store = StoreId((u128::from(self.rng.bits()) << 64) | u128::from(self.rng.bits()));
         let identity = StoreIdentity { id: store, fresh: true };
         let seed = self.rng.bits();
-        let mut params = self.plan.params(node);
+        let mut params = self.plan.params(node, self.first_regions);
         if self.has_frequent_checkpoints {
             params.consensus.checkpoint_interval = params.consensus.checkpoint_wait;
         }
@@ -430,6 +451,9 @@ impl ScaleSim {
     }
 
     fn connect(&mut self, from: usize, to: usize) {
+        if !self.places.can_dial(from, to) {
+            return self.queue.after(DIAL_TIMEOUT_US, ScaleEvent::DialTimeout { from, to });
+        }
         if self.members[to].node.is_none() {
             return self.step(from, Event::DialFailed { addr: addr(to), refused: true });
         }
@@ -441,7 +465,7 @@ impl ScaleSim {
             links.push((conn, side));
             (node, LinkId(links.len() as u64))
         });
-        self.conns.push(Conn { ends, least_us, last: [0; 2], open: true });
+        self.conns.push(Conn { ends, least_us, last: [0; 2], open: true, is_down: [false; 2] });
         self.queue.after(least_us, ScaleEvent::Accept { conn, dialed: addr(to) });
     }
 
@@ -548,9 +572,12 @@ impl ScaleSim {
 
     fn hang_up(&mut self, node: usize, link: LinkId) {
         let (conn, side) = self.members[node].links[link.0 as usize - 1];
+        // Also if the peer has hung up first: a partition may hold that news back.
+        if !self.conns[conn].is_down[side] {
+            self.queue.after(0, ScaleEvent::Down { conn, side });
+        }
         if std::mem::replace(&mut self.conns[conn].open, false) {
             let arrival = (self.now() + self.conns[conn].least_us).max(self.conns[conn].last[side]);
-            self.queue.after(0, ScaleEvent::Down { conn, side });
             self.queue.at(arrival, ScaleEvent::ClosedByPeer { conn, side: 1 - side });
         }
     }
@@ -582,6 +609,8 @@ fn keep(member: &mut Gateway, record: Record) {
     }
 }
 
+#[cfg(test)]
+mod healing_tests;
 #[cfg(test)]
 mod probe_tests;
 #[cfg(test)]

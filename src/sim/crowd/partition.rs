@@ -1,11 +1,8 @@
 //! A network that is split in two. As with TCP, neither side is told: dials time out, and what was sent on a connection
 //! arrives after the healing, unless an end has closed it meanwhile.
 
-use super::{ScaleEvent, ScaleSim};
+use super::{DIAL_TIMEOUT_US, ScaleEvent, ScaleSim};
 use sensorctl_core::replica::Share;
-
-/// Time after which a gateway gives up a dial, in µs.
-const DIAL_TIMEOUT_US: u64 = 3_000_000;
 
 /// The two sides, and what waits to cross between them.
 pub(super) struct Partition {
