@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::cx::Cx;
-use crate::gossip::BorderMap;
+use crate::gossip::{Border, BorderMap};
 use crate::id::{NodeId, RegionId};
 use crate::replication::Replication;
 use crate::state::entry::{Key, Scope, Value};
@@ -16,7 +16,8 @@ use crate::system::{self, BorderClaim, Feature};
 use crate::topology::Topology;
 use crate::vec_map::{VecMap, VecSet};
 
-/// With more first regions than this there are no border links, since their number grows with the square.
+/// More first regions than this get no border links, since their number grows with the square. Nor does a region that
+/// joins beyond this number, so that no border gateway has a link to each of hundreds of sites.
 const REGIONS_MAX: usize = 16;
 /// A link becomes a border link at this age. Each change makes two regions learn their trees anew, which a link that
 /// keeps breaking must not cause.
@@ -56,7 +57,8 @@ impl Borders {
             return None;
         }
 
-        let term = match self.claimants(topology).get(&topology.params.region) {
+        let claimants = self.claimants(topology);
+        let term = match claimants.get(&topology.params.region) {
             Some((node, claim)) if *node == me => claim.term,
             Some((node, _)) if !topology.is_down(node) => return None,
             // Until its first repair, a gateway that has restarted does not know the claims of others.
@@ -64,14 +66,18 @@ impl Borders {
             Some((_, claim)) => claim.term.saturating_add(1),
             None => 1,
         };
-        if !may_have_border(topology) {
+        if !may_have_border(topology, &claimants) {
             return self.has_claim_of(me).then(|| Value::of(&BorderClaim::default()));
         }
 
         let gossip = topology.replication.gossip();
-        let mut links = self.remote_gateways(topology);
-        links.retain(|node| gossip.linked_since(node).is_some_and(|up| up + LINK_AGE_MIN <= cx.now.mono));
-        let claim = BorderClaim { term, links };
+        let mut links = Vec::new();
+        for (node, _) in partners(topology, &claimants) {
+            if gossip.linked_since(node).is_some_and(|up| up + LINK_AGE_MIN <= cx.now.mono) {
+                links.push(node.clone());
+            }
+        }
+        let claim = BorderClaim { term, links, joined: has_joined(topology) };
 
         let renew_before = cx.now.wall - topology.params.retain * 2 / 5;
         let is_old = topology.replica().get(&key_of(me)).is_some_and(|entry| entry.stamp.wall() < renew_before);
@@ -87,8 +93,15 @@ impl Borders {
     /// The gateways to which this node keeps links, if it is the border gateway of its region.
     pub(crate) fn gateways_to_pin(&self, topology: Topology<'_>) -> Vec<NodeId> {
         let me = &topology.me.node;
-        let is_border = self.has_claim_of(me) && self.local_gateway(topology).as_ref() == Some(me);
-        if is_border { self.remote_gateways(topology) } else { Vec::new() }
+        let Some(own) = self.claims.get(me) else { return Vec::new() };
+        if self.local_gateway(topology).as_ref() != Some(me) {
+            return Vec::new();
+        }
+
+        // A joined region may be behind NAT. So its link is kept once it is there, and is not dialed from here.
+        let mut pinned = partners(topology, &self.claimants(topology));
+        pinned.retain(|(node, claim)| !claim.joined || own.links.contains(node));
+        pinned.into_iter().map(|(node, _)| node.clone()).collect()
     }
 
     /// The border links of the cluster.
@@ -105,20 +118,11 @@ impl Borders {
                 }
             }
             if !linked.is_empty() {
-                borders.insert((*region).clone(), ((*node).clone(), linked));
+                borders
+                    .insert((*region).clone(), Border { gateway: (*node).clone(), linked, has_joined: claim.joined });
             }
         }
         borders
-    }
-
-    /// The living border gateways of the other first regions.
-    fn remote_gateways(&self, topology: Topology<'_>) -> Vec<NodeId> {
-        let params = topology.params;
-        let mut remote = self.claimants(topology);
-        remote.retain(|region, (node, _)| {
-            **region != params.region && params.initial_voters.contains_key(*region) && !topology.is_down(node)
-        });
-        remote.into_values().map(|(node, _)| node.clone()).collect()
     }
 
     fn claimants<'a>(&'a self, topology: Topology<'a>) -> Claimants<'a> {
@@ -151,18 +155,47 @@ fn is_first_living_voter(topology: Topology<'_>) -> bool {
     first == Some(topology.me)
 }
 
-/// True if this node's region takes part in border links. Only the first regions do: they have all met to found the
-/// cluster, while a later one may be behind NAT.
-fn may_have_border(topology: Topology<'_>) -> bool {
+/// True if this node's region is not among the first regions.
+fn has_joined(topology: Topology<'_>) -> bool {
+    !topology.params.initial_voters.contains_key(&topology.params.region)
+}
+
+/// True if this node's region takes part in border links (B1).
+fn may_have_border(topology: Topology<'_>, claimants: &Claimants<'_>) -> bool {
     let params = topology.params;
-    let is_among_few = (2..=REGIONS_MAX).contains(&params.initial_voters.len());
-    let is_first = params.initial_voters.contains_key(&params.region);
     let has_plain_uplink = !params.uplink.metered && !params.uplink.filtered && !topology.replication.is_metered();
-    if !(is_among_few && is_first && has_plain_uplink && params.scope == Scope::Global) {
+    if !has_plain_uplink || params.scope != Scope::Global {
         return false;
     }
 
-    // An older version would go on using spares, and its neighbours would learn no tree from that.
-    let mut members = topology.replication.local_members();
-    members.all(|(node, info)| info.supports(Feature::Borders) || topology.is_down(node))
+    if has_joined(topology) {
+        // A region keeps its border gateway when further ones join.
+        let has_room = topology.count_regions() <= REGIONS_MAX || claimants.contains_key(&params.region);
+        return has_room && region_supports(topology, Feature::JoinedBorders);
+    }
+
+    // A hub whose sites are all filtered or metered has nobody to link to.
+    let first_regions = params.initial_voters.len();
+    let has_partner = first_regions > 1 || claimants.values().any(|(_, claim)| claim.joined);
+    has_partner && first_regions <= REGIONS_MAX && region_supports(topology, Feature::Borders)
+}
+
+/// The living border gateways with which ours may have a border link (B2). Two joined regions have none, since both may
+/// be behind NAT.
+fn partners<'a>(topology: Topology<'_>, claimants: &Claimants<'a>) -> Vec<(&'a NodeId, &'a BorderClaim)> {
+    let accepts_joined = !has_joined(topology) && region_supports(topology, Feature::JoinedBorders);
+
+    let mut partners = Vec::new();
+    for (region, (node, claim)) in claimants {
+        if **region != topology.params.region && !topology.is_down(node) && (!claim.joined || accepts_joined) {
+            partners.push((*node, *claim));
+        }
+    }
+    partners
+}
+
+/// True if all living gateways of this node's region have a feature. An older version would go on using spares, and its
+/// neighbours would learn no tree from that.
+fn region_supports(topology: Topology<'_>, feature: Feature) -> bool {
+    topology.replication.local_members().all(|(node, info)| info.supports(feature) || topology.is_down(node))
 }

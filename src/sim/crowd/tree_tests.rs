@@ -1,4 +1,4 @@
-//! The trees of push over time, and across the borders of regions (P21, B1 to B5).
+//! The trees of push over time, and across the borders of regions (P21, B1 to B6).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -21,11 +21,23 @@ impl Fleet {
     fn new(nodes: usize, regions: usize, seed: u64) -> Self {
         let plan = Plan { regions, seed, ..plan(nodes) };
         let places = Places::new(regions, &plan);
-        let mut fleet = Self { sim: ScaleSim::at_places(plan, 1000, places), written: 0 };
-        fleet.pass(20 * SECOND);
-        assert!(fleet.sim.is_whole());
+        Self::warmed_up(ScaleSim::at_places(plan, 1000, places))
+    }
 
-        fleet.write_in_turn(&fleet.all(), 2 * nodes as u64, 20_000);
+    /// Like [`Fleet::new`], with a hub and regions that have joined it.
+    fn around_hub(nodes: usize, regions: usize, seed: u64, is_behind_nat: bool) -> Self {
+        let plan = Plan { regions, seed, ..plan(nodes) };
+        let places = Places::new(regions, &plan);
+        let places = if is_behind_nat { places.behind_nat() } else { places };
+        Self::warmed_up(ScaleSim::around_hub(plan, 1000, places).unwrap())
+    }
+
+    fn warmed_up(sim: ScaleSim) -> Self {
+        let mut fleet = Self { sim, written: 0 };
+        fleet.pass(20 * SECOND);
+        assert!(fleet.sim.are_equal());
+
+        fleet.write_in_turn(&fleet.all(), 2 * fleet.sim.plan.nodes as u64, 20_000);
         fleet
     }
 
@@ -172,6 +184,61 @@ fn readings_cross_again_soon_after_the_border_gateway_of_a_larger_region_fails()
     for (nodes, regions, seed) in [(36, 3, 1), (36, 3, 2), (30, 10, 3)] {
         assert_readings_cross_after_a_border_fails(nodes, regions, seed);
     }
+}
+
+#[test]
+fn a_reading_enters_each_joined_region_once_and_as_fast_as_the_way_through_the_hub() {
+    for is_behind_nat in [false, true] {
+        let mut fleet = Fleet::around_hub(12, 3, 1, is_behind_nat);
+        assert_eq!(fleet.border_links(), BTreeSet::from([(0, 1), (0, 2)]));
+        assert_eq!(fleet.copies_per_region(), 1.0);
+
+        let through_hub_us = fleet.sim.places.behind_nat().farthest_us(1).unwrap();
+        let (_, p99_us) = fleet.measure(48, 10_000);
+        assert!(p99_us * 10 <= through_hub_us * 13, "{p99_us} µs against {through_hub_us}");
+    }
+}
+
+#[test]
+fn sites_behind_nat_exchange_readings_soon_after_a_border_gateway_is_killed_or_hangs() {
+    for (border, hangs, limit_us) in [(0, false, 2 * SECOND), (1, false, 2 * SECOND), (0, true, 15 * SECOND)] {
+        let mut fleet = Fleet::around_hub(9, 3, 2, true);
+
+        let (_, recovered_us) = fleet.fail(border, hangs);
+        assert!(recovered_us <= limit_us, "n{border}, hangs: {hangs}: updates were late for {recovered_us} µs");
+
+        fleet.sim.kill(border);
+        assert_eq!(fleet.border_links().len(), 2, "another gateway has taken over");
+    }
+}
+
+#[test]
+fn sites_that_reach_each_other_exchange_readings_while_the_hub_is_down() {
+    for nodes in [3, 9] {
+        let mut fleet = Fleet::around_hub(nodes, 3, 1, false);
+        let (hub, sites): (Vec<usize>, Vec<usize>) = fleet.all().into_iter().partition(|node| node % 3 == 0);
+
+        hub.into_iter().for_each(|node| fleet.sim.kill(node));
+        fleet.pass(5 * SECOND);
+
+        assert!(fleet.write_in_turn(&sites, 12, 100_000).iter().all(|(_, delay)| *delay < 200_000));
+    }
+}
+
+#[test]
+fn a_site_whose_uplink_keeps_failing_delays_no_reading_between_the_others() {
+    let mut fleet = Fleet::around_hub(8, 4, 1, true);
+    let others: Vec<usize> = fleet.all().into_iter().filter(|node| node % 4 != 3).collect();
+
+    for _ in 0..2 {
+        fleet.sim.split(|node| node % 4 == 3);
+        let mut delays = fleet.write_in_turn(&others, 60, 250_000);
+        fleet.sim.heal();
+        delays.extend(fleet.write_in_turn(&others, 60, 250_000));
+
+        assert!(delays.iter().all(|(_, delay)| *delay < 100_000), "{delays:?}");
+    }
+    assert_eq!(fleet.border_links().len(), 3);
 }
 
 #[test]

@@ -47,6 +47,8 @@ pub enum Feature {
     Succession,
     /// Recomputes estimates of edition 6.
     SixthEdition,
+    /// Knows the border links of regions that joined later, and the way between two of those (B6).
+    JoinedBorders,
 }
 
 impl NodeInfo {
@@ -62,7 +64,7 @@ impl NodeInfo {
             Feature::FifthEdition | Feature::RulesByHash | Feature::HostsAnySite | Feature::Episodes => (2, false),
             Feature::FilteredUplinks => (3, false),
             Feature::Borders => (4, false),
-            Feature::Succession | Feature::SixthEdition => (5, false),
+            Feature::Succession | Feature::SixthEdition | Feature::JoinedBorders => (5, false),
         };
         self.level >= level || is_announced
     }

@@ -262,6 +262,9 @@ pub(crate) struct BorderClaim {
     pub term: u64,
     /// The border gateways of other regions to which it has a link.
     pub links: Vec<NodeId>,
+    /// True if its region is not among the first regions. Not every gateway's settings list those.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub joined: bool,
 }
 
 /// `@forget/<node>`: all nodes drop the entries of that node up to a stamp, and refuse them from then on.

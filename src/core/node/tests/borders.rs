@@ -1,4 +1,4 @@
-//! Which regions have border links, and what that means for the others (B1 to B5). The simulator's tests have the delays.
+//! Which regions have border links, and what that means for the others (B1 to B6). The simulator's tests have the delays.
 
 use super::quiet::regions_with;
 use super::*;
@@ -35,6 +35,36 @@ fn disconnect_border_gateways(world: &mut World) {
     world.cut(world.nodes["r0-1"].sessions.link_of(&name("r1-1")).unwrap());
     world.drain();
     world.pass(Duration::from_millis(100));
+}
+
+/// Adds the region with this number, which has one gateway.
+fn join(world: &mut World, number: u8) {
+    let (home, node) = (format!("r{number}-"), format!("r{number}-1"));
+    let first = world.nodes["r0-1"].params().initial_voters.clone();
+    world.start_in(&node, &home, &first, 100 + u128::from(number));
+    world.pass(SECONDS(5));
+    world.insist("r0-1", &Command::AddRegion { region: RegionId::new(&home).unwrap(), voters: vec![name(&node)] });
+}
+
+/// Starts a further gateway, which the others take for one of an older version.
+fn start_with_level(world: &mut World, node: &'static str, level: u32) {
+    world.tamper = Box::new(move |_, _, mut message| {
+        let entries = match &mut message {
+            Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
+            Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
+            _ => return Some(message),
+        };
+        for entry in entries.iter_mut().filter(|entry| entry.origin == name(node)) {
+            if let Ok(info) = entry.value.read::<NodeInfo>() {
+                entry.value = Value::of(&NodeInfo { level, ..info });
+            }
+        }
+        Some(message)
+    });
+
+    let first = world.nodes["r0-1"].params().initial_voters.clone();
+    world.start_in(node, &node[..3], &first, 9);
+    world.pass(SECONDS(5));
 }
 
 #[test]
@@ -83,39 +113,77 @@ fn metered_and_filtered_regions_have_no_border_link() {
 }
 
 #[test]
-fn a_region_that_was_added_later_gets_no_border_link() {
+fn a_joined_region_dials_the_first_regions_and_no_other() {
     let mut world = regions_with(2, 1, 0, |_| {});
-    let first = world.nodes["r0-1"].params().initial_voters.clone();
-    world.start_in("r2-1", "r2-", &first, 9);
-    world.pass(SECONDS(5));
-    world.insist("r0-1", &Command::AddRegion { region: RegionId::new("r2-").unwrap(), voters: vec![name("r2-1")] });
+    world.undialable =
+        ["r0-1", "r1-1"].iter().flat_map(|from| ["r2-1", "r3-1"].map(|to| ((*from).into(), to.into()))).collect();
+    join(&mut world, 2);
+    join(&mut world, 3);
     world.pass(SECONDS(20));
 
-    assert!(world.nodes["r2-1"].is_leader());
-    assert_eq!(border_links(&world), 1);
-    put_and_assert_pushed(&mut world, "r2-1", Ack::Memory);
-    put_and_assert_pushed(&mut world, "r1-1", Ack::Memory);
+    assert_eq!(border_links(&world), 5);
+    assert_eq!(world.nodes["r2-1"].view(world.now).border_links, [name("r0-1"), name("r1-1")]);
+    for node in ["r0-1", "r1-1", "r2-1", "r3-1"] {
+        put_and_assert_pushed(&mut world, node, Ack::Memory);
+        let pushes: usize = world.nodes.keys().map(|node| pushes_of(&world, node)).sum();
+        assert_eq!(pushes, 3, "each other region gets the reading of {node} once");
+    }
+
+    world.dialed.clear();
+    world.pass(SECONDS(60));
+    assert_eq!(world.dialed, []);
+}
+
+#[test]
+fn a_seventeenth_region_gets_no_border_link_and_turns_none_off() {
+    let mut world = regions_with(15, 1, 0, |_| {});
+    join(&mut world, 15);
+    world.run_until(SECONDS(20), |w| border_links(w) == 120);
+
+    join(&mut world, 16);
+    world.pass(SECONDS(10));
+    assert_eq!(border_links(&world), 120);
+    put_and_assert_pushed(&mut world, "r16-1", Ack::Memory);
+}
+
+#[test]
+fn a_joined_region_that_is_filtered_or_keeps_its_readings_has_no_border_link() {
+    for is_filtered in [false, true] {
+        let mut world = regions_with(2, 1, 0, |_| {});
+        join(&mut world, 2);
+        world.run_until(SECONDS(20), |w| border_links(w) == 3);
+
+        world.configure = Box::new(move |params| {
+            params.uplink.filtered = is_filtered;
+            params.scope = if is_filtered { Scope::Global } else { Scope::Region };
+        });
+        let first = world.nodes["r0-1"].params().initial_voters.clone();
+        world.kill("r2-1");
+        world.restart_in("r2-1", "r2-", &first);
+        world.pass(SECONDS(20));
+
+        assert_eq!(border_links(&world), 1);
+    }
+}
+
+#[test]
+fn a_first_region_with_a_released_gateway_keeps_its_links_and_takes_none_of_a_joined_region() {
+    let mut world = regions_with(2, 1, 0, |_| {});
+    start_with_level(&mut world, "r1-2", 4);
+    join(&mut world, 2);
+    world.pass(SECONDS(20));
+
+    assert_eq!(world.nodes["r1-1"].view(world.now).border_links, [name("r0-1")]);
+    assert_eq!(world.nodes["r2-1"].view(world.now).border_links, [name("r0-1")]);
+    for node in ["r1-2", "r2-1"] {
+        put_and_assert_pushed(&mut world, node, Ack::Memory);
+    }
 }
 
 #[test]
 fn a_region_has_no_border_link_while_it_has_a_gateway_of_an_older_version() {
     let mut world = regions_with(3, 1, 0, |_| {});
-    world.tamper = Box::new(|_, _, mut message| {
-        let entries = match &mut message {
-            Message::Gossip(GossipMessage::SensorUpdate(update)) => &mut update.entries,
-            Message::Gossip(GossipMessage::StateUpdate(update)) => &mut update.entries,
-            _ => return Some(message),
-        };
-        for entry in entries.iter_mut().filter(|entry| entry.origin == name("r2-2")) {
-            if let Ok(info) = entry.value.read::<NodeInfo>() {
-                entry.value = Value::of(&NodeInfo { level: 3, ..info });
-            }
-        }
-        Some(message)
-    });
-    let first = world.nodes["r0-1"].params().initial_voters.clone();
-    world.start_in("r2-2", "r2-", &first, 9);
-    world.pass(SECONDS(5));
+    start_with_level(&mut world, "r2-2", 3);
 
     assert_eq!(border_links(&world), 1);
     put_and_assert_pushed(&mut world, "r2-2", Ack::Memory);

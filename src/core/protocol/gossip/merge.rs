@@ -1,5 +1,17 @@
 //! What happens to each entry that a neighbour sends: the replica admits it, its origin's tree learns which link has
 //! brought it, and it is passed on if it was new.
+//!
+//! Push has four ways to carry an entry. The first row that fits counts, and anti-entropy brings whatever none has brought.
+//!
+//! | entry | link | way | rules | decided in |
+//! |---|---|---|---|---|
+//! | any | to or from a metered or filtered site | its uplink, with the site's entries and some system entries | M4, M8 | `offer_to_uplinks` |
+//! | of the other side of a healed partition, whose trees are gone | any | none: a repair begins at once | P22 | `is_left_to_repair` |
+//! | its writer waits for peers | from its writer | every link | P13 | `on_local` |
+//! | any | into a region with a border link to the origin's region, or to its transit region | that border link | B3, B6 | `Routes` |
+//! | a system entry of another region, among many regions that keep their readings | to an observer | the shared tree | P20 | `marks_foreign` |
+//! | a reading or what goes with it, while processor time is short | within a region | the shared tree | P17 | `offer_shared` |
+//! | any other | any other | its origin's tree; with the mark `repaired` if it has overtaken that | P1, P14 | `should_mark_repaired` |
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -59,6 +71,7 @@ impl Gossip {
         let is_from_other_region = peer.region != self.params.region;
 
         let mut confirmed = Vec::new();
+        let mut has_news_for_repair = false;
         self.facts.reserve_exact(entries.len());
         for keyed in entries {
             let mut arrival = self.arrival_of(&keyed, link, mechanism, is_from_other_region);
@@ -72,10 +85,16 @@ impl Gossip {
 
             match outcome {
                 Outcome::New { key, entry, meaning } => {
+                    // First, since the next steps change the origin's parent.
+                    let is_left_to_repair = self.is_left_to_repair(cx.now, &arrival, &meaning);
                     self.note_if_missed(cx.now, &arrival, &key, &mut settled);
                     let is_newcomer = matches!(meaning, SystemValue::Node(_)) && self.push.is_newcomer(&key.origin);
                     self.update_tree(cx.now, &arrival, &meaning);
-                    self.forward(cx.now, &arrival, (&key, entry.scope, home), &meaning, is_newcomer);
+                    if is_left_to_repair {
+                        has_news_for_repair = true;
+                    } else {
+                        self.forward(cx.now, &arrival, (&key, entry.scope, home), &meaning, is_newcomer);
+                    }
                     self.offer_to_uplinks(replica, &key, entry.scope, Some(link), false);
                     self.facts.push(if arrival.is_own {
                         Fact::OwnOrigin { key, entry }
@@ -93,6 +112,9 @@ impl Gossip {
             confirmed.extend(confirmation);
         }
 
+        if has_news_for_repair {
+            self.repair.start_with_all(cx);
+        }
         if !confirmed.is_empty() {
             cx.send(link, GossipMessage::Confirm(Confirm { entries: confirmed }));
         }
@@ -211,7 +233,7 @@ impl Gossip {
         let marked_on = matches!(arrival.tree, Tree::Shared(_)).then_some(link);
         let entry = SharedEntry { key, stamp: arrival.stamp, lag: arrival.lag(now), marked_on };
 
-        if home == Some(&self.params.region) {
+        if self.routes.leave_here(home) {
             self.push.open_border_links(&key.origin);
         }
 
@@ -228,6 +250,22 @@ impl Gossip {
         } else {
             self.push.offer(key, scope, offer, skip);
         }
+    }
+
+    /// True for what a healed partition brings: the old entries of the other side, and the refutations of its gateways
+    /// (P22). No tree for them is left here, so push would bring each gateway a copy on every link.
+    fn is_left_to_repair(&self, now: Now, arrival: &Arrival, meaning: &SystemValue) -> bool {
+        let origin = &arrival.origin;
+        let is_old = matches!(arrival.tree, Tree::Overtaken) && arrival.lag(now) >= self.params.gossip.settle_after;
+        let is_refutation = matches!(meaning, SystemValue::Node(info)
+            if self.overlay.is_dead(origin) && !self.push.is_new_start(origin, info.start));
+        if !(is_old || is_refutation) || arrival.is_own || arrival.mechanism == Mechanism::Uplink {
+            return false;
+        }
+
+        let is_from_repair = arrival.mechanism == Mechanism::Repair;
+        let has_shared_tree = self.push.uses_shared_tree(now.mono) || self.push.marks_foreign(is_from_repair);
+        !has_shared_tree && self.push.parent_of(origin).is_none()
     }
 
     /// True if an entry's origin is of another region. A `@node` entry states that itself.

@@ -40,7 +40,7 @@ use crate::vec_map::VecMap;
 use crate::view::{AntiEntropy, Footprint, Liveness as Life};
 
 pub(crate) use push::SharedTreeState;
-pub(crate) use routes::BorderMap;
+pub(crate) use routes::{Border, BorderMap};
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]
@@ -424,7 +424,7 @@ impl Gossip {
         let Some(node) = self.overlay.draw_any(cx.rng, self.push.is_served_by_voters()) else { return };
 
         // The purpose is to find a region without links. One with a border link has repairs on that and on the spares.
-        if !replica.member(&node).is_some_and(|info| self.routes.has_border_link_to(&info.region)) {
+        if !replica.member(&node).is_some_and(|info| self.routes.has_border_route_to(&info.region)) {
             self.overlay.want(cx.now.mono, &node);
         }
     }

@@ -1,7 +1,8 @@
-//! Which link carries the entries of one region into another (B3, B4).
+//! Which link carries the entries of one region into another (B3, B4, B6).
 //!
 //! Two regions whose border gateways are linked use only that *border link*. All other links into either region are
-//! *spares* for the entries of the other. Between other regions, push chooses the links as it does within a region.
+//! *spares* for the entries of the other. Two joined regions have no border link, and use those to one first region,
+//! their *transit region*. Between other regions, push chooses the links as it does within a region.
 //!
 //! Invariant: sender and receiver decide by the same entries, so a spare needs no PRUNE, and is no parent.
 
@@ -12,8 +13,18 @@ use crate::replica::Replica;
 use crate::session::Peer;
 use crate::vec_map::{VecMap, VecSet};
 
-/// For each region that has a border link: its border gateway, and the regions to which that is linked.
-pub(crate) type BorderMap = VecMap<RegionId, (NodeId, VecSet<RegionId>)>;
+/// The regions that have a border link.
+pub(crate) type BorderMap = VecMap<RegionId, Border>;
+
+/// The border links of one region.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Border {
+    pub gateway: NodeId,
+    /// The regions to which it is linked.
+    pub linked: VecSet<RegionId>,
+    /// True if the region is not among the first regions.
+    pub has_joined: bool,
+}
 
 /// What a link is for the entries of one origin, in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,9 +86,19 @@ impl Routes {
         home.and_then(|home| self.ends(home, &self.me.1)).is_some_and(|(_, entrance)| *entrance == self.me.0)
     }
 
-    /// True if our region has a border link to this one.
-    pub(super) fn has_border_link_to(&self, region: &RegionId) -> bool {
+    /// True if border links connect our region with this one.
+    pub(super) fn has_border_route_to(&self, region: &RegionId) -> bool {
         self.ends(&self.me.1, region).is_some()
+    }
+
+    /// True if a border link of this node may be the only one that carries the entries of the region `home` into
+    /// another.
+    pub(super) fn leave_here(&self, home: Option<&RegionId>) -> bool {
+        let Some(own) = self.borders.get(&self.me.1).filter(|own| own.gateway == self.me.0) else { return false };
+        let Some(home) = home else { return false };
+
+        let may_be_transit = own.linked.contains(home) && self.borders.get(home).is_some_and(|far| far.has_joined);
+        *home == self.me.1 || may_be_transit
     }
 
     fn route(&self, home: &RegionId, (sender, from): &End, (receiver, to): &End) -> Route {
@@ -90,9 +111,8 @@ impl Routes {
         }
     }
 
-    /// The gateways at the ends of the border link between two regions.
-    fn ends(&self, one: &RegionId, other: &RegionId) -> Option<(&NodeId, &NodeId)> {
-        ends_in(&self.borders, one, other)
+    fn ends(&self, home: &RegionId, to: &RegionId) -> Option<(&NodeId, &NodeId)> {
+        ends_in(&self.borders, home, to)
     }
 
     /// Our own border links, each with its peer.
@@ -102,12 +122,12 @@ impl Routes {
         borders.map(|(link, (node, _))| (*link, node))
     }
 
-    /// Takes the new border links. Returns the regions whose border link with ours has come, gone or moved.
+    /// Takes the new border links. Returns the regions whose entries now enter ours on another link.
     fn replace(&mut self, borders: BorderMap) -> VecSet<RegionId> {
         let former = std::mem::replace(&mut self.borders, borders);
         let own = &self.me.1;
         let regions = former.keys().chain(self.borders.keys());
-        regions.filter(|region| ends_in(&former, own, region) != self.ends(own, region)).cloned().collect()
+        regions.filter(|region| ends_in(&former, region, own) != self.ends(region, own)).cloned().collect()
     }
 
     /// Our links to the regions for which `is_wanted` holds.
@@ -116,10 +136,20 @@ impl Routes {
     }
 }
 
-fn ends_in<'a>(borders: &'a BorderMap, one: &RegionId, other: &RegionId) -> Option<(&'a NodeId, &'a NodeId)> {
-    let (near, linked) = borders.get(one)?;
-    let (far, _) = borders.get(other)?;
-    linked.contains(other).then_some((near, far))
+/// Sender and receiver of the border link on which the entries of the region `home` enter the region `to`.
+fn ends_in<'a>(borders: &'a BorderMap, home: &RegionId, to: &RegionId) -> Option<(&'a NodeId, &'a NodeId)> {
+    let source = borders.get(home)?;
+    let target = borders.get(to)?;
+    if source.linked.contains(to) {
+        return Some((&source.gateway, &target.gateway));
+    }
+    if home == to || !source.has_joined || !target.has_joined {
+        return None;
+    }
+
+    // The transit region is the first by name that is linked to both (B6).
+    let transit = source.linked.iter().find(|region| target.linked.contains(*region))?;
+    Some((&borders.get(transit)?.gateway, &target.gateway))
 }
 
 impl Gossip {
@@ -135,7 +165,7 @@ impl Gossip {
         }
 
         let own = &self.params.region;
-        let linked = self.routes.borders.get(own).map(|(_, linked)| linked.clone());
+        let linked = self.routes.borders.get(own).map(|border| border.linked.clone());
         self.overlay.set_bordered_regions(linked.unwrap_or_default());
         self.push.set_border_links(&self.routes.border_links().map(|(link, _)| link).collect::<Vec<_>>());
 
@@ -152,9 +182,11 @@ impl Gossip {
         }
         self.push.flush(cx, replica);
 
-        for link in to_changed {
-            if !self.routes.is_spare(Some(own), link) {
-                self.repair.start_with(cx, replica, link);
+        for (link, (_, peer_region)) in &self.routes.remote_links {
+            let carries_ours = changed.contains(peer_region) && !self.routes.is_spare(Some(own), *link);
+            let carries_theirs = changed.iter().any(|home| self.routes.inbound(Some(home), *link) == Route::Border);
+            if carries_ours || carries_theirs {
+                self.repair.start_with(cx, replica, *link);
             }
         }
     }
@@ -173,15 +205,24 @@ mod tests {
         (NodeId::new(name).unwrap(), RegionId::new(&name[..1]).unwrap())
     }
 
+    /// The routes of border gateways with their links. The regions `x`, `y` and `z` have joined later.
+    fn routes_of(borders: &[(&str, &[&str])]) -> Routes {
+        let mut map = BorderMap::new();
+        for (name, linked) in borders {
+            let (gateway, region) = end(name);
+            let linked = linked.iter().map(|other| end(other).1).collect();
+            map.insert(region, Border { gateway, linked, has_joined: *name >= "x" });
+        }
+
+        let mut routes = Routes::new(end("a1").0, end("a1").1);
+        routes.replace(map);
+        routes
+    }
+
     #[test]
     fn only_the_border_link_leads_into_a_region_that_has_one_to_the_origins() {
         // The border gateways a1, b1 and c1 are linked, except for b1 and c1. The site s has no border gateway.
-        let border = |name: &str, linked: &[&str]| {
-            let (node, region) = end(name);
-            (region, (node, linked.iter().map(|other| end(other).1).collect()))
-        };
-        let mut routes = Routes::new(end("a1").0, end("a1").1);
-        routes.replace([border("a1", &["b", "c"]), border("b1", &["a"]), border("c1", &["a"])].into_iter().collect());
+        let routes = routes_of(&[("a1", &["b", "c"]), ("b1", &["a"]), ("c1", &["a"])]);
 
         for (home, from, to, expected) in [
             ("a", "a1", "b1", Route::Border),
@@ -195,6 +236,31 @@ mod tests {
             ("a", "a2", "s1", Route::Ordinary),
             ("s", "s1", "a2", Route::Ordinary),
             ("s", "a2", "b2", Route::Ordinary),
+        ] {
+            assert_eq!(routes.route(&end(home).1, &end(from), &end(to)), expected, "{home}: {from} to {to}");
+        }
+    }
+
+    #[test]
+    fn two_joined_regions_use_the_first_region_that_is_linked_to_both() {
+        let routes = routes_of(&[
+            ("a1", &["b", "x", "y"]),
+            ("b1", &["a", "x", "y", "z"]),
+            ("x1", &["a", "b"]),
+            ("y1", &["a", "b"]),
+            ("z1", &["b"]),
+        ]);
+
+        for (home, from, to, expected) in [
+            ("x", "a1", "y1", Route::Border),
+            ("x", "b1", "y1", Route::Spare),
+            ("x", "x1", "y1", Route::Spare),
+            ("x", "a2", "y2", Route::Spare),
+            ("x", "y1", "x1", Route::Spare),
+            ("x", "b1", "z1", Route::Border),
+            ("x", "y1", "s1", Route::Ordinary),
+            // A first region that lacks its link to a joined one gets no transit.
+            ("z", "b2", "a2", Route::Ordinary),
         ] {
             assert_eq!(routes.route(&end(home).1, &end(from), &end(to)), expected, "{home}: {from} to {to}");
         }

@@ -464,7 +464,8 @@ impl Liveness {
         is_news: bool,
     ) {
         if node == own.0 {
-            if own.1.is_some_and(|known| suspicion.of >= known) {
+            // One refutation answers all suspicions that came together.
+            if own.1.is_some_and(|known| suspicion.of >= known) && !self.facts.contains(&Fact::Refute) {
                 self.facts.push(Fact::Refute);
             }
             return;

@@ -456,6 +456,10 @@ impl Overlay {
         if at_home { self.members.draw(rng, false, is_linked) } else { self.members.draw_any(rng, is_linked) }
     }
 
+    pub(crate) fn is_dead(&self, node: &NodeId) -> bool {
+        self.members.get(node).is_some_and(|known| known.membership == Membership::Dead)
+    }
+
     /// True if the node is known to be of another region.
     pub(crate) fn is_foreign(&self, node: &NodeId) -> bool {
         self.members.get(node).is_some_and(|known| known.foreign)

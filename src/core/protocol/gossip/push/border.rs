@@ -24,8 +24,8 @@ impl Push {
         }
     }
 
-    /// Lets our border links carry an origin of our region, whatever their peers have pruned. No other link may carry it
-    /// there, and [`Push::resume`] has missed it if its region was not known then.
+    /// Lets our border links carry an origin of our region, or of one whose transit region we are, whatever their peers
+    /// have pruned. No other link may carry it there, and [`Push::resume`] has missed it if its region was not known then.
     pub(crate) fn open_border_links(&mut self, origin: &NodeId) {
         let number = self.number(origin);
         for push_link in self.push_links.values_mut() {

@@ -1,4 +1,4 @@
-//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P21 of the
+//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P22 of the
 //! protocol page).
 //!
 //! The entries of each origin flow along a tree of links. A node has one *parent* for each origin: the link that first
@@ -417,6 +417,11 @@ impl Push {
         }
         self.adopt(link, number);
         true
+    }
+
+    /// True if an origin has started since its last `@node` entry, or has none yet.
+    pub(crate) fn is_new_start(&self, origin: &NodeId, start: Hlc) -> bool {
+        self.known(origin).is_none_or(|number| self.origins[number as usize].start < start)
     }
 
     /// Records an origin's start time. After a restart its tree is relearned (P10).
