@@ -44,7 +44,7 @@ const PROBE_TIMEOUT_S: f64 = 5.0;
 const PARTITION_S: std::ops::RangeInclusive<f64> = 0.1..=3600.0;
 
 /// Options for the gateways that this command starts.
-const OF_STARTED_CLUSTERS: [&str; 19] = [
+const OF_STARTED_CLUSTERS: [&str; 20] = [
     "compare",
     "partition",
     "full",
@@ -55,6 +55,7 @@ const OF_STARTED_CLUSTERS: [&str; 19] = [
     "history",
     "closed",
     "regions",
+    "hub",
     "degree",
     "payload",
     "loss",
@@ -102,7 +103,7 @@ pub(super) struct ConvergenceArgs {
     nodes: List<usize>,
     /// How the gateways are connected
     #[arg(long, value_enum, value_delimiter = ',', default_value = "tcp", default_value_if("compare", "true", "sim"))]
-    #[arg(default_value_if("partition", IsPresent, "sim"))]
+    #[arg(default_value_if("partition", IsPresent, "sim"), default_value_if("hub", "true", "sim"))]
     transport: Vec<Transport>,
     /// Run the gateways in this many processes, or each in its own if no number is given [default: all in this process]
     #[arg(long, value_name = "P", num_args = 0..=1, default_missing_value = "0")]
@@ -117,6 +118,9 @@ pub(super) struct ConvergenceArgs {
     /// Number of regions
     #[arg(long, default_value = "1", value_name = "R,...")]
     regions: List<usize>,
+    /// Simulate a fleet as `init` and `join` make it: the first region is a hub, and the others join it from behind NAT
+    #[arg(long, requires = "regions", conflicts_with = "transport")]
+    hub: bool,
     /// Number of neighbours that a gateway keeps in its region
     #[arg(long, default_value = "6", value_name = "D,...")]
     degree: List<usize>,

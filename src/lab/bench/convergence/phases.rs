@@ -51,7 +51,8 @@ pub(super) struct Phases {
 impl Phases {
     /// True if gateways know all members from their start, and only some of them write.
     pub(super) fn is_sampled(&self) -> bool {
-        self.setting.transport == Transport::Sim && self.setting.nodes > SAMPLED_ABOVE && !self.options.full
+        let all_join = self.options.full || self.setting.hub;
+        self.setting.transport == Transport::Sim && self.setting.nodes > SAMPLED_ABOVE && !all_join
     }
 
     /// The distance between the numbers of two writers. It has no divisor in common with the number of places, so that

@@ -54,6 +54,9 @@ pub(super) struct Setting {
     pub nodes: usize,
     /// Number of regions, among which the gateways are distributed evenly.
     pub regions: usize,
+    /// With `sim`: true if all regions but the first have joined later, and only connect outwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hub: bool,
     /// With `sim`: number of places, if a flat cluster is spread over several. Otherwise each region is at one place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub places: Option<usize>,
@@ -87,6 +90,9 @@ impl fmt::Display for Setting {
         write!(f, "{} N={}", self.transport.as_str(), self.nodes)?;
         if self.regions > 1 {
             write!(f, " R={}", self.regions)?;
+        }
+        if self.hub {
+            write!(f, " with a hub")?;
         }
         // A run in a live cluster sets no degree.
         if self.degree != DEFAULT_DEGREE && self.degree > 0 {
@@ -203,7 +209,8 @@ pub(super) fn grid(args: &ConvergenceArgs) -> Vec<Setting> {
     let mut all = Vec::new();
     for &transport in &args.transport {
         let mut settings = vec![Setting { transport, ..Setting::default() }];
-        settings = combine(&settings, &args.regions, |it, regions| Setting { regions, ..it });
+        settings =
+            combine(&settings, &args.regions, |it, regions| Setting { regions, hub: args.hub && regions > 1, ..it });
         settings = combine(&settings, &args.degree, |it, degree| Setting { degree, ..it });
         if transport.is_virtual() {
             let ConvergenceArgs { link_ms, far_ms, jitter, .. } = *args;

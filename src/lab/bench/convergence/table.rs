@@ -244,9 +244,10 @@ fn column_notes(report: &Report) -> Vec<String> {
     if let Some(run) = report.runs.iter().find(|run| run.between_places.is_some()) {
         notes.push(format!(
             "Each region is at one place{}; places are about {} ms apart. DIRECT is the p99 of the network delay to \
-             the farthest place, a lower bound. FAR BYTES is all traffic between places, with heartbeats, per write.",
+             the farthest place{}, a lower bound. FAR BYTES is all traffic between places, with heartbeats, per write.",
             if report.sweep { ", and the flat cluster is spread over the same places" } else { "" },
-            run.setting.far_ms
+            run.setting.far_ms,
+            if run.setting.hub { " through the hub" } else { "" },
         ));
     }
     notes

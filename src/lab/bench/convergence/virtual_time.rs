@@ -100,15 +100,20 @@ impl<'a> Cluster<'a> {
             seed,
         };
         let places = Places::new(setting.place_count(), &plan);
+        let places = if setting.hub { places.behind_nat() } else { places };
 
         let starting = phases.begin_waiting(progress, "starting");
         let mut sim = if phases.is_sampled() {
             let on_prepared = |prepared| starting.reach(prepared as f64 / setting.nodes as f64);
             ScaleSim::with_known_members(plan.clone(), START_INTERVAL_US, places, on_prepared)
+        } else if setting.hub {
+            ScaleSim::around_hub(plan.clone(), START_INTERVAL_US, places)
+                .ok_or_else(|| CliError::unreachable("a region did not join the hub in five virtual minutes"))?
         } else {
             ScaleSim::at_places(plan.clone(), START_INTERVAL_US, places)
         };
-        while !sim.is_whole() {
+        // Regions that have added each other also hold entries that stay in each region.
+        while !(sim.is_whole() || (setting.hub && sim.are_equal())) {
             if sim.now() > CONVERGE_TIMEOUT_US {
                 return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
             }
@@ -335,6 +340,15 @@ mod tests {
         each.sort_by(f64::total_cmp);
 
         assert_eq!(far_bytes(RunOptions { repetitions: 3, new_overlays: true, ..options() }), each[1], "{each:?}");
+    }
+
+    #[test]
+    fn a_hub_is_measured_against_the_way_through_it() {
+        let [founded, joined] = [false, true].map(|hub| run(Setting { hub, ..setting(3, 3) }, options()));
+        let [founded, joined] = [founded, joined].map(|run| run.between_places.unwrap());
+
+        assert_eq!(joined.copies_per_place, 1.0);
+        assert!(founded.direct.max_us < 38_000 && joined.direct.max_us > 45_000, "{founded:?}, {joined:?}");
     }
 
     #[test]
