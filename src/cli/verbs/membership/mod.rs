@@ -202,8 +202,8 @@ fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
     }
 }
 
-/// How often a filtered or metered site reads its own load. At the default, that would be most of its uplink's traffic.
-const SITE_SYSTEM_INTERVAL: Span = Span::secs(60);
+/// How often a gateway reads its own load. At the source's default, that would be most of an idle fleet's traffic.
+const SYSTEM_INTERVAL: Span = Span::secs(60);
 
 fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), uplink: UplinkKind) -> ClusterNode {
     let reached = host.with_port(listen);
@@ -214,10 +214,7 @@ fn gateway_of(welcome: &Welcome, host: &Host, (listen, api): (u16, u16), uplink:
     }
     let settings = Table::from_iter((!node.is_empty()).then(|| ("node".to_owned(), Value::Table(node))));
 
-    let mut system = SystemSource::default();
-    if uplink != UplinkKind::Unmetered {
-        system.interval = SITE_SYSTEM_INTERVAL;
-    }
+    let system = SystemSource { interval: SYSTEM_INTERVAL, ..SystemSource::default() };
 
     ClusterNode {
         id: welcome.node.to_string(),

@@ -183,6 +183,7 @@ data_dir = \"{DATA_DIR}\"
 # Its sensors. `sensorctl source try FILE` reads them once; afterwards: sudo systemctl reload sensorctl
 [[sources]]
 kind = \"system\"
+interval = \"1m\"
 "
     )
 }
