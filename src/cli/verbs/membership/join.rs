@@ -278,7 +278,8 @@ async fn request_readmission(
 /// Waits until the gateway's status satisfies the predicate.
 pub async fn until(client: &Client, limit: Duration, condition: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
     status::until(client, limit, condition).await.map_err(|wrong| {
-        let why = format!("the gateway is running, but is not ready after {} s: {wrong}", limit.as_secs());
+        let cause = wrong.first_cause().map(|cause| format!(": {cause}")).unwrap_or_default();
+        let why = format!("the gateway is running, but is not ready after {} s{cause}", limit.as_secs());
         CliError::unreachable(why).hint("`sensorctl status` shows its progress, and `sensorctl cluster logs` the cause")
     })
 }

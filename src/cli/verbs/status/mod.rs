@@ -110,22 +110,30 @@ pub(crate) async fn until(
     limit: Duration,
     condition: impl Fn(&Status) -> bool,
 ) -> Result<Status, StillWrong> {
-    let mut wrong = String::new();
+    let mut reasons = Vec::new();
     let attempt = async || {
         match ask(client).await {
             Ok(status) if condition(&status) => return Some(status),
-            Ok(status) => wrong = status.reasons.join("; "),
-            Err(error) => wrong = error.message,
+            Ok(status) => reasons = status.reasons,
+            Err(error) => reasons = vec![error.message],
         }
         None
     };
-    poll::until(limit, attempt).await.ok_or(StillWrong(wrong))
+    poll::until(limit, attempt).await.ok_or(StillWrong(reasons))
 }
 
 /// The reasons in the last status, or why there was none.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct StillWrong(String);
+#[error("{}", .0.join("; "))]
+pub(crate) struct StillWrong(Vec<String>);
+
+impl StillWrong {
+    /// The first reason, without its advice. A gateway that has not heard from the others yet takes them for lost, so
+    /// its further reasons and their advice may be wrong.
+    pub(crate) fn first_cause(&self) -> Option<&str> {
+        self.0.first()?.split("; ").next()
+    }
+}
 
 async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError> {
     let mut status = client.get(call, TIMEOUT).await?;
