@@ -13,10 +13,10 @@ use crate::open_files;
 use crate::print::hints::in_context;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
-use crate::verbs::status;
+use crate::verbs::{outputs, status};
 use sensorctl_core::vec_map::VecMap;
 use sensorctl_gateway::api::endpoints;
-use sensorctl_gateway::api::model::{DiskUse, Estimates, HistoryUse, RegionStatus, Status};
+use sensorctl_gateway::api::model::{DiskUse, Estimates, HistoryUse, NodeStatus, RegionStatus, Status};
 use sensorctl_gateway::api::warning::Warning;
 use sensorctl_gateway::text::first_few;
 
@@ -99,6 +99,7 @@ async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
     }
 
     findings.extend(warnings(&status));
+    findings.extend(missing_sites(&client, &status).await);
     findings.extend(access(&client, &status).await);
     Ok(findings)
 }
@@ -135,6 +136,19 @@ fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
     let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
     let senders = notes(Warning::SingleSender).map(|note| ("alarms", note));
     votes.chain(senders).chain(files).map(|(check, what)| Finding::warning(check, what.clone()))
+}
+
+/// Warns of the sites that an output leaves out. Only a hub's outputs report those, so no uplink is crossed.
+async fn missing_sites(client: &Client, status: &Status) -> Vec<Finding> {
+    if status.regions.len() < 2 {
+        return Vec::new();
+    }
+    let has_uplink = |id: &str| status.regions.iter().any(|region| region.id == id && region.uplink.is_some());
+    let is_asked = |node: &NodeStatus| node.is_alive() && !has_uplink(&node.region);
+
+    let survey = client.ask_each(status, is_asked, &endpoints::OUTPUTS, TIMEOUT).await;
+    let notes = outputs::missing_site_notes(survey.answers.iter().flat_map(|answer| &answer.body.outputs));
+    notes.into_iter().map(|note| Finding::warning("outputs", note)).collect()
 }
 
 /// Warnings about who may administer, files that all users can read, and tokens of removed gateways.

@@ -1,6 +1,6 @@
 //! `sensorctl outputs`: lists the outputs of all gateways, tests one, and sends a time span again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -122,10 +122,28 @@ fn list(cx: &Context, all: &Outputs) -> Result<(), CliError> {
                 print_note(&format!("{}: {problem}", row.gateway));
             }
         }
+        for note in missing_site_notes(&rows) {
+            print_note(&note);
+        }
     }
 
     let is_unhealthy = rows.iter().any(|row| row.state == OutputState::Failing || !row.problems.is_empty());
     if is_unhealthy { Err(CliError::silent(Kind::Unhealthy)) } else { Ok(()) }
+}
+
+/// For each output, the sites that it leaves out and what to do. Its gateways all say the same.
+pub(super) fn missing_site_notes<'a>(rows: impl IntoIterator<Item = &'a OutputStatus>) -> Vec<String> {
+    let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for row in rows.into_iter().filter(|row| !row.missing_sites.is_empty()) {
+        missing.entry(&row.name).or_default().extend(row.missing_sites.iter().map(String::as_str));
+    }
+
+    let mut notes = Vec::new();
+    for (output, sites) in missing {
+        let sites = Vec::from_iter(sites).join(", ");
+        notes.push(format!("output {output} gets nothing from {sites}; configure an output on the gateways there"));
+    }
+    notes
 }
 
 async fn test(cx: &Context, all: &Outputs, name: &str) -> Result<(), CliError> {

@@ -31,6 +31,9 @@ pub struct OutputStatus {
     pub sends_estimates: bool,
     /// The gateways whose readings this gateway sends.
     pub sends_readings_of: Vec<String>,
+    /// The sites whose readings this output leaves out, and that have no output of their own.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_sites: Vec<String>,
     /// The age of the oldest value that is next to be sent; null if none waits.
     pub lag_ms: Option<u64>,
     /// Values that the target has accepted.

@@ -23,7 +23,6 @@ pub(super) enum Problem {
     Behind,
     NoSender,
     DelayedSites,
-    GrownSites,
     Settings,
 }
 
@@ -131,9 +130,7 @@ impl Monitor {
     /// The output has stopped.
     pub(crate) fn clear_all(&self) {
         self.problems.suspend(&self.key(Problem::Failing), self.clock.now().mono);
-        for problem in
-            [Problem::Behind, Problem::NoSender, Problem::DelayedSites, Problem::GrownSites, Problem::Settings]
-        {
+        for problem in [Problem::Behind, Problem::NoSender, Problem::DelayedSites, Problem::Settings] {
             self.clear(problem);
         }
     }

@@ -12,7 +12,7 @@ use crate::outputs::transfer::{Recorder, Target, Transfer};
 use crate::text::duration;
 use crate::text::first_few;
 use sensorctl_core::delivery::{
-    Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, grown_sites, unsent,
+    Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, ended_claims, missing_sites, unsent,
 };
 use sensorctl_core::id::{Channel, Index, NodeId};
 use sensorctl_core::pattern::Pattern;
@@ -65,8 +65,8 @@ struct Task {
     first_task: Option<Mono>,
     /// The sites' gateways whose readings wait for their next block, each with the time of the oldest.
     delayed: BTreeMap<NodeId, Wall>,
-    /// The sites' gateways whose readings come to the hub no more.
-    grown: Vec<NodeId>,
+    /// The gateways whose readings come here no more.
+    ended_claims: Vec<NodeId>,
 }
 
 impl Sender {
@@ -93,7 +93,7 @@ impl Sender {
             can_hand_over: false,
             first_task: None,
             delayed: BTreeMap::new(),
-            grown: Vec::new(),
+            ended_claims: Vec::new(),
         };
         // The only error is that the node has stopped.
         let _ = task.run(configured).await;
@@ -163,7 +163,7 @@ impl Task {
 
         let is_sender = plan.estimates_after.is_some() || !plan.chains.is_empty();
         let mut claims = self.sender.delivery().claims();
-        claims.retain(|gateway| !self.grown.contains(gateway));
+        claims.retain(|gateway| !self.ended_claims.contains(gateway));
         monitor.update(|status| {
             status.sends_estimates = plan.estimates_after.is_some();
             status.sends_readings_of = claims.iter().map(ToString::to_string).collect();
@@ -244,7 +244,8 @@ impl Task {
             return Ok(());
         }
         self.next_comparison = self.now() + COMPARE_INTERVAL;
-        self.track_sites(table).await?;
+        self.track_delayed_sites(table).await?;
+        self.track_missing_sites(table).await?;
 
         let Sender { node, channel, settings, monitor, .. } = self.sender.clone();
         let table = table.clone();
@@ -276,8 +277,21 @@ impl Task {
         Ok(())
     }
 
-    /// Reports sites whose readings arrive at a gateway that does not send them, or no longer come to the hub.
-    async fn track_sites(&mut self, table: &Table) -> Result<(), AskError> {
+    /// Notes whose readings this output does not send. That is no problem of the gateway, so `status` stays healthy.
+    async fn track_missing_sites(&mut self, table: &Table) -> Result<(), AskError> {
+        let Sender { node, settings, monitor, .. } = self.sender.clone();
+        let wanted = if settings.sensors.is_empty() { None } else { Pattern::parse(&settings.sensors).ok() };
+        let table = table.clone();
+        let survey = node.inspect(move |node, _| (missing_sites(node, wanted.as_ref()), ended_claims(node, &table)));
+        let (missing, ended) = survey.await?;
+
+        monitor.update(|status| status.missing_sites = missing.iter().map(ToString::to_string).collect());
+        self.ended_claims = ended;
+        Ok(())
+    }
+
+    /// Reports sites whose readings arrive at a gateway that does not send them.
+    async fn track_delayed_sites(&mut self, table: &Table) -> Result<(), AskError> {
         let Sender { node, target, settings, monitor, .. } = self.sender.clone();
         // Files are made of whole blocks in any case.
         if settings.sensors.is_empty() || !matches!(target, Target::Points(_)) {
@@ -285,10 +299,7 @@ impl Task {
         }
         let Ok(wanted) = Pattern::parse(&settings.sensors) else { return Ok(()) };
         let table = table.clone();
-        let sites = node.inspect(move |node, now| {
-            (delayed_sites(node, &table, &wanted), grown_sites(node, &table, &wanted, now.wall))
-        });
-        let (sites, grown) = sites.await?;
+        let sites = node.inspect(move |node, _| delayed_sites(node, &table, &wanted)).await?;
 
         let before = std::mem::take(&mut self.delayed);
         for site in sites {
@@ -309,18 +320,6 @@ impl Task {
             }
             None => monitor.clear(Problem::DelayedSites),
         }
-
-        match list(grown.iter().filter(|site| site.is_missed).map(|site| site.gateway.to_string())) {
-            Some(names) => {
-                let predicate = format!(
-                    "gets no more readings of {names}, since a hub sends only those of a site of one gateway; write its \
-                     [[outputs]] at that site"
-                );
-                monitor.report(Problem::GrownSites, &predicate);
-            }
-            None => monitor.clear(Problem::GrownSites),
-        }
-        self.grown = grown.into_iter().map(|site| site.gateway).collect();
         Ok(())
     }
 

@@ -4,12 +4,14 @@ use super::closed::admit;
 use super::metered::{filtered, first, put, uplinks};
 use super::top::region;
 use super::*;
-use crate::delivery::{ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites, grown_sites};
+use crate::delivery::{
+    ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites, ended_claims, missing_sites,
+};
 use crate::history::REPLACED_AFTER;
 use crate::pattern::Pattern;
 use crate::roster::Setting;
 use crate::series::{Dated, Series};
-use crate::system::{ChainProgress, OutputSettings};
+use crate::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
 
 #[test]
 fn readings_follow_the_uplink_to_each_gateway_of_the_hub_and_arrive_once() {
@@ -58,27 +60,39 @@ fn a_site_is_reported_as_delayed_while_its_host_lacks_the_output() {
 }
 
 #[test]
-fn a_site_that_gets_a_second_gateway_is_reported_for_a_while_unless_it_was_being_set_up() {
-    for has_block in [false, true] {
-        let mut hub = Hub::with_outputs(&["gw-2"]);
-        hub.measure();
-        if has_block {
-            hub.world.seal("a1");
-            hub.measure();
-        }
-        assert_eq!(hub.grown(Duration::ZERO), []);
+fn a_site_that_gets_a_second_gateway_is_missing_for_as_long_as_it_has_no_output() {
+    let mut hub = Hub::with_outputs(&["gw-2"]);
+    hub.measure();
+    assert_eq!((hub.missing(Some("**")), hub.ended_claims()), (vec![], vec![]));
 
-        let (token, until) = (Hash::of(b"token"), hub.world.now.wall + SECONDS(60));
-        let (node, region) = (Some(name("a2")), Some(region("a")));
-        let grant = Grant::Newcomers { issuer: key_of("gw-1"), uses: 1, until, node, region, outpost: true };
-        hub.world.insist("gw-1", &Command::Grant { token, grant });
-        admit(&mut hub.world, token, key_of("a2")).unwrap();
-        hub.run(SECONDS(3));
-        hub.measure();
+    let (token, until) = (Hash::of(b"token"), hub.world.now.wall + SECONDS(60));
+    let (node, home) = (Some(name("a2")), Some(region("a")));
+    let grant = Grant::Newcomers { issuer: key_of("gw-1"), uses: 1, until, node, region: home, outpost: true };
+    hub.world.insist("gw-1", &Command::Grant { token, grant });
+    admit(&mut hub.world, token, key_of("a2")).unwrap();
+    hub.run(SECONDS(3));
+    assert_eq!((hub.missing(Some("**")), hub.ended_claims()), (vec![region("a")], vec![name("a1")]));
+    assert_eq!(hub.missing(Some("**/humidity")), [], "it has no such sensor");
 
-        assert_eq!(hub.grown(Duration::ZERO), [(name("a1"), has_block)]);
-        assert_eq!(hub.grown(SECONDS(3600)), [(name("a1"), false)]);
+    for (state, expected) in [(SenderState::Running, vec![]), (SenderState::Stopped, vec![region("a")])] {
+        hub.publish_output_at_site(state);
+        assert_eq!(hub.missing(Some("**")), expected, "{state:?}");
     }
+}
+
+#[test]
+fn a_site_of_one_gateway_is_missing_from_an_output_that_does_not_send_its_copy() {
+    let mut hub = Hub::with_outputs(&["gw-2"]);
+    hub.measure();
+
+    for pattern in [None, Some("main/*:**")] {
+        assert_eq!(hub.missing(pattern), [region("a")], "{pattern:?}");
+    }
+    assert_eq!(hub.missing(Some("gw-*:**")), [], "the pattern is about other gateways");
+    assert!(missing_sites(&hub.world.nodes["a1"], None).is_empty(), "a site is not meant to send the hub's readings");
+
+    hub.publish_output_at_site(SenderState::Running);
+    assert_eq!(hub.missing(Some("main/*:**")), []);
 }
 
 /// A hub of three with a database, and a filtered site whose uplink ends at `gw-2`.
@@ -190,11 +204,22 @@ impl Hub {
         sites.map(|site| site.gateway).collect()
     }
 
-    /// The sites that `gw-2` would list as grown `after` this time, and whether it reports each.
-    fn grown(&self, after: Duration) -> Vec<(NodeId, bool)> {
-        let (node, all) = (&self.world.nodes["gw-2"], Pattern::parse("**").unwrap());
-        let sites = grown_sites(node, &Table::of(node, &database()), &all, self.world.now.wall + after);
-        sites.into_iter().map(|site| (site.gateway, site.is_missed)).collect()
+    /// The sites that an output of `gw-2` with this pattern leaves out.
+    fn missing(&self, sensors: Option<&str>) -> Vec<RegionId> {
+        let wanted = sensors.map(|sensors| Pattern::parse(sensors).unwrap());
+        missing_sites(&self.world.nodes["gw-2"], wanted.as_ref()).into_iter().collect()
+    }
+
+    fn ended_claims(&self) -> Vec<NodeId> {
+        let node = &self.world.nodes["gw-2"];
+        ended_claims(node, &Table::of(node, &database()))
+    }
+
+    fn publish_output_at_site(&mut self, state: SenderState) {
+        let serving = OutputProgress { state, ..OutputProgress::default() };
+        let channel = channel(&region("a"), "database");
+        self.world.queue.push_back(("a1".to_owned(), Event::Serving { channel, serving }));
+        self.run(SECONDS(3));
     }
 }
 

@@ -1,26 +1,23 @@
-//! Which gateway of a hub sends the readings of a site's only gateway (M6).
+//! Which gateway of a hub sends the readings of a site's only gateway (M6), and which sites no output sends.
 //!
 //! Only the host gets them before they are sealed, so it sends. Another gateway stands in while no host does, and has
 //! only the hourly blocks.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::delivery::Table;
 use crate::history::History;
-use crate::id::{NodeId, StoreId};
+use crate::id::{NodeId, RegionId, StoreId};
 use crate::node::Node;
 use crate::pattern::Pattern;
 use crate::state::entry::Key;
 use crate::system;
-use crate::system::{ChainProgress, NodeInfo, UplinkReport};
+use crate::system::{ChainProgress, NodeInfo, OutputProgress, SenderState, UplinkReport};
 use crate::time::Wall;
 use crate::view::Liveness;
 
 /// Progress is remembered for this many incarnations of a site's gateway.
 const INCARNATIONS_MAX: usize = 4;
-/// A site that has grown is reported for this long after its last delivered reading. Later it is like any larger site.
-const GROWN_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
 /// A site's gateway whose readings reach the target only with its blocks, since its host does not send there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,15 +28,6 @@ pub struct DelayedSite {
     pub delivered: Option<Wall>,
     /// The earliest time among its latest readings that the target lacks.
     pub waiting: Wall,
-}
-
-/// A site's gateway that sends its history here no more, since the site has got a second gateway.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub struct GrownSite {
-    pub gateway: NodeId,
-    /// True if the target has just begun to lack its readings, and it has no output of its own.
-    pub is_missed: bool,
 }
 
 /// The last progress in each recent incarnation of the sites' gateways.
@@ -102,29 +90,77 @@ pub fn delayed_sites(node: &Node, table: &Table, wanted: &Pattern) -> Vec<Delaye
     delayed
 }
 
-/// The sites whose chains this gateway claims, although they no longer consist of one gateway.
+/// The gateways whose chains this one still claims, although no further readings of them come here: they were removed,
+/// or their site has got a second gateway.
 #[doc(hidden)]
-pub fn grown_sites(node: &Node, table: &Table, wanted: &Pattern, now: Wall) -> Vec<GrownSite> {
+pub fn ended_claims(node: &Node, table: &Table) -> Vec<NodeId> {
     let Some(own) = table.entries.get(&node.params().node) else { return Vec::new() };
+    let removed = node.roster().removed_names();
 
-    let mut grown = Vec::new();
+    let mut ended = Vec::new();
     for gateway in &own.claims {
-        let Some(info) = node.replica().member(gateway) else { continue };
-        if info.region == node.params().region || node.topology().is_alone_in(&info.region, gateway) {
-            continue;
+        let site = node.replica().member(gateway).map(|info| &info.region).filter(|it| **it != node.params().region);
+        let has_site_changed =
+            site.is_some_and(|site| !is_in_cluster(node, site) || !node.topology().is_alone_in(site, gateway));
+        if has_site_changed || removed.contains(gateway) {
+            ended.push(gateway.clone());
         }
-
-        // While a larger site is set up, its first gateway is alone for less than a block.
-        let progress = progress_of(table, info).filter(|progress| progress.block > 0);
-        let delivered = progress.and_then(|progress| progress.newest);
-        let is_recent = delivered.is_some_and(|newest| now < newest + GROWN_REPORTED_FOR);
-        let is_lacking = earliest_wanted_after(node, (gateway, info), wanted, delivered).is_some();
-        let has_output =
-            node.replica().of_origin(gateway).any(|(key, _)| key.channel.as_str().starts_with(system::OUTPUT));
-
-        grown.push(GrownSite { gateway: gateway.clone(), is_missed: is_recent && is_lacking && !has_output });
     }
-    grown
+    ended
+}
+
+/// The sites whose readings an output of this hub leaves out, and that have no output of their own. `wanted` is `None`
+/// for an output that sends only estimates, which are those of its own region.
+#[doc(hidden)]
+pub fn missing_sites(node: &Node, wanted: Option<&Pattern>) -> BTreeSet<RegionId> {
+    let home = &node.params().region;
+    if node.topology().is_site(home) {
+        return BTreeSet::new();
+    }
+
+    let mut missing = BTreeSet::new();
+    let mut with_output = BTreeSet::new();
+    for (gateway, info) in node.replica().members().filter(|(_, info)| info.region != *home) {
+        if has_output(node, gateway, info) {
+            with_output.insert(&info.region);
+        } else if !missing.contains(&info.region) && has_unsent_reading(node, gateway, info, wanted) {
+            missing.insert(info.region.clone());
+        }
+    }
+    missing.retain(|site| !with_output.contains(site) && is_in_cluster(node, site));
+    missing
+}
+
+/// False for a removed region, whose entries outlast it.
+fn is_in_cluster(node: &Node, region: &RegionId) -> bool {
+    node.topology().top().is_some_and(|top| top.newest().header().has_region(region))
+}
+
+/// Whether a gateway has an output, or had one when it last ran. The entry of a deleted output stays for a while.
+fn has_output(node: &Node, gateway: &NodeId, info: &NodeInfo) -> bool {
+    let runs = node.liveness_of(gateway) == Some(Liveness::Alive);
+    let entries = node.replica().of_origin(gateway).filter(|(key, _)| key.channel.as_str().starts_with(system::OUTPUT));
+    let mut outputs = entries.filter_map(|(_, entry)| entry.value.read::<OutputProgress>().ok());
+    outputs
+        .any(|output| !runs || (output.state != SenderState::Stopped && output.start.is_none_or(|at| at == info.start)))
+}
+
+/// Whether a gateway of another region shares a reading that an output here would want of its own gateways, and does not
+/// send of that one. A site with `scope = "region"` shares none.
+fn has_unsent_reading(node: &Node, gateway: &NodeId, info: &NodeInfo, wanted: Option<&Pattern>) -> bool {
+    let mut readings = node.replica().of_origin(gateway).filter(|(key, _)| !key.channel.is_system());
+    let Some(wanted) = wanted else { return readings.next().is_some() };
+
+    let has_copy = has_copy_at_hub(node, gateway, info);
+    readings.any(|(key, _)| {
+        let channel = key.channel.written();
+        if wanted.matches(info.region.as_str(), gateway.as_str(), &channel) {
+            !has_copy
+        } else {
+            // A pattern that names the hub's region leaves each site to an output of its own.
+            wanted.matches(node.params().region.as_str(), gateway.as_str(), &channel)
+        }
+    })
 }
 
 fn progress_of<'a>(table: &'a Table, info: &NodeInfo) -> Option<&'a ChainProgress> {
@@ -145,17 +181,20 @@ fn earliest_wanted_after(
     times.filter(|time| delivered.is_none_or(|newest| newest < *time)).min()
 }
 
+/// Whether a gateway of another region sends its history to a hub while it runs.
+fn has_copy_at_hub(node: &Node, gateway: &NodeId, info: &NodeInfo) -> bool {
+    let pays_for_traffic = info.metered.is_some() && !info.filtered;
+    let has_history = node.replica().get(&Key::new(gateway.clone(), system::channel(system::HISTORY))).is_some();
+    has_history
+        && node.roster().has_copy_at_hub(&info.region, pays_for_traffic)
+        && node.topology().is_alone_in(&info.region, gateway)
+}
+
 /// Whether a gateway of another region runs, and sends its history to a gateway of ours.
 fn has_host_in_our_region(node: &Node, gateway: &NodeId, info: &NodeInfo) -> bool {
     let topology = node.topology();
     let home = &node.params().region;
-    let pays_for_traffic = info.metered.is_some() && !info.filtered;
-    let has_history = node.replica().get(&Key::new(gateway.clone(), system::channel(system::HISTORY))).is_some();
-    let sends_history = has_history
-        && node.liveness_of(gateway) == Some(Liveness::Alive)
-        && node.roster().has_copy_at_hub(&info.region, pays_for_traffic)
-        && topology.is_alone_in(&info.region, gateway);
-    if !sends_history {
+    if node.liveness_of(gateway) != Some(Liveness::Alive) || !has_copy_at_hub(node, gateway, info) {
         return false;
     }
 
