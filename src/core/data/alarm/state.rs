@@ -332,8 +332,12 @@ impl Alarm {
     /// What stands for its number while no document has one. It is the same on all gateways.
     #[doc(hidden)]
     pub fn handle(&self) -> u64 {
-        let identity = Value::of(&(&self.rule, &self.about, self.violation().cause));
-        HANDLE_BIT | u64::from(xxhash_rust::xxh3::xxh3_64(identity.as_str().as_bytes()) as u32)
+        HANDLE_BIT | u64::from(Self::digest(&self.rule, &self.about, self.violation().cause))
+    }
+
+    /// The handle of any alarm with this rule, subject and cause, as reports list it.
+    pub(crate) fn digest(rule: &str, about: &About, cause: Option<Cause>) -> u32 {
+        xxhash_rust::xxh3::xxh3_64(Value::of(&(rule, about, cause)).as_str().as_bytes()) as u32
     }
 
     /// Whether it fires under this number or handle.

@@ -5,6 +5,7 @@ mod flapping;
 mod grace;
 mod hold_bound;
 mod lost_site;
+mod lost_voters;
 mod minority;
 mod old_news;
 mod pairs;

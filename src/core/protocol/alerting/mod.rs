@@ -80,6 +80,7 @@ mod episode_list;
 mod evaluator;
 mod intake;
 mod replay;
+mod other_reporters;
 mod presence;
 mod branch;
 mod shared_backlog;

@@ -13,6 +13,7 @@ use crate::alarm::notification::ReceiverStates;
 use crate::alarm::problems::ProblemId;
 use crate::alarm::rule::{Checked, When};
 use crate::alarm::state::{Alarm, Alarms};
+use crate::alerting::other_reporters::OtherReporters;
 use crate::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::id::{NodeId, RegionId};
 use crate::ledger::rules_report::RulesReport;
@@ -76,6 +77,8 @@ pub(super) struct Presence {
     delegated: BTreeMap<String, bool>,
     /// When the newest alarm about a lost subject of another region began. Senders within reach have run since.
     newest_remote_loss: Option<Wall>,
+    /// The alarms that other regions fire, and that this one must not begin too.
+    other_reporters: OtherReporters,
     timers: BTreeMap<Timer, Mono>,
 }
 
@@ -133,7 +136,11 @@ impl Presence {
         }
         if rules.iter().any(|rule| rule.rule().when == Some(When::Lost)) {
             survey.regions(&regions);
+            survey.leave_voters_to_hub(&regions);
             survey.receivers(alarms, &regions);
+
+            let lost = self.gateways.iter().filter(|(_, (status, _))| *status == Status::Lost);
+            self.other_reporters = OtherReporters::of(inputs, &regions, lost.map(|(node, _)| node));
         }
     }
 
@@ -159,6 +166,7 @@ impl Presence {
             finding.verdict = match self.status_of(about) {
                 None => continue,
                 Some((Status::Present, _)) => Verdict::Right,
+                Some((Status::Lost, _)) if self.other_reporters.fire(rule, about) => Verdict::Between,
                 Some((Status::Lost, Reporter::ThisRegion)) => Verdict::Wrong,
                 Some((Status::Lost, Reporter::Another)) if rule.is_regional => Verdict::Wrong,
                 Some((Status::Lost, _)) => Verdict::Between,
@@ -354,6 +362,25 @@ impl Survey<'_> {
                 _ => Reporter::Nobody,
             };
             self.result.gateways.insert(node, (status, reporter));
+        }
+    }
+
+    /// A hub reports the voters of a region that has lost half of them. While one is within reach, the survivors leave
+    /// that to it, or receivers would get each alarm twice.
+    fn leave_voters_to_hub(&mut self, regions: &BTreeMap<RegionId, RegionState>) {
+        let inputs = self.inputs;
+        let Presence { gateways, regions: statuses, .. } = &mut *self.result;
+        let Some(own) = regions.get(&inputs.params.region) else { return };
+
+        let mut hubs = regions.iter().filter(|(region, state)| state.is_hub && **region != inputs.params.region);
+        let has_reporter = hubs.any(|(region, state)| {
+            statuses[region].0 == Status::Present && state.voters.iter().any(|voter| reports_lost(inputs, &voter.node))
+        });
+
+        let mut lost: Vec<&NodeId> = own.voters.iter().map(|voter| &voter.node).collect();
+        lost.retain(|node| gateways.get(*node) == Some(&(Status::Lost, Reporter::ThisRegion)));
+        if has_reporter && inputs.leadership == Leadership::None && 2 * lost.len() >= own.voters.len() {
+            gateways.extend(lost.into_iter().map(|node| (node.clone(), (Status::Lost, Reporter::Another))));
         }
     }
 
