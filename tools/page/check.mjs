@@ -422,13 +422,18 @@ await check('the alarm of a region that does not answer stays, and ends with its
   await tab.until('!document.body.innerText.includes("door open")');
 });
 
-await check('a region that cannot be reached is one line', async () => {
+await check('a region that cannot be reached is one line, and keeps its alarm', async () => {
   const tab = await browser.tab();
   await tab.open(there);
   await tab.sees('One sensor is rejected.');
+  const alarm = { id: 'porto:9', name: 'door open', state: 'ringing', region: 'porto', since: new Date().toISOString() };
+  await tab.get(`window.realFetch = fetch; window.fetch = (url, ...rest) => (String(url).includes('v1/alarms')
+    ? Promise.resolve(Response.json({ rules: 1, alarms: [${JSON.stringify(alarm)}] })) : realFetch(url, ...rest)); 0`);
+  await tab.sees('door open');
+
   for (const gateway of ['porto-1', 'porto-2', 'porto-3']) harvest.kill(gateway);
   const shown = await tab.sees('porto cannot be reached');
-  assert.ok(!shown.includes('Gateway porto'), shown);
+  assert.ok(!shown.includes('Gateway porto') && shown.includes('door open'), shown);
   await inspect('region', tab);
   await tab.open(`${there}#/gateways`);
   await tab.until('document.querySelector(".topology .frame.down")');

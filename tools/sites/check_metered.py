@@ -103,14 +103,16 @@ def main(bed: Fleet) -> None:
     viewers = [hub[2], shop[2]]
     # The first polls fill the caches.
     eventually(lambda: check_polls_are_cheap(viewers, kiosk[0]))
-    passed("a page at the hub or at another site does not ask a quiet site")
+    eventually(lambda: check_polls_are_cheap(kiosk, kiosk[0]))
+    passed("a page costs a quiet site nothing, wherever it is open")
 
     kiosk[0].sensorctl("put", "freezer/temp", "3.25")
-    for viewer in viewers:
+    for viewer in hub[2], kiosk[0]:
         await_on_page(viewer, "kiosk", is_unconfirmed=False, seconds=10)
     hub[2].says("alarms", "freezer warm", code=UNHEALTHY, seconds=10)
     hub[2].says("get kiosk-1:freezer/temp", "3.25", seconds=10)
-    passed("an alarm takes its reading along at once")
+    await_on_page(shop[2], "kiosk", is_unconfirmed=False, seconds=55)
+    passed("an alarm takes its reading along at once, and another site shows it with its next batch")
 
     with bed.without_uplink("kiosk"):
         hub[2].attempt("alarms")

@@ -17,7 +17,7 @@ export function needs(overview, { alarms }, before) {
   const rings = what => ringing.some(alarm => Object.entries(what).every(([name, value]) => alarm[name] === value));
   const lost = gateways.filter(gateway => gateway.liveness === 'dead' && !isGone(gateway.region) && !rings({ gateway: gateway.id }));
   return [
-    ...ringing.filter(alarm => !isGone(alarm.region)).map(alarm => ring(alarm, overview)),
+    ...ringing.map(alarm => ring(alarm, overview)),
     ...(silent.length > SILENT_IN_FULL ? [silentRegions(silent)] : silent.map(region => silentRegion(region, gateways))),
     ...lost.map(gateway => lostGateway(gateway, regions)),
     ...rooms.filter(row => row.status === 'inconsistent' && !isAutomatic(row) && !isGone(row.region)

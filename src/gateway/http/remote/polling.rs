@@ -1,4 +1,5 @@
-//! Asks other regions for the page, which polls all day. A site's answer is reused until gossip shows a change there.
+//! Asks other regions for the page, which polls all day. An answer that has crossed a site's uplink is reused until gossip
+//! shows a change on the other side.
 //!
 //! Invariant: no answer is reused after its region has failed to answer, lost its uplink, or missed a keepalive.
 
@@ -12,7 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::api::request::Call;
 use crate::http::region_cache::{Cached, RegionCache};
 use crate::http::remote::regions::{self, Region, Survey};
-use crate::http::remote::{AT_ONCE, RemoteError};
+use crate::http::remote::{self, AT_ONCE, RemoteError};
 use crate::http::state::Api;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::ledger::rules_report;
@@ -20,7 +21,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system;
 use sensorctl_core::time::Now;
-use sensorctl_core::view::View;
+use sensorctl_core::view::{MemberView, View};
 
 /// A site sends these at once. They change when an alarm fires, ends or is acknowledged, also without a leader.
 const CHANNELS: [&str; 4] = [system::NODE, system::LEADER, system::TELL, rules_report::CHANNEL];
@@ -34,8 +35,8 @@ pub(crate) struct Poll<'a, T> {
     pub call: Call<T>,
     pub timeout: Duration,
     pub cache: &'a RegionCache<T>,
-    /// For how long an answer of a region is reused.
-    pub lifetime: fn(&Region, &T) -> Duration,
+    /// For how long an answer is reused, by whether the uplink that it has crossed is paid by the byte.
+    pub lifetime: fn(bool, &T) -> Duration,
 }
 
 impl<T: Clone + DeserializeOwned> Poll<'_, T> {
@@ -64,8 +65,37 @@ impl<T: Clone + DeserializeOwned> Poll<'_, T> {
         survey
     }
 
+    /// Asks the gateway at the other end of this site's uplink.
+    pub(crate) async fn ask_hub(&self, api: &Api, view: &View, hub: &NodeId) -> Result<T, RemoteError> {
+        let own = &api.node.params().region;
+        let pays_for_traffic = view.regions.iter().any(|region| region.id == *own && region.pays_for_traffic());
+        let asked = hub.clone();
+        let revision = api.node.inspect(move |node, now| revision_beyond(node, now, &asked)).await.unwrap_or_default();
+
+        let request = async { Ok((hub.clone(), remote::json(api, hub, &self.call, self.timeout).await?)) };
+        let (_, answer) = self.reuse_or_await(api, (own, pays_for_traffic), revision, request).await?;
+        Ok(answer)
+    }
+
     async fn ask_one(&self, api: &Api, region: &Region, revision: Option<u64>) -> Result<(NodeId, T), RemoteError> {
-        let key = (region.id.clone(), self.call.request.path.to_string());
+        let request = async {
+            let asked = tokio::time::timeout(self.timeout + SECOND_TRY, region.json(api, &self.call, self.timeout));
+            let why = format!("no gateway of {} answers in time", region.id);
+            asked.await.map_err(|_| RemoteError { why, status: None })?
+        };
+        self.reuse_or_await(api, (&region.id, region.pays_for_traffic), revision, request).await
+    }
+
+    /// The last answer that has crossed the uplink of `site`, if it still counts. Otherwise that of `request`, which is
+    /// kept if there is a revision.
+    async fn reuse_or_await(
+        &self,
+        api: &Api,
+        (site, pays_for_traffic): (&RegionId, bool),
+        revision: Option<u64>,
+        request: impl Future<Output = Result<(NodeId, T), RemoteError>>,
+    ) -> Result<(NodeId, T), RemoteError> {
+        let key = (site.clone(), self.call.request.path.to_string());
         let now = api.node.clock().now().mono;
         if let Some(revision) = revision
             && let Some(answer) = self.cache.get(&key, revision, now)
@@ -74,13 +104,10 @@ impl<T: Clone + DeserializeOwned> Poll<'_, T> {
         }
 
         self.cache.set(key.clone(), None, now);
-        let asked = tokio::time::timeout(self.timeout + SECOND_TRY, region.json(api, &self.call, self.timeout));
-        let (gateway, answer) = asked
-            .await
-            .map_err(|_| RemoteError { why: format!("no gateway of {} answers in time", region.id), status: None })??;
+        let (gateway, answer) = request.await?;
 
         if let Some(revision) = revision {
-            let expires = now + (self.lifetime)(region, &answer);
+            let expires = now + (self.lifetime)(pays_for_traffic, &answer);
             let cached = Cached { gateway: gateway.clone(), answer: answer.clone(), revision, expires };
             self.cache.set(key, Some(cached), now);
         }
@@ -110,16 +137,37 @@ fn revisions(node: &Node, now: Now) -> BTreeMap<RegionId, u64> {
         linked.map(|region| (region.id.clone(), DefaultHasher::new())).collect();
 
     for member in &view.members {
-        if member.last_heard.is_some_and(|silence| silence > SILENCE_MAX) {
+        if has_missed_keepalive(member) {
             digests.remove(&member.region);
         }
-        let Some(digest) = digests.get_mut(&member.region) else { continue };
-
-        member.liveness.hash(digest);
-        for channel in CHANNELS {
-            let entry = node.replica().get(&Key::new(member.node.clone(), system::channel(channel)));
-            entry.map(|entry| entry.value.as_str()).hash(digest);
+        if let Some(digest) = digests.get_mut(&member.region) {
+            add_to_digest(digest, node, member);
         }
     }
     digests.into_iter().map(|(region, digest)| (region, digest.finish())).collect()
+}
+
+/// At a site: a digest of what gossip says of the gateways of all other regions. `None` unless the uplink to `hub` works.
+fn revision_beyond(node: &Node, now: Now, hub: &NodeId) -> Option<u64> {
+    let view = node.view(now);
+    let mut digest = DefaultHasher::new();
+    for member in view.members.iter().filter(|member| member.region != node.params().region) {
+        if member.node == *hub && has_missed_keepalive(member) {
+            return None;
+        }
+        add_to_digest(&mut digest, node, member);
+    }
+    Some(digest.finish())
+}
+
+fn has_missed_keepalive(member: &MemberView) -> bool {
+    member.last_heard.is_some_and(|silence| silence > SILENCE_MAX)
+}
+
+fn add_to_digest(digest: &mut DefaultHasher, node: &Node, member: &MemberView) {
+    member.liveness.hash(digest);
+    for channel in CHANNELS {
+        let entry = node.replica().get(&Key::new(member.node.clone(), system::channel(channel)));
+        entry.map(|entry| entry.value.as_str()).hash(digest);
+    }
 }

@@ -17,7 +17,7 @@ use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote::polling::{self, Poll};
-use crate::http::remote::regions::{Region, Survey};
+use crate::http::remote::regions::Survey;
 use crate::http::remote::{self, regions};
 use crate::http::routes::commands;
 use crate::http::routes::rule_changes::ActorQuery;
@@ -129,7 +129,9 @@ async fn of_other_regions(api: &Api, view: &View, cached: bool) -> Result<OtherR
 
     // The hub hears of a new alarm before a metered site does, and asks each site once for all pages.
     if let Some(hub) = polling::hub_of(api, view) {
-        match remote::json(api, &hub, &endpoints::ALARMS.with("cached", true), HUB_TIMEOUT).await {
+        let call = endpoints::ALARMS.with("cached", true);
+        let poll = Poll { call, timeout: HUB_TIMEOUT, cache: &api.site_alarms, lifetime };
+        match poll.ask_hub(api, view, &hub).await {
             Ok(list) => return Ok(without_region(list, &api.node.params().region)),
             // An older version lacks the parameter.
             Err(error) if error.status.is_some() => {}
@@ -145,11 +147,11 @@ async fn of_other_regions(api: &Api, view: &View, cached: bool) -> Result<OtherR
     Ok(combine(api, poll.ask(api, others).await).await)
 }
 
-/// For how long a site's list is reused. The values in its alarms stay as recent as its readings.
-fn lifetime(region: &Region, list: &AlarmList) -> Duration {
-    if list.alarms.is_empty() {
+/// For how long a list that has crossed an uplink is reused. The values in its alarms stay as recent as a site's readings.
+fn lifetime(pays_for_traffic: bool, list: &AlarmList) -> Duration {
+    if list.alarms.is_empty() && list.silent.is_empty() {
         QUIET_LIFETIME
-    } else if region.pays_for_traffic {
+    } else if pays_for_traffic {
         BATCH_INTERVAL
     } else {
         Duration::ZERO

@@ -4,21 +4,20 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::api::overview::{GatewayRow, Overview, Problem, RoomRow};
-use crate::api::request::Call;
 use crate::api::{endpoints, rfc3339};
-use crate::http::remote;
+use crate::http::remote::RemoteError;
 use crate::http::remote::polling::{self, Poll};
 use crate::http::remote::regions::{self, Region, Survey};
 use crate::http::routes::overview::rooms;
 use crate::http::state::Api;
 use sensorctl_core::fusion::estimate::Subject;
-use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::id::RegionId;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{RegionView, View};
 
 /// How long another region may take. The page gives up after a few seconds.
 const TIMEOUT: Duration = Duration::from_millis(1500);
-/// For how long the rooms of a metered site are reused, if its readings stay there.
+/// For how long rooms that have crossed a metered uplink are reused.
 const METERED_ROOMS_LIFETIME: Duration = Duration::from_secs(300);
 
 /// Adds the rooms of these regions, or a reason for each region that could not be asked.
@@ -42,7 +41,15 @@ pub(super) async fn add(
         let (at_hub, direct): (Vec<Region>, Vec<Region>) =
             others.into_iter().partition(|region| hub.is_some() && !region.is_regional);
         let poll = Poll { call: call(), timeout: TIMEOUT, cache: &api.site_rooms, lifetime };
-        let ((), survey) = tokio::join!(add_from_hub(api, overview, hub, &at_hub, call()), poll.ask(api, direct));
+        let from_hub = async {
+            let hub = hub.filter(|_| !at_hub.is_empty())?;
+            Some(poll.ask_hub(api, view, &hub).await)
+        };
+
+        let (from_hub, survey) = tokio::join!(from_hub, poll.ask(api, direct));
+        if let Some(answer) = from_hub {
+            add_from_hub(api, overview, &at_hub, answer);
+        }
         add_survey(overview, survey);
     }
 
@@ -69,17 +76,12 @@ pub(super) fn are_charts_metered(api: &Api, view: &View, rooms: &[&Subject]) -> 
     }
 }
 
-fn lifetime(region: &Region, _: &Overview) -> Duration {
-    if region.pays_for_traffic { METERED_ROOMS_LIFETIME } else { Duration::ZERO }
+fn lifetime(pays_for_traffic: bool, _: &Overview) -> Duration {
+    if pays_for_traffic { METERED_ROOMS_LIFETIME } else { Duration::ZERO }
 }
 
-async fn add_from_hub(api: &Api, overview: &mut Overview, hub: Option<NodeId>, held: &[Region], call: Call<Overview>) {
-    let Some(hub) = hub else { return };
-    if held.is_empty() {
-        return;
-    }
-
-    match remote::json(api, &hub, &call, TIMEOUT).await {
+fn add_from_hub(api: &Api, overview: &mut Overview, held: &[Region], answer: Result<Overview, RemoteError>) {
+    match answer {
         Ok(theirs) => {
             overview.more_rooms += theirs.more_rooms;
             for region in held {
