@@ -1,13 +1,21 @@
 //! Keeping groups up to date reading by reading: one changed reading touches its own groups, and no other.
+//!
+//! A sensor keeps its groups until its region, or the unit or metadata of its readings, change. New rules need new groups.
+
+mod notable;
+#[cfg(test)]
+mod rebuild_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
+use crate::compat;
 use crate::derived::Derived;
 use crate::estimate::{Contribution, Estimate, OUTLIER, Status, estimate, explain};
 use crate::members::Members;
 use crate::params::{Edition, Rules};
 use crate::partial::{EXACT_MAX, Member, Partial, Rejected, Sensor, Share, Terms};
-use crate::places::{MemberWithUnit, held, member, merges_unitless_failures, places};
+use crate::places::{held, member, merges_unitless_failures, places};
 use crate::units;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::reading::Reading;
@@ -22,15 +30,40 @@ pub struct Groups {
     rules: Rules,
     groups: BTreeMap<GroupKey, VecMap<RegionId, Members>>,
     /// Which groups a sensor is in.
-    memberships: BTreeMap<Sensor, Vec<(GroupKey, RegionId)>>,
+    placements: BTreeMap<Sensor, Placement>,
+    /// The groups that [`notable`] describes.
+    notable: BTreeSet<(GroupKey, RegionId)>,
     /// The groups that are inputs of all values of a derived rule with placeholders.
     shared_inputs: BTreeSet<GroupKey>,
+}
+
+/// The groups of one sensor.
+#[derive(Clone, Debug)]
+struct Placement {
+    /// The [`placement_digest`] of the reading by which they were chosen.
+    digest: u64,
+    groups: Vec<(GroupKey, RegionId)>,
+    /// For each group, the index of the group rule that makes it.
+    rules: Box<[Option<usize>]>,
+}
+
+/// A digest of all that decides on the groups of a reading, besides its sensor and the rules. Keeping the texts would
+/// cost each sensor a twentieth more memory.
+fn placement_digest(region: &RegionId, channel: &Channel, reading: &Reading) -> u64 {
+    let inputs = (region, &reading.unit, &reading.quantity, compat::is_of_machine(channel, reading));
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(inputs)
 }
 
 impl Groups {
     /// Starts without any groups.
     pub fn new(rules: Rules) -> Self {
-        Self { rules, groups: BTreeMap::new(), memberships: BTreeMap::new(), shared_inputs: BTreeSet::new() }
+        Self {
+            rules,
+            groups: BTreeMap::new(),
+            placements: BTreeMap::new(),
+            notable: BTreeSet::new(),
+            shared_inputs: BTreeSet::new(),
+        }
     }
 
     /// The grouping rules.
@@ -41,30 +74,48 @@ impl Groups {
     /// Takes a sensor's newest reading.
     pub fn put(&mut self, region: &RegionId, node: &NodeId, channel: &Channel, reading: &Reading) {
         let sensor = Sensor { node: node.clone(), channel: channel.clone() };
-        let own = member(&self.rules, region, sensor.clone(), reading);
-        let unit = reading.unit.as_deref();
-        let edition = self.rules.params().edition;
-        let placed = places(&self.rules, region, node, channel, reading);
-        let mut members: Vec<(GroupKey, MemberWithUnit)> =
-            placed.map(|(group, rule)| (group.to_key(), held(&own, unit, rule, edition))).collect();
+        let digest = placement_digest(region, channel, reading);
+        let placement = match self.placements.get(&sensor) {
+            Some(placement) if placement.digest == digest => placement,
+            _ => {
+                self.place(region, &sensor, reading, digest);
+                &self.placements[&sensor]
+            }
+        };
+
+        let params = self.rules.params();
+        let own = member(&self.rules, region, sensor, reading);
+        for (group, rule) in placement.groups.iter().zip(&placement.rules) {
+            let (key, _) = group;
+            let members = self.groups.get_mut(key).and_then(|regions| regions.get_mut(region));
+            let members = members.expect("a sensor's groups exist while it has its placement");
+
+            let was_notable = notable::is_notable(key, members);
+            members.insert(held(&own, reading.unit.as_deref(), rule.map(|at| &params.groups[at]), params.edition));
+            notable::update(&mut self.notable, group, was_notable, members);
+        }
+    }
+
+    /// Takes a sensor out of its groups, and makes room for it in those of this reading.
+    fn place(&mut self, region: &RegionId, sensor: &Sensor, reading: &Reading, digest: u64) {
+        self.remove(sensor);
+
+        let group_rules = &self.rules.params().groups;
+        let mut placed: Vec<(GroupKey, Option<usize>)> = Vec::new();
+        for (group, rule) in places(&self.rules, region, &sensor.node, &sensor.channel, reading) {
+            placed.push((group.to_key(), rule.and_then(|rule| group_rules.element_offset(rule))));
+        }
         // A derived value has the sensors of its inputs, so that it comes and goes with them.
-        let derived = self.note_derived(members.iter().map(|(key, _)| key));
-        members.extend(derived.into_iter().map(|key| (key, held(&own, unit, None, edition))));
+        let derived = self.note_derived(placed.iter().map(|(key, _)| key));
+        placed.extend(derived.into_iter().map(|key| (key, None)));
 
-        let has_same_groups = self.memberships.get(&sensor).is_some_and(|memberships| {
-            memberships.iter().zip(&members).all(|((key, at), (new, _))| key == new && at == region)
-                && memberships.len() == members.len()
-        });
-        if !has_same_groups {
-            self.remove(&sensor);
-            let memberships = members.iter().map(|(key, _)| (key.clone(), region.clone())).collect();
-            self.memberships.insert(sensor.clone(), memberships);
+        for (key, _) in &placed {
+            let regions = self.groups.entry(key.clone()).or_insert_with(|| VecMap::with_capacity(1));
+            regions.entry(region.clone()).or_default();
         }
-
-        for (key, member) in members {
-            let regions = self.groups.entry(key).or_insert_with(|| VecMap::with_capacity(1));
-            regions.entry(region.clone()).or_default().insert(member);
-        }
+        let groups = placed.iter().map(|(key, _)| (key.clone(), region.clone())).collect();
+        let rules = placed.iter().map(|(_, rule)| *rule).collect();
+        self.placements.insert(sensor.clone(), Placement { digest, groups, rules });
     }
 
     /// Returns the derived values that exist because of these groups, and notes the groups that are shared inputs.
@@ -95,28 +146,33 @@ impl Groups {
 
     /// Takes a sensor out.
     pub fn remove(&mut self, sensor: &Sensor) {
-        for (key, region) in self.memberships.remove(sensor).unwrap_or_default() {
-            let Some(regions) = self.groups.get_mut(&key) else { continue };
-            if let Some(group) = regions.get_mut(&region) {
-                group.remove(sensor);
+        let Some(placement) = self.placements.remove(sensor) else { return };
+        for group in &placement.groups {
+            let (key, region) = group;
+            let Some(regions) = self.groups.get_mut(key) else { continue };
+            if let Some(members) = regions.get_mut(region) {
+                let was_notable = notable::is_notable(key, members);
+                members.remove(sensor);
+                notable::update(&mut self.notable, group, was_notable, members);
             }
-            regions.retain(|_, group| !group.is_empty());
+
+            regions.retain(|_, members| !members.is_empty());
             if regions.is_empty() {
-                self.groups.remove(&key);
-                self.shared_inputs.remove(&key);
+                self.groups.remove(key);
+                self.shared_inputs.remove(key);
             }
         }
     }
 
     /// The groups that a sensor is in.
     pub fn of(&self, sensor: &Sensor) -> &[(GroupKey, RegionId)] {
-        self.memberships.get(sensor).map_or(&[], Vec::as_slice)
+        self.placements.get(sensor).map_or(&[], |placement| &placement.groups)
     }
 
     /// All sensors with the time of their newest reading.
     pub fn sensors(&self) -> impl Iterator<Item = (&Sensor, Wall)> {
-        self.memberships.iter().filter_map(|(sensor, memberships)| {
-            let (key, region) = memberships.first()?;
+        self.placements.iter().filter_map(|(sensor, placement)| {
+            let (key, region) = placement.groups.first()?;
             Some((sensor, self.groups.get(key)?.get(region)?.get(sensor)?.member.time))
         })
     }
@@ -124,7 +180,7 @@ impl Groups {
     /// All sensors that were put and not removed, also those that are in no group.
     #[doc(hidden)]
     pub fn known(&self) -> impl ExactSizeIterator<Item = &Sensor> {
-        self.memberships.keys()
+        self.placements.keys()
     }
 
     /// How many sensors a group has: in one region, or in all.
@@ -301,17 +357,17 @@ impl Groups {
 
     /// Every region's groups, in order; where a rule's group has several regions, that of all of them first.
     pub fn subjects(&self) -> Vec<(GroupKey, Option<RegionId>)> {
-        self.subjects_without(|_, _, _| false)
+        self.subjects_among(&self.groups, |_, _, _| false)
     }
 
-    /// Like `subjects`, but without the automatic single-sensor groups for which `is_omitted` is true.
-    #[doc(hidden)]
-    pub fn subjects_without(
+    /// The subjects of these groups, without the automatic single-sensor groups for which `is_omitted` is true.
+    fn subjects_among<'a>(
         &self,
+        groups: impl IntoIterator<Item = (&'a GroupKey, &'a VecMap<RegionId, Members>)>,
         is_omitted: impl Fn(&GroupKey, &RegionId, &Member) -> bool,
     ) -> Vec<(GroupKey, Option<RegionId>)> {
         let mut found = Vec::new();
-        for (key, regions) in &self.groups {
+        for (key, regions) in groups {
             let regions = regions.into_iter().filter(|(region, _)| !self.is_merged(key, region));
             if regions.clone().count() > 1 && spans_regions(&self.rules, key.rule.as_deref()) {
                 found.push((key.clone(), None));

@@ -3,7 +3,7 @@
 //! A [`Fuser`] subscribes to the node's changes, collects new readings, and groups them on each query. It unsubscribes
 //! when idle.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::fusion::smooth::Smoother;
 use sensorctl_core::id::RegionId;
+use sensorctl_core::lookup::Lookup;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
@@ -92,7 +93,7 @@ struct Subscribed {
     groups: Groups,
     regions: Regions,
     /// Changes not yet applied to the groups.
-    fresh: HashMap<Key, Change>,
+    fresh: Lookup<Key, Change>,
     /// True if a gateway or a channel was forgotten since the last check for dropped sensors.
     forgets: bool,
     /// When the node was last checked for dropped sensors.
@@ -261,7 +262,7 @@ impl Subscribed {
             groups: Groups::new((*rules).clone()),
             rules,
             regions: Regions::default(),
-            fresh: HashMap::new(),
+            fresh: Lookup::default(),
             forgets: false,
             checked_at: now,
             requested_at: now,
@@ -276,7 +277,7 @@ impl Subscribed {
                 self.fresh.insert(change.0.clone(), change);
             } else {
                 self.changes = None;
-                self.fresh = HashMap::new();
+                self.fresh = Lookup::default();
             }
         }
     }
@@ -284,17 +285,17 @@ impl Subscribed {
     /// Applies the collected changes, or unsubscribes if a gateway's region differs from the one that its readings were
     /// grouped under.
     fn apply_changes(&mut self, own: &RegionId) {
-        let fresh = std::mem::take(&mut self.fresh).into_values();
-        let (system, readings): (Vec<_>, Vec<_>) = fresh.partition(|change| change.0.channel.is_system());
-        for change in system {
-            let (key, entry) = &*change;
+        let fresh = std::mem::take(&mut self.fresh);
+        let changes = fresh.items().iter().map(|(_, change)| &**change);
+        let (system, readings): (Vec<_>, Vec<_>) = changes.partition(|(key, _)| key.channel.is_system());
+        for (key, entry) in system {
             self.forgets |= system::is_forget(&key.channel);
             if self.regions.note(key, entry) && self.groups.known().any(|sensor| sensor.node == key.origin) {
                 self.changes = None;
             }
         }
-        for change in readings {
-            self.put(&change.0, &change.1, own);
+        for (key, entry) in readings {
+            self.put(key, entry, own);
         }
     }
 

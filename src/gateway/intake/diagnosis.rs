@@ -70,6 +70,10 @@ struct Sensors {
     /// Whether a lasting fault has begun or ended, or a sensor has gone, since the last save.
     has_changes: bool,
     is_comparison_running: bool,
+    /// When the last of the sensors falls silent, unless another reading comes.
+    reporting_until: Mono,
+    /// The replica's count of removals when the node was last found to have all sensors. `None` after a new one.
+    checked_removals: Option<u64>,
     /// The rules by which the sensors were set up.
     rules: Option<Arc<Rules>>,
 }
@@ -165,6 +169,10 @@ impl Diagnoser {
                 None => {}
             }
 
+            // A sensor without peers can have a lasting fault too.
+            let (has_fault_changed, silent_at) = (sensor.compare(None), sensor.silent_at());
+            sensors.has_changes |= has_fault_changed;
+            sensors.reporting_until = sensors.reporting_until.max(silent_at);
             if !sensors.is_comparison_running {
                 sensors.is_comparison_running = true;
                 task::spawn(keep_comparing(Arc::downgrade(shared), shared.config.drift_after));
@@ -233,9 +241,11 @@ async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
             return;
         }
 
-        let Some(active) = shared.active_sensors() else { return };
+        if !shared.continues_comparing() {
+            return;
+        }
         let worker = shared.clone();
-        if offload(async move { worker.compare(&active).await }).await.is_err() {
+        if offload(async move { worker.compare().await }).await.is_err() {
             return;
         }
 
@@ -343,8 +353,12 @@ impl Sensor {
         Limits { sigma: self.sigma.or(self.setup.limits.sigma), ..self.setup.limits }
     }
 
+    fn silent_at(&self) -> Mono {
+        self.read_at + Duration::from_millis(self.setup.limits.silent_after_ms)
+    }
+
     fn is_reporting(&self, now: Mono) -> bool {
-        now.since(self.read_at).as_millis() <= u128::from(self.setup.limits.silent_after_ms)
+        now <= self.silent_at()
     }
 
     /// Its suspect jump, if it has one and belongs to a group.
@@ -385,14 +399,20 @@ impl Shared {
         if before.is_some_and(|before| !Arc::ptr_eq(&before, rules)) {
             for (channel, sensor) in &mut sensors.by_channel {
                 sensor.setup = self.setup(channel, sensor.diagnosis.unit(), sensor.setup.interval_s);
+                sensors.reporting_until = sensors.reporting_until.max(sensor.silent_at());
             }
         }
     }
 
     /// Drops the sensors whose channels the node has dropped, since they were forgotten or not written for long.
     async fn drop_gone(&self) -> Result<(), AskError> {
+        let removals = self.node.inspect(|node, _| node.replica().removals()).await?;
         let channels: Vec<Channel> = {
-            let sensors = self.sensors();
+            let mut sensors = self.sensors();
+            // None can have gone unless the node has removed an entry, or has not had the channel of a sensor yet.
+            if sensors.checked_removals.replace(removals) == Some(removals) && sensors.grace_until.is_empty() {
+                return Ok(());
+            }
             sensors.by_channel.keys().chain(sensors.restored.keys()).cloned().collect()
         };
         let gone: BTreeSet<Channel> = self
@@ -414,33 +434,25 @@ impl Shared {
         Ok(())
     }
 
-    /// The sensors that have not fallen silent. `None` if there are none, and the comparison task must then end.
-    fn active_sensors(&self) -> Option<Vec<Channel>> {
+    /// False if all sensors have fallen silent. The comparison task must then end.
+    fn continues_comparing(&self) -> bool {
         let now = self.node.clock().now().mono;
-        let sensors = &mut *self.sensors();
-
-        let mut active = Vec::with_capacity(sensors.by_channel.len());
-        for (channel, sensor) in sensors.by_channel.iter_mut().filter(|(_, sensor)| sensor.is_reporting(now)) {
-            // A sensor without peers can have a lasting fault too.
-            sensors.has_changes |= sensor.compare(None);
-            active.push(channel.clone());
-        }
+        let mut sensors = self.sensors();
 
         // Cleared under the same lock, so that the next reading starts a new task.
-        sensors.is_comparison_running = !active.is_empty();
-        sensors.is_comparison_running.then_some(active)
+        sensors.is_comparison_running = now <= sensors.reporting_until && !sensors.by_channel.is_empty();
+        sensors.is_comparison_running
     }
 
-    /// Compares each of the `active` sensors that has peers with them, and updates its diagnosis.
-    async fn compare(&self, active: &[Channel]) -> Result<(), AskError> {
+    /// Compares each reporting sensor that has peers with them, and updates its diagnosis.
+    async fn compare(&self) -> Result<(), AskError> {
         let drift_after_ms = self.config.drift_after.as_millis() as u64;
+        let mono = self.node.clock().now().mono;
         let comparisons = self.fuser.with_groups(|groups, now| {
-            let node = &self.node.params().node;
-            let with_peers: Vec<_> = active
-                .iter()
-                .map(|channel| partial::Sensor { node: node.clone(), channel: channel.clone() })
+            let own = groups.sensors_sharing_a_group(&self.node.params().node).into_iter();
+            let with_peers: Vec<_> = own
                 .filter(|sensor| Levels::has_peers(groups, sensor))
-                .filter_map(|sensor| self.with_unit(sensor))
+                .filter_map(|sensor| self.with_unit(sensor, mono))
                 .collect();
             let comparisons = self.levels().compare(groups, &with_peers, drift_after_ms, now);
             with_peers.into_iter().zip(comparisons)
@@ -456,10 +468,11 @@ impl Shared {
         Ok(())
     }
 
-    /// Pairs a sensor with its unit. `None` if the sensor was dropped meanwhile.
-    fn with_unit(&self, sensor: partial::Sensor) -> Option<(partial::Sensor, Option<String>)> {
-        let unit = self.sensors().by_channel.get(&sensor.channel)?.diagnosis.unit().map(str::to_owned);
-        Some((sensor, unit))
+    /// Pairs a sensor with its unit. `None` unless the sensor is under diagnosis, and reporting.
+    fn with_unit(&self, sensor: &partial::Sensor, now: Mono) -> Option<(partial::Sensor, Option<String>)> {
+        let sensors = self.sensors();
+        let known = sensors.by_channel.get(&sensor.channel).filter(|known| known.is_reporting(now))?;
+        Some((sensor.clone(), known.diagnosis.unit().map(str::to_owned)))
     }
 
     /// Persists the learned state if `is_due`, which gets the store and whether there are unsaved changes.
@@ -499,6 +512,7 @@ impl Shared {
 
         let first = setup.observation(channel, reading, value, now);
         let sensor = sensors.by_channel.entry(channel.clone()).or_insert_with(|| {
+            sensors.checked_removals = None;
             let diagnosis = match sensors.restored.remove(channel) {
                 Some(model) => Diagnosis::resume(&first, model),
                 None => Diagnosis::new(&first),
@@ -688,10 +702,28 @@ mod tests {
         for i in 0..40 {
             assert_eq!(marked(i, [50.0 + 0.1 * f64::from(i % 2); 3]), [false; 3]);
         }
-        diagnoser.0.compare(&diagnoser.0.active_sensors().unwrap()).await.unwrap();
+        diagnoser.0.compare().await.unwrap();
 
         assert_eq!(marked(40, [70.0, 71.0, 69.5]), [false; 3]);
         assert_eq!(marked(41, [70.1, 71.1, 95.0]), [false, false, true]);
+        node.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_sensor_is_dropped_once_its_channel_is_forgotten_and_the_others_stay() {
+        let node = node(&[]).await;
+        let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), FusionConfig::default());
+        let names = ["a/temp", "b/temp"];
+        put(&node, &names.map(|name| (name, 20.0, "°C"))).await;
+        diagnoser.mark(&mut names.map(|name| reading(name, 20.0, "°C", node.clock().now().wall)));
+        diagnoser.drop_gone().await;
+        assert_eq!(diagnoser.0.sensors().by_channel.len(), 2);
+
+        let key = Key::new(node.params().node.clone(), Channel::new("a/temp").unwrap());
+        node.ask(Command::ForgetChannel { key }, ANSWER_TIMEOUT).await.unwrap();
+        diagnoser.drop_gone().await;
+
+        assert_eq!(Vec::from_iter(diagnoser.0.sensors().by_channel.keys().map(Channel::to_string)), ["b/temp"]);
         node.stop().await;
     }
 

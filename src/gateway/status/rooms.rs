@@ -29,15 +29,12 @@ pub async fn all(fuser: &Fuser) -> Result<Vec<EstimateView>, AskError> {
 /// All subjects except single sensors that would not be shown anyway, which are the majority in large clusters.
 pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
     let mut covered_by_rule = BTreeSet::new();
-    for (key, region) in groups.subjects_without(|_, _, _| true) {
+    for (key, region) in groups.informative_subjects(|_| false) {
         if key.rule.is_some_and(|name| !groups.rules().is_derived(&name)) {
             covered_by_rule.extend(region);
         }
     }
-    groups.subjects_without(|key, region, sensor| {
-        let is_plain = matches!(key.kind, Some(Kind::Amount | Kind::Direction));
-        covered_by_rule.contains(region) || (is_plain && sensor.sigma.is_none())
-    })
+    groups.informative_subjects(|region| !covered_by_rule.contains(region))
 }
 
 /// The non-redundant estimates. Single-sensor estimates are included if `single` is true, or if they add information to

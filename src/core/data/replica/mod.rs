@@ -70,6 +70,8 @@ pub struct Replica {
     retain: Duration,
     /// Entries stamped before this have been dropped.
     expired_to: Wall,
+    /// How often entries were dropped or hidden.
+    removals: u64,
 }
 
 /// Which entries of a forgotten channel are hidden.
@@ -124,6 +126,7 @@ impl Replica {
             skew_max,
             retain,
             expired_to: Wall::default(),
+            removals: 0,
         }
     }
 
@@ -215,6 +218,12 @@ impl Replica {
                 .filter_map(|(origin, origin_entries)| Some((origin, &origin_entries.get(channel)?.entry)))
                 .take(*count)
         })
+    }
+
+    /// A number that changes whenever an entry expires or is forgotten, for which there is no effect.
+    #[doc(hidden)]
+    pub fn removals(&self) -> u64 {
+        self.removals
     }
 
     /// Number of entries of one origin.
@@ -440,6 +449,7 @@ impl Replica {
     /// Hides a channel, by a forget entry published at `published_at`.
     fn hide(&mut self, forget: ForgetChannel, published_at: Wall) {
         let ForgetChannel { origin, channel, up_to, time } = forget;
+        self.removals += 1;
         let published_at = published_at.max(up_to.wall());
         let hidden =
             self.hidden.entry(origin).or_default().entry(channel).or_insert(Hidden { up_to, time, published_at });
@@ -470,6 +480,7 @@ impl Replica {
         }
 
         self.len -= items.len();
+        self.removals += u64::from(!items.is_empty());
         for item in &items {
             self.sketch(item.entry.scope).remove(item.fingerprint);
             match self.system_counts.get_mut(&item.channel) {

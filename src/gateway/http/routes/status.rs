@@ -16,7 +16,6 @@ use crate::api::model::{
 use crate::api::rfc3339;
 use crate::api::uplink::UplinkStatus;
 use crate::api::warning::Warning;
-use crate::fusion::EstimateFilter;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote;
@@ -27,6 +26,7 @@ use crate::http::state::Api;
 use crate::status::{members, reasons};
 use crate::text::first_few;
 use sensorctl_core::alarm::notification::AlarmConfig;
+use sensorctl_core::fusion::groups::Groups;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::ledger::rules_report::RulesReport;
 use sensorctl_core::roster::Roster;
@@ -121,7 +121,7 @@ fn firing(view: &View, roster: &Roster) -> (BTreeMap<String, u64>, BTreeMap<Stri
 }
 
 async fn rejected(api: &Api) -> Result<Vec<String>, Failure> {
-    let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;
+    let estimates = api.fuser.estimates_of(Groups::subjects_that_may_reject, false).await?;
     let now = api.node.clock().now().wall;
     let rows = estimates.into_iter().flat_map(|estimate| labelled(api, estimate, now).rejected);
     Ok(rows.map(|row| format!("{}:{}", row.node, row.channel)).collect::<VecSet<_>>().into_iter().collect())
