@@ -1,4 +1,4 @@
-//! Three NATS servers with TLS between them, with or without a JetStream stream of three replicas.
+//! Three NATS servers with TLS between them, with or without JetStream's key-value store of three replicas.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -9,14 +9,17 @@ use crate::systems::{Processes, connect, expect, expect_within, free_port, words
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The stream publishes each message again once it has stored it.
-const STREAM: &str = r#"{"name":"s","subjects":["in.>"],"num_replicas":3,"republish":{"src":"in.>","dest":"out.>"}}"#;
+/// A key-value bucket is a stream that keeps one message of each subject. It publishes each again once it has stored it.
+const STREAM: &str = r#"{"name":"KV_s","subjects":["$KV.s.>"],"max_msgs_per_subject":1,"storage":"file","num_replicas":3,
+"republish":{"src":"$KV.s.>","dest":"out.>"}}"#;
+/// Without a store, the servers are fastest with no more subjects than their cache of subscriptions holds.
+const SUBJECTS_MAX: usize = 1000;
 
-/// Running servers. Writers publish below `in.`.
+/// Running servers.
 pub struct NatsCluster {
     ports: [u16; 3],
     pub processes: Processes,
-    has_stream: bool,
+    pub has_stream: bool,
 }
 
 impl NatsCluster {
@@ -50,7 +53,8 @@ impl NatsCluster {
         if has_stream {
             let mut admin = client(ports[0], &["reply"])?;
             retry(|| {
-                write!(admin, "PUB $JS.API.STREAM.CREATE.s reply {}\r\n{STREAM}\r\n", STREAM.len()).map_err(words)?;
+                write!(admin, "PUB $JS.API.STREAM.CREATE.KV_s reply {}\r\n{STREAM}\r\n", STREAM.len())
+                    .map_err(words)?;
                 expect_within(&mut admin, b"\"leader\"", RETRY_INTERVAL)
             })?;
         }
@@ -59,17 +63,25 @@ impl NatsCluster {
 
     /// A writer on the first server, and a subscriber on each that the writer's messages reach.
     pub fn clients(&self) -> Result<(TcpStream, Vec<TcpStream>), String> {
-        let mut writer = client(self.ports[0], &[])?;
+        let mut writer = client(self.ports[0], &["ack"])?;
+        let prefix = if self.has_stream { "$KV.s" } else { "in" };
         let mut readers = Vec::new();
         for port in self.ports {
             let mut reader = client(port, &[if self.has_stream { "out.>" } else { "in.>" }])?;
             retry(|| {
-                writer.write_all(b"PUB in.ready 0\r\n\r\n").map_err(words)?;
+                write!(writer, "PUB {prefix}.ready 0\r\n\r\n").map_err(words)?;
                 expect_within(&mut reader, b".ready", RETRY_INTERVAL)
             })?;
             readers.push(reader);
         }
         Ok((writer, readers))
+    }
+
+    /// The message that publishes a sensor's reading. A store acknowledges it on the subject `ack`.
+    pub fn publication(&self, sensor: usize, json: &str) -> String {
+        let subjects =
+            if self.has_stream { format!("$KV.s.{sensor} ack") } else { format!("in.{}", sensor % SUBJECTS_MAX) };
+        format!("PUB {subjects} {}\r\n{json}\r\n", json.len())
     }
 }
 

@@ -32,8 +32,12 @@ const ROWS: [&str; 8] = [
     "the same at 25,000 a second",
 ];
 
+/// Plain NATS stores nothing. Its key-value store does the job of gateways whose writer waits for a second copy.
+const SYSTEMS: [&str; 4] = ["sensorctl", "NATS", "ack=peers=1", "JetStream KV"];
+
 enum Cluster {
-    Gateways(Box<Ours>),
+    /// With the path to which readings are posted.
+    Gateways(Box<Ours>, &'static str),
     Nats(Box<NatsCluster>),
 }
 
@@ -41,6 +45,8 @@ enum Cluster {
 struct Clients<'a> {
     cluster: &'a Cluster,
     writer: TcpStream,
+    /// What a NATS server sends to the writer.
+    acknowledgements: BufReader<TcpStream>,
     readers: Vec<TcpStream>,
     /// A subscriber's index, and how many readings it has had.
     progress: Receiver<(usize, usize)>,
@@ -53,7 +59,7 @@ pub fn run(sensorctl: &str, rounds: Option<String>) -> Result<String, String> {
     let rounds = rounds.map_or(Ok(5), |text| text.parse::<usize>()).map_err(|_| "ROUNDS is a number".to_owned())?;
     let beside = std::env::var("BESIDE").unwrap_or_default();
     let only = std::env::var("ONLY").unwrap_or_default();
-    let mut names = vec!["sensorctl", "NATS", "JetStream"];
+    let mut names = SYSTEMS.to_vec();
     if !beside.is_empty() {
         names.push("sensorctl beside it");
     }
@@ -63,9 +69,10 @@ pub fn run(sensorctl: &str, rounds: Option<String>) -> Result<String, String> {
         for (name, results) in names.iter().zip(&mut results) {
             eprintln!("round {round} of {rounds}: {name}");
             let cluster = match *name {
-                "NATS" | "JetStream" => Cluster::Nats(Box::new(NatsCluster::start(*name == "JetStream")?)),
-                "sensorctl" => Cluster::Gateways(Box::new(Ours::of(sensorctl))),
-                _ => Cluster::Gateways(Box::new(Ours::of(&beside))),
+                "NATS" | "JetStream KV" => Cluster::Nats(Box::new(NatsCluster::start(*name != "NATS")?)),
+                "sensorctl" => Cluster::Gateways(Box::new(Ours::of(sensorctl)), "/v1/readings"),
+                "ack=peers=1" => Cluster::Gateways(Box::new(Ours::of(sensorctl)), "/v1/readings?ack=peers%3D1"),
+                _ => Cluster::Gateways(Box::new(Ours::of(&beside)), "/v1/readings"),
             };
             results.push(measure(&cluster).map_err(|why| format!("{name}: {why}"))?);
         }
@@ -97,7 +104,7 @@ fn measure(cluster: &Cluster) -> Result<[f64; ROWS.len()], String> {
 impl Cluster {
     fn processor_us(&self) -> Result<f64, String> {
         let pids = match self {
-            Self::Gateways(ours) => ours.pids()?,
+            Self::Gateways(ours, _) => ours.pids()?,
             Self::Nats(nats) => nats.processes.pids(),
         };
         let mut ticks = 0.0;
@@ -115,7 +122,7 @@ impl Cluster {
 impl<'a> Clients<'a> {
     fn connect(cluster: &'a Cluster) -> Result<Self, String> {
         let (writer, readers) = match cluster {
-            Cluster::Gateways(ours) => {
+            Cluster::Gateways(ours, _) => {
                 let apis = ours.apis()?;
                 (connect(&format!("127.0.0.1:{}", apis[0]))?, Ours::watchers(apis, "**")?)
             }
@@ -127,7 +134,8 @@ impl<'a> Clients<'a> {
             let report = report.clone();
             std::thread::spawn(move || count_readings(reader, index, &report));
         }
-        Ok(Self { cluster, writer, readers, progress, received: [0; READERS], sent: 0 })
+        let acknowledgements = BufReader::new(writer.try_clone().map_err(words)?);
+        Ok(Self { cluster, writer, acknowledgements, readers, progress, received: [0; READERS], sent: 0 })
     }
 
     /// The result of a measurement, and the processor µs for each of its readings.
@@ -147,7 +155,7 @@ impl<'a> Clients<'a> {
             self.send(1, 10)?;
             self.wait_for(self.sent)?;
             times.push(sent.elapsed().as_secs_f64() * 1e6);
-            self.read_answer()?;
+            self.read_answer(1)?;
             std::thread::sleep((Duration::from_secs(1) / per_second).saturating_sub(sent.elapsed()));
         }
         Ok(median(times))
@@ -159,7 +167,7 @@ impl<'a> Clients<'a> {
         let first = self.sent;
         while begun.elapsed() < duration || self.sent < first + sensors {
             self.send(BATCH, sensors)?;
-            self.read_answer()?;
+            self.read_answer(BATCH)?;
             self.wait_for(self.sent - BATCH)?;
         }
         self.wait_for(self.sent)?;
@@ -170,9 +178,9 @@ impl<'a> Clients<'a> {
     fn paced(&mut self, sensors: usize) -> Result<(), String> {
         let begun = Instant::now();
         let mut due = Duration::ZERO;
-        while due < DURATION * 2 {
+        while begun.elapsed() < DURATION * 2 {
             self.send(BATCH, sensors)?;
-            self.read_answer()?;
+            self.read_answer(BATCH)?;
             self.wait_for(self.sent)?;
             due += Duration::from_secs(1) * BATCH as u32 / PACE;
             std::thread::sleep(due.saturating_sub(begun.elapsed()));
@@ -187,21 +195,25 @@ impl<'a> Clients<'a> {
             (sensor, format!(r#"{{"channel":"room-{sensor}/temp","value":21.{hundredths},"unit":"°C"}}"#))
         });
         let request: String = match self.cluster {
-            Cluster::Gateways(_) => {
+            Cluster::Gateways(_, path) => {
                 let body = format!("[{}]", readings.map(|(_, json)| json).collect::<Vec<_>>().join(","));
-                format!("POST /v1/readings HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+                format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len())
             }
-            Cluster::Nats(_) => {
-                readings.map(|(sensor, json)| format!("PUB in.{sensor} {}\r\n{json}\r\n", json.len())).collect()
-            }
+            Cluster::Nats(nats) => readings.map(|(sensor, json)| nats.publication(sensor, &json)).collect(),
         };
         self.sent += count;
         self.writer.write_all(request.as_bytes()).map_err(words)
     }
 
-    fn read_answer(&mut self) -> Result<(), String> {
+    /// Waits until the last `count` readings are acknowledged, if the system acknowledges any.
+    fn read_answer(&mut self, count: usize) -> Result<(), String> {
         match self.cluster {
-            Cluster::Gateways(_) => answer(&mut self.writer).map_err(words),
+            Cluster::Gateways(..) => answer(&mut self.writer).map_err(words),
+            Cluster::Nats(nats) if nats.has_stream => {
+                let lines = (&mut self.acknowledgements).lines().map_while(Result::ok);
+                let stored = lines.filter(|line| line.contains("\"seq\"")).take(count).count();
+                if stored == count { Ok(()) } else { Err(format!("{stored} of {count} readings are acknowledged")) }
+            }
             Cluster::Nats(_) => Ok(()),
         }
     }
