@@ -36,10 +36,18 @@ const AGE: Duration = Duration::from_secs(2 * 3600);
 const CHANNELS: &str = "sensorctl-chaos/";
 
 /// Records what clients see and which faults are caused.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(super) struct Recorder(Arc<Mutex<History>>);
 
 impl Recorder {
+    pub(super) fn new(nodes: &[LocalNode]) -> Self {
+        let mut history = History::default();
+        if nodes.iter().any(|node| node.region != nodes[0].region) {
+            history.regions = nodes.iter().map(|node| (node.id.clone(), node.region.clone())).collect();
+        }
+        Self(Arc::new(Mutex::new(history)))
+    }
+
     fn op(&self, op: Op) {
         self.0.lock().expect("the lock is not poisoned").ops.push(op);
     }
@@ -49,7 +57,7 @@ impl Recorder {
         self.op(Op { node: node.to_owned(), invoked_us, answered_us: Some(machine_micros()), what });
     }
 
-    /// Records a fault that is about to hit these gateways.
+    /// Records a fault that hits these gateways now.
     pub(super) fn fault(&self, fault: &str, nodes: &[&LocalNode], crash: bool) {
         let nodes = nodes.iter().map(|node| node.id.clone()).collect();
         let fault = FaultEvent { at_us: machine_micros(), fault: fault.to_owned(), nodes, crash };
@@ -346,13 +354,12 @@ pub(super) async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
     true
 }
 
-/// True if every gateway has this checkpoint or a newer one.
-pub(crate) async fn all_have_checkpoint(client: &Client, nodes: &[LocalNode], index: u64) -> bool {
+/// The index of each gateway's newest checkpoint. `None` unless all have one, and answer.
+pub(crate) async fn newest_checkpoints(client: &Client, nodes: &[LocalNode]) -> Option<Vec<u64>> {
+    let mut indexes = Vec::new();
     for node in nodes {
-        let response = client.get_from(&node.api, &endpoints::CHECKPOINTS.with("limit", 1), TIMEOUT).await;
-        if !response.is_ok_and(|response| response.checkpoints.first().is_some_and(|row| row.index >= index)) {
-            return false;
-        }
+        let response = client.get_from(&node.api, &endpoints::CHECKPOINTS.with("limit", 1), TIMEOUT).await.ok()?;
+        indexes.push(response.checkpoints.first()?.index);
     }
-    true
+    Some(indexes)
 }

@@ -252,10 +252,12 @@ impl Injector {
     }
 
     async fn kill(&mut self, victims: &[&LocalNode]) -> Result<(), CliError> {
-        self.recorder.fault(if victims.len() > 1 { "storm" } else { "kill" }, victims, true);
         for victim in victims {
             process::signal(victim, Signal::KILL);
         }
+        // Only now, since a victim may acknowledge writes until its signal is sent, and the crash must count for those.
+        self.recorder.fault(if victims.len() > 1 { "storm" } else { "kill" }, victims, true);
+
         if process::ended(victims, END_TIMEOUT).await {
             Ok(())
         } else {

@@ -105,6 +105,8 @@ pub(super) struct History {
     pub ops: Vec<Op>,
     /// Faults, in their order.
     pub faults: Vec<FaultEvent>,
+    /// The region of each gateway. Empty in a flat cluster.
+    pub regions: BTreeMap<String, String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -112,6 +114,7 @@ pub(super) struct History {
 enum Line {
     Op(Op),
     Fault(FaultEvent),
+    Regions { regions: BTreeMap<String, String> },
 }
 
 impl History {
@@ -120,7 +123,8 @@ impl History {
         let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", path.display()), &error);
         let mut file = BufWriter::new(std::fs::File::create(path).map_err(failed)?);
         let faults = self.faults.iter().cloned().map(Line::Fault);
-        for line in faults.chain(self.ops.iter().cloned().map(Line::Op)) {
+        let regions = (!self.regions.is_empty()).then(|| Line::Regions { regions: self.regions.clone() });
+        for line in regions.into_iter().chain(faults).chain(self.ops.iter().cloned().map(Line::Op)) {
             serde_json::to_writer(&mut file, &line).map_err(|error| failed(error.into()))?;
             file.write_all(b"\n").map_err(failed)?;
         }
@@ -135,6 +139,7 @@ impl History {
             match serde_json::from_str(&line.map_err(failed)?) {
                 Ok(Line::Op(op)) => history.ops.push(op),
                 Ok(Line::Fault(fault)) => history.faults.push(fault),
+                Ok(Line::Regions { regions }) => history.regions = regions,
                 Err(error) => {
                     let location = format!("{}:{} is not a line of a history", path.display(), number + 1);
                     return Err(CliError::because(location, &error));
@@ -142,6 +147,16 @@ impl History {
             }
         }
         Ok(history)
+    }
+
+    /// For each region, the operations at its gateways. Every region has a ledger of its own.
+    pub(super) fn by_region(&self) -> Vec<Self> {
+        let mut parts: BTreeMap<Option<&String>, Self> = BTreeMap::new();
+        for op in &self.ops {
+            let part = parts.entry(self.regions.get(&op.node));
+            part.or_insert_with(|| Self { faults: self.faults.clone(), ..Self::default() }).ops.push(op.clone());
+        }
+        parts.into_values().collect()
     }
 
     /// For each kind of operation, how many were answered and how many were not.

@@ -123,7 +123,7 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
 
     let seed = args.seed.unwrap_or_else(machine_micros);
     let mut rng = Rng::new(seed);
-    let recorder = Recorder::default();
+    let recorder = Recorder::new(&cluster.nodes);
     let mut injector = Injector::new(cluster, database.clone(), recorder.clone(), rng.fork());
     let (faults, skipped) = choose(args, &injector)?;
     for (fault, why) in &skipped {
@@ -230,28 +230,27 @@ async fn become_healthy(client: &Client, cluster: &LocalCluster) -> Result<(), C
     })
 }
 
-/// Waits until all gateways hold the same values of the clients, and a checkpoint was taken after that.
+/// Waits until all gateways hold the same values of the clients, and each region has taken a checkpoint after that.
 async fn agree(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> {
     let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        let mut wanted = None;
+        let mut newest_when_equal = None;
         loop {
             ticks.tick().await;
             if !clients::agreed(client, &cluster.nodes).await {
-                wanted = None;
+                newest_when_equal = None;
                 continue;
             }
 
-            let index = match wanted {
-                Some(index) => index,
-                None => {
-                    let Ok(status) = status::ask(client).await else { continue };
-                    let newest = status.nodes.iter().filter_map(|node| node.own.checkpoint_index).max().unwrap_or(0);
-                    // The next checkpoint may have been taken before the gateways were equal. The one after it was not.
-                    *wanted.insert(newest + 2)
-                }
-            };
-            if clients::all_have_checkpoint(client, &cluster.nodes, index).await {
+            let Some(indexes) = clients::newest_checkpoints(client, &cluster.nodes).await else { continue };
+            let mut regions = cluster.nodes.iter().map(|node| &node.region).zip(indexes);
+            let newest_then = newest_when_equal.get_or_insert_with(|| {
+                let mut ascending: Vec<(&String, u64)> = regions.clone().collect();
+                ascending.sort();
+                BTreeMap::from_iter(ascending)
+            });
+            // The next checkpoint may have been taken before the gateways were equal. The one after it was not.
+            if regions.all(|(region, index)| index >= newest_then[region] + 2) {
                 return;
             }
         }

@@ -1,4 +1,5 @@
 //! Oracles over a history: they check whether one ledger and one order of events explain everything that clients saw.
+//! With regions, that holds for the ledger of each.
 //!
 //! **Linearizable reads.** The newest committed index is a number that only rises. No client sees the moment of a
 //! commit, but what clients saw limits it. Checkpoint *i* was committed
@@ -48,16 +49,16 @@ const SETTLED_US: u64 = 10_000_000;
 
 /// Number of different checkpoints that clients saw.
 pub(super) fn checkpoints(history: &History) -> u64 {
-    seen_checkpoints(history).map(|(_, position)| position.index).collect::<VecSet<_>>().len() as u64
+    seen_checkpoints(history).map(|(_, position)| &position.hash).collect::<VecSet<_>>().len() as u64
 }
 
 type Oracle = fn(&History) -> Vec<String>;
 
 /// All oracles with their names.
 const ORACLES: [(&str, Oracle); 6] = [
-    ("one chain", one_chain),
+    ("one chain", |history| history.by_region().iter().flat_map(one_chain).collect()),
     ("no rollback", no_rollback),
-    ("linearizable", linearizable),
+    ("linearizable", |history| history.by_region().iter().flat_map(linearizable).collect()),
     ("no invention", no_invention),
     ("acknowledged", acknowledged),
     ("kept", kept),
@@ -262,24 +263,27 @@ fn no_invention(history: &History) -> Vec<String> {
     broken
 }
 
-/// In the end, every gateway and the newest checkpoint hold every acknowledged value, or a newer one.
+/// In the end, every gateway and the newest checkpoint of its region hold every acknowledged value, or a newer one.
 fn acknowledged(history: &History) -> Vec<String> {
     let promised = promised(history);
-    let bodies = answered(history).filter_map(|(op, _)| match &op.what {
-        Action::Body { index, .. } => Some(*index),
-        _ => None,
-    });
-    let newest = bodies.max();
+    let mut newest_bodies = BTreeMap::new();
+    for (op, _) in answered(history) {
+        if let Action::Body { index, .. } = op.what {
+            let newest = newest_bodies.entry(history.regions.get(&op.node)).or_insert(index);
+            *newest = index.max(*newest);
+        }
+    }
     let final_reads = answered(history).filter(|(op, _)| matches!(op.what, Action::Held { .. }));
     let ended = final_reads.map(|(op, _)| op.invoked_us).min();
 
     let mut broken = Vec::new();
     for (op, at) in answered(history) {
         let is_at_end = ended.is_some_and(|ended| op.invoked_us >= ended);
-        let values = match &op.what {
-            Action::Held { values } => values,
+        let region = history.regions.get(&op.node);
+        let (values, is_of_all_regions) = match &op.what {
+            Action::Held { values } => (values, true),
             // Only a body that was read at the end must hold all acknowledged values.
-            Action::Body { index, values } if Some(*index) == newest && is_at_end => values,
+            Action::Body { index, values } if *index == newest_bodies[&region] && is_at_end => (values, false),
             _ => continue,
         };
 
@@ -287,7 +291,8 @@ fn acknowledged(history: &History) -> Vec<String> {
             values.iter().map(|(node, channel, value)| ((node.as_str(), channel.as_str()), *value)).collect();
         for ((node, channel), value) in &promised {
             let found = stored.get(&(node.as_str(), channel.as_str()));
-            if found.is_none_or(|found| found < value) {
+            let is_expected = is_of_all_regions || history.regions.get(node) == region;
+            if is_expected && found.is_none_or(|found| found < value) {
                 broken.push(format!(
                     "{value} of {node}:{channel} was acknowledged; {} holds {found:?} at {at} us",
                     op.node
@@ -400,7 +405,7 @@ mod tests {
     }
 
     fn violations(ops: Vec<Op>) -> Vec<&'static str> {
-        check(&History { ops, faults: Vec::new() }).into_iter().map(|violation| violation.oracle).collect()
+        check(&History { ops, ..History::default() }).into_iter().map(|violation| violation.oracle).collect()
     }
 
     #[test]
@@ -432,6 +437,28 @@ mod tests {
             Action::Ledger { rows: vec![seen_checkpoint(3, "h3", "x2"), seen_checkpoint(2, "h2", "h1")] },
         );
         assert_eq!(violations(vec![orphan]), ["one chain"]);
+    }
+
+    #[test]
+    fn each_region_has_its_own_ledger_and_all_gateways_have_its_values() {
+        let other = op(
+            "b",
+            3,
+            4,
+            Action::Ledger { rows: vec![seen_checkpoint(9, "x9", "x8"), seen_checkpoint(2, "x2", "x1")] },
+        );
+        let other_body = op("b", 950, 951, Action::Body { index: 9, values: Vec::new() });
+        let violations = |region_of_b: &str, held: u64| {
+            let regions = [("a", "eu"), ("b", region_of_b)].map(|(node, region)| (node.to_owned(), region.to_owned()));
+            let mut ops = vec![put(0, 1, 1, Level::Memory), put(1, 2, 2, Level::Disk), other.clone(), read(5, 6, 2)];
+            ops.extend([final_value(held), other_body.clone()]);
+            let history = History { ops, faults: Vec::new(), regions: regions.into() };
+            Vec::from_iter(check(&history).into_iter().map(|violation| violation.oracle))
+        };
+
+        assert_eq!(violations("us", 2), Vec::<&str>::new());
+        assert_eq!(violations("us", 1), ["acknowledged"]);
+        assert_eq!(violations("eu", 2), ["one chain", "linearizable", "acknowledged"]);
     }
 
     #[test]
@@ -475,7 +502,8 @@ mod tests {
         let all =
             FaultEvent { at_us: 5, fault: "storm".into(), nodes: ["a", "b", "c"].map(Into::into).into(), crash: true };
         let two = FaultEvent { nodes: vec!["a".into(), "b".into()], ..all.clone() };
-        let violations = |fault| check(&History { ops: lost(Level::Peers), faults: vec![fault] }).len();
+        let violations =
+            |fault| check(&History { ops: lost(Level::Peers), faults: vec![fault], ..History::default() }).len();
         assert_eq!(
             (violations(all), violations(two)),
             (0, 1),
@@ -497,7 +525,8 @@ mod tests {
     #[test]
     fn a_history_read_back_is_the_same() {
         let faults = vec![FaultEvent { at_us: 1, fault: "kill".into(), nodes: vec!["a".into()], crash: true }];
-        let history = History { ops: vec![put(1, 2, 1, Level::Disk), read(3, 4, 1), final_value(1)], faults };
+        let regions = BTreeMap::from([("a".to_owned(), "eu".to_owned())]);
+        let history = History { ops: vec![put(1, 2, 1, Level::Disk), read(3, 4, 1), final_value(1)], faults, regions };
         let file = tempfile::NamedTempFile::new().unwrap();
         history.save(file.path()).unwrap();
         assert_eq!(History::load(file.path()).unwrap(), history);
