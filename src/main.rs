@@ -10,6 +10,7 @@ mod root {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs before `main` and before the allocator's own start, whose first touch of memory would bring pages of 2 MiB.
+#[cfg(target_os = "linux")]
 #[used]
 #[unsafe(link_section = ".init_array.00100")]
 static SMALL_PAGES: extern "C" fn() = {

@@ -14,12 +14,12 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 24
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install -y python3-venv
       - run: rustup component add clippy rustfmt
@@ -37,16 +37,25 @@ jobs:
       matrix:
         parts: [lint library, protocol, mutants]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
       - run: tools/check ${{ matrix.parts }}
+  # The README's first command, as far as it runs without a terminal.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo run -- cluster start --demo --detach
+      - run: target/debug/sensorctl wait healthy && target/debug/sensorctl cluster stop
   dependencies:
     runs-on: ubuntu-24.04
     container: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/cache@v4
+      - uses: actions/checkout@v6
+      - uses: actions/cache@v5
         with:
           path: /usr/local/cargo/bin/cargo-deny
           key: cargo-deny-${{ hashFiles('Cargo.lock', '.deny.toml') }}

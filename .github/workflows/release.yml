@@ -11,7 +11,7 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install -y buildah debootstrap gh valgrind
       - run: TAG="$GITHUB_REF_NAME" tools/package/release target/dist

@@ -64,6 +64,16 @@ impl CliError {
         Self::new(kind, "")
     }
 
+    /// Fails on any other system than Linux, and says what to do `instead`.
+    #[doc(hidden)]
+    pub fn require_linux(feature: &str, instead: &str) -> Result<(), Self> {
+        if cfg!(target_os = "linux") {
+            Ok(())
+        } else {
+            Err(Self::failed(format!("{feature} needs Linux")).hint(instead))
+        }
+    }
+
     /// Adds a suggested fix.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

@@ -23,6 +23,11 @@ pub fn allow(wanted: u64) -> Result<(), CliError> {
         let why = format!("these connections need {wanted} open files, but the limit for this process is {highest}");
         return Err(CliError::failed(why).hint("raise the limit with `ulimit -Hn` as an administrator"));
     }
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(highest), maximum: Some(highest) });
+
+    // macOS has no hard limit by default, and yet refuses a soft one above a limit of its kernel.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_err() {
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
+    }
     Ok(())
 }

@@ -1,8 +1,6 @@
 //! Waiting for an exact moment.
 
-use std::num::NonZeroU64;
-
-use rustix::thread::{ClockId, Timespec, clock_nanosleep_absolute, set_current_timer_slack};
+use rustix::thread::{Timespec, nanosleep};
 
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_runtime::task;
@@ -12,16 +10,17 @@ use sensorctl_runtime::task;
 /// The timers of the async runtime are exact to a millisecond only. That is too coarse here: latencies of some hundred
 /// microseconds are measured from the moment at which a write was due.
 pub(crate) fn wait_until(due_us: u64) {
-    let due = Timespec { tv_sec: (due_us / 1_000_000) as _, tv_nsec: (due_us % 1_000_000 * 1000) as _ };
-    while machine_micros() < due_us {
-        // A signal may end the sleep early.
-        let _ = clock_nanosleep_absolute(ClockId::Monotonic, &due);
+    // A signal may end the sleep early.
+    while let Some(left_us) = due_us.checked_sub(machine_micros()).filter(|left_us| *left_us > 0) {
+        let left = Timespec { tv_sec: (left_us / 1_000_000) as _, tv_nsec: (left_us % 1_000_000 * 1000) as _ };
+        let _ = nanosleep(&left);
     }
 }
 
 /// Asks the system to wake this thread without delay. By default Linux may wait 50 µs, to wake several threads at once.
 pub(crate) fn minimize_timer_slack() {
-    let _ = set_current_timer_slack(Some(NonZeroU64::MIN));
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::set_current_timer_slack(Some(std::num::NonZeroU64::MIN));
 }
 
 /// Runs `work` on its own thread, which may block.

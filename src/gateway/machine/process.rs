@@ -70,10 +70,15 @@ pub fn forget_earlier_children() {
 ///
 /// The allocator requests them, but an idle gateway would use only a fraction of each. A process with many gateways is
 /// faster with them. Child processes inherit the setting (prctl(2), `PR_SET_THP_DISABLE`).
+#[cfg(target_os = "linux")]
 pub fn allow_large_pages(allowed: bool) {
     // A kernel that does not know the call refuses it, which does no harm.
     let _ = rustix::thread::disable_transparent_huge_pages(!allowed);
 }
+
+/// Only Linux has transparent huge pages.
+#[cfg(not(target_os = "linux"))]
+pub fn allow_large_pages(_allowed: bool) {}
 
 /// The runtime of a process with one gateway.
 ///

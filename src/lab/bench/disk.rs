@@ -83,6 +83,7 @@ const COLUMNS: &[Column<Writes>] = &[
 const START: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(driver: &Driver<'_>, args: DiskArgs) -> Result<(), CliError> {
+    CliError::require_linux("`bench disk`", "run it on a gateway, whose kernel counts what is written")?;
     figure::check(&args.threshold, FIGURES)?;
     let writes = measure(&args).await?;
 
@@ -172,6 +173,7 @@ fn device_bytes(dir: &Path) -> Option<u64> {
     const SECTOR_BYTES: u64 = 512;
 
     let folder = fs::File::open(dir).ok()?;
+    #[cfg(target_os = "linux")]
     rustix::fs::syncfs(&folder).ok()?;
     let device = rustix::fs::fstat(&folder).ok()?.st_dev;
     let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));

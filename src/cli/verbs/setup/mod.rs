@@ -54,6 +54,11 @@ pub struct SetupArgs {
 }
 
 pub async fn run(args: SetupArgs) -> Result<(), CliError> {
+    CliError::require_linux(
+        "`setup`",
+        "`sensorctl init` and `sensorctl join` run a gateway without a service manager",
+    )?;
+
     let token = args.join.as_deref().map(gateway_token).transpose()?;
     let machine = Machine::at(args.root.or_else(|| args.run.then(|| "/".into())))?;
     let account = if args.run { Account::CALLER } else { Account::find_or_make(&machine)? };

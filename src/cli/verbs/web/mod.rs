@@ -65,6 +65,11 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
         println!("http://{addr}/");
         return Ok(());
     }
+    // Only there does the kernel say which user a connection is from.
+    CliError::require_linux(
+        "the proxy of `web`",
+        "open the gateway's own page; `sensorctl web --share` prints a link",
+    )?;
 
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, args.port)).await.map_err(|error| {
         CliError::failed(format!("port {} cannot be used: {error}", args.port))
