@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use crate::alarm::rule::Checked;
 use crate::alarm::state::{Alarm, Alarms, State};
-use crate::alerting::{Alerting, Room};
+use crate::alerting::{Alerting, ByteBudget};
 use crate::archive::Archive;
 use crate::consensus::Group;
 use crate::cx::Cx;
@@ -393,8 +393,8 @@ fn firing_by_rule<'a>(alarms: impl Iterator<Item = &'a Alarm>, bytes_max: usize)
     for alarm in alarms.filter(|alarm| alarm.state == State::Ringing) {
         *firing.entry(alarm.rule.clone()).or_default() += 1;
     }
-    let mut room = Room(bytes_max);
-    firing.into_iter().take_while(|counted| room.take(counted)).collect()
+    let mut budget = ByteBudget(bytes_max);
+    firing.into_iter().take_while(|counted| budget.take(counted)).collect()
 }
 
 fn members_for(topology: Topology<'_>, set: &RuleSet) -> Vec<(NodeId, RegionId)> {

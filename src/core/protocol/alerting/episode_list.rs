@@ -1,4 +1,4 @@
-//! The value of `@missed`: the episodes that one gateway has found. `listing` writes it, and `intake` reads it (W12).
+//! The value of `@missed`: the episodes that one gateway has found. `episode_log` writes it, and `intake` reads it (W12).
 
 use std::collections::BTreeSet;
 

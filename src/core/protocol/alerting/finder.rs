@@ -5,7 +5,7 @@
 //! - `live` takes a sensor's readings as long as each is the newest, whatever their age.
 //! - `upload` takes those that are older than their sensor's newest, and the late and the queued readings of groups.
 //!
-//! This module keeps the rules up to date, routes the readings, and collects the ended episodes for `listing`.
+//! This module keeps the rules up to date, routes the readings, and collects the ended episodes for `episode_log`.
 
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use crate::alarm::merge::HANDOVER;
 use crate::alarm::notification::Notification;
 use crate::alarm::state::{Alarm, Ending, State};
 use crate::alerting::branch::{UNCONFIRMED_AFTER, has_evidence, restart_of_subject};
-use crate::alerting::listing::Room;
+use crate::alerting::episode_log::ByteBudget;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::{NodeId, RegionId};
 use crate::ledger::epoch::ALARM_SPAN;
@@ -275,7 +275,7 @@ impl Incidents {
         let mut ranked: Vec<_> = regions.flat_map(|of_region| of_region.iter().enumerate()).collect();
         ranked.sort_by_key(|(rank, incident)| (*rank, Reverse(incident.request)));
 
-        let fitting = Room(LISTED_BYTES_MAX.min(bytes)).fill(ranked.iter().map(|(_, incident)| **incident));
+        let fitting = ByteBudget(LISTED_BYTES_MAX.min(bytes)).fill(ranked.iter().map(|(_, incident)| **incident));
         let omitted = ranked[fitting.len()..].iter().filter(|(_, incident)| incident.is_region_lost).count();
         (fitting, omitted as u64)
     }
@@ -311,7 +311,7 @@ impl Incidents {
         let excess: Vec<IncidentKey> = newest.iter().copied().skip(INCIDENTS_MAX).map(key_of).collect();
 
         // Of two incidents with the same key, `recall` keeps the first.
-        let value = Value::of(&Room(VALUE_BYTES_MAX - "[]".len()).fill(self.in_flight.values().chain(newest)));
+        let value = Value::of(&ByteBudget(VALUE_BYTES_MAX - "[]".len()).fill(self.in_flight.values().chain(newest)));
         facts.push(Fact::Publish { channel: system::INCIDENTS, value });
         facts.push(Fact::Store);
 

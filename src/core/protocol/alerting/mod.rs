@@ -9,7 +9,7 @@
 //!                        │                           │ readings of the region
 //!            finder: live series, or upload          │
 //!                        │ episode                   │
-//!                     listing                        │
+//!                     episode_log                        │
 //! ───────────────────────┼─ @missed ─────────────────┼─────────────────────────
 //! evaluator              ▼                           ▼
 //!                     intake ──────────────────► evaluator ◄─── presence
@@ -44,7 +44,7 @@
 //! - [`queue`]: what the readings that a broker has queued say about the past.
 //! - [`other_readers`]: what other gateways have read of the same devices.
 //! - [`raised`]: the alarms that an upload or another reader must not raise again.
-//! - [`listing`]: publishes the episodes as an [`episode_list`].
+//! - [`episode_log`]: publishes the episodes as an [`episode_list`].
 //!
 //! On the evaluator:
 //!
@@ -74,7 +74,7 @@ mod downtime;
 mod queue;
 mod other_readers;
 mod raised;
-mod listing;
+mod episode_log;
 mod episode_list;
 
 mod evaluator;
@@ -106,14 +106,14 @@ use crate::time::{Mono, Now, Wall};
 use crate::work::Looked;
 
 use dispatcher::Dispatcher;
+use episode_log::EpisodeLog;
 use evaluator::Evaluator;
 use finder::Finder;
 use incidents::Incidents;
-use listing::Listing;
 use reread::Reread;
 
+pub(crate) use episode_log::ByteBudget;
 pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
-pub(crate) use listing::Room;
 
 /// Something that the node has to act on.
 #[derive(Debug, PartialEq)]
@@ -138,7 +138,7 @@ pub(crate) struct Alerting {
     evaluator: Evaluator,
     reread: Reread,
     finder: Finder,
-    listing: Listing,
+    episode_log: EpisodeLog,
     dispatcher: Dispatcher,
     incidents: Incidents,
     facts: Vec<Fact>,
@@ -168,10 +168,10 @@ impl Alerting {
 
     fn list_episodes(&mut self, now: Now, inputs: &Inputs<'_>, is_final: bool) {
         self.finder.tick(now, inputs, is_final);
-        self.listing.delivered =
+        self.episode_log.delivered =
             self.evaluator.branch.as_ref().map(|branch| branch.delivered.clone()).unwrap_or_default();
-        self.listing.tick(now, inputs, &mut self.finder);
-        self.listing.refresh(now.mono, inputs, &self.finder, &mut self.facts);
+        self.episode_log.tick(now, inputs, &mut self.finder);
+        self.episode_log.refresh(now.mono, inputs, &self.finder, &mut self.facts);
     }
 
     /// The rules were evaluated.
@@ -262,7 +262,7 @@ impl Alerting {
             self.evaluator.recent.on_early(now.mono, me, readings);
         }
         self.finder.check(now, me, replica, &self.reread.unchecked(me, replica, readings));
-        self.listing.on_checked(now.mono, &mut self.finder, &mut self.facts);
+        self.episode_log.on_checked(now.mono, &mut self.finder, &mut self.facts);
     }
 
     /// These readings have expired from the replica.
@@ -275,7 +275,7 @@ impl Alerting {
         match channel.as_str() {
             system::TOLD => self.dispatcher.recall(value.read().unwrap_or_default()),
             system::INCIDENTS => self.incidents.recall(value.read().unwrap_or_default()),
-            system::MISSED => self.listing.recall(value.read().unwrap_or_default(), &mut self.finder),
+            system::MISSED => self.episode_log.recall(value.read().unwrap_or_default(), &mut self.finder),
             _ => {}
         }
     }

@@ -26,64 +26,64 @@ const COPY_BYTES_MAX: usize = DROP_BYTES + (4 << 20);
 
 /// The tail of another gateway.
 #[derive(Debug, Default)]
-pub(super) struct Copy {
-    pieces: BTreeMap<TailPosition, Arc<Segment>>,
+pub(super) struct TailCopy {
+    segments: BTreeMap<TailPosition, Arc<Segment>>,
     bytes: usize,
     /// Everything up to here is in a block.
     covered: TailPosition,
     /// For all incarnations before this one, the gateway has reported what it recovered.
-    settled: Hlc,
+    reported_before: Hlc,
     /// The earliest time for the next request to its gateway.
-    ask_due: Mono,
+    request_due: Mono,
     /// No segment of its incarnation is missing up to this one.
     contiguous: TailPosition,
     /// True if nothing was missing when the newest segment came.
-    is_whole: bool,
+    is_complete: bool,
     /// True if it was found on disk, and its gateway has sent nothing since.
-    is_recovered: bool,
+    is_from_disk: bool,
     /// The segments that are not on disk yet.
     unwritten: BTreeSet<TailPosition>,
     /// The newest block known to cover no further segments of this copy.
-    compared: u64,
+    compared_block: u64,
 }
 
-impl Copy {
-    pub(super) fn recovered(segments: Vec<Arc<Segment>>) -> Self {
-        let mut copy = Self { is_recovered: true, ..Self::default() };
+impl TailCopy {
+    pub(super) fn from_disk(segments: Vec<Arc<Segment>>) -> Self {
+        let mut copy = Self { is_from_disk: true, ..Self::default() };
         copy.extend(segments);
         copy.unwritten.clear();
         copy
     }
 
-    pub(super) fn pieces(&self) -> impl Iterator<Item = &Arc<Segment>> {
-        self.pieces.values()
+    pub(super) fn segments(&self) -> impl Iterator<Item = &Arc<Segment>> {
+        self.segments.values()
     }
 
     pub(crate) fn take_unwritten(&mut self) -> Vec<Arc<Segment>> {
-        std::mem::take(&mut self.unwritten).iter().filter_map(|position| self.pieces.get(position)).cloned().collect()
+        std::mem::take(&mut self.unwritten).iter().filter_map(|position| self.segments.get(position)).cloned().collect()
     }
 
     pub(crate) fn mark_unwritten(&mut self) {
-        self.unwritten = self.pieces.keys().copied().collect();
+        self.unwritten = self.segments.keys().copied().collect();
     }
 
     /// Drops the segments up to `up_to`, which a block covers. Returns the dropped positions, and what the gateway may
     /// have lost: segments of earlier incarnations whose recovery it has not reported yet.
     fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Segment>>) {
         self.covered = self.covered.max(up_to);
-        let forgotten = self.forgotten(up_to.life, up_to);
-        let covered: Vec<_> = self.pieces.extract_if(..=up_to, |_, _| true).collect();
+        let possibly_lost = self.take_possibly_lost(up_to.life, up_to);
+        let covered: Vec<_> = self.segments.extract_if(..=up_to, |_, _| true).collect();
         self.bytes -= covered.iter().map(|(_, segment)| segment.samples.len()).sum::<usize>();
-        (covered.into_iter().map(|(position, _)| position).collect(), forgotten)
+        (covered.into_iter().map(|(position, _)| position).collect(), possibly_lost)
     }
 
     pub(super) fn contains(&self, position: TailPosition) -> bool {
-        self.pieces.contains_key(&position)
+        self.segments.contains_key(&position)
     }
 
     /// True if this segment is stored, directly or in a block.
     fn has(&self, position: TailPosition) -> bool {
-        (self.covered.life == position.life && position <= self.covered) || self.pieces.contains_key(&position)
+        (self.covered.life == position.life && position <= self.covered) || self.segments.contains_key(&position)
     }
 
     /// Stores the segments that are new, as far as there is room.
@@ -92,15 +92,15 @@ impl Copy {
             if !self.has(segment.place) && self.bytes + segment.samples.len() <= COPY_BYTES_MAX {
                 self.bytes += segment.samples.len();
                 self.unwritten.insert(segment.place);
-                self.pieces.insert(segment.place, segment);
+                self.segments.insert(segment.place, segment);
             }
         }
     }
 
     /// The last segment before the first gap in this incarnation. `before` is the last one of earlier incarnations.
-    fn gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
+    fn find_gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
         let lacks_earlier_end =
-            before.life < incarnation && before > self.covered && !self.pieces.contains_key(&before);
+            before.life < incarnation && before > self.covered && !self.segments.contains_key(&before);
         if lacks_earlier_end {
             return Some(self.covered);
         }
@@ -108,7 +108,7 @@ impl Copy {
         let known = [self.covered, self.contiguous].into_iter().filter(|position| position.life == incarnation);
         self.contiguous = known.max().unwrap_or(TailPosition { life: incarnation, number: 0 });
         for (position, _) in
-            self.pieces.range(self.contiguous.next()..).take_while(|(position, _)| position.life == incarnation)
+            self.segments.range(self.contiguous.next()..).take_while(|(position, _)| position.life == incarnation)
         {
             if *position != self.contiguous.next() {
                 return Some(self.contiguous);
@@ -119,24 +119,24 @@ impl Copy {
     }
 
     /// The segments from before `incarnation` that their gateway may have lost, given that it has recovered the segment
-    /// `remembered`. Each is returned once per start, and stays stored until a block covers its position.
-    fn forgotten(&mut self, incarnation: Hlc, remembered: TailPosition) -> Vec<Arc<Segment>> {
-        let settled = self.settled;
-        if settled >= incarnation {
+    /// `last_recovered`. Each is returned once per start, and stays stored until a block covers its position.
+    fn take_possibly_lost(&mut self, incarnation: Hlc, last_recovered: TailPosition) -> Vec<Arc<Segment>> {
+        let reported_before = self.reported_before;
+        if reported_before >= incarnation {
             return Vec::new();
         }
-        self.settled = incarnation;
+        self.reported_before = incarnation;
 
         // The first segment of each incarnation references the last one recovered from the previous incarnation.
-        let ends = std::iter::successors(Some(remembered), |end| {
-            let first = self.pieces.get(&TailPosition { life: end.life, number: 1 })?;
+        let ends = std::iter::successors(Some(last_recovered), |end| {
+            let first = self.segments.get(&TailPosition { life: end.life, number: 1 })?;
             first.previous().filter(|previous| previous.life < end.life)
         });
         let ends: Vec<TailPosition> = ends.collect();
 
         // A damaged disk may lose segments that an earlier start had recovered.
-        let first = settled.min(remembered.life);
-        let earlier = self.pieces().filter(|segment| (first..incarnation).contains(&segment.place.life));
+        let first = reported_before.min(last_recovered.life);
+        let earlier = self.segments().filter(|segment| (first..incarnation).contains(&segment.place.life));
         let lost =
             earlier.filter(|segment| !ends.iter().any(|end| end.life == segment.place.life && segment.place <= *end));
         lost.cloned().collect()
@@ -151,7 +151,7 @@ impl History {
 
     /// The segments after this one of a chain's tail.
     pub fn pieces_after(&self, chain: &Voter, after: TailPosition) -> Vec<Arc<Segment>> {
-        let copy = self.copies.get(chain).into_iter().flat_map(Copy::pieces);
+        let copy = self.copies.get(chain).into_iter().flat_map(TailCopy::segments);
         let own = (*chain == self.me).then_some(&self.tail).into_iter().flatten();
         own.chain(copy).filter(|segment| segment.place > after).cloned().collect()
     }
@@ -182,7 +182,7 @@ impl History {
         let mut segments = self.pieces_after(chain, after);
         let Some(copy) = self.copies.get(chain) else { return segments };
         let contiguous = segments.iter().take_while(|segment| {
-            let begins_incarnation = segment.place.number == 1 && copy.is_whole;
+            let begins_incarnation = segment.place.number == 1 && copy.is_complete;
             let is_next = after.next() == segment.place;
             after = segment.place;
             is_next || begins_incarnation
@@ -202,7 +202,8 @@ impl History {
     /// False if segments of that gateway are missing here, or may be since this gateway has just started or
     /// reconnected.
     pub(super) fn has_whole_copies(&self, node: &NodeId) -> bool {
-        !self.reconnected.contains(node) && self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_whole)
+        !self.reconnected.contains(node)
+            && self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_complete)
     }
 
     /// Stores segments that a gateway sends of its own tail, asks for missing ones, and confirms them if it wants that.
@@ -216,32 +217,32 @@ impl History {
         };
 
         let covered = self.covered_by_blocks(&chain);
-        if self.copies.get(&chain).is_some_and(|copy| copy.is_recovered) {
+        if self.copies.get(&chain).is_some_and(|copy| copy.is_from_disk) {
             self.on_covered(cx, &chain, covered);
         }
 
-        let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
-        let forgotten = copy.forgotten(last.life, before);
+        let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
+        let possibly_lost = copy.take_possibly_lost(last.life, before);
         let mut positions: Vec<TailPosition> = pieces.iter().map(|segment| segment.place).collect();
         copy.extend(pieces);
         positions.retain(|position| copy.has(*position));
 
-        let gap = copy.gap(last.life, before);
-        copy.is_whole = gap.is_none();
-        copy.is_recovered = false;
+        let gap = copy.find_gap(last.life, before);
+        copy.is_complete = gap.is_none();
+        copy.is_from_disk = false;
         self.reconnected.remove(from);
-        let is_whole = copy.is_whole;
-        if is_whole {
+        let is_complete = copy.is_complete;
+        if is_complete {
             self.synced.insert(from.clone(), cx.now.wall);
         } else {
             self.synced.remove(from);
         }
 
         // Ask for what follows the first gap.
-        if copy.ask_due <= cx.now.mono
+        if copy.request_due <= cx.now.mono
             && let Some(after) = gap
         {
-            copy.ask_due = cx.now.mono + REQUEST_RETRY;
+            copy.request_due = cx.now.mono + REQUEST_RETRY;
             let fetch = HistoryFetch { chain: chain.clone(), part: Part::After(after) };
             self.facts.push(Fact::Send { to: from.clone(), message: HistoryMessage::HistoryFetch(fetch) });
         }
@@ -249,10 +250,10 @@ impl History {
         if !copy.unwritten.is_empty() {
             self.schedule_store(cx);
         }
-        if is_whole && positions.last() == Some(&last) {
+        if is_complete && positions.last() == Some(&last) {
             self.advance_watermark(cx, &chain, last, is_last);
         }
-        self.returns.add(cx.now.mono, &chain, &forgotten);
+        self.returns.add(cx.now.mono, &chain, &possibly_lost);
 
         if positions.is_empty() {
             return;
@@ -269,22 +270,22 @@ impl History {
     /// Adds segments that have not come from their own gateway, so nothing tells whether others are missing.
     pub(super) fn extend_copy(&mut self, chain: &Voter, segments: Vec<Arc<Segment>>) {
         let covered = self.covered_by_blocks(chain);
-        let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
-        copy.is_whole &= segments.iter().all(|segment| segment.place.life == copy.contiguous.life);
+        let copy = self.copies.entry(chain.clone()).or_insert_with(|| TailCopy { covered, ..TailCopy::default() });
+        copy.is_complete &= segments.iter().all(|segment| segment.place.life == copy.contiguous.life);
         copy.extend(segments);
     }
 
     /// Blocks of another gateway's chain cover its tail up to this segment.
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &Voter, covers: TailPosition) {
         let Some(copy) = self.copies.get_mut(chain) else { return };
-        let (positions, doubtful) = copy.drop_covered(covers);
-        let unwritten = doubtful.iter().filter(|segment| copy.unwritten.remove(&segment.place)).cloned().collect();
+        let (positions, possibly_lost) = copy.drop_covered(covers);
+        let unwritten = possibly_lost.iter().filter(|segment| copy.unwritten.remove(&segment.place)).cloned().collect();
 
         if covers > self.covered_by_blocks(chain) {
             self.forget_watermark(cx.now.mono, &chain.node);
         }
         self.store_returning(cx, chain, unwritten);
-        self.returns.add(cx.now.mono, chain, &doubtful);
+        self.returns.add(cx.now.mono, chain, &possibly_lost);
         self.release(cx, chain, positions);
     }
 
@@ -315,18 +316,19 @@ impl History {
             if !is_former {
                 continue;
             }
-            let Some((last, _)) = copy.pieces.last_key_value() else { continue };
+            let Some((last, _)) = copy.segments.last_key_value() else { continue };
             let mut ask = |part| {
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
                 self.facts.push(Fact::Send { to: chain.node.clone(), message });
             };
-            if last.life >= copy.settled && copy.ask_due <= now {
-                copy.ask_due = now + self.params.keep_interval;
+            if last.life >= copy.reported_before && copy.request_due <= now {
+                copy.request_due = now + self.params.keep_interval;
                 ask(Part::after_restart(*last));
             }
-            if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|number| *number > copy.compared)
+            if let Some(number) =
+                self.fetching.newest_with(chain, 1 + COPIES).filter(|number| *number > copy.compared_block)
             {
-                copy.compared = number;
+                copy.compared_block = number;
                 ask(Part::header(number));
             }
         }
@@ -334,12 +336,12 @@ impl History {
 
     /// Adopts the copies of lost stores and long-gone gateways: this node must store what their blocks lack. Right
     /// after a start it is not yet known which are gone.
-    pub(super) fn review_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
+    pub(super) fn adopt_lost_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
         let is_starting = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
         let lost = self.copies.iter().filter(|(chain, copy)| {
             // Until it is adopted, the tail of a gateway's former store would override the corrections of its present one.
             let is_present = self.steady.has(&chain.node) || self.is_guest(&chain.node);
-            let is_sure = !copy.is_recovered || !is_starting || is_present;
+            let is_sure = !copy.is_from_disk || !is_starting || is_present;
             self.has_begun && is_lost(chain) && is_sure
         });
 
@@ -348,7 +350,7 @@ impl History {
             let Some(mut copy) = self.copies.remove(&chain) else { continue };
             self.store_returning(cx, &chain, copy.take_unwritten());
             self.on_copy_adopted(cx.now.mono, &chain);
-            let segments: Vec<_> = copy.pieces.into_values().collect();
+            let segments: Vec<_> = copy.segments.into_values().collect();
             self.returns.add(cx.now.mono, &chain, &segments);
             self.release(cx, &chain, segments.iter().map(|segment| segment.place).collect());
         }

@@ -42,7 +42,7 @@ use crate::system::{Chain, Chains};
 use crate::time::{Mono, Wall};
 use crate::vec_map::{VecMap, VecSet};
 
-use copies::Copy;
+use copies::TailCopy;
 use fetch::Fetching;
 use keepers::{COPIES, Ring};
 use returns::Returns;
@@ -135,7 +135,7 @@ pub struct History {
     /// The heads of all chains that are durable here.
     heads: BTreeMap<Voter, Head>,
     /// Tails of other gateways.
-    copies: VecMap<Voter, Copy>,
+    copies: VecMap<Voter, TailCopy>,
     /// When each gateway has last sent its tail, if nothing of it was missing here then.
     synced: BTreeMap<NodeId, Wall>,
     watermarks: Watermarks,
@@ -186,7 +186,7 @@ impl History {
         inventory.insert_up_to((me.store, covered));
         let mut copies = VecMap::new();
         for (chain, segments) in found.copies.into_iter().filter(|(chain, _)| chain != me) {
-            copies.insert(chain, Copy::recovered(segments));
+            copies.insert(chain, TailCopy::from_disk(segments));
         }
 
         let mut history = Self {
@@ -443,7 +443,7 @@ impl History {
     /// Everything that is in no block yet: segments of all tails, and the newest samples of our own.
     pub fn recent(&self) -> (Vec<Arc<Segment>>, &Series) {
         let copies =
-            self.copies.values().flat_map(Copy::pieces).chain(self.returns.pieces().map(|(_, segment)| segment));
+            self.copies.values().flat_map(TailCopy::segments).chain(self.returns.pieces().map(|(_, segment)| segment));
         (self.tail.iter().chain(copies).cloned().collect(), &self.fresh)
     }
 
@@ -540,7 +540,7 @@ impl History {
 
         self.guests.retain(|_, until| cx.now.mono < *until);
         let guests: VecSet<Voter> = self.guests.keys().cloned().collect();
-        self.review_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
+        self.adopt_lost_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
         self.catch_up(cx.now.mono);
         self.query_former_origins(cx.now.mono);
         self.fetch_next(cx);

@@ -33,33 +33,33 @@ const STORED_AT_ONCE_MAX: usize = 32;
 const REFRESHED_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-pub(super) struct Listing {
+pub(super) struct EpisodeLog {
     /// The records by their ids. The record of a start has its own id in `start`.
-    log: BTreeMap<u64, Episode>,
+    records: BTreeMap<u64, Episode>,
     /// The highest id given out so far.
-    last: u64,
+    last_id: u64,
     /// Ended episodes without room in the log.
-    waiting: Vec<Episode>,
+    unlogged: Vec<Episode>,
     /// The episodes that this gateway's branch has delivered.
     pub delivered: BTreeSet<(u64, NodeId)>,
     /// The entry as it was last published.
     published: EpisodeList,
     published_at: Mono,
     /// Whether the disk has to get the entry at the next tick, and not only with the next readings.
-    is_urgent: bool,
+    must_store: bool,
 }
 
-impl Listing {
+impl EpisodeLog {
     /// Restores what was listed before this start.
     pub(super) fn recall(&mut self, earlier: EpisodeList, finder: &mut Finder) {
         self.published = earlier.clone();
-        self.log.extend(earlier.episodes.into_iter().chain(earlier.starts));
-        self.last = self.log.keys().copied().chain(earlier.last).fold(self.last, u64::max);
+        self.records.extend(earlier.episodes.into_iter().chain(earlier.starts));
+        self.last_id = self.records.keys().copied().chain(earlier.last).fold(self.last_id, u64::max);
 
         for episode in earlier.open {
-            let mut known = self.log.values().chain(&self.waiting);
+            let mut known = self.records.values().chain(&self.unlogged);
             if !known.any(|known| known.since == episode.since && known.is_like(&episode)) {
-                self.waiting.push(episode);
+                self.unlogged.push(episode);
             }
         }
 
@@ -75,35 +75,36 @@ impl Listing {
     /// Drops the records that are done, and adds new ones.
     pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, finder: &mut Finder) {
         let adopted = inputs.committed.backfilled.get(inputs.me()).copied().unwrap_or_default();
-        self.log.retain(|id, _| *id > adopted);
+        self.records.retain(|id, _| *id > adopted);
 
         for episode in finder.ended.drain(..) {
-            if self.waiting.len() < UNMERGED_MAX {
-                self.waiting.push(episode);
+            if self.unlogged.len() < UNMERGED_MAX {
+                self.unlogged.push(episode);
             } else {
-                episode.merge_into(&mut self.waiting);
+                episode.merge_into(&mut self.unlogged);
             }
         }
-        if inputs.leadership == Leadership::None && !self.log.is_empty() {
+        if inputs.leadership == Leadership::None && !self.records.is_empty() {
             self.drop_delivered(inputs, finder);
         }
 
-        // Move the waiting episodes into the log, as far as they fit with the longest possible id.
-        let mut room = Room(LOG_BYTES_MAX.saturating_sub(Value::of(&Vec::from_iter(&self.log)).as_str().len()));
+        // Move the unlogged episodes into the log, as far as they fit with the longest possible id.
+        let mut budget =
+            ByteBudget(LOG_BYTES_MAX.saturating_sub(Value::of(&Vec::from_iter(&self.records)).as_str().len()));
         let mut next_id = || {
-            self.last = now.wall.as_millis().max(self.last.max(adopted).saturating_add(1));
-            self.last
+            self.last_id = now.wall.as_millis().max(self.last_id.max(adopted).saturating_add(1));
+            self.last_id
         };
-        let fitting = self.waiting.iter().take_while(|episode| room.take(&(u64::MAX, episode))).count();
-        self.log.extend(self.waiting.drain(..fitting).map(|episode| (next_id(), episode)));
+        let fitting = self.unlogged.iter().take_while(|episode| budget.take(&(u64::MAX, episode))).count();
+        self.records.extend(self.unlogged.drain(..fitting).map(|episode| (next_id(), episode)));
 
         // An episode that was reported as past fires once it has a current reading.
         for episode in finder.live.series.open.values_mut() {
             let has_fired = !episode.is_pending && episode.start.is_none() && episode.is_valid_after(now.wall);
-            if has_fired && room.take(&(u64::MAX, &*episode)) {
+            if has_fired && budget.take(&(u64::MAX, &*episode)) {
                 let id = next_id();
                 episode.start = Some(id);
-                self.log.insert(id, Episode { valid: None, previous: None, ..episode.clone() });
+                self.records.insert(id, Episode { valid: None, previous: None, ..episode.clone() });
             }
         }
     }
@@ -114,21 +115,21 @@ impl Listing {
         let mut done: BTreeSet<u64> = sent.filter(|(_, node)| node == inputs.me()).map(|(id, _)| id).collect();
         done.retain(|id| finder.live.series.open.values().all(|episode| episode.start != Some(*id)));
 
-        self.log.retain(|id, episode| !done.contains(&episode.start.unwrap_or(*id)));
-        self.waiting.retain(|episode| episode.start.is_none_or(|id| !done.contains(&id)));
+        self.records.retain(|id, episode| !done.contains(&episode.start.unwrap_or(*id)));
+        self.unlogged.retain(|episode| episode.start.is_none_or(|id| !done.contains(&id)));
     }
 
     /// Publishes the change that readings have caused, so that it reaches the disk with them.
     pub(super) fn on_checked(&mut self, now: Mono, finder: &mut Finder, facts: &mut Vec<Fact>) {
-        let count = self.log.len() + self.waiting.len() + finder.live.series.open.len() + finder.ended.len();
+        let count = self.records.len() + self.unlogged.len() + finder.live.series.open.len() + finder.ended.len();
         if std::mem::take(&mut finder.live.series.has_changed) && count <= STORED_AT_ONCE_MAX {
-            self.publish(now, self.entry(finder), facts);
+            self.publish(now, self.to_list(finder), facts);
         }
     }
 
     /// Publishes the entry if it is due.
     pub(super) fn refresh(&mut self, now: Mono, inputs: &Inputs<'_>, finder: &Finder, facts: &mut Vec<Fact>) {
-        let entry = self.entry(finder);
+        let entry = self.to_list(finder);
         let is_due = match inputs.entry(inputs.me(), system::MISSED) {
             None => entry != EpisodeList::default(),
             Some(_) if entry.outline() != self.published.outline() || entry.interrupts(&self.published) => true,
@@ -138,7 +139,7 @@ impl Listing {
             self.publish(now, entry, facts);
         }
 
-        if std::mem::take(&mut self.is_urgent) {
+        if std::mem::take(&mut self.must_store) {
             facts.push(Fact::Store);
         }
     }
@@ -147,7 +148,7 @@ impl Listing {
         let before = &self.published;
         // A new episode is urgent too: a checkpoint may store its readings, and nobody checks them after a crash.
         let has_more = entry.open.len() > before.open.len() || entry.ongoing.len() > before.ongoing.len();
-        self.is_urgent |= entry.last != before.last || has_more || entry.interrupts(before);
+        self.must_store |= entry.last != before.last || has_more || entry.interrupts(before);
 
         facts.push(Fact::Publish { channel: system::MISSED, value: Value::of(&entry) });
         self.published = entry;
@@ -155,39 +156,40 @@ impl Listing {
     }
 
     /// What fits into the entry: first the log, then the ended episodes outside it, then the ongoing ones.
-    fn entry(&self, finder: &Finder) -> EpisodeList {
-        let mut room = Room(ENDED_BYTES_MAX);
+    fn to_list(&self, finder: &Finder) -> EpisodeList {
+        let mut budget = ByteBudget(ENDED_BYTES_MAX);
         // A log that was restored from two entries may be too long for one.
-        let log = self.log.iter().take_while(|record| room.take(record)).map(|(id, episode)| (*id, episode.clone()));
+        let log =
+            self.records.iter().take_while(|record| budget.take(record)).map(|(id, episode)| (*id, episode.clone()));
         let (starts, episodes) = log.partition(|(id, episode)| episode.start == Some(*id));
 
-        let mut unlisted = self.waiting.iter().chain(finder.unlisted()).peekable();
-        let open = std::iter::from_fn(|| unlisted.next_if(|episode| room.take(episode)));
+        let mut unlisted = self.unlogged.iter().chain(finder.unlisted()).peekable();
+        let open = std::iter::from_fn(|| unlisted.next_if(|episode| budget.take(episode)));
         let mut open: Vec<Episode> = open.cloned().collect();
 
         // The rest of the entry is available from here on. Ended episodes that did not fit are only counted.
-        room.0 += VALUE_BYTES_MAX - ENDED_BYTES_MAX - FRAME_BYTES;
-        open.extend(room.fill(overflows(unlisted.filter(|episode| episode.start.is_none())).values()));
+        budget.0 += VALUE_BYTES_MAX - ENDED_BYTES_MAX - FRAME_BYTES;
+        open.extend(budget.fill(overflow_summaries(unlisted.filter(|episode| episode.start.is_none())).values()));
 
         let live = &finder.live.series.open;
-        let ongoing = room.fill(live.values());
+        let ongoing = budget.fill(live.values());
         let upload = &finder.uploads.downtime.report;
         EpisodeList {
             episodes,
             starts,
-            last: (self.last > 0).then_some(self.last),
+            last: (self.last_id > 0).then_some(self.last_id),
             open,
             is_cut: ongoing.len() < live.len(),
             ongoing,
-            sent: room.fill(self.delivered.iter().rev()).into_iter().collect(),
-            upload: UploadReport { lapsed: room.fill(upload.lapsed.iter()), ..*upload },
-            late: room.fill(finder.uploads.series.open.values()),
+            sent: budget.fill(self.delivered.iter().rev()).into_iter().collect(),
+            upload: UploadReport { lapsed: budget.fill(upload.lapsed.iter()), ..*upload },
+            late: budget.fill(finder.uploads.series.open.values()),
         }
     }
 }
 
 /// One overflow episode for each rule, with the number of its episodes.
-fn overflows<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeMap<&'a str, Episode> {
+fn overflow_summaries<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeMap<&'a str, Episode> {
     let mut summaries = BTreeMap::new();
     for episode in episodes {
         let summary = summaries.entry(episode.rule.as_str()).or_insert_with(|| Episode {
@@ -204,9 +206,9 @@ fn overflows<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeMap<&'a st
 }
 
 /// The bytes that are left for items of JSON arrays.
-pub(crate) struct Room(pub usize);
+pub(crate) struct ByteBudget(pub usize);
 
-impl Room {
+impl ByteBudget {
     /// Takes the room for an item. After one that does not fit, none does.
     pub(crate) fn take(&mut self, item: &impl Serialize) -> bool {
         let left = self.0.checked_sub(Value::of(item).as_str().len() + 1);
