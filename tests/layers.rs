@@ -25,7 +25,7 @@ const CORE: Layers = &[
     &["released"],
 ];
 
-/// The folders that group the core's modules. Their names are not part of paths.
+/// The folders that group the core's modules.
 const CORE_FOLDERS: [&str; 4] = ["data", "interface", "protocol", "services"];
 
 /// The core's first layer of state machines. Modules on lower layers are data types, and may import from their own
@@ -95,6 +95,16 @@ fn imports_of_the_core_point_down_only() {
     assert_layers("core", CORE, |own, other| {
         (is_data(own) && layer(CORE, own) == layer(CORE, other)) || CORE_EXCEPTIONS.contains(&(own, other))
     });
+}
+
+#[test]
+fn the_core_imports_its_modules_by_their_real_paths() {
+    let grouped: Vec<&str> = CORE.iter().flat_map(|layer| layer.iter().copied()).collect();
+    for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core")) {
+        let mut flattened = named(&code(&path), "crate::");
+        flattened.retain(|name| grouped.contains(&name.as_str()) && !["node", "released"].contains(&name.as_str()));
+        assert!(flattened.is_empty(), "{}: {flattened:?}", path.display());
+    }
 }
 
 #[test]
@@ -196,7 +206,12 @@ fn imports(folder: &str) -> Imports {
         if ["lib", "mod"].contains(&names[0]) || names.iter().any(|name| name.ends_with("tests")) {
             continue;
         }
-        imports.entry(names[0].to_owned()).or_default().extend(named(&code(&path), &prefix));
+        let text = code(&path);
+        let imported = imports.entry(names[0].to_owned()).or_default();
+        imported.extend(named(&text, &prefix));
+        if folder == "core" {
+            imported.extend(CORE_FOLDERS.iter().flat_map(|group| named(&text, &format!("crate::{group}::"))));
+        }
     }
     let modules: BTreeSet<String> = imports.keys().cloned().collect();
     for (own, others) in &mut imports {

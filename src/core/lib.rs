@@ -10,8 +10,8 @@
 //! 6. [Hierarchy](hierarchy) runs the same agreement among regions: `protocol/hierarchy`. The top-level leader's proposals
 //!    are in `node/reporting.rs`.
 //!
-//! Each folder is a layer, and imports only those declared before it. Their modules are used without the layer's name, as in
-//! `crate::ledger`.
+//! Each folder is a layer, and imports only those declared before it. Other crates use their modules without the layer's name,
+//! as in `sensorctl_core::ledger`.
 
 mod data;
 mod interface;
@@ -25,7 +25,6 @@ pub use sensorctl_series as series;
 pub use sensorctl_values::vec_map;
 pub use sensorctl_values::{id, lookup, pattern, reading, rng, spelling, time};
 
-pub(crate) use data::shared;
 pub use data::{alarm, base64_bytes, fusion, hlc, ledger, replica, roster, state, system, voters};
 #[doc(hidden)]
 pub use data::{lateness, signature};
@@ -35,7 +34,6 @@ pub use interface::{cx, effect, event, hard_state, keeping, message, notice, par
 #[doc(hidden)]
 pub use protocol::probes;
 pub use protocol::{access, archive, consensus, gossip, hierarchy, history, liveness, queries, session};
-pub(crate) use protocol::{alerting, borders, metering, region, replication, restart_leases, shared_tree, topology};
 
 #[doc(hidden)]
 pub use services::{coverage, delivery};

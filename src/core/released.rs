@@ -2,35 +2,35 @@
 
 use std::time::Duration;
 
-use crate::alarm::evaluation::Findings;
-use crate::alarm::notification::{Notification, Receipt};
-use crate::alarm::rule::Checked;
-use crate::alarm::state::Alarms;
-use crate::consensus::{Encoder, Group, Names};
-use crate::cx::Cx;
+use crate::data::alarm::evaluation::Findings;
+use crate::data::alarm::notification::{Notification, Receipt};
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::Alarms;
+use crate::data::replica::{Replica, Share};
+use crate::data::state::entry::{Entry, Key};
 use crate::id::NodeId;
+use crate::interface::cx::Cx;
+use crate::interface::view::Liveness;
+use crate::interface::writes::Writes;
 use crate::node::Node;
-use crate::replica::{Replica, Share};
-use crate::state::entry::{Entry, Key};
+use crate::protocol::consensus::{Encoder, Group, Names};
 use crate::time::Wall;
-use crate::view::Liveness;
-use crate::writes::Writes;
 
 pub use crate::*;
 
 pub mod alarm {
-    pub use crate::alarm::*;
+    pub use crate::data::alarm::*;
     pub mod about {
-        pub use crate::alarm::about::{Observation as Sight, *};
+        pub use crate::data::alarm::about::{Observation as Sight, *};
     }
     pub mod judge {
-        pub use crate::alarm::state::{Delivery as Told, RESOLVED_RETENTION as KEPT, *};
+        pub use crate::data::alarm::state::{Delivery as Told, RESOLVED_RETENTION as KEPT, *};
     }
     pub mod look {
-        pub use crate::alarm::evaluation::{evaluate as look, *};
+        pub use crate::data::alarm::evaluation::{evaluate as look, *};
     }
     pub mod post {
-        pub use crate::alarm::notification::{
+        pub use crate::data::alarm::notification::{
             AlarmConfig as Said, DELEGATED_MAX as ABROAD_MAX, Delegations as Letters, Notification as Letter,
             Receipt as Mark, Receipts as Marks, *,
         };
@@ -38,32 +38,32 @@ pub mod alarm {
 }
 
 pub mod consensus {
-    pub use crate::consensus::{Documents as Holdings, Encoder as Pen, Token as Word, *};
+    pub use crate::protocol::consensus::{Documents as Holdings, Encoder as Pen, Token as Word, *};
 }
 
 pub mod fusion {
-    pub use crate::fusion::*;
+    pub use crate::data::fusion::*;
     pub mod diagnosis {
-        pub use crate::fusion::diagnosis::{Observation as Heard, *};
+        pub use crate::data::fusion::diagnosis::{Observation as Heard, *};
     }
     pub mod robust {
-        pub use crate::fusion::estimate::first::{GATE, Location, location};
-        pub use crate::fusion::robust::*;
+        pub use crate::data::fusion::estimate::first::{GATE, Location, location};
+        pub use crate::data::fusion::robust::*;
     }
 }
 
 pub mod keeping {
-    pub use crate::keeping::{
+    pub use crate::interface::keeping::{
         MemoryHistory as Past, RecoveredHistory as Found, Segment as Piece, TailPosition as Place, *,
     };
 }
 
 pub mod message {
-    pub use crate::base64_bytes;
-    pub use crate::message::{gossip as exchange, *};
+    pub use crate::data::base64_bytes;
+    pub use crate::interface::message::{gossip as exchange, *};
     pub mod agreement {
-        pub use crate::message::agreement::*;
-        pub use crate::message::content::{CheckpointBody, CheckpointFetch, Content};
+        pub use crate::interface::message::agreement::*;
+        pub use crate::interface::message::content::{CheckpointBody, CheckpointFetch, Content};
     }
 }
 
@@ -80,25 +80,25 @@ pub mod reading {
 }
 
 pub mod roster {
-    pub use crate::roster::{Assignment as Place, *};
+    pub use crate::data::roster::{Assignment as Place, *};
 }
 
 pub mod series;
 
 pub mod state {
+    pub use crate::data::state::*;
     pub use crate::released::system;
-    pub use crate::state::*;
     pub mod store {
-        pub use crate::replica::{Replica as Store, *};
+        pub use crate::data::replica::{Replica as Store, *};
     }
 }
 
 pub mod system {
-    pub use crate::system::{ChainProgress as Passed, OutputProgress as Serving, SystemValue as Meaning, *};
+    pub use crate::data::system::{ChainProgress as Passed, OutputProgress as Serving, SystemValue as Meaning, *};
 }
 
 pub mod view {
-    pub use crate::view::{Activity as Seen, *};
+    pub use crate::interface::view::{Activity as Seen, *};
 }
 
 impl Alarms {

@@ -6,10 +6,10 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use crate::base64_bytes;
-use crate::hlc::Hlc;
+use crate::data::base64_bytes;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::{KeyRef, Scope, Value};
 use crate::id::{Channel, Hash};
-use crate::state::entry::{KeyRef, Scope, Value};
 
 /// Channels of batches begin with this.
 pub const SIGNED: &str = "@signed/";

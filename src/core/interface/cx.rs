@@ -1,15 +1,15 @@
 //! The context of a call. Every part of the node gets it as its first argument: time, random numbers, the state of
 //! writes, and the list of effects.
 
-use crate::effect::Effect;
-use crate::event::{RefusedCommand, Reply};
-use crate::hard_state::Record;
 use crate::id::{LinkId, PersistSeq, RequestId};
-use crate::message::Message;
-use crate::notice::Notice;
+use crate::interface::effect::Effect;
+use crate::interface::event::{RefusedCommand, Reply};
+use crate::interface::hard_state::Record;
+use crate::interface::message::Message;
+use crate::interface::notice::Notice;
+use crate::interface::writes::Writes;
 use crate::rng::Rng;
 use crate::time::{Now, Wall};
-use crate::writes::Writes;
 
 /// The context of one call.
 pub struct Cx<'a> {

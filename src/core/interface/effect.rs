@@ -1,18 +1,18 @@
 //! Everything that a node asks its driver to do. Effects are carried out in order.
 
-use crate::alarm::notification::Notification;
-use crate::event::Reply;
-use crate::hard_state::Record;
+use crate::data::alarm::notification::Notification;
+use crate::data::roster::Change;
+use crate::data::state::entry::{Entry, Key};
+use crate::data::system::Addr;
 use crate::id::{Hash, LinkId, PersistSeq, RequestId, Voter};
-use crate::keeping::Keep;
-use crate::message::content::Content;
-use crate::message::{Message, QueryMessage};
-use crate::notice::Notice;
-use crate::roster::Change;
-use crate::state::entry::{Entry, Key};
-use crate::system::Addr;
+use crate::interface::event::Reply;
+use crate::interface::hard_state::Record;
+use crate::interface::keeping::Keep;
+use crate::interface::message::content::Content;
+use crate::interface::message::{Message, QueryMessage};
+use crate::interface::notice::Notice;
+use crate::interface::work::Work;
 use crate::time::Wall;
-use crate::work::Work;
 
 /// Something that the driver is to do.
 ///

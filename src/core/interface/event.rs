@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::notification::Notification;
-use crate::hlc::Hlc;
+use crate::data::alarm::notification::Notification;
+use crate::data::hlc::Hlc;
+use crate::data::ledger::rules::RuleSet;
+use crate::data::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
+use crate::data::state::entry::Key;
+use crate::data::system::{Addr, OutputProgress, Problem};
 use crate::id::{Channel, Hash, LinkId, NodeId, PersistSeq, RegionId, RequestId, Voter};
-use crate::keeping::Block;
-use crate::ledger::rules::RuleSet;
-use crate::message::content::Content;
-use crate::message::probe::Arrival;
-use crate::message::{Message, QueryMessage};
+use crate::interface::keeping::Block;
+use crate::interface::message::content::Content;
+use crate::interface::message::probe::Arrival;
+use crate::interface::message::{Message, QueryMessage};
+use crate::interface::work::Done;
 use crate::reading::Reading;
-use crate::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
 use crate::series::{Sample, Sealed};
-use crate::state::entry::Key;
-use crate::system::{Addr, OutputProgress, Problem};
-use crate::work::Done;
 
 /// Something that happened.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub enum Event {
     Wake,
     /// The node's scheduling lag under CPU load. Zero once that is over.
     Behind { by: Duration },
-    /// A connection is established. `dialed` is the address of a [`crate::effect::Effect::Dial`]. `key` is the SHA-256
+    /// A connection is established. `dialed` is the address of a [`crate::interface::effect::Effect::Dial`]. `key` is the SHA-256
     /// of the peer's authenticated key; a plain connection has none.
     LinkUp { link: LinkId, dialed: Option<Addr>, key: Option<Hash> },
     /// A connection is gone.
@@ -39,19 +39,19 @@ pub enum Event {
     Received { link: LinkId, message: Box<Message> },
     /// All writes up to and including this one are durable.
     Persisted { seq: PersistSeq },
-    /// What a [`crate::effect::Effect::Load`] asked for; `None` if it is not held.
+    /// What a [`crate::interface::effect::Effect::Load`] asked for; `None` if it is not held.
     Loaded { content: Content, hash: Hash, bytes: Option<Vec<u8>> },
-    /// A [`crate::effect::Effect::Keep`] is durable, or has failed with this reason.
+    /// A [`crate::interface::effect::Effect::Keep`] is durable, or has failed with this reason.
     Kept { seq: u64, outcome: Result<(), String> },
-    /// What a [`crate::effect::Effect::ReadBlock`] asked for; `None` if it is not held.
+    /// What a [`crate::interface::effect::Effect::ReadBlock`] asked for; `None` if it is not held.
     BlockRead { chain: Voter, number: u64, block: Option<Arc<Block>> },
     /// The payload of a block that was durable is damaged. This was the block.
     BlockDamaged { chain: Voter, number: u64, id: Hash },
-    /// What a [`crate::effect::Effect::SumUp`] asked for; `None` if nothing is due.
+    /// What a [`crate::interface::effect::Effect::SumUp`] asked for; `None` if nothing is due.
     SummedUp { sums: Option<Sealed> },
-    /// What a [`crate::effect::Effect::Compute`] asked for.
+    /// What a [`crate::interface::effect::Effect::Compute`] asked for.
     Computed { done: Box<Done> },
-    /// What a [`crate::effect::Effect::Tell`] asked for is done, or was given up, and why.
+    /// What a [`crate::interface::effect::Effect::Tell`] asked for is done, or was given up, and why.
     Told { letter: Box<Notification>, outcome: Result<(), String> },
     /// Readings of the local sensors.
     Sensed { readings: Vec<(Channel, Reading)> },
@@ -64,7 +64,7 @@ pub enum Event {
     Serving { channel: Channel, serving: OutputProgress },
     /// A command of a local client.
     Asked { request: RequestId, command: Command },
-    /// The driver asks another gateway, or answers a query that [`crate::effect::Effect::Query`] has brought.
+    /// The driver asks another gateway, or answers a query that [`crate::interface::effect::Effect::Query`] has brought.
     Query { message: Box<QueryMessage> },
     /// The node is to leave: it tells the others, gives up leadership, and stops.
     Leave,
@@ -161,7 +161,7 @@ pub enum Reply {
     /// Written, with the stamps in the order of the readings.
     Put { stamps: Vec<Hlc> },
     /// The newest committed checkpoint, if there is one.
-    Latest { latest: Option<crate::hard_state::Position> },
+    Latest { latest: Option<crate::interface::hard_state::Position> },
     /// The gateway is let in, and this is what it needs to know.
     Admitted(Box<Welcome>),
     /// The nodes that a probe is known to have reached, by name. Times count from when it was written.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::ledger::body::Body;
+use crate::data::ledger::document::Document;
+use crate::data::roster::{Line, Roster};
+use crate::data::state::entry::KeyedEntry;
+use crate::data::system::Addr;
 use crate::id::{Channel, ClusterId, GroupId, Hash, Index, NodeId, StoreId, Term, Voter};
-use crate::keeping::RecoveredHistory;
-use crate::ledger::body::Body;
-use crate::ledger::document::Document;
-use crate::roster::{Line, Roster};
-use crate::state::entry::KeyedEntry;
-use crate::system::Addr;
+use crate::interface::keeping::RecoveredHistory;
 use crate::time::Wall;
 
 /// The newest on-disk layout. An older store migrates to it once an upgrade is finished.

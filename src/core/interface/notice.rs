@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::hard_state::Position;
+use crate::data::state::entry::{EntryRefusal, Key};
+use crate::data::system::Addr;
 use crate::id::{ClusterId, GroupId, Hash, LinkId, NodeId, StoreId, Term, Voter};
-use crate::message::agreement::Refusal;
-use crate::state::entry::{EntryRefusal, Key};
-use crate::system::Addr;
+use crate::interface::hard_state::Position;
+use crate::interface::message::agreement::Refusal;
 
 /// Something for the log.
 #[derive(Clone, Debug, PartialEq)]

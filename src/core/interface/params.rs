@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::rule::Rule;
-use crate::fusion::params::Rules;
+use crate::data::alarm::rule::Rule;
+use crate::data::fusion::params::Rules;
+use crate::data::ledger::document::PROTOCOL_VERSION;
+use crate::data::state::entry::Scope;
+use crate::data::system::Addr;
 use crate::id::{Hash, NodeId, RegionId};
-use crate::ledger::document::PROTOCOL_VERSION;
-use crate::state::entry::Scope;
-use crate::system::Addr;
 
 /// Up to this many nodes on one machine keep the usual timeouts.
 pub const CROWD: usize = 100;

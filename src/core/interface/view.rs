@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::hard_state::{Fork, Position};
+use crate::data::ledger::document::Counts;
+use crate::data::state::entry::{Entry, Key, Value};
+use crate::data::system::{Addr, UplinkReport};
 use crate::id::{ClusterId, GroupId, Hash, NodeId, RegionId, StoreId, Term, Voter};
-use crate::ledger::document::Counts;
-use crate::message::Message;
-use crate::notice::Notice;
-use crate::state::entry::{Entry, Key, Value};
-use crate::system::{Addr, UplinkReport};
+use crate::interface::hard_state::{Fork, Position};
+use crate::interface::message::Message;
+use crate::interface::notice::Notice;
 use crate::time::{Mono, Wall};
 
 /// A node's view of its cluster.

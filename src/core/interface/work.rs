@@ -6,21 +6,21 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::alarm::evaluation::{ARCHIVE_AGE, Findings, Scene, add_expired, evaluate_with_units, excursions};
-use crate::alarm::queued;
-use crate::alarm::rule::Checked;
-use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
-use crate::fusion::params::Rules;
-use crate::hlc::Hlc;
+use crate::data::alarm::evaluation::{ARCHIVE_AGE, Findings, Scene, add_expired, evaluate_with_units, excursions};
+use crate::data::alarm::queued;
+use crate::data::alarm::rule::Checked;
+use crate::data::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
+use crate::data::fusion::params::Rules;
+use crate::data::hlc::Hlc;
+use crate::data::ledger::body::{Body, BodyError, text_len};
+use crate::data::ledger::difference;
+use crate::data::ledger::document::Counts;
+use crate::data::state::entry::{Entry, Key};
 use crate::id::{Channel, Hash, Index, NodeId, RegionId};
-use crate::keeping::Segment;
-use crate::ledger::body::{Body, BodyError, text_len};
-use crate::ledger::difference;
-use crate::ledger::document::Counts;
+use crate::interface::keeping::Segment;
 use crate::reading::Reading;
 use crate::series;
 use crate::series::Sealed;
-use crate::state::entry::{Entry, Key};
 use crate::time::Wall;
 use crate::vec_map::VecSet;
 
@@ -263,7 +263,7 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::entry::{Scope, Value};
+    use crate::data::state::entry::{Scope, Value};
 
     fn readings(entries: usize, rules: Option<Rules>) -> Work {
         let name = |n: usize| Key::new(NodeId::new(&format!("n{n}")).unwrap(), Channel::new("t").unwrap());

@@ -17,7 +17,7 @@ pub struct Writes {
 }
 
 impl Writes {
-    /// Numbers a write that is asked for now (see [`Cx::write`](crate::cx::Cx::write)).
+    /// Numbers a write that is asked for now (see [`Cx::write`](crate::interface::cx::Cx::write)).
     pub fn ask(&mut self, now: Mono) -> PersistSeq {
         self.last = self.last.next();
         self.unanswered.push_back((self.last, now));

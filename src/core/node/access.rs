@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::access;
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::event::RefusedCommand;
+use crate::data::signature::Signer;
 use crate::id::{LinkId, NodeId, RegionId, RequestId};
-use crate::message::session::Hello;
-use crate::message::{AccessMessage, GossipMessage};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::event::RefusedCommand;
+use crate::interface::message::session::Hello;
+use crate::interface::message::{AccessMessage, GossipMessage};
 use crate::node::Node;
 use crate::node::admission;
 use crate::node::admission::RosterChange;
-use crate::signature::Signer;
+use crate::protocol::access;
 
 impl Node {
     /// Rejects a peer whose claimed identity is false.

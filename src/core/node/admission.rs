@@ -1,16 +1,16 @@
 //! Turns requests to admit gateways, to grant or revoke tokens and to close the cluster into lines of the roster.
 //!
-//! Changes nothing itself: [`crate::access`] stores the lines and spreads them.
+//! Changes nothing itself: [`crate::protocol::access`] stores the lines and spreads them.
 
-use crate::access::USES_MAX;
-use crate::event::{RefusedCommand, Reply};
-use crate::id::{Hash, NodeId, RegionId};
-use crate::roster::{
+use crate::data::roster::{
     Assignment, Change, Closed, Grant, Line, Naming, Newcomer, Roster, Setting, TOKEN_NAME_MAX, Welcome,
 };
-use crate::system::NodeInfo;
+use crate::data::system::NodeInfo;
+use crate::id::{Hash, NodeId, RegionId};
+use crate::interface::event::{RefusedCommand, Reply};
+use crate::protocol::access::USES_MAX;
+use crate::protocol::topology::Topology;
 use crate::time::Wall;
-use crate::topology::Topology;
 
 /// A requested change of the roster that has passed the checks.
 pub(super) struct RosterChange {

@@ -1,23 +1,23 @@
 //! Passes messages and facts between the region's group, the archive and the links.
 
-use crate::archive;
-use crate::archive::Archive;
-use crate::consensus;
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::{RefusedCommand, Reply};
-use crate::hard_state::Position;
-use crate::hierarchy::news::Outbox;
+use crate::data::ledger::document::Document;
+use crate::data::system::CheckpointRef;
 use crate::id::{GroupId, Hash, LinkId, NodeId};
-use crate::ledger::document::Document;
-use crate::message::content::Content;
-use crate::message::{AgreementMessage, ContentMessage};
+use crate::interface::cx::Cx;
+use crate::interface::event::{RefusedCommand, Reply};
+use crate::interface::hard_state::Position;
+use crate::interface::message::content::Content;
+use crate::interface::message::{AgreementMessage, ContentMessage};
+use crate::interface::notice::Notice;
+use crate::interface::work::Done;
 use crate::node::{Node, alarms};
-use crate::notice::Notice;
-use crate::region::TopLevel;
-use crate::system::CheckpointRef;
-use crate::topology::topology;
-use crate::work::Done;
+use crate::protocol::archive;
+use crate::protocol::archive::Archive;
+use crate::protocol::consensus;
+use crate::protocol::consensus::Group;
+use crate::protocol::hierarchy::news::Outbox;
+use crate::protocol::region::TopLevel;
+use crate::protocol::topology::topology;
 
 impl Node {
     fn top_level(&self) -> TopLevel {

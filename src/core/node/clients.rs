@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::archive::Archive;
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::event::{RefusedCommand, Reply};
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::ledger::document::Document;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
-use crate::ledger::document::Document;
-use crate::message::gossip::Confirm;
-use crate::replication::{Replication, Retracted, Stamped};
-use crate::session::Sessions;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::event::{RefusedCommand, Reply};
+use crate::interface::message::gossip::Confirm;
+use crate::interface::work::Work;
+use crate::protocol::archive::Archive;
+use crate::protocol::consensus::Group;
+use crate::protocol::replication::{Replication, Retracted, Stamped};
+use crate::protocol::session::Sessions;
 use crate::time::Mono;
 use crate::vec_map::{VecMap, VecSet};
-use crate::work::Work;
 
 /// All peers are asked again to confirm an entry after this time. A peer that got it by repair, or refused it at first
 /// as one from the future, confirms only when it is asked.

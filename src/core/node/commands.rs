@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::{Ack, Command, RefusedCommand, Reply};
-use crate::history::History;
+use crate::data::roster::NotAdmitted;
 use crate::id::{Channel, Index, NodeId, RegionId, RequestId, Voter};
+use crate::interface::cx::Cx;
+use crate::interface::event::{Ack, Command, RefusedCommand, Reply};
 use crate::lookup::Lookup;
 use crate::node::Node;
 use crate::node::admission;
@@ -15,9 +14,10 @@ use crate::node::clients::{RegionChange, put};
 use crate::node::compat;
 use crate::node::forgetting;
 use crate::node::upgrade;
+use crate::protocol::consensus::Group;
+use crate::protocol::history::History;
+use crate::protocol::topology::Topology;
 use crate::reading::Reading;
-use crate::roster::NotAdmitted;
-use crate::topology::Topology;
 
 type Readings = Vec<(Channel, Reading)>;
 

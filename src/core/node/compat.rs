@@ -5,15 +5,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::fusion::params::Rules;
-use crate::hierarchy::Hierarchy;
+use crate::data::fusion::params::Rules;
+use crate::data::ledger::document::Document;
+use crate::data::system::{Feature, NodeInfo};
 use crate::id::{NodeId, RegionId, Voter};
-use crate::ledger::document::Document;
-use crate::region::Region;
-use crate::replication::Replication;
-use crate::system::{Feature, NodeInfo};
-use crate::topology::Topology;
+use crate::interface::cx::Cx;
+use crate::protocol::hierarchy::Hierarchy;
+use crate::protocol::region::Region;
+use crate::protocol::replication::Replication;
+use crate::protocol::topology::Topology;
 
 /// Marks a new region as outdated if one of its voters runs a version without uplinks. An outdated region keeps the
 /// cluster from being quiet (H12).

@@ -1,12 +1,12 @@
-//! Publishes and stores the delivery progress of output targets. [`crate::delivery`] makes the decisions.
+//! Publishes and stores the delivery progress of output targets. [`crate::services::delivery`] makes the decisions.
 
-use crate::cx::Cx;
+use crate::data::state::entry::{KeyedEntry, Value};
+use crate::data::system;
+use crate::data::system::{OutputProgress, SenderState};
 use crate::id::Channel;
+use crate::interface::cx::Cx;
 use crate::node::Node;
-use crate::replication::Replication;
-use crate::state::entry::{KeyedEntry, Value};
-use crate::system;
-use crate::system::{OutputProgress, SenderState};
+use crate::protocol::replication::Replication;
 use crate::vec_map::VecMap;
 
 /// The progress of this node's output targets.

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::RefusedCommand;
-use crate::hlc::{Hlc, Stamp};
+use crate::data::hlc::{Hlc, Stamp};
+use crate::data::ledger::document::Document;
+use crate::data::state::entry::Scope;
+use crate::data::system::RegionVoters;
 use crate::id::{RegionId, RequestId, Voter};
-use crate::ledger::document::Document;
+use crate::interface::cx::Cx;
+use crate::interface::event::RefusedCommand;
 use crate::node::Node;
 use crate::node::clients::RegionChange;
 use crate::node::commands::refuse_or_redirect_top;
 use crate::node::compat;
-use crate::state::entry::Scope;
-use crate::system::RegionVoters;
+use crate::protocol::consensus::Group;
+use crate::protocol::topology::Topology;
 use crate::time::Wall;
-use crate::topology::Topology;
 
 /// After this long without a checkpoint, a region may be recovered although its known voters run.
 const STALLED_AFTER: Duration = Duration::from_secs(60);

@@ -2,13 +2,13 @@
 //!
 //! Each function returns the disk write for which the reply waits.
 
-use crate::cx::Cx;
-use crate::event::RefusedCommand;
+use crate::data::state::entry::Key;
 use crate::id::{NodeId, PersistSeq};
-use crate::region::Region;
-use crate::replication::Replication;
-use crate::state::entry::Key;
-use crate::view::Liveness;
+use crate::interface::cx::Cx;
+use crate::interface::event::RefusedCommand;
+use crate::interface::view::Liveness;
+use crate::protocol::region::Region;
+use crate::protocol::replication::Replication;
 
 /// Drops the entries of a dead node on all nodes.
 pub(super) fn forget_node(

@@ -3,24 +3,24 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::{Ack, RefusedCommand, Reply};
-use crate::fusion::params::Rules;
-use crate::history::{Fact, History, REPLACED_AFTER, Safety};
+use crate::data::fusion::params::Rules;
+use crate::data::state::entry::{Key, Value};
+use crate::data::system;
 use crate::id::{Channel, LinkId, NodeId, RequestId};
-use crate::keeping::TailPosition;
+use crate::interface::cx::Cx;
+use crate::interface::event::{Ack, RefusedCommand, Reply};
+use crate::interface::keeping::TailPosition;
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::Medium;
+use crate::interface::view::Liveness;
 use crate::lookup::Lookup;
-use crate::message::HistoryMessage;
-use crate::message::history::Medium;
 use crate::node::Node;
 use crate::node::uplink;
+use crate::protocol::consensus::Group;
+use crate::protocol::history::{Fact, History, REPLACED_AFTER, Safety};
+use crate::protocol::topology::Topology;
 use crate::reading::Reading;
 use crate::series::Sample;
-use crate::state::entry::{Key, Value};
-use crate::system;
-use crate::topology::Topology;
-use crate::view::Liveness;
 
 /// Batches of at least this many readings are grouped by channel first, which saves a search for each.
 const GROUPED_MIN: usize = 4096;

@@ -2,14 +2,14 @@
 //!
 //! A site is a region that was added to a closed cluster. The first regions are the hub.
 
-use crate::cx::Cx;
 use crate::id::{LinkId, NodeId};
-use crate::message::AccessMessage;
-use crate::message::access::Roster;
+use crate::interface::cx::Cx;
+use crate::interface::message::AccessMessage;
+use crate::interface::message::access::Roster;
 use crate::node::Node;
-use crate::session::Peer;
+use crate::protocol::session::Peer;
+use crate::protocol::topology::Topology;
 use crate::time::Wall;
-use crate::topology::Topology;
 
 impl Node {
     /// Sends the time to all neighbours that follow it, if that is due.

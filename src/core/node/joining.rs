@@ -3,23 +3,23 @@
 //! First voters found the cluster together. Any other node joins the cluster of a peer. If its region or the top came
 //! later, it joins their groups by the documents that created them.
 
-use crate::alarm::carried;
-use crate::archive::Archive;
-use crate::consensus::{Documents, Group};
-use crate::cx::Cx;
-use crate::hard_state::{Accepted, HardState, Position, Record};
-use crate::hierarchy::Hierarchy;
+use crate::data::alarm::carried;
+use crate::data::ledger::document::{Document, TopOrigin};
+use crate::data::state::entry::Key;
+use crate::data::system;
 use crate::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq};
-use crate::ledger::document::{Document, TopOrigin};
-use crate::message::content::Content;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::{Accepted, HardState, Position, Record};
+use crate::interface::message::content::Content;
+use crate::interface::notice::Notice;
 use crate::node::Node;
 use crate::node::ledgers::Ledgers;
-use crate::notice::Notice;
-use crate::session;
-use crate::session::Standing;
-use crate::state::entry::Key;
-use crate::system;
-use crate::topology::{Topology, topology};
+use crate::protocol::archive::Archive;
+use crate::protocol::consensus::{Documents, Group};
+use crate::protocol::hierarchy::Hierarchy;
+use crate::protocol::session;
+use crate::protocol::session::Standing;
+use crate::protocol::topology::{Topology, topology};
 use crate::vec_map::VecMap;
 
 /// The cluster and the groups that this node is about to join.

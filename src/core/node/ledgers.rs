@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::archive::Archive;
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::hard_state::Position;
+use crate::data::ledger::document::Document;
 use crate::id::{GroupId, Index};
-use crate::ledger::document::Document;
-use crate::topology::Topology;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::Position;
+use crate::protocol::archive::Archive;
+use crate::protocol::consensus::Group;
+use crate::protocol::topology::Topology;
 use crate::vec_map::VecMap;
 
 /// This node's progress in each ledger.

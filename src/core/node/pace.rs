@@ -4,20 +4,20 @@
 
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::fusion::document::Summary;
-use crate::fusion::params::Rules;
-use crate::fusion::partial::Content;
+use crate::data::fusion::document::Summary;
+use crate::data::fusion::params::Rules;
+use crate::data::fusion::partial::Content;
+use crate::data::state::entry::{Key, Value};
+use crate::data::system;
+use crate::data::system::Waiting;
 use crate::id::RegionId;
-use crate::message::uplink::BATCH_INTERVAL;
+use crate::interface::cx::Cx;
+use crate::interface::message::uplink::BATCH_INTERVAL;
+use crate::interface::params::Params;
 use crate::node::compat;
-use crate::params::Params;
-use crate::region::{Region, TopLevel};
-use crate::replication::Replication;
-use crate::state::entry::{Key, Value};
-use crate::system;
-use crate::system::Waiting;
-use crate::topology::Topology;
+use crate::protocol::region::{Region, TopLevel};
+use crate::protocol::replication::Replication;
+use crate::protocol::topology::Topology;
 
 /// Brings the region's next checkpoint forward when somebody needs it.
 #[derive(Debug)]

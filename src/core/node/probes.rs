@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::event::RefusedCommand;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::{Key, Value};
+use crate::data::system;
+use crate::data::system::{Feature, Probe};
 use crate::id::{LinkId, NodeId, RequestId};
-use crate::message::ProbeMessage;
+use crate::interface::cx::Cx;
+use crate::interface::event::RefusedCommand;
+use crate::interface::message::ProbeMessage;
 use crate::node::Node;
-use crate::probes::{Probes, TIMEOUT_MAX};
-use crate::replication::Replication;
-use crate::session::Sessions;
-use crate::state::entry::{Key, Value};
-use crate::system;
-use crate::system::{Feature, Probe};
-use crate::topology::Topology;
+use crate::protocol::probes::{Probes, TIMEOUT_MAX};
+use crate::protocol::replication::Replication;
+use crate::protocol::session::Sessions;
+use crate::protocol::topology::Topology;
 
 impl Node {
     pub(super) fn on_probe_request(

@@ -2,16 +2,16 @@
 //!
 //! A query carries its route, so the gateways on the way remember nothing of it.
 
-use crate::cx::Cx;
-use crate::effect::Effect;
+use crate::data::roster::Role;
+use crate::data::system::Feature;
 use crate::id::{LinkId, NodeId};
-use crate::message::QueryMessage;
-use crate::message::query::{Outcome, Query, QueryAnswer};
-use crate::notice::Notice;
-use crate::queries::{HOPS_MAX, Queries, is_within_limits};
-use crate::roster::Role;
-use crate::system::Feature;
-use crate::topology::Topology;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::message::QueryMessage;
+use crate::interface::message::query::{Outcome, Query, QueryAnswer};
+use crate::interface::notice::Notice;
+use crate::protocol::queries::{HOPS_MAX, Queries, is_within_limits};
+use crate::protocol::topology::Topology;
 
 /// Routes a query or an answer: one of this node's driver, or one of a peer that has passed the checks.
 #[inline(never)]

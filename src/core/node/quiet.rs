@@ -4,21 +4,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::archive::Archive;
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::hard_state::Position;
+use crate::data::state::entry::Value;
+use crate::data::system;
+use crate::data::system::{Feature, LeaderClaim, Outline, TopClaim};
 use crate::id::NodeId;
-use crate::message::agreement::CheckpointPropose;
-use crate::message::relay::Carried;
-use crate::message::{AgreementMessage, Message, RelayMessage};
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::Position;
+use crate::interface::message::agreement::CheckpointPropose;
+use crate::interface::message::relay::Carried;
+use crate::interface::message::{AgreementMessage, Message, RelayMessage};
+use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::compat;
-use crate::state::entry::Value;
-use crate::system;
-use crate::system::{Feature, LeaderClaim, Outline, TopClaim};
-use crate::topology::{Topology, topology};
-use crate::view::Liveness;
+use crate::protocol::archive::Archive;
+use crate::protocol::consensus::Group;
+use crate::protocol::topology::{Topology, topology};
 
 /// Above this many regions, leaders forward global documents to each other.
 const MANY_REGIONS: usize = 32;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cx::Cx;
 use crate::id::Channel;
+use crate::interface::cx::Cx;
 use crate::node::Node;
 use crate::reading::{NOTE_BYTES_MAX, Reading};
 use crate::time::{FAST_MAX, Wall};

@@ -4,21 +4,21 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::gossip::Gossip;
-use crate::hierarchy::news::{Inbox, Outbox};
-use crate::hierarchy::{Hierarchy, Lead};
+use crate::data::ledger::document::{Document, RegionCheckpoint};
 use crate::id::RegionId;
-use crate::ledger::document::{Document, RegionCheckpoint};
-use crate::message::NewsMessage;
-use crate::message::news::{RegionNews, RegionNewsAck};
-use crate::message::uplink::BATCH_INTERVAL;
+use crate::interface::cx::Cx;
+use crate::interface::message::NewsMessage;
+use crate::interface::message::news::{RegionNews, RegionNewsAck};
+use crate::interface::message::uplink::BATCH_INTERVAL;
+use crate::interface::params::Params;
+use crate::interface::view::Liveness;
 use crate::node::uplink;
-use crate::params::Params;
-use crate::session::Sessions;
+use crate::protocol::gossip::Gossip;
+use crate::protocol::hierarchy::news::{Inbox, Outbox};
+use crate::protocol::hierarchy::{Hierarchy, Lead};
+use crate::protocol::session::Sessions;
+use crate::protocol::topology::Topology;
 use crate::time::Mono;
-use crate::topology::Topology;
-use crate::view::Liveness;
 
 /// A global document marks a region's checkpoint as stale if the region has missed this many since.
 const STALE_AFTER: u32 = 3;

@@ -1,22 +1,22 @@
 //! Routes checkpoint reports from region leaders to the top-level leader, and proposes global documents (H4, H13).
 
-use crate::consensus::{Contents, Snapshot};
-use crate::cx::Cx;
-use crate::hierarchy;
-use crate::hlc::Stamp;
+use crate::data::hlc::Stamp;
+use crate::data::ledger::document::Document;
+use crate::data::state::entry::{Scope, Value};
+use crate::data::system;
+use crate::data::system::CheckpointRef;
 use crate::id::LinkId;
-use crate::ledger::document::Document;
-use crate::message::NewsMessage;
-use crate::message::news::RegionNews;
+use crate::interface::cx::Cx;
+use crate::interface::message::NewsMessage;
+use crate::interface::message::news::RegionNews;
 use crate::node::Node;
 use crate::node::pace;
 use crate::node::queries;
 use crate::node::region_reports::Timing;
 use crate::node::uplink;
-use crate::state::entry::{Scope, Value};
-use crate::system;
-use crate::system::CheckpointRef;
-use crate::topology::topology;
+use crate::protocol::consensus::{Contents, Snapshot};
+use crate::protocol::hierarchy;
+use crate::protocol::topology::topology;
 
 /// Hop limit for reports.
 const HOPS_MAX: usize = 16;

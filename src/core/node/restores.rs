@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use crate::cx::Cx;
 use crate::id::LinkId;
-use crate::message::session::Hello;
+use crate::interface::cx::Cx;
+use crate::interface::message::session::Hello;
 use crate::node::Node;
 use crate::time::Mono;
 

@@ -9,30 +9,30 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::alarm::rule::Checked;
-use crate::alarm::state::{Alarm, Alarms, State};
-use crate::alerting::{Alerting, ByteBudget};
-use crate::archive::Archive;
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::{RefusedCommand, Reply};
-use crate::fusion::params::Rules;
-use crate::hierarchy::Hierarchy;
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::{Alarm, Alarms, State};
+use crate::data::fusion::params::Rules;
+use crate::data::ledger::document::Document;
+use crate::data::ledger::rules::{RuleSet, RuleSetError};
+use crate::data::ledger::rules_body::Compiled;
+use crate::data::ledger::rules_report;
+use crate::data::ledger::rules_report::RulesReport;
+use crate::data::replica::{Replica, Share};
+use crate::data::state::entry::{Key, Scope, VALUE_BYTES_MAX, Value};
+use crate::data::system;
 use crate::id::{Index, NodeId, RegionId, RequestId};
-use crate::ledger::document::Document;
-use crate::ledger::rules::{RuleSet, RuleSetError};
-use crate::ledger::rules_body::Compiled;
-use crate::ledger::rules_report;
-use crate::ledger::rules_report::RulesReport;
+use crate::interface::cx::Cx;
+use crate::interface::event::{RefusedCommand, Reply};
+use crate::interface::params::Params;
 use crate::node::Node;
 use crate::node::compat;
-use crate::params::Params;
-use crate::region::{DocumentRules, Recorded, Region};
-use crate::replica::{Replica, Share};
-use crate::state::entry::{Key, Scope, VALUE_BYTES_MAX, Value};
-use crate::system;
+use crate::protocol::alerting::{Alerting, ByteBudget};
+use crate::protocol::archive::Archive;
+use crate::protocol::consensus::Group;
+use crate::protocol::hierarchy::Hierarchy;
+use crate::protocol::region::{DocumentRules, Recorded, Region};
+use crate::protocol::topology::{Topology, topology};
 use crate::time::Now;
-use crate::topology::{Topology, topology};
 
 /// The rules of this node.
 #[derive(Debug)]

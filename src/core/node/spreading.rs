@@ -2,27 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::gossip;
-use crate::hard_state::Record;
-use crate::history::History;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::{Entry, Key, KeyedEntry};
+use crate::data::system;
+use crate::data::system::{NodeInfo, SystemValue};
 use crate::id::{NodeId, Voter};
-use crate::liveness;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::hard_state::Record;
+use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::hub_time;
 use crate::node::probes;
 use crate::node::quiet;
 use crate::node::upgrade::finish_upgrade;
-use crate::replication::ClockReport;
-use crate::session::Peer;
-use crate::state::entry::{Entry, Key, KeyedEntry};
-use crate::system;
-use crate::system::{NodeInfo, SystemValue};
+use crate::protocol::gossip;
+use crate::protocol::history::History;
+use crate::protocol::liveness;
+use crate::protocol::replication::ClockReport;
+use crate::protocol::session::Peer;
+use crate::protocol::topology::topology;
 use crate::time::{Now, Wall};
-use crate::topology::topology;
-use crate::view::Liveness;
 
 impl Node {
     /// For large simulations: takes the `@node` entries of the other gateways without any message. The next event acts

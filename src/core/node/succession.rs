@@ -4,13 +4,13 @@
 //! Invariant: the evidence is this node's own, or the leader's goodbye, or an election. A closed connection and another
 //! gateway's suspicion count for nothing here.
 
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::{RefusedCommand, Reply};
+use crate::data::system::LeaderClaim;
 use crate::id::{NodeId, RegionId, RequestId, Voter};
+use crate::interface::cx::Cx;
+use crate::interface::event::{RefusedCommand, Reply};
 use crate::node::{LEAVE_DRAIN, Node};
-use crate::system::LeaderClaim;
-use crate::topology::Topology;
+use crate::protocol::consensus::Group;
+use crate::protocol::topology::Topology;
 
 impl Node {
     /// A gateway has announced its shutdown.

@@ -35,25 +35,25 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::*;
-use crate::event::{Ack, Command, RefusedCommand, Reply};
-use crate::hard_state::{HardState, Position, Record};
+use crate::data::ledger::body::Body;
+use crate::data::ledger::document::Document;
+use crate::data::roster::{Assignment, Closed, Grant, Line, Newcomer, NotAdmitted, Roster, Welcome};
+use crate::data::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use crate::data::system;
 use crate::id::{Channel, GroupId, Hash, Index, RegionId, RequestId, StoreId};
-use crate::keeping::MemoryHistory;
-use crate::ledger::body::Body;
-use crate::ledger::document::Document;
-use crate::message::agreement::{CheckpointPropose, Heartbeat};
-use crate::message::content::Content;
-use crate::message::gossip::SensorUpdate;
-use crate::message::session::Hello;
-use crate::message::{AgreementMessage, ContentMessage, GossipMessage};
+use crate::interface::event::{Ack, Command, RefusedCommand, Reply};
+use crate::interface::hard_state::{HardState, Position, Record};
+use crate::interface::keeping::MemoryHistory;
+use crate::interface::message::agreement::{CheckpointPropose, Heartbeat};
+use crate::interface::message::content::Content;
+use crate::interface::message::gossip::SensorUpdate;
+use crate::interface::message::session::Hello;
+use crate::interface::message::{AgreementMessage, ContentMessage, GossipMessage};
+use crate::interface::view::Liveness;
+use crate::interface::work::Work;
 use crate::node::tests::world::{SECONDS, Sealing, THREE, Tamper, World, key_of, name, params_of};
 use crate::reading::Reading;
-use crate::roster::{Assignment, Closed, Grant, Line, Newcomer, NotAdmitted, Roster, Welcome};
-use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
-use crate::system;
 use crate::time::Wall;
-use crate::view::Liveness;
-use crate::work::Work;
 
 #[test]
 fn three_fresh_nodes_found_a_cluster_and_commit_checkpoints() {
@@ -116,7 +116,7 @@ fn a_reading_reaches_everyone_and_every_kind_of_acknowledgement_comes() {
         assert!(matches!(world.reply(request), Some(Reply::Put { .. })), "{ack:?}: {:?}", world.reply(request));
         world.replies.clear();
     }
-    let key = crate::state::entry::Key::new(name("gw-2"), Channel::new("temp").unwrap());
+    let key = crate::data::state::entry::Key::new(name("gw-2"), Channel::new("temp").unwrap());
     assert!(world.nodes.values().all(|node| node.replica().get(&key).is_some()));
 }
 
@@ -224,7 +224,7 @@ fn entries_of_a_forgotten_node_are_dropped_and_republished_on_return() {
     world.tamper =
         Box::new(|from, to, message| (![from, to].iter().all(|at| ["gw-0", "gw-9"].contains(at))).then_some(message));
     world.start("gw-9", &THREE, 9);
-    let forget = Key::new(name("gw-1"), crate::system::forget_channel(&name("gw-0")));
+    let forget = Key::new(name("gw-1"), crate::data::system::forget_channel(&name("gw-0")));
     world.run_until(SECONDS(20), |w| w.nodes["gw-9"].replica().get(&forget).is_some());
     assert!(knows(&world, "gw-9"));
     assert_eq!(liveness(&world, "gw-9"), Some(Liveness::Alive));
@@ -334,7 +334,7 @@ fn an_entry_that_its_origin_lost_in_a_crash_comes_back_to_it() {
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
     let key = Key::new(name("gw-1"), Channel::new("@suspect/gw-3").unwrap());
     let stamp = Hlc::new(world.now.wall, 0);
-    let suspicion = crate::system::Suspicion { of: Hlc::new(world.now.wall, 0), refused: false };
+    let suspicion = crate::data::system::Suspicion { of: Hlc::new(world.now.wall, 0), refused: false };
     let lost = Entry { value: Value::of(&suspicion), stamp, scope: Scope::Global };
     for node in ["gw-2", "gw-3"] {
         let admitted = world
@@ -344,7 +344,7 @@ fn an_entry_that_its_origin_lost_in_a_crash_comes_back_to_it() {
             .replication
             .replica_mut()
             .admit(KeyedEntry::new(&key, &lost), world.now.wall);
-        assert!(matches!(admitted, crate::replica::Outcome::New { .. }), "{admitted:?}");
+        assert!(matches!(admitted, crate::data::replica::Outcome::New { .. }), "{admitted:?}");
     }
     world.run_until(SECONDS(20), |w| {
         let sums: Vec<_> = w.nodes.values().map(|node| node.replica().summary()).collect();

@@ -1,27 +1,27 @@
 //! Passes messages and facts between the top level and the other parts: what crosses regions, and what the leaders of
 //! regions publish.
 
-use crate::consensus;
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::{RefusedCommand, Reply};
-use crate::hard_state::Position;
-use crate::hierarchy;
-use crate::hierarchy::Hierarchy;
+use crate::data::ledger::document::Document;
+use crate::data::state::entry::Value;
+use crate::data::system;
+use crate::data::system::{CheckpointRef, Outline, SystemValue, TopClaim};
 use crate::id::{GroupId, Hash, Index, LinkId, NodeId, Voter};
-use crate::ledger::document::Document;
-use crate::message::relay::Carried;
-use crate::message::{AgreementMessage, RelayMessage};
+use crate::interface::cx::Cx;
+use crate::interface::event::{RefusedCommand, Reply};
+use crate::interface::hard_state::Position;
+use crate::interface::message::relay::Carried;
+use crate::interface::message::{AgreementMessage, RelayMessage};
+use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::node::agreement::deliver_to_group;
 use crate::node::compat;
 use crate::node::quiet;
-use crate::replication::Replication;
-use crate::state::entry::Value;
-use crate::system;
-use crate::system::{CheckpointRef, Outline, SystemValue, TopClaim};
-use crate::topology::topology;
-use crate::view::Liveness;
+use crate::protocol::consensus;
+use crate::protocol::consensus::Group;
+use crate::protocol::hierarchy;
+use crate::protocol::hierarchy::Hierarchy;
+use crate::protocol::replication::Replication;
+use crate::protocol::topology::topology;
 
 impl Node {
     /// A message of the top group came on a direct link from its sender.

@@ -1,14 +1,14 @@
 //! Finishing an upgrade. Until an operator finishes it, stores stay readable by the previous version.
 
-use crate::cx::Cx;
-use crate::event::RefusedCommand;
-use crate::hard_state::{LAYOUT, Record};
+use crate::data::state::entry::Value;
+use crate::data::system;
+use crate::data::system::Upgrade;
 use crate::id::PersistSeq;
+use crate::interface::cx::Cx;
+use crate::interface::event::RefusedCommand;
+use crate::interface::hard_state::{LAYOUT, Record};
 use crate::node::compat;
-use crate::replication::Replication;
-use crate::state::entry::Value;
-use crate::system;
-use crate::system::Upgrade;
+use crate::protocol::replication::Replication;
 
 /// Announces to all gateways that there will be no rollback. Refuses while any gateway has not been upgraded.
 ///

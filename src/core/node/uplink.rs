@@ -1,20 +1,20 @@
 //! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M7 of the protocol page).
 
-use crate::cx::Cx;
-use crate::gossip::Gossip;
-use crate::history::History;
+use crate::data::state::entry::{Scope, Value};
+use crate::data::system;
+use crate::data::system::{Chains, Feature, UplinkReport};
 use crate::id::{LinkId, NodeId, RegionId, Voter};
-use crate::message::session::ErrorCode;
-use crate::message::uplink::{UplinkBatch, UplinkDigest};
-use crate::message::{GossipMessage, Message, UplinkMessage};
+use crate::interface::cx::Cx;
+use crate::interface::message::session::ErrorCode;
+use crate::interface::message::uplink::{UplinkBatch, UplinkDigest};
+use crate::interface::message::{GossipMessage, Message, UplinkMessage};
+use crate::interface::notice::Notice;
 use crate::node::Node;
-use crate::notice::Notice;
-use crate::session::Sessions;
-use crate::state::entry::{Scope, Value};
-use crate::system;
-use crate::system::{Chains, Feature, UplinkReport};
+use crate::protocol::gossip::Gossip;
+use crate::protocol::history::History;
+use crate::protocol::session::Sessions;
+use crate::protocol::topology::topology;
 use crate::time::Mono;
-use crate::topology::topology;
 
 impl Node {
     /// Decides whether our region is metered now (M1).

@@ -2,20 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use crate::consensus::Group;
-use crate::hard_state::Position;
+use crate::data::ledger::document::Document;
+use crate::data::system::{Feature, NodeInfo};
+use crate::data::voters::Voters;
 use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
-use crate::ledger::document::Document;
-use crate::metering::Metering;
+use crate::interface::hard_state::Position;
+use crate::interface::view::{
+    CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View,
+};
 use crate::node::Node;
 use crate::node::quiet::Quiet;
 use crate::node::rules;
+use crate::protocol::consensus::Group;
+use crate::protocol::metering::Metering;
+use crate::protocol::topology::Topology;
 use crate::spelling::check_label;
-use crate::system::{Feature, NodeInfo};
 use crate::time::Now;
-use crate::topology::Topology;
-use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View};
-use crate::voters::Voters;
 
 impl Node {
     /// A plain copy of what this node knows, as of now.
@@ -59,7 +61,7 @@ impl Node {
             // A refusal also closes links, and is reported with its own reason.
             breaking: if self.sessions.refused().is_some() { Vec::new() } else { self.sessions.breaking(now.mono) },
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
-            history_refuses: self.history.as_ref().is_some_and(crate::history::History::refuses_writes),
+            history_refuses: self.history.as_ref().is_some_and(crate::protocol::history::History::refuses_writes),
             history_dropped: self.history.as_ref().map_or(0, |history| history.dropped(now.mono)),
             history: self.history.as_ref().and_then(|history| history.trouble().map(str::to_owned)),
         }

@@ -11,15 +11,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::event::{RefusedCommand, Reply};
-use crate::hard_state::Record;
+use crate::data::roster::{Change, Grant, Roster};
 use crate::id::{Hash, LinkId, NodeId, PersistSeq, RequestId};
-use crate::message::AccessMessage;
-use crate::message::access::Roster as RosterMessage;
-use crate::message::session::Hello;
-use crate::roster::{Change, Grant, Roster};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::event::{RefusedCommand, Reply};
+use crate::interface::hard_state::Record;
+use crate::interface::message::AccessMessage;
+use crate::interface::message::access::Roster as RosterMessage;
+use crate::interface::message::session::Hello;
 use crate::time::Mono;
 use crate::vec_map::{VecMap, VecSet};
 

@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::gossip::{Border, BorderMap};
+use crate::data::state::entry::{Key, Scope, Value};
+use crate::data::system::{self, BorderClaim, Feature};
 use crate::id::{NodeId, RegionId};
-use crate::replication::Replication;
-use crate::state::entry::{Key, Scope, Value};
-use crate::system::{self, BorderClaim, Feature};
-use crate::topology::Topology;
+use crate::interface::cx::Cx;
+use crate::protocol::gossip::{Border, BorderMap};
+use crate::protocol::replication::Replication;
+use crate::protocol::topology::Topology;
 use crate::vec_map::{VecMap, VecSet};
 
 /// More first regions than this get no border links, since their number grows with the square. Nor does a region that

@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::cx::Cx;
 use crate::id::LinkId;
-use crate::message::QueryMessage;
-use crate::message::query::{Ask, Outcome};
+use crate::interface::cx::Cx;
+use crate::interface::message::QueryMessage;
+use crate::interface::message::query::{Ask, Outcome};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 

@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::{RefusedCommand, Reply};
+use crate::data::state::entry::Value;
+use crate::data::system;
+use crate::data::system::Turn;
 use crate::id::{NodeId, RequestId};
-use crate::params::Params;
-use crate::region::Region;
-use crate::replication::Replication;
-use crate::state::entry::Value;
-use crate::system;
-use crate::system::Turn;
+use crate::interface::cx::Cx;
+use crate::interface::event::{RefusedCommand, Reply};
+use crate::interface::params::Params;
+use crate::protocol::consensus::Group;
+use crate::protocol::region::Region;
+use crate::protocol::replication::Replication;
 use crate::time::Mono;
 
 /// A lease expires after this time, even if its gateway has not returned. Also how long to wait for a missing voter.

@@ -6,17 +6,17 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::gossip::SharedTreeState;
+use crate::data::state::entry::Scope;
+use crate::data::system::{Feature, NodeInfo};
 use crate::id::NodeId;
-use crate::params::Params;
-use crate::region::Region;
-use crate::replication::Replication;
-use crate::state::entry::Scope;
-use crate::system::{Feature, NodeInfo};
+use crate::interface::cx::Cx;
+use crate::interface::params::Params;
+use crate::interface::view::Liveness;
+use crate::protocol::consensus::Group;
+use crate::protocol::gossip::SharedTreeState;
+use crate::protocol::region::Region;
+use crate::protocol::replication::Replication;
 use crate::time::Mono;
-use crate::view::Liveness;
 
 /// In a smaller region an origin has links to many of the others, and a shared tree would only add hops.
 const MEMBERS_MIN: usize = 20;

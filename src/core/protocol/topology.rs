@@ -3,24 +3,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::access::Access;
-use crate::alarm::state::Alarms;
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::event::RefusedCommand;
-use crate::hierarchy::{Claim, Hierarchy};
-use crate::hlc::Hlc;
+use crate::data::alarm::state::Alarms;
+use crate::data::hlc::Hlc;
+use crate::data::replica::Replica;
+use crate::data::roster::Setting;
+use crate::data::state::entry::Entry;
+use crate::data::system;
+use crate::data::system::UplinkReport;
 use crate::id::{LinkId, NodeId, RegionId, Voter};
-use crate::params::Params;
-use crate::region::Region;
-use crate::replica::Replica;
-use crate::replication::Replication;
-use crate::roster::Setting;
-use crate::session::Sessions;
-use crate::state::entry::Entry;
-use crate::system;
-use crate::system::UplinkReport;
-use crate::view::Liveness;
+use crate::interface::cx::Cx;
+use crate::interface::event::RefusedCommand;
+use crate::interface::params::Params;
+use crate::interface::view::Liveness;
+use crate::protocol::access::Access;
+use crate::protocol::consensus::Group;
+use crate::protocol::hierarchy::{Claim, Hierarchy};
+use crate::protocol::region::Region;
+use crate::protocol::replication::Replication;
+use crate::protocol::session::Sessions;
 
 /// Number of preferred regions: the first regions, which campaign first and to whose leaders all other leaders keep a
 /// link.
@@ -43,7 +43,7 @@ pub(crate) struct Topology<'a> {
 /// Like `Node::topology`, but borrows only these fields, so that a component can be borrowed mutably beside them.
 macro_rules! topology {
     ($node:expr) => {
-        $crate::topology::Topology {
+        $crate::protocol::topology::Topology {
             params: &$node.params,
             me: &$node.me,
             access: &$node.access,

@@ -5,9 +5,9 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use crate::data::state::entry::Key;
 use crate::id::{Channel, NodeId};
 use crate::spelling::written;
-use crate::state::entry::Key;
 
 /// The length to which a detail is cut.
 pub(crate) const DETAIL_CHARS_MAX: usize = 200;

@@ -3,11 +3,11 @@
 //! An alarm remembers the id of its episode. Times are compared only where two finders can see the same condition: for
 //! a device with several readers, for late readings, and for an alarm that the evaluator has raised itself.
 
-use crate::alarm::about::{About, Observation};
-use crate::alarm::episode::Episode;
-use crate::alarm::evaluation::is_still_beyond;
-use crate::alarm::rule::Checked;
-use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, fire, is_later, resolve};
+use crate::data::alarm::about::{About, Observation};
+use crate::data::alarm::episode::Episode;
+use crate::data::alarm::evaluation::is_still_beyond;
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, fire, is_later, resolve};
 use crate::time::Wall;
 
 /// An episode, and what the evaluator knows about it.

@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::alarm::about::{About, Detail, Observation};
-use crate::alarm::notification::Receipt;
-use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
+use crate::data::alarm::about::{About, Detail, Observation};
+use crate::data::alarm::notification::Receipt;
+use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
 
 /// A rule, its subject, and a receiver.
 type BacklogKey<'a> = (&'a String, &'a About, &'a String);

@@ -6,9 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::state::{Alarm, Alarms};
+use crate::data::alarm::state::{Alarm, Alarms};
+use crate::data::state::entry::Value;
 use crate::id::{Channel, ClusterId};
-use crate::state::entry::Value;
 use crate::time::Wall;
 
 /// Channel prefix of these entries.
@@ -71,7 +71,7 @@ impl Alarms {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::state::State;
+    use crate::data::alarm::state::State;
     use crate::id::Hash;
 
     #[test]

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, Detail, Observation};
-use crate::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate, of_groups_with, of_reading};
-use crate::alarm::queued;
-use crate::alarm::rule::{Checked, group_names};
-use crate::alarm::state::{Alarm, State, is_zero, next_state};
-use crate::fusion::groups::Groups;
-use crate::fusion::params::Rules;
+use crate::data::alarm::about::{About, Detail, Observation};
+use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate, of_groups_with, of_reading};
+use crate::data::alarm::queued;
+use crate::data::alarm::rule::{Checked, group_names};
+use crate::data::alarm::state::{Alarm, State, is_zero, next_state};
+use crate::data::fusion::groups::Groups;
+use crate::data::fusion::params::Rules;
+use crate::data::state::entry::Key;
 use crate::id::{NodeId, RegionId};
 use crate::reading::Reading;
-use crate::state::entry::Key;
 use crate::time::Wall;
 
 /// Another gateway gets its copy of a reading within this time.
@@ -513,10 +513,10 @@ impl Series {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::rule::Rule;
+    use crate::data::alarm::rule::Rule;
+    use crate::data::state::entry::Value;
     use crate::id::Channel;
     use crate::reading::Quality;
-    use crate::state::entry::Value;
 
     /// The start and end of each episode in readings a minute apart. `None` is a reading without a value.
     fn episodes(values: &[Option<f64>], restart_after: usize) -> Vec<(u64, u64)> {

@@ -4,22 +4,22 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, Observation};
-use crate::alarm::contradiction::Contradiction;
-use crate::alarm::problems::ProblemId;
-use crate::alarm::rule::{Checked, Condition, Names, Selector};
-use crate::alarm::{flapping, gap, limit_units, queued, readers};
-use crate::fusion::derived::Operation;
-use crate::fusion::estimate::{Contribution, Estimate, Status};
-use crate::fusion::groups::{GroupKey, Groups};
-use crate::fusion::kind::Kind;
-use crate::fusion::params::Rules;
-use crate::fusion::partial::Sensor;
-use crate::fusion::rejection::Rejection;
-use crate::fusion::units;
+use crate::data::alarm::about::{About, Cause, Observation};
+use crate::data::alarm::contradiction::Contradiction;
+use crate::data::alarm::problems::ProblemId;
+use crate::data::alarm::rule::{Checked, Condition, Names, Selector};
+use crate::data::alarm::{flapping, gap, limit_units, queued, readers};
+use crate::data::fusion::derived::Operation;
+use crate::data::fusion::estimate::{Contribution, Estimate, Status};
+use crate::data::fusion::groups::{GroupKey, Groups};
+use crate::data::fusion::kind::Kind;
+use crate::data::fusion::params::Rules;
+use crate::data::fusion::partial::Sensor;
+use crate::data::fusion::rejection::Rejection;
+use crate::data::fusion::units;
+use crate::data::state::entry::Key;
 use crate::id::{NodeId, RegionId};
 use crate::reading::{Quality, Reading};
-use crate::state::entry::Key;
 use crate::time::Wall;
 
 /// Readings that are older than this when they are written are archives, and notify nobody.
@@ -638,9 +638,9 @@ fn violation(observation: Observation, cause: Cause, since: Option<Wall>) -> Fin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::rule::{Rule, When};
-    use crate::fusion::derived::DerivedRule;
-    use crate::fusion::params::{FusionParams, GroupRule};
+    use crate::data::alarm::rule::{Rule, When};
+    use crate::data::fusion::derived::DerivedRule;
+    use crate::data::fusion::params::{FusionParams, GroupRule};
     use crate::id::Channel;
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);

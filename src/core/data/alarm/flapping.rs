@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, Detail, Observation};
-use crate::alarm::evaluation::Findings;
-use crate::alarm::rule::{Checked, Rule};
-use crate::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
+use crate::data::alarm::about::{About, Detail, Observation};
+use crate::data::alarm::evaluation::Findings;
+use crate::data::alarm::rule::{Checked, Rule};
+use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Ending, State, is_zero};
 use crate::time::Wall;
 
 /// Messages wait from this many ends within the window on.

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::alarm::about::DETAIL_CHARS_MAX;
-use crate::alarm::evaluation::Scene;
-use crate::alarm::rule::Checked;
+use crate::data::alarm::about::DETAIL_CHARS_MAX;
+use crate::data::alarm::evaluation::Scene;
+use crate::data::alarm::rule::Checked;
+use crate::data::state::entry::Key;
 use crate::reading::{Quality, Reading};
 use crate::spelling::written;
-use crate::state::entry::Key;
 
 /// The time that a device or a broker has to reconnect.
 const GRACE_MIN: Duration = Duration::from_secs(45);

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
+use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State};
 use crate::id::{NodeId, RegionId};
 use crate::time::Wall;
 

@@ -2,10 +2,10 @@
 //!
 //! Invariant: a limit keeps its unit when sensors with other units join, and when the limit is edited.
 
-use crate::alarm::about::Observation;
-use crate::alarm::evaluation::Findings;
-use crate::alarm::rule::Checked;
-use crate::fusion::units::{self, Conversion};
+use crate::data::alarm::about::Observation;
+use crate::data::alarm::evaluation::Findings;
+use crate::data::alarm::rule::Checked;
+use crate::data::fusion::units::{self, Conversion};
 
 /// Maximum number of dimensions for which one rule keeps a unit.
 const UNITS_MAX: usize = 16;

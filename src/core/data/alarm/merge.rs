@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, is_later, resolve};
+use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending, State, end, is_later, resolve};
 use crate::time::Wall;
 
 /// A table may begin its own alarm for a condition this long before it learns of the other side's.
@@ -222,7 +222,7 @@ impl Alarm {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::about::Observation;
+    use crate::data::alarm::about::Observation;
 
     fn at(second: u64) -> Wall {
         Wall::from_millis(second * 1000)

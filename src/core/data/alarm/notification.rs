@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::backlog;
-use crate::alarm::rule::{Checked, Rule};
-use crate::alarm::state::{Alarm, Alarms, Delivery, Ending};
+use crate::data::alarm::backlog;
+use crate::data::alarm::rule::{Checked, Rule};
+use crate::data::alarm::state::{Alarm, Alarms, Delivery, Ending};
+use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::id::{NodeId, RegionId};
-use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::time::Wall;
 use crate::vec_map::VecMap;
 
@@ -298,9 +298,9 @@ impl Alarms {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::about::{About, Observation};
-    use crate::alarm::incident::Incident;
-    use crate::alarm::state::State;
+    use crate::data::alarm::about::{About, Observation};
+    use crate::data::alarm::incident::Incident;
+    use crate::data::alarm::state::State;
 
     fn node(name: &str) -> NodeId {
         NodeId::new(name).unwrap()

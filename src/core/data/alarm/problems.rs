@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::gap;
-use crate::alarm::rule::Checked;
-use crate::alarm::state::{Alarm, State};
+use crate::data::alarm::gap;
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::{Alarm, State};
 use crate::time::Wall;
 
 /// Maximum number of problems that an alarm remembers.
@@ -104,8 +104,8 @@ impl Alarm {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alarm::rule::{Rule, When};
-    use crate::system::{Problem, text_hash};
+    use crate::data::alarm::rule::{Rule, When};
+    use crate::data::system::{Problem, text_hash};
 
     /// Whether a firing alarm is sent again when these sources fail. A released gateway reports no keys.
     fn is_sent(alarm: &mut Alarm, sources: &[&str], has_keys: bool) -> bool {

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use crate::alarm::evaluation::{Finding, Scene, Verdict};
+use crate::data::alarm::evaluation::{Finding, Scene, Verdict};
+use crate::data::state::entry::Key;
 use crate::reading::fault::Fault;
 use crate::reading::note::Note;
 use crate::reading::{Quality, Reading};
-use crate::state::entry::Key;
 use crate::time::Wall;
 
 /// A queued value counts after this time. Until then a newer one may follow, or the news that its device is offline.

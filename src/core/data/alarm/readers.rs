@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::alarm::about::About;
+use crate::data::alarm::about::About;
+use crate::data::state::entry::Key;
 use crate::reading::Reading;
-use crate::state::entry::Key;
 use crate::time::Wall;
 
 /// One sensor as an alarm sees it.

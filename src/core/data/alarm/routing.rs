@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alarm::notification::{AlarmConfig, ReceiverStates, SendFailure};
-use crate::alarm::rule::Rule;
-use crate::alarm::state::{Alarm, Alarms, Delivery};
+use crate::data::alarm::notification::{AlarmConfig, ReceiverStates, SendFailure};
+use crate::data::alarm::rule::Rule;
+use crate::data::alarm::state::{Alarm, Alarms, Delivery};
 use crate::id::NodeId;
 use crate::time::Wall;
 use crate::vec_map::{VecMap, VecSet};

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::About;
-use crate::fusion::groups::is_meant;
-use crate::fusion::params::Rules;
+use crate::data::alarm::about::About;
+use crate::data::fusion::groups::is_meant;
+use crate::data::fusion::params::Rules;
+use crate::data::state::entry::Key;
 use crate::id::RegionId;
 use crate::pattern::{Glob, Pattern};
 use crate::spelling::written;
-use crate::state::entry::Key;
 
 /// Maximum length of a rule name, receiver name or pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 100;

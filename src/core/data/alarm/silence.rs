@@ -4,8 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::rule::{NAME_BYTES_MAX, RuleError};
-use crate::alarm::state::{Alarm, Alarms};
+use crate::data::alarm::rule::{NAME_BYTES_MAX, RuleError};
+use crate::data::alarm::state::{Alarm, Alarms};
 use crate::id::RegionId;
 use crate::spelling::written;
 use crate::time::Wall;

@@ -22,13 +22,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, Cause, Observation};
-use crate::alarm::evaluation::{Finding, Verdict};
-use crate::alarm::flapping::{Flapping, Subject};
-use crate::alarm::notification::AlarmConfig;
-use crate::alarm::rule::{Checked, Severity};
+use crate::data::alarm::about::{About, Cause, Observation};
+use crate::data::alarm::evaluation::{Finding, Verdict};
+use crate::data::alarm::flapping::{Flapping, Subject};
+use crate::data::alarm::notification::AlarmConfig;
+use crate::data::alarm::rule::{Checked, Severity};
+use crate::data::state::entry::Value;
 use crate::id::{ClusterId, NodeId};
-use crate::state::entry::Value;
 use crate::time::Wall;
 
 #[doc(hidden)]

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::fusion::estimate::{Estimate, estimate};
-use crate::fusion::groups::{Groups, spans_regions};
-use crate::fusion::kind::Kind;
-use crate::fusion::params::{Edition, FusionParams, Rules};
-use crate::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
-use crate::fusion::places::{
+use crate::data::fusion::estimate::{Estimate, estimate};
+use crate::data::fusion::groups::{Groups, spans_regions};
+use crate::data::fusion::kind::Kind;
+use crate::data::fusion::params::{Edition, FusionParams, Rules};
+use crate::data::fusion::partial::{EXACT_MAX, Member, Partial, Sensor, Share, Terms};
+use crate::data::fusion::places::{
     GroupKey, GroupRef, MemberWithUnit, held, is_difference, measures, member, merges_unitless_failures, places,
 };
-use crate::fusion::units;
-use crate::fusion::units::Conversion;
+use crate::data::fusion::units;
+use crate::data::fusion::units::Conversion;
+use crate::data::state::entry::{Entry, KeyRef};
 use crate::id::{Index, NodeId, RegionId};
-use crate::state::entry::{Entry, KeyRef};
 use crate::time::Wall;
 
 /// Maximum number of estimates in a document.
@@ -420,13 +420,13 @@ fn check_equal(fused: &Fused, again: &Fused) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fusion::interval::Method;
-    use crate::fusion::params::GroupRule;
-    use crate::fusion::partial::Content;
-    use crate::hlc::Hlc;
+    use crate::data::fusion::interval::Method;
+    use crate::data::fusion::params::GroupRule;
+    use crate::data::fusion::partial::Content;
+    use crate::data::hlc::Hlc;
+    use crate::data::state::entry::{Key, Scope, Value};
     use crate::id::{Channel, NodeId};
     use crate::reading::{Quality, Reading};
-    use crate::state::entry::{Key, Scope, Value};
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 

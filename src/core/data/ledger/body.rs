@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::data::ledger::counts::Counts;
+use crate::data::ledger::difference::{DifferenceError, apply};
+use crate::data::state::entry::{Entry, KeyRef, KeyedEntry};
 use crate::id::Hash;
-use crate::ledger::counts::Counts;
-use crate::ledger::difference::{DifferenceError, apply};
-use crate::state::entry::{Entry, KeyRef, KeyedEntry};
 
 /// Longest unpacked body, in bytes.
 pub const BODY_BYTES_MAX: usize = 1 << 30;
@@ -150,10 +150,10 @@ fn unpack(packed: &[u8]) -> Result<Vec<u8>, BodyError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hlc::Hlc;
+    use crate::data::hlc::Hlc;
+    use crate::data::state::entry::{Key, Scope, Value};
     use crate::id::{Channel, NodeId};
     use crate::reading::Reading;
-    use crate::state::entry::{Key, Scope, Value};
     use crate::time::Wall;
 
     fn sample() -> Vec<(Key, Entry)> {

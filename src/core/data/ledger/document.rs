@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::state::Alarms;
-use crate::fusion::document::Fused;
-use crate::hlc::{Hlc, Stamp};
+use crate::data::alarm::state::Alarms;
+use crate::data::fusion::document::Fused;
+use crate::data::hlc::{Hlc, Stamp};
+use crate::data::ledger::rules::RuleSet;
+use crate::data::shared::Shared;
+use crate::data::voters::{Voters, VotersError};
 use crate::id::{GroupId, Hash, Index, NodeId, RegionId, StoreId, Voter};
-use crate::ledger::rules::RuleSet;
-use crate::shared::Shared;
 use crate::time::Wall;
-use crate::voters::{Voters, VotersError};
 
-pub use crate::ledger::counts::Counts;
+pub use crate::data::ledger::counts::Counts;
 
 /// The only protocol version there is so far; part of the genesis and of HELLO.
 pub const PROTOCOL_VERSION: u32 = 1;

@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::alarm::state::Alarms;
-use crate::hlc::Stamp;
+use crate::data::alarm::state::Alarms;
+use crate::data::hlc::Stamp;
+use crate::data::ledger::document::{Counts, Document, Header};
+use crate::data::voters::Voters;
 use crate::id::epoch::SPAN;
 use crate::id::{GroupId, Hash, Index, RegionId, Voter};
-use crate::ledger::document::{Counts, Document, Header};
-use crate::voters::Voters;
 
 /// Size of each epoch's range of alarm numbers. If a number were reused, receivers would mistake the new alarm for one
 /// that they already have.

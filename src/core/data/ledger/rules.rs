@@ -12,12 +12,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::alarm::rule::{Checked, Rule};
-use crate::alarm::silence::Silence;
-use crate::fusion::derived::DerivedRule;
-use crate::fusion::params::{GroupRule, RuleError, Rules, SensorRule};
+use crate::data::alarm::rule::{Checked, Rule};
+use crate::data::alarm::silence::Silence;
+use crate::data::fusion::derived::DerivedRule;
+use crate::data::fusion::params::{GroupRule, RuleError, Rules, SensorRule};
+use crate::data::ledger::body::Body;
 use crate::id::{NodeId, RegionId};
-use crate::ledger::body::Body;
 use crate::pattern::{OPTIONS, Pattern};
 use crate::time::Wall;
 
@@ -318,7 +318,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::fusion::params::FusionParams;
+    use crate::data::fusion::params::FusionParams;
     use crate::id::Channel;
 
     fn table(kind: &str, regions: &[&str], keys: Value) -> Table {

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 
-use crate::alarm::rule::Checked;
-use crate::fusion::document::Fused;
-use crate::fusion::params::Rules;
+use crate::data::alarm::rule::Checked;
+use crate::data::fusion::document::Fused;
+use crate::data::fusion::params::Rules;
+use crate::data::ledger::body::Body;
+use crate::data::ledger::document::Document;
+use crate::data::ledger::rules::{Change, Piece, RuleSet, RuleSetError, SENSOR, Table};
+use crate::data::shared::Shared;
 use crate::id::{GroupId, Hash, NodeId, RegionId};
-use crate::ledger::body::Body;
-use crate::ledger::document::Document;
-use crate::ledger::rules::{Change, Piece, RuleSet, RuleSetError, SENSOR, Table};
 use crate::pattern::Pattern;
-use crate::shared::Shared;
 
 /// The kind and the only key of a reference's table.
 const KIND: &str = "rules.by_hash";

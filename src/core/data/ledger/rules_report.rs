@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::incident::Incident;
-use crate::alarm::notification::ReceiverStates;
-use crate::alarm::rule::{NAME_BYTES_MAX, Rule};
-use crate::alarm::state::is_zero;
-use crate::fusion::params::{FusionParams, Rules};
+use crate::data::alarm::incident::Incident;
+use crate::data::alarm::notification::ReceiverStates;
+use crate::data::alarm::rule::{NAME_BYTES_MAX, Rule};
+use crate::data::alarm::state::is_zero;
+use crate::data::fusion::params::{FusionParams, Rules};
+use crate::data::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR};
 use crate::id::{Hash, NodeId, RegionId};
-use crate::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR};
 
 /// The channel of [`RulesReport`].
 pub const CHANNEL: &str = "@rules";

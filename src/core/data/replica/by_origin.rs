@@ -2,9 +2,9 @@
 
 use std::cell::Cell;
 
+use crate::data::replica::origin_entries::OriginEntries;
 use crate::id::NodeId;
 use crate::lookup::Lookup;
-use crate::replica::origin_entries::OriginEntries;
 
 /// The `OriginEntries` of each origin.
 #[derive(Debug, Default)]

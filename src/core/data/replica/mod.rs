@@ -13,17 +13,17 @@ use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::replica::by_origin::ByOrigin;
+use crate::data::replica::origin_entries::{Item, OriginEntries, Slot, bits_of};
+use crate::data::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
+use crate::data::state::sketch;
+use crate::data::state::sketch::{Sketch, Symbol};
+use crate::data::system;
+use crate::data::system::SystemChannel;
+use crate::data::system::{ForgetChannel, NodeInfo, SystemValue};
 use crate::id::{Channel, NodeId};
 use crate::lookup::Lookup;
-use crate::replica::by_origin::ByOrigin;
-use crate::replica::origin_entries::{Item, OriginEntries, Slot, bits_of};
-use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
-use crate::state::sketch;
-use crate::state::sketch::{Sketch, Symbol};
-use crate::system;
-use crate::system::SystemChannel;
-use crate::system::{ForgetChannel, NodeInfo, SystemValue};
 use crate::time::Wall;
 
 /// The result of merging an entry that a peer sent.
@@ -150,7 +150,7 @@ impl Replica {
     /// A gateway's value on a system channel.
     #[doc(hidden)]
     pub fn system<T: SystemChannel>(&self, node: &NodeId) -> Option<T> {
-        self.get(&Key::new(node.clone(), crate::system::channel(T::NAME)))?.value.read().ok()
+        self.get(&Key::new(node.clone(), crate::data::system::channel(T::NAME)))?.value.read().ok()
     }
 
     /// The values of all gateways on a system channel.

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::data::shared::Shared;
+use crate::data::state::entry::Entry;
+use crate::data::system::{self, NodeInfo};
 use crate::id::{Channel, Hash};
-use crate::shared::Shared;
-use crate::state::entry::Entry;
-use crate::system::{self, NodeInfo};
 
 /// Decoded `@node` values. In a process with a thousand gateways, each knows all others.
 static NODE_INFOS: Shared<NodeInfo> = Shared::new();
@@ -234,8 +234,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::hlc::Hlc;
-    use crate::state::entry::{Scope, Value};
+    use crate::data::hlc::Hlc;
+    use crate::data::state::entry::{Scope, Value};
 
     fn item(channel: u16, fingerprint: u64) -> Item {
         let channel = Channel::new(&format!("c{channel:04}")).unwrap();

@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::data::state::entry::Value;
 use crate::reading::Reading;
-use crate::state::entry::Value;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The clock of these tests.
@@ -286,7 +286,7 @@ fn a_newer_versions_channel_is_kept_and_what_is_no_reading_is_refused() {
     };
     let later = replica().admit(odd("@later/x", r#"{"a":1}"#), WALL);
     assert!(matches!(later, Outcome::New { meaning: SystemValue::Unknown, .. }), "{later:?}");
-    let long = format!("\"{}\"", "x".repeat(crate::state::entry::VALUE_BYTES_MAX - 1));
+    let long = format!("\"{}\"", "x".repeat(crate::data::state::entry::VALUE_BYTES_MAX - 1));
     for (channel, text) in [
         ("temp", r#"{"time":1}"#),
         ("temp", r#"{"value":1.0,"sigma":-1.0,"time":1}"#),

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::data::roster::{Grant, Line, Roster, RosterNote};
 use crate::id::{Hash, NodeId, RegionId};
-use crate::roster::{Grant, Line, Roster, RosterNote};
 use crate::time::Wall;
 
 /// A fleet-wide on/off setting.

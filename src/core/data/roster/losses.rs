@@ -6,8 +6,8 @@
 
 use std::ops::Range;
 
+use crate::data::roster::{Change, Line, Roster, RosterNote};
 use crate::id::{Hash, NodeId};
-use crate::roster::{Change, Line, Roster, RosterNote};
 use crate::series::Header;
 use crate::time::Wall;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::data::roster::{Line, Roster};
 use crate::id::{NodeId, RegionId};
-use crate::roster::{Line, Roster};
 use crate::time::Wall;
 
 /// The gateways that founded a cluster, by region.
@@ -154,8 +154,8 @@ impl<'a> Keys<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::data::roster::{Assignment, Grant};
     use crate::id::Hash;
-    use crate::roster::{Assignment, Grant};
 
     #[test]
     fn keys_reveal_moves_and_replacements_without_a_replica() {

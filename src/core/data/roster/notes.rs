@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
+use crate::data::roster::{Grant, Line, Role, Roster, TOKEN_NAME_MAX};
 use crate::id::Hash;
-use crate::roster::{Grant, Line, Role, Roster, TOKEN_NAME_MAX};
 use crate::time::Wall;
 
 const OWNER: &str = "admin owner ";

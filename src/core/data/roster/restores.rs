@@ -3,8 +3,8 @@
 //! A restore founds a cluster with a new id, so no ledger can fork. A [note](super::notes) about each id says when that
 //! was. The cluster with the latest note supersedes the others.
 
+use crate::data::roster::{Change, Line, Roster, RosterNote};
 use crate::id::{ClusterId, NodeId, RegionId};
-use crate::roster::{Change, Line, Roster, RosterNote};
 use crate::time::Wall;
 
 /// The founding of a cluster that continues another.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::hlc::{Hlc, Stamp};
+use crate::data::hlc::{Hlc, Stamp};
 use crate::id::{Channel, NodeId};
 use crate::reading::Reading;
 use crate::reading::json::write_part;

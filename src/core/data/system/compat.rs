@@ -11,7 +11,7 @@
 //! | second 0.1.0 | `0da8aeb` | keys, and a checkpoint interval for each gateway |
 //! | third 0.1.0 | `c5c4d82` | every [`Feature`] before `Epochs`; agreed rules, signatures and mirrored writes |
 
-use crate::system::NodeInfo;
+use crate::data::system::NodeInfo;
 
 /// The protocol level of this version.
 pub(crate) const LEVEL: u32 = 5;

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::alarm::notification::{AlarmConfig, Delegations, Receipts};
-use crate::fusion::document::Summary;
-use crate::hlc::Hlc;
+use crate::data::alarm::notification::{AlarmConfig, Delegations, Receipts};
+use crate::data::fusion::document::Summary;
+use crate::data::hlc::Hlc;
+pub use crate::data::ledger::document::Chain;
+use crate::data::ledger::document::{Counts, Document};
+use crate::data::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
 use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
-pub use crate::ledger::document::Chain;
-use crate::ledger::document::{Counts, Document};
 use crate::reading::Reading;
 use crate::reading::usual::RawReading;
-use crate::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
 use crate::time::Wall;
 
 #[doc(hidden)]

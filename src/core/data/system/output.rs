@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
 use crate::id::{ClusterId, Index, NodeId, StoreId, Voter};
 use crate::time::Wall;
 

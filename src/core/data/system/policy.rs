@@ -1,13 +1,13 @@
 //! How the entries of each system channel are stored and spread.
 
-use crate::id::Channel;
-use crate::ledger::rules_report;
-use crate::signature::SIGNED;
-use crate::state::entry::Scope;
-use crate::system::{
+use crate::data::ledger::rules_report;
+use crate::data::signature::SIGNED;
+use crate::data::state::entry::Scope;
+use crate::data::system::{
     ALARMS, BORDER, CHECKPOINT, FORGET, FORGET_CHANNEL, HEALTH, HISTORY, INCIDENTS, LEADER, MISSED, NODE, OUTPUT,
     PROBE, SUMMARY, SUSPECT, TELL, TOLD, TOP, TURN, UPGRADE, UPLINK, VOTERS, WAITING,
 };
+use crate::id::Channel;
 
 /// The treatment of a channel's entries.
 #[derive(Clone, Copy, Debug)]

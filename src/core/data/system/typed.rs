@@ -3,9 +3,9 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::alarm::notification::{AlarmConfig, Delegations, Receipts, ReceiverStates};
-use crate::ledger::rules_report::{self, RulesReport};
-use crate::system::{self, BorderClaim, Chains, CheckpointRef, Health, LeaderClaim, Turn, UplinkReport};
+use crate::data::alarm::notification::{AlarmConfig, Delegations, Receipts, ReceiverStates};
+use crate::data::ledger::rules_report::{self, RulesReport};
+use crate::data::system::{self, BorderClaim, Chains, CheckpointRef, Health, LeaderClaim, Turn, UplinkReport};
 
 /// A value that gateways publish on one fixed system channel. `Replica::system` reads it.
 pub trait SystemChannel: Serialize + DeserializeOwned {

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
 use crate::id::StoreId;
-use crate::keeping::{Segment, TailPosition};
+use crate::interface::keeping::{Segment, TailPosition};
 
 const COPY_OF: &[u8; 8] = b"copy-of1";
 const FOLLOWS: &[u8; 8] = b"follows1";

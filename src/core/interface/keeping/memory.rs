@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::id::Voter;
-use crate::keeping::{Block, Inventory, Keep, RecoveredHistory, Segment, TailPosition, Watermarks};
+use crate::interface::keeping::{Block, Inventory, Keep, RecoveredHistory, Segment, TailPosition, Watermarks};
 use crate::series::{self, Header, Kind, Mark, Sealed, Series, Source, Span, Table};
 use crate::time::Wall;
 

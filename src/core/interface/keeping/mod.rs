@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base64_bytes;
-use crate::hlc::Hlc;
+use crate::data::base64_bytes;
+use crate::data::hlc::Hlc;
 use crate::id::{Hash, Voter};
 use crate::series::Header;
 

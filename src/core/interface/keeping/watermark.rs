@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, StoreId};
-use crate::keeping::TailPosition;
+use crate::interface::keeping::TailPosition;
 use crate::time::Wall;
 
 /// The watermark of each gateway of which a copy is stored.

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::data::roster::Change;
 use crate::id::Hash;
-use crate::roster::Change;
 use crate::time::Wall;
 
 /// Lines of the roster that have changed, or all that the sender has.

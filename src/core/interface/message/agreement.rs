@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::base64_bytes;
-use crate::hard_state::{Accepted, Position};
+use crate::data::base64_bytes;
 use crate::id::{GroupId, Hash, Index, NodeId, Round, Term, Voter};
-use crate::message::AgreementMessage;
+use crate::interface::hard_state::{Accepted, Position};
+use crate::interface::message::AgreementMessage;
 
 /// Text that is cheap to clone: a document goes to many at once.
 #[derive(Clone, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base64_bytes;
+use crate::data::base64_bytes;
 use crate::id::Hash;
 
 /// The kind of content requested by hash.

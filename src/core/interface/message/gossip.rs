@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base64_bytes;
-use crate::hlc::Hlc;
+use crate::data::base64_bytes;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::{KeyedEntry, Scope};
 use crate::id::{Channel, NodeId};
-use crate::state::entry::{KeyedEntry, Scope};
 use crate::time::Wall;
 
 /// Push: fresh entries, own and forwarded.
@@ -58,7 +58,7 @@ pub struct StateDigest {
     pub horizon: Wall,
     /// The sender's wall clock.
     pub wall: Wall,
-    /// Coded symbols from number 0 on; see [`Run::encode`](crate::state::sketch::Run::encode).
+    /// Coded symbols from number 0 on; see [`Run::encode`](crate::data::state::sketch::Run::encode).
     #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]
     pub symbols: Vec<u8>,
     /// Only the counts of the symbols that follow those in `symbols`.
@@ -92,7 +92,7 @@ pub struct StateRequest {
 /// Asks for many entries by a filter of those that the sender has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rest {
-    /// A [`Filter`](crate::state::filter::Filter) of the fingerprints that it holds.
+    /// A [`Filter`](crate::data::state::filter::Filter) of the fingerprints that it holds.
     #[serde(with = "base64_bytes")]
     pub filter: Vec<u8>,
     /// The filter's salt.

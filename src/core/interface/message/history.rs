@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base64_bytes;
+use crate::data::base64_bytes;
 use crate::id::Voter;
-use crate::keeping::{Block, Segment, TailPosition};
+use crate::interface::keeping::{Block, Segment, TailPosition};
 
 /// The newest readings of the sender, as soon as there are some, or those that were asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

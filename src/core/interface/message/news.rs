@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base64_bytes;
+use crate::data::base64_bytes;
+use crate::data::state::entry::Value;
+use crate::data::system::CheckpointRef;
 use crate::id::{Index, NodeId, RegionId};
-use crate::state::entry::Value;
-use crate::system::CheckpointRef;
 
 /// A region has committed a checkpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

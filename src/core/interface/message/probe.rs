@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
 use crate::id::{NodeId, RegionId};
 
 /// When a probe reached the sender, or gateways that got it through the sender.

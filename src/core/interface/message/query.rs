@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base64_bytes;
+use crate::data::base64_bytes;
+use crate::data::roster::Role;
 use crate::id::NodeId;
-use crate::roster::Role;
 
 /// A request, or a request for the next part of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,10 +3,10 @@
 //! This is the most frequent message, and a general JSON parser takes twice as long. Other input falls back to that
 //! parser, which also reports errors.
 
-use crate::hlc::Hlc;
-use crate::message::gossip::SensorUpdate;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::{KeyedEntry, Scope, Value};
+use crate::interface::message::gossip::SensorUpdate;
 use crate::reading::usual::integer;
-use crate::state::entry::{KeyedEntry, Scope, Value};
 use crate::time::Wall;
 
 /// The frame's prefix, up to the first entry.
@@ -93,9 +93,9 @@ fn number(text: &str) -> Option<(u64, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message::{GossipMessage, Message};
+    use crate::data::state::entry::{Entry, Key};
+    use crate::interface::message::{GossipMessage, Message};
     use crate::reading::Reading;
-    use crate::state::entry::{Entry, Key};
 
     fn update() -> SensorUpdate {
         let mut entries = Vec::new();

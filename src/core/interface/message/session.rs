@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::roster::Restore;
+use crate::data::system::Addr;
 use crate::id::{ClusterId, NodeId, RegionId, StoreId};
-use crate::roster::Restore;
-use crate::system::Addr;
 use crate::time::Wall;
 
 /// First frame in each direction: the sender's identity and cluster.

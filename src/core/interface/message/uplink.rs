@@ -6,10 +6,10 @@ use miniz_oxide::deflate::core::{CompressorOxide, TDEFLFlush, compress_to_output
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 use serde::{Deserialize, Serialize};
 
-use crate::base64_bytes;
-use crate::message::gossip::Rest;
-use crate::message::{Message, UplinkMessage};
-use crate::system::Chains;
+use crate::data::base64_bytes;
+use crate::data::system::Chains;
+use crate::interface::message::gossip::Rest;
+use crate::interface::message::{Message, UplinkMessage};
 
 /// Time between the batches of a site. It is just below two keepalive intervals, so a batch saves every other keepalive.
 #[doc(hidden)]

@@ -1,9 +1,9 @@
 //! Alarms of several regions.
 
 use super::*;
-use crate::alarm::rule::{Rule, When};
-use crate::ledger::rules::{ALARM, GROUP, RuleSet, Table};
-use crate::params::AlarmParams;
+use crate::data::alarm::rule::{Rule, When};
+use crate::data::ledger::rules::{ALARM, GROUP, RuleSet, Table};
+use crate::interface::params::AlarmParams;
 
 /// Regions of one node each. The first has the rules, and can notify `duty`.
 fn regions(names: &[&str], rule: Rule) -> World {

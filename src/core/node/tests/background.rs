@@ -1,7 +1,7 @@
 //! Background work, during which the node keeps running.
 
 use super::*;
-use crate::work::Done;
+use crate::interface::work::Done;
 
 /// A cluster with a leader and a checkpoint, whose background work is held back from now on.
 fn waiting() -> (World, String) {

@@ -47,12 +47,12 @@ fn a_gateway_does_not_join_the_cluster_that_it_has_left_for_a_restored_one() {
         world.run_until(SECONDS(30), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
         let cluster = world.nodes["gw-1"].sessions.cluster();
         let former = if has_left_this_one { cluster.unwrap() } else { Hash::of(b"another") };
-        let key = Key::new(name("gw-3"), Channel::new(crate::alarm::carried::FORMER_CLUSTER).unwrap());
-        let stamp = crate::hlc::Hlc::new(world.now.wall, 0);
-        let value = crate::state::entry::Value::of(&former);
-        let entry = crate::state::entry::Entry { value, stamp, scope: Scope::Region };
+        let key = Key::new(name("gw-3"), Channel::new(crate::data::alarm::carried::FORMER_CLUSTER).unwrap());
+        let stamp = crate::data::hlc::Hlc::new(world.now.wall, 0);
+        let value = crate::data::state::entry::Value::of(&former);
+        let entry = crate::data::state::entry::Entry { value, stamp, scope: Scope::Region };
         world.kill("gw-3");
-        let own = Record::Own(crate::state::entry::KeyedEntry::new(&key, &entry));
+        let own = Record::Own(crate::data::state::entry::KeyedEntry::new(&key, &entry));
         world.disks.insert("gw-3".to_owned(), vec![own, Record::ClockMark(stamp)]);
         world.restart_in("gw-3", "main", &BTreeMap::from([(super::top::region("main"), THREE.map(name).to_vec())]));
         world.pass(SECONDS(30));

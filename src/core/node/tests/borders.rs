@@ -2,8 +2,8 @@
 
 use super::quiet::regions_with;
 use super::*;
-use crate::message::GossipMessage;
-use crate::system::NodeInfo;
+use crate::data::system::NodeInfo;
+use crate::interface::message::GossipMessage;
 
 fn border_links(world: &World) -> usize {
     world.nodes.values().map(|node| node.view(world.now).border_links.len()).sum::<usize>() / 2

@@ -1,8 +1,8 @@
 //! Clocks that are wrong, are stepped, or have lost track of the stamps that they issued.
 
 use super::*;
-use crate::message::GossipMessage;
-use crate::message::gossip::SensorUpdate;
+use crate::interface::message::GossipMessage;
+use crate::interface::message::gossip::SensorUpdate;
 
 #[test]
 fn future_entries_are_restamped_and_waiting_writers_are_refused() {

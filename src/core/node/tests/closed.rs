@@ -128,15 +128,18 @@ fn a_removed_gateway_acknowledges_no_write_and_one_that_is_alone_does() {
 fn an_open_cluster_takes_no_tokens_and_is_not_closed_by_whoever_reaches_it() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| linked(w, "gw-1", "gw-2"));
-    let grant = Grant::Client { name: "grafana".to_owned(), role: crate::roster::Role::Read, until: None };
+    let grant = Grant::Client { name: "grafana".to_owned(), role: crate::data::roster::Role::Read, until: None };
     let asked = world.ask("gw-1", Command::Grant { token: Hash::of(b"x"), grant });
     assert_eq!(world.reply(asked), Some(&Reply::Refused { why: RefusedCommand::IsOpen }));
     let line =
         Line::new(Grant::Gateway(Assignment { node: name("gw-9"), region: None }), &name("gw-9"), Wall::default());
-    let lines =
-        crate::message::access::Roster { hub_time: None, fingerprint: None, lines: vec![(key_of("gw-9"), line)] };
+    let lines = crate::interface::message::access::Roster {
+        hub_time: None,
+        fingerprint: None,
+        lines: vec![(key_of("gw-9"), line)],
+    };
     let link = world.nodes["gw-1"].sessions.link_of(&name("gw-2")).unwrap();
-    let message = Box::new(crate::message::AccessMessage::Roster(lines).into());
+    let message = Box::new(crate::interface::message::AccessMessage::Roster(lines).into());
     world.queue.push_back(("gw-1".to_owned(), Event::Received { link, message }));
     world.drain();
     assert!(!world.nodes["gw-1"].access.roster().is_closed(), "gw-1 is not on that roster");
@@ -206,8 +209,8 @@ fn an_outpost_never_votes_and_nobody_listens_to_it_about_the_roster() {
     assert_eq!(world.reply(asked), Some(&Reply::Refused { why: RefusedCommand::OutpostAsked }));
     let lines = world.nodes["gw-4"].roster().removing([key_of("gw-1")], &name("gw-4"), world.now.wall);
     let link = world.nodes["gw-2"].sessions.link_of(&name("gw-4")).unwrap();
-    let message = crate::message::access::Roster { hub_time: None, fingerprint: None, lines };
-    let message = Box::new(crate::message::AccessMessage::Roster(message).into());
+    let message = crate::interface::message::access::Roster { hub_time: None, fingerprint: None, lines };
+    let message = Box::new(crate::interface::message::AccessMessage::Roster(message).into());
     world.queue.push_back(("gw-2".to_owned(), Event::Received { link, message }));
     world.drain();
     assert!(linked(&world, "gw-2", "gw-1"));
@@ -219,11 +222,11 @@ fn an_outpost_never_votes_and_nobody_listens_to_it_about_the_roster() {
 
 #[test]
 fn a_fingerprint_that_arrives_before_its_link_is_in_use_is_answered_once() {
-    use crate::message::AccessMessage;
-    use crate::message::access::Roster as RosterMessage;
+    use crate::interface::message::AccessMessage;
+    use crate::interface::message::access::Roster as RosterMessage;
 
     let roster = World::closed(&THREE).roster;
-    let mut access = crate::access::Access::new(roster.clone(), Some(key_of("gw-1")));
+    let mut access = crate::protocol::access::Access::new(roster.clone(), Some(key_of("gw-1")));
     let link = LinkId(1);
     assert!(access.on_link_up(link, Some(key_of("gw-2"))));
     let outdated = RosterMessage { hub_time: None, fingerprint: Some(Hash::of(b"outdated")), lines: Vec::new() };

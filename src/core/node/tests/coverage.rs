@@ -2,11 +2,11 @@
 
 use super::world::{key_of, losing_entries};
 use super::*;
-use crate::coverage::{self, Coverage, Inquiry};
-use crate::message::HistoryMessage;
+use crate::data::roster::{Grant, Newcomer};
+use crate::interface::message::HistoryMessage;
 use crate::pattern::Pattern;
-use crate::roster::{Grant, Newcomer};
 use crate::series::{self, Sample};
+use crate::services::coverage::{self, Coverage, Inquiry};
 
 /// The replicas of gw-5 are gw-3 and gw-4.
 const FIVE: [&str; 5] = ["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"];

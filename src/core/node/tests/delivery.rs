@@ -1,9 +1,9 @@
 //! The progress of outputs survives restarts and the expiry of entries.
 
 use super::*;
-use crate::delivery::{Delivery, channel};
-use crate::history::REPLACED_AFTER;
-use crate::system::OutputSettings;
+use crate::data::system::OutputSettings;
+use crate::protocol::history::REPLACED_AFTER;
+use crate::services::delivery::{Delivery, channel};
 
 const RETAIN: Duration = Duration::from_secs(20);
 

@@ -2,16 +2,16 @@
 
 use super::top::{names, region};
 use super::*;
-use crate::alarm::rule::Rule;
-use crate::alarm::state::State;
-use crate::hard_state::{HardState, Recovered, StoreIdentity};
+use crate::data::alarm::rule::Rule;
+use crate::data::alarm::state::State;
+use crate::data::ledger::document::Document;
+use crate::data::roster::{Restore, Roster, Setting};
+use crate::data::state::entry::Scope;
 use crate::id::{GroupId, StoreId, Voter};
-use crate::keeping::MemoryHistory;
-use crate::ledger::document::Document;
-use crate::message::AgreementMessage;
+use crate::interface::hard_state::{HardState, Recovered, StoreIdentity};
+use crate::interface::keeping::MemoryHistory;
+use crate::interface::message::AgreementMessage;
 use crate::rng::Rng;
-use crate::roster::{Restore, Roster, Setting};
-use crate::state::entry::Scope;
 use std::collections::BTreeSet;
 
 const HOURS_3: Duration = Duration::from_secs(3 * 3600);

@@ -4,8 +4,8 @@ use super::queries::{query, send};
 use super::shared_tree::without_repairs;
 use super::top::{names, region};
 use super::*;
-use crate::message::QueryMessage;
-use crate::replica::Share;
+use crate::data::replica::Share;
+use crate::interface::message::QueryMessage;
 
 /// The large region, and the number of its gateways.
 const HOME: &str = "a-";
@@ -127,7 +127,7 @@ fn only_voters_tell_other_regions_of_a_suspicion() {
     };
     assert_eq!(by(Scope::Global), BTreeSet::from(["a-1", "a-3"]));
     assert!(!by(Scope::Region).is_empty());
-    assert_eq!(fleet.world.nodes["e-1"].liveness_of(&name("a-2")), Some(crate::view::Liveness::Dead));
+    assert_eq!(fleet.world.nodes["e-1"].liveness_of(&name("a-2")), Some(crate::interface::view::Liveness::Dead));
 }
 
 #[test]

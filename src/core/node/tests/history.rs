@@ -2,14 +2,14 @@
 
 use super::world::losing_entries;
 use super::*;
-use crate::coverage::{self, Coverage, Inquiry};
-use crate::keeping::Block;
-use crate::message::HistoryMessage;
+use crate::interface::keeping::Block;
+use crate::interface::message::HistoryMessage;
+use crate::interface::view::Liveness;
 use crate::pattern::Pattern;
 use crate::reading::NOTE_BYTES_MAX;
 use crate::series;
 use crate::series::{Kind, Sample, Series};
-use crate::view::Liveness;
+use crate::services::coverage::{self, Coverage, Inquiry};
 
 /// All history samples that a node stores.
 fn held(world: &World, node: &str) -> Series {

@@ -2,11 +2,11 @@
 
 use super::top::{names, region};
 use super::*;
-use crate::alarm::rule::{Rule, When};
-use crate::message::UplinkMessage;
-use crate::message::uplink::UplinkBatch;
-use crate::params::AlarmParams;
-use crate::view::Liveness;
+use crate::data::alarm::rule::{Rule, When};
+use crate::interface::message::UplinkMessage;
+use crate::interface::message::uplink::UplinkBatch;
+use crate::interface::params::AlarmParams;
+use crate::interface::view::Liveness;
 
 pub(super) fn first() -> BTreeMap<RegionId, Vec<NodeId>> {
     BTreeMap::from([(region("main"), THREE.map(name).to_vec())])
@@ -289,7 +289,7 @@ fn a_region_gives_up_its_vote_when_all_its_gateways_are_metered_and_gets_it_back
 pub(super) fn filtered(mut world: World, sites: &[(&str, usize)], is_filtered: fn(&str) -> bool) -> World {
     let gateways = sites.iter().flat_map(|(site, size)| names(site, *size)).chain(THREE.map(name));
     let keys = gateways.map(|node| (key_of(node.as_str()), Grant::Gateway(Assignment { node, region: None })));
-    let no_votes = world.roster.setting_note(crate::roster::Setting::SitesVote, false);
+    let no_votes = world.roster.setting_note(crate::data::roster::Setting::SitesVote, false);
     world
         .roster
         .merge(keys.chain([no_votes]).map(|(id, grant)| (id, Line::new(grant, &name("gw-1"), Wall::default()))));
@@ -342,13 +342,14 @@ fn a_site_is_unfiltered_while_one_of_its_gateways_lacks_the_setting() {
 #[test]
 fn a_site_with_a_vote_is_unfiltered() {
     let mut world = filtered(World::empty(), &[("a", 1)], |_| true);
-    let (token, grant) = world.roster.setting_note(crate::roster::Setting::Votes(&region("a")), true);
+    let (token, grant) = world.roster.setting_note(crate::data::roster::Setting::Votes(&region("a")), true);
     world.ask("gw-1", Command::Grant { token, grant });
     world.pass(SECONDS(30));
     assert!(global(&world).header().metered.is_empty() && gets_readings_of_the_hub(&mut world, "a1"));
     assert!(world.nodes["a1"].gets_readings_of(&name("gw-1")));
 
-    let (token, grant) = world.nodes["gw-1"].roster().setting_note(crate::roster::Setting::Votes(&region("a")), false);
+    let (token, grant) =
+        world.nodes["gw-1"].roster().setting_note(crate::data::roster::Setting::Votes(&region("a")), false);
     world.ask("gw-1", Command::Grant { token, grant });
     world.run_until(SECONDS(60), |w| !w.nodes["a1"].gets_readings_of(&name("gw-1")));
     assert!(world.nodes["a1"].gets_readings_of(&name("a1")));
@@ -360,7 +361,7 @@ fn a_gateway_that_has_not_met_the_others_of_its_site_sends_no_history_to_the_hub
     let unmet = Grant::Gateway(Assignment { node: name("a2"), region: Some(region("a")) });
     world.roster.merge([(key_of("a2"), Line::new(unmet, &name("gw-1"), Wall::default()))]);
     let mut world = filtered(world, &[("a", 1)], |_| true);
-    let (token, grant) = world.roster.setting_note(crate::roster::Setting::CopyAtHub(&region("a")), true);
+    let (token, grant) = world.roster.setting_note(crate::data::roster::Setting::CopyAtHub(&region("a")), true);
     world.insist("gw-1", &Command::Grant { token, grant });
     let has_host = |w: &World| w.nodes["a1"].history().unwrap().host().is_some();
 

@@ -204,8 +204,8 @@ fn a_start_republishes_only_entries_of_another_scope() {
 
 #[test]
 fn a_replacement_announces_its_store_again_if_the_lost_one_has_a_later_stamp() {
-    use crate::message::GossipMessage;
-    use crate::system::NodeInfo;
+    use crate::data::system::NodeInfo;
+    use crate::interface::message::GossipMessage;
 
     let mut world = World::new(&THREE);
     world.pass(SECONDS(20));
@@ -221,8 +221,8 @@ fn a_replacement_announces_its_store_again_if_the_lost_one_has_a_later_stamp() {
         _ => None,
     });
     let mut update = pushed.unwrap().clone();
-    update.entries[0].channel = crate::system::channel(crate::system::NODE);
-    update.entries[0].value = crate::state::entry::Value::of(&NodeInfo { store: StoreId(99), ..current.clone() });
+    update.entries[0].channel = crate::data::system::channel(crate::data::system::NODE);
+    update.entries[0].value = crate::data::state::entry::Value::of(&NodeInfo { store: StoreId(99), ..current.clone() });
 
     let link = world.nodes["gw-1"].sessions.link_of(&name("gw-2")).unwrap();
     let message = Box::new(Message::Gossip(GossipMessage::SensorUpdate(update)));

@@ -1,9 +1,9 @@
 //! Probes are answered by all that get them, within their limits (E1 to E6). The simulator checks their times.
 
 use super::*;
-use crate::message::ProbeMessage;
-use crate::message::probe::Arrival;
-use crate::system;
+use crate::data::system;
+use crate::interface::message::ProbeMessage;
+use crate::interface::message::probe::Arrival;
 
 fn settled(mut world: World) -> World {
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));

@@ -2,10 +2,10 @@
 
 use super::closed::{admit, admit_at, linked, start_welcomed};
 use super::*;
-use crate::message::QueryMessage;
-use crate::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
-use crate::queries::PART_BYTES_MAX;
-use crate::roster::Role;
+use crate::data::roster::Role;
+use crate::interface::message::QueryMessage;
+use crate::interface::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
+use crate::protocol::queries::PART_BYTES_MAX;
 
 pub(super) fn query(to: &str, body: Vec<u8>) -> Query {
     let ask = Ask::Start { method: "POST".into(), path: "/v1/grow".into(), body };
@@ -57,7 +57,7 @@ fn a_link_is_not_released_while_an_answer_may_come() {
         let ends = ["gw-12", peers.iter().map(NodeId::as_str).find(|peer| !THREE.contains(peer)).unwrap()];
         let link = world.nodes[ends[0]].sessions.link_of(&name(ends[1])).unwrap();
         let survives_release = |world: &mut World| {
-            let message = GossipMessage::Release(crate::message::gossip::Release {}).into();
+            let message = GossipMessage::Release(crate::interface::message::gossip::Release {}).into();
             world.perform(ends[0], Effect::Send { link, message, notify: false });
             world.drain();
             world.nodes[ends[0]].sessions.link_of(&name(ends[1])) == Some(link)

@@ -2,10 +2,10 @@
 
 use super::top::{names, region};
 use super::*;
-use crate::ledger::rules::RuleSet;
-use crate::message::RelayMessage;
-use crate::message::relay::Carried;
-use crate::system::LeaderClaim;
+use crate::data::ledger::rules::RuleSet;
+use crate::data::system::LeaderClaim;
+use crate::interface::message::RelayMessage;
+use crate::interface::message::relay::Carried;
 
 /// Regions `r0-`, `r1-` and so on with this many voters and observers each, and default intervals.
 fn regions(count: usize, voters: usize, observers: usize) -> World {
@@ -89,7 +89,7 @@ fn all_regions_tell_everybody_again_while_one_has_a_gateway_of_an_older_version(
     let entry = Entry { value: Value::of(&claim), stamp: Hlc::new(world.now.wall, 0), scope: Scope::Global };
     let entries = vec![KeyedEntry::new(&Key::new(name("old"), system::channel(system::LEADER)), &entry)];
     let link = world.nodes["r2-1"].sessions.link_of(&name("r0-1")).unwrap();
-    let message = GossipMessage::SensorUpdate(crate::message::gossip::SensorUpdate { entries }).into();
+    let message = GossipMessage::SensorUpdate(crate::interface::message::gossip::SensorUpdate { entries }).into();
     world.perform("r2-1", Effect::Send { link, message, notify: false });
     world.pass(SECONDS(5));
     let before = global(&world).header().index.get();
@@ -97,7 +97,9 @@ fn all_regions_tell_everybody_again_while_one_has_a_gateway_of_an_older_version(
     assert_eq!(global(&world).header().index.get() - before, 6);
     for node in world.nodes.values() {
         let view = node.view(world.now);
-        let age = |at: &crate::view::RegionView| world.now.wall.millis_after(at.checkpoint.as_ref().unwrap().taken_at);
+        let age = |at: &crate::interface::view::RegionView| {
+            world.now.wall.millis_after(at.checkpoint.as_ref().unwrap().taken_at)
+        };
         assert!(!view.quiet && view.regions.iter().all(|at| age(at) <= 5_100), "{:?}", view.regions);
     }
 }
@@ -183,7 +185,7 @@ fn one_region_with_a_short_interval_gets_frequent_global_checkpoints_and_the_oth
 #[test]
 #[ignore = "long"]
 fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothing() {
-    use crate::fusion::params::{FusionParams, GroupRule, Rules};
+    use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
     for (ttl, checkpoints) in [("15s", 30..=60), ("45s", 7..=10), ("5m", 5..=5)] {
         let ttl = Some(ttl.to_owned().try_into().unwrap());
         let groups = vec![GroupRule { name: "all".into(), channels: vec!["temp".into()], ttl, ..GroupRule::default() }];
@@ -204,7 +206,7 @@ fn no_global_estimate_loses_a_sensor_with_a_short_ttl_and_a_long_one_costs_nothi
 
 #[test]
 fn a_short_ttl_speeds_up_only_the_region_that_has_a_sensor_of_the_group_even_a_silent_one() {
-    use crate::fusion::params::{FusionParams, GroupRule, Rules};
+    use crate::data::fusion::params::{FusionParams, GroupRule, Rules};
     let ttl = Some("10s".to_owned().try_into().unwrap());
     let groups = vec![GroupRule { name: "oven".into(), channels: vec!["temp".into()], ttl, ..GroupRule::default() }];
     let rules = Rules::new(FusionParams { groups, ..FusionParams::default() }).unwrap();

@@ -1,11 +1,11 @@
 //! Which state survives expiry, forgetting, data loss, and the meeting of two clusters.
 
 use super::*;
-use crate::fusion::document::Summary;
+use crate::data::fusion::document::Summary;
+use crate::data::ledger::document::{Counts, RegionCheckpoint};
 use crate::id::Term;
-use crate::ledger::document::{Counts, RegionCheckpoint};
-use crate::message::GossipMessage;
-use crate::message::gossip::SensorUpdate;
+use crate::interface::message::GossipMessage;
+use crate::interface::message::gossip::SensorUpdate;
 
 pub(super) fn at(seconds: u64) -> Now {
     Now { mono: Mono::from_micros(1 + seconds * 1_000_000), wall: Wall::from_millis(WALL_MS + seconds * 1000) }

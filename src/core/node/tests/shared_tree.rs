@@ -1,8 +1,8 @@
 //! A region whose root is short of processor time. Repairs are switched off, so whatever arrives has come by push.
 
 use super::*;
-use crate::gossip::SharedTreeState;
-use crate::roster::{Assignment, Grant, Line};
+use crate::data::roster::{Assignment, Grant, Line};
+use crate::protocol::gossip::SharedTreeState;
 
 const NODES: usize = 24;
 /// Time between two writes in the region.

@@ -1,8 +1,8 @@
 //! Entries that outposts forward on behalf of other gateways (G1 to G4).
 
 use super::*;
-use crate::message::gossip::SensorUpdate;
-use crate::signature::is_batch;
+use crate::data::signature::is_batch;
+use crate::interface::message::gossip::SensorUpdate;
 
 /// The gateways `hub` and `far`, which reach each other only through the outpost `post`.
 fn through_an_outpost(unsigning: &[&str]) -> World {

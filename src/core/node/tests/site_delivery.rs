@@ -4,14 +4,14 @@ use super::closed::admit;
 use super::metered::{filtered, first, put, uplinks};
 use super::top::region;
 use super::*;
-use crate::delivery::{
+use crate::data::roster::Setting;
+use crate::data::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
+use crate::pattern::Pattern;
+use crate::protocol::history::REPLACED_AFTER;
+use crate::series::{Dated, Series};
+use crate::services::delivery::{
     ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites, ended_claims, missing_sites,
 };
-use crate::history::REPLACED_AFTER;
-use crate::pattern::Pattern;
-use crate::roster::Setting;
-use crate::series::{Dated, Series};
-use crate::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
 
 #[test]
 fn readings_follow_the_uplink_to_each_gateway_of_the_hub_and_arrive_once() {

@@ -2,9 +2,9 @@
 
 use super::quiet::regions_with;
 use super::*;
-use crate::alarm::rule::{Rule, When};
+use crate::data::alarm::rule::{Rule, When};
+use crate::interface::params::AlarmParams;
 use crate::node::queries::next_hop;
-use crate::params::AlarmParams;
 
 const FIVE: [&str; 5] = ["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"];
 /// Far below the shortest election timeout of a region, 500 ms.

@@ -2,13 +2,13 @@
 //! cluster.
 
 use super::*;
-use crate::hard_state::Position;
+use crate::data::replica::Share;
 use crate::id::Channel;
-use crate::message::RelayMessage;
-use crate::message::gossip::SensorUpdate;
-use crate::message::relay::{Carried, Relay};
-use crate::replica::Share;
-use crate::view::Role;
+use crate::interface::hard_state::Position;
+use crate::interface::message::RelayMessage;
+use crate::interface::message::gossip::SensorUpdate;
+use crate::interface::message::relay::{Carried, Relay};
+use crate::interface::view::Role;
 
 pub(super) fn region(text: &str) -> RegionId {
     RegionId::new(text).unwrap()

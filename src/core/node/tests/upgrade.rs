@@ -2,8 +2,8 @@
 
 use super::shared_tree::{as_released, at_level};
 use super::*;
-use crate::fusion::params::Edition;
-use crate::params::Params;
+use crate::data::fusion::params::Edition;
+use crate::interface::params::Params;
 
 /// Whether the store of `node` may take the newest layout.
 fn is_finished(world: &World, node: &str) -> bool {

@@ -1,9 +1,9 @@
 //! A test harness: nodes, their disks, and the network between them.
 
 use super::*;
-use crate::alarm::notification::Notification;
-use crate::message::{GossipMessage, QueryMessage};
-use crate::state::entry::KeyedEntry;
+use crate::data::alarm::notification::Notification;
+use crate::data::state::entry::KeyedEntry;
+use crate::interface::message::{GossipMessage, QueryMessage};
 
 /// Nodes on a perfect network and perfect disks: every effect happens at once, in order.
 pub(super) struct World {
@@ -166,7 +166,7 @@ impl World {
     fn with_signer(&self, mut node: Node) -> Node {
         let name = node.params().node.to_string();
         if self.roster.is_closed() && !self.unsigning.contains(&name) {
-            node.set_signer(std::sync::Arc::new(crate::signature::SimulatedSigner(self.key(&name))));
+            node.set_signer(std::sync::Arc::new(crate::data::signature::SimulatedSigner(self.key(&name))));
         }
         node
     }

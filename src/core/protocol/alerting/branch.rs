@@ -6,18 +6,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::alarm::about::Cause;
-use crate::alarm::evaluation::Verdict;
-use crate::alarm::incident::Incident;
-use crate::alarm::notification::{Receipt, Receipts};
-use crate::alarm::state::{Alarm, Alarms, Delivery, State, is_later};
-use crate::alerting::Inputs;
-use crate::alerting::shared_backlog::SharedBacklog;
+use crate::data::alarm::about::Cause;
+use crate::data::alarm::evaluation::Verdict;
+use crate::data::alarm::incident::Incident;
+use crate::data::alarm::notification::{Receipt, Receipts};
+use crate::data::alarm::state::{Alarm, Alarms, Delivery, State, is_later};
+use crate::data::ledger::rules_report::RuleWarnings;
 use crate::id::NodeId;
-use crate::ledger::rules_report::RuleWarnings;
+use crate::interface::work::Looked;
+use crate::protocol::alerting::Inputs;
+use crate::protocol::alerting::shared_backlog::SharedBacklog;
 use crate::time::{Now, Wall};
 use crate::vec_map::VecMap;
-use crate::work::Looked;
 
 /// Unconfirmed evaluation begins after this time without a leader. An election is over sooner.
 pub(super) const UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);

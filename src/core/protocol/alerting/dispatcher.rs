@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::notification::{DELEGATED_MAX, Delegations, Notification, Receipt, Receipts};
-use crate::alarm::state::Ending;
-use crate::alerting::branch::Branch;
-use crate::alerting::receivers::Receivers;
-use crate::alerting::{Fact, Inputs, Leadership};
-use crate::cx::Cx;
-use crate::effect::Effect;
+use crate::data::alarm::notification::{DELEGATED_MAX, Delegations, Notification, Receipt, Receipts};
+use crate::data::alarm::state::Ending;
+use crate::data::state::entry::Value;
+use crate::data::system;
+use crate::data::system::LeaderClaim;
 use crate::id::{Index, NodeId, RegionId};
-use crate::state::entry::Value;
-use crate::system;
-use crate::system::LeaderClaim;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::protocol::alerting::branch::Branch;
+use crate::protocol::alerting::receivers::Receivers;
+use crate::protocol::alerting::{Fact, Inputs, Leadership};
 use crate::time::{Mono, Now};
 use crate::vec_map::{VecMap, VecSet};
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::episode::{Episode, Series};
-use crate::alarm::state::{Alarm, Alarms, State};
-use crate::alerting::Inputs;
+use crate::data::alarm::episode::{Episode, Series};
+use crate::data::alarm::state::{Alarm, Alarms, State};
+use crate::protocol::alerting::Inputs;
 use crate::time::Wall;
 
 /// A pending alarm goes on in an upload that begins within this time after its document.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::episode::Episode;
-use crate::alerting::downtime::UploadReport;
+use crate::data::alarm::episode::Episode;
+use crate::data::system;
 use crate::id::NodeId;
-use crate::system;
+use crate::protocol::alerting::downtime::UploadReport;
 
 /// Older versions know only `episodes` and `open`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::alarm::about::{Cause, Observation};
-use crate::alarm::episode::Episode;
-use crate::alerting::downtime::UploadReport;
-use crate::alerting::episode_list::EpisodeList;
-use crate::alerting::finder::Finder;
-use crate::alerting::{Fact, Inputs, Leadership};
+use crate::data::alarm::about::{Cause, Observation};
+use crate::data::alarm::episode::Episode;
+use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
+use crate::data::system;
 use crate::id::NodeId;
-use crate::state::entry::{VALUE_BYTES_MAX, Value};
-use crate::system;
+use crate::protocol::alerting::downtime::UploadReport;
+use crate::protocol::alerting::episode_list::EpisodeList;
+use crate::protocol::alerting::finder::Finder;
+use crate::protocol::alerting::{Fact, Inputs, Leadership};
 use crate::time::{Mono, Now};
 
 /// The part of an entry that the log may fill.

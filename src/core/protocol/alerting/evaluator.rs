@@ -5,27 +5,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::carried;
-use crate::alarm::flapping;
-use crate::alarm::notification::{Receipt, Receipts};
-use crate::alarm::rule::{Checked, When};
-use crate::alarm::state::{Alarm, Alarms, Ending};
-use crate::alerting::branch::{Branch, UNCONFIRMED_AFTER, has_evidence};
-use crate::alerting::finder::Finder;
-use crate::alerting::incidents::Incidents;
-use crate::alerting::intake::Intake;
-use crate::alerting::other_readers::Superseded;
-use crate::alerting::presence::Presence;
-use crate::alerting::replay::{Recent, Replayed};
-use crate::alerting::{Fact, Inputs, Leadership};
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::ledger::rules_report::{RuleWarnings, WARNINGS_MAX};
-use crate::state::entry::{Entry, Key};
-use crate::system;
+use crate::data::alarm::carried;
+use crate::data::alarm::flapping;
+use crate::data::alarm::notification::{Receipt, Receipts};
+use crate::data::alarm::rule::{Checked, When};
+use crate::data::alarm::state::{Alarm, Alarms, Ending};
+use crate::data::ledger::rules_report::{RuleWarnings, WARNINGS_MAX};
+use crate::data::state::entry::{Entry, Key};
+use crate::data::system;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::work::{Looked, Sights, Work};
+use crate::protocol::alerting::branch::{Branch, UNCONFIRMED_AFTER, has_evidence};
+use crate::protocol::alerting::finder::Finder;
+use crate::protocol::alerting::incidents::Incidents;
+use crate::protocol::alerting::intake::Intake;
+use crate::protocol::alerting::other_readers::Superseded;
+use crate::protocol::alerting::presence::Presence;
+use crate::protocol::alerting::replay::{Recent, Replayed};
+use crate::protocol::alerting::{Fact, Inputs, Leadership};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::{VecMap, VecSet};
-use crate::work::{Looked, Sights, Work};
 
 /// Base interval between evaluations. One more is added per `READINGS_PER_INTERVAL` readings.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -9,20 +9,20 @@
 
 use std::sync::Arc;
 
-use crate::alarm::episode::{Episode, Limits};
-use crate::alarm::evaluation::ARCHIVE_AGE;
-use crate::alarm::queued;
-use crate::alarm::rule::Checked;
-use crate::alarm::state::Alarms;
-use crate::alerting::Inputs;
-use crate::alerting::live::Live;
-use crate::alerting::other_readers::Superseded;
-use crate::alerting::raised::Raised;
-use crate::alerting::upload::{LateReading, UPLOAD_GRACE, Uploads, came_late, is_late};
+use crate::data::alarm::episode::{Episode, Limits};
+use crate::data::alarm::evaluation::ARCHIVE_AGE;
+use crate::data::alarm::queued;
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::Alarms;
+use crate::data::replica::Replica;
+use crate::data::state::entry::Key;
 use crate::id::{Channel, Index, NodeId};
+use crate::protocol::alerting::Inputs;
+use crate::protocol::alerting::live::Live;
+use crate::protocol::alerting::other_readers::Superseded;
+use crate::protocol::alerting::raised::Raised;
+use crate::protocol::alerting::upload::{LateReading, UPLOAD_GRACE, Uploads, came_late, is_late};
 use crate::reading::Reading;
-use crate::replica::Replica;
-use crate::state::entry::Key;
 use crate::time::{Mono, Now, Wall};
 
 /// Maximum number of readings that wait to be checked.

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::alarm::notification::AlarmConfig;
-use crate::alarm::rule::Checked;
-use crate::alarm::state::{Alarm, Alarms};
-use crate::alerting::Fact;
-use crate::fusion::params::Rules;
+use crate::data::alarm::notification::AlarmConfig;
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::{Alarm, Alarms};
+use crate::data::fusion::params::Rules;
+use crate::data::ledger::rules::RuleSet;
+use crate::data::ledger::rules_report::RulesReport;
+use crate::data::replica::Replica;
+use crate::data::roster::Roster;
+use crate::data::state::entry::{Entry, Key, Value};
+use crate::data::system;
+use crate::data::system::NodeInfo;
+use crate::data::system::SystemChannel;
 use crate::id::{Index, NodeId, RegionId, Voter};
-use crate::ledger::rules::RuleSet;
-use crate::ledger::rules_report::RulesReport;
-use crate::params::Params;
-use crate::replica::Replica;
-use crate::roster::Roster;
-use crate::state::entry::{Entry, Key, Value};
-use crate::system;
-use crate::system::NodeInfo;
-use crate::system::SystemChannel;
+use crate::interface::params::Params;
+use crate::interface::view::Liveness;
+use crate::protocol::alerting::Fact;
 use crate::time::{Mono, Wall};
-use crate::view::Liveness;
 
 /// The node at one moment.
 pub(crate) struct Inputs<'a> {

@@ -8,17 +8,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alarm::about::About;
-use crate::alarm::episode::{Episode, Limits, OtherReading, Series};
-use crate::alarm::queued;
-use crate::alerting::Inputs;
-use crate::alerting::episode_list::EpisodeList;
-use crate::alerting::other_readers::{self, Readers, Superseded};
-use crate::alerting::upload::is_late;
+use crate::data::alarm::about::About;
+use crate::data::alarm::episode::{Episode, Limits, OtherReading, Series};
+use crate::data::alarm::queued;
+use crate::data::replica::Replica;
+use crate::data::state::entry::Key;
 use crate::id::Channel;
+use crate::protocol::alerting::Inputs;
+use crate::protocol::alerting::episode_list::EpisodeList;
+use crate::protocol::alerting::other_readers::{self, Readers, Superseded};
+use crate::protocol::alerting::upload::is_late;
 use crate::reading::Reading;
-use crate::replica::Replica;
-use crate::state::entry::Key;
 use crate::time::{Now, Wall};
 use crate::vec_map::VecSet;
 

@@ -8,11 +8,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::alarm::incident::Incident;
-use crate::alarm::notification::Notification;
-use crate::alarm::state::{Alarms, HANDLE_BIT, repeat};
-use crate::alerting::Inputs;
+use crate::data::alarm::incident::Incident;
+use crate::data::alarm::notification::Notification;
+use crate::data::alarm::state::{Alarms, HANDLE_BIT, repeat};
 use crate::id::{NodeId, RegionId};
+use crate::protocol::alerting::Inputs;
 use crate::time::Wall;
 use crate::vec_map::VecSet;
 

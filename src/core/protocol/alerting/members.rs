@@ -6,16 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use crate::alarm::episode::Limits;
-use crate::alarm::queued;
-use crate::alerting::Inputs;
-use crate::alerting::downtime::RECEIVED_WITHIN;
-use crate::alerting::episode_list::EpisodeList;
-use crate::fusion::groups::Groups;
+use crate::data::alarm::episode::Limits;
+use crate::data::alarm::queued;
+use crate::data::fusion::groups::Groups;
+use crate::data::replica::Replica;
+use crate::data::state::entry::Key;
 use crate::id::{Channel, NodeId};
+use crate::protocol::alerting::Inputs;
+use crate::protocol::alerting::downtime::RECEIVED_WITHIN;
+use crate::protocol::alerting::episode_list::EpisodeList;
 use crate::reading::Reading;
-use crate::replica::Replica;
-use crate::state::entry::Key;
 use crate::time::Wall;
 
 /// What this gateway knows about its own sensors with late readings.

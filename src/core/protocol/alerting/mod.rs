@@ -1,6 +1,6 @@
 //! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W16).
 //!
-//! It reads [`Inputs`] and returns [`Fact`]s. The rules and the states of an alarm are in `crate::alarm`.
+//! It reads [`Inputs`] and returns [`Fact`]s. The rules and the states of an alarm are in `crate::data::alarm`.
 //!
 //! ```text
 //!                     reading ───────────────────────┐
@@ -92,18 +92,18 @@ mod lost_regions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::alarm::incident::Incident;
-use crate::alarm::notification::{AlarmConfig, Notification, ReceiverStates};
-use crate::alarm::state::{Alarm, Alarms};
-use crate::cx::Cx;
+use crate::data::alarm::incident::Incident;
+use crate::data::alarm::notification::{AlarmConfig, Notification, ReceiverStates};
+use crate::data::alarm::state::{Alarm, Alarms};
+use crate::data::ledger::rules_report::RuleWarnings;
+use crate::data::replica::Replica;
+use crate::data::state::entry::{Entry, Key, Value};
+use crate::data::system;
 use crate::id::{Channel, NodeId, RegionId};
-use crate::ledger::rules_report::RuleWarnings;
+use crate::interface::cx::Cx;
+use crate::interface::work::Looked;
 use crate::reading::Reading;
-use crate::replica::Replica;
-use crate::state::entry::{Entry, Key, Value};
-use crate::system;
 use crate::time::{Mono, Now, Wall};
-use crate::work::Looked;
 
 use dispatcher::Dispatcher;
 use episode_log::EpisodeLog;

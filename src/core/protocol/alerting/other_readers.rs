@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::episode::Limits;
-use crate::alarm::queued;
-use crate::alerting::Inputs;
-use crate::alerting::episode_list::EpisodeList;
+use crate::data::alarm::episode::Limits;
+use crate::data::alarm::queued;
+use crate::data::replica::Replica;
+use crate::data::state::entry::{Entry, Key, Value};
 use crate::id::NodeId;
+use crate::protocol::alerting::Inputs;
+use crate::protocol::alerting::episode_list::EpisodeList;
 use crate::reading::Reading;
-use crate::replica::Replica;
-use crate::state::entry::{Entry, Key, Value};
 use crate::time::{Mono, Wall};
 
 /// A gateway that has just started knows the other readers within this time.

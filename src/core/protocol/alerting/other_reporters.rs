@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::alarm::about::{About, Cause};
-use crate::alarm::rule::Checked;
-use crate::alarm::state::Alarm;
-use crate::alerting::{Inputs, RegionState};
+use crate::data::alarm::about::{About, Cause};
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::Alarm;
 use crate::id::{NodeId, RegionId};
+use crate::protocol::alerting::{Inputs, RegionState};
 
 /// The handles of the alarms that fire in the regions that may report a lost gateway of this survey.
 #[derive(Debug, Default)]

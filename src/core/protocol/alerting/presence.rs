@@ -6,21 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
-use crate::alarm::evaluation::{Finding, Findings, Verdict};
-use crate::alarm::gap;
-use crate::alarm::notification::ReceiverStates;
-use crate::alarm::problems::ProblemId;
-use crate::alarm::rule::{Checked, When};
-use crate::alarm::state::{Alarm, Alarms};
-use crate::alerting::other_reporters::OtherReporters;
-use crate::alerting::{Fact, Inputs, Leadership, RegionState};
+use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
+use crate::data::alarm::evaluation::{Finding, Findings, Verdict};
+use crate::data::alarm::gap;
+use crate::data::alarm::notification::ReceiverStates;
+use crate::data::alarm::problems::ProblemId;
+use crate::data::alarm::rule::{Checked, When};
+use crate::data::alarm::state::{Alarm, Alarms};
+use crate::data::ledger::rules_report::RulesReport;
+use crate::data::system::{Health, Problem, UplinkReport, text_hash};
 use crate::id::{NodeId, RegionId};
-use crate::ledger::rules_report::RulesReport;
-use crate::system::{Health, Problem, UplinkReport, text_hash};
+use crate::interface::view::Liveness;
+use crate::protocol::alerting::other_reporters::OtherReporters;
+use crate::protocol::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::{VecMap, VecSet};
-use crate::view::Liveness;
 
 /// A gateway has this long to connect after our start, after it was admitted, or after its clean shutdown.
 const CONNECT_WITHIN: Duration = Duration::from_secs(45);

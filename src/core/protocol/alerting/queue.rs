@@ -5,14 +5,14 @@
 
 use std::time::Duration;
 
-use crate::alarm::episode::{Episode, Limits, Series};
-use crate::alarm::queued;
-use crate::alarm::state::Alarms;
-use crate::alerting::Inputs;
-use crate::alerting::members::{self, Members};
-use crate::alerting::other_readers;
+use crate::data::alarm::episode::{Episode, Limits, Series};
+use crate::data::alarm::queued;
+use crate::data::alarm::state::Alarms;
+use crate::data::state::entry::Key;
+use crate::protocol::alerting::Inputs;
+use crate::protocol::alerting::members::{self, Members};
+use crate::protocol::alerting::other_readers;
 use crate::reading::Reading;
-use crate::state::entry::Key;
 use crate::time::Wall;
 
 /// An excursion is followed for this long after the evaluator should have fired its alarm.

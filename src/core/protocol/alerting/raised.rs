@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::alarm::SEEN_WITHIN;
-use crate::alarm::about::{About, Cause};
-use crate::alarm::episode::Episode;
-use crate::alarm::state::{Alarm, Alarms};
+use crate::data::alarm::SEEN_WITHIN;
+use crate::data::alarm::about::{About, Cause};
+use crate::data::alarm::episode::Episode;
+use crate::data::alarm::state::{Alarm, Alarms};
 use crate::time::Wall;
 
 /// Maximum number of remembered alarms.

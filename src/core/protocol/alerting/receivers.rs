@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::notification::{FAILED_CHARS_MAX, Receipts, ReceiverStates, SendFailure};
-use crate::alerting::Inputs;
+use crate::data::alarm::notification::{FAILED_CHARS_MAX, Receipts, ReceiverStates, SendFailure};
+use crate::protocol::alerting::Inputs;
 use crate::time::{Mono, Now};
 
 /// Backoff after the first failure. Doubles up to the maximum.

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::episode::{Episode, Limits, Series};
-use crate::alarm::queued;
-use crate::alarm::state::Alarms;
-use crate::alerting::Inputs;
-use crate::alerting::other_readers::Superseded;
-use crate::fusion::groups::Groups;
+use crate::data::alarm::episode::{Episode, Limits, Series};
+use crate::data::alarm::queued;
+use crate::data::alarm::state::Alarms;
+use crate::data::fusion::groups::Groups;
+use crate::data::state::entry::{Entry, Key, Value};
 use crate::id::{Channel, NodeId};
+use crate::protocol::alerting::Inputs;
+use crate::protocol::alerting::other_readers::Superseded;
 use crate::reading::Reading;
-use crate::state::entry::{Entry, Key, Value};
 use crate::time::{Mono, Now};
 
 /// Readings are kept this long, and up to this many.

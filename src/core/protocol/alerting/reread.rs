@@ -7,11 +7,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::alerting::upload::came_late;
+use crate::data::replica::Replica;
+use crate::data::state::entry::Key;
 use crate::id::{Channel, NodeId};
+use crate::protocol::alerting::upload::came_late;
 use crate::reading::Reading;
-use crate::replica::Replica;
-use crate::state::entry::Key;
 use crate::time::Wall;
 
 #[derive(Debug, Default)]

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::about::About;
-use crate::alarm::state::{Alarm, Alarms};
+use crate::data::alarm::about::About;
+use crate::data::alarm::state::{Alarm, Alarms};
 use crate::time::{Mono, Now};
 use crate::vec_map::VecSet;
 

@@ -7,17 +7,17 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::alarm::episode::{Episode, Limits, Series};
-use crate::alerting::Inputs;
-use crate::alerting::downtime::Downtime;
-use crate::alerting::members::Members;
-use crate::alerting::queue::Queue;
-use crate::alerting::raised::Raised;
-use crate::fusion::groups::Groups;
+use crate::data::alarm::episode::{Episode, Limits, Series};
+use crate::data::fusion::groups::Groups;
+use crate::data::replica::Replica;
+use crate::data::state::entry::Key;
 use crate::id::Channel;
+use crate::protocol::alerting::Inputs;
+use crate::protocol::alerting::downtime::Downtime;
+use crate::protocol::alerting::members::Members;
+use crate::protocol::alerting::queue::Queue;
+use crate::protocol::alerting::raised::Raised;
 use crate::reading::Reading;
-use crate::replica::Replica;
-use crate::state::entry::Key;
 use crate::time::{Mono, Now, Wall};
 
 /// A reading is late if it is older than this when it arrives.

@@ -1,10 +1,10 @@
 //! What is written to disk and what is dropped from it when a document is accepted or committed.
 
-use crate::archive::Archive;
-use crate::consensus::Documents;
-use crate::hard_state::{HeldBody, Record};
+use crate::data::ledger::document::Document;
 use crate::id::{Hash, RegionId};
-use crate::ledger::document::Document;
+use crate::interface::hard_state::{HeldBody, Record};
+use crate::protocol::archive::Archive;
+use crate::protocol::consensus::Documents;
 
 impl Documents for Archive {
     fn document(&self, hash: &Hash) -> Option<Document> {

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use crate::archive::Key;
-use crate::archive::retention::Retention;
-use crate::hard_state::Record;
+use crate::data::ledger::body::Body;
+use crate::data::ledger::document::Document;
 use crate::id::Hash;
-use crate::ledger::body::Body;
-use crate::ledger::document::Document;
-use crate::message::content::Content;
+use crate::interface::hard_state::Record;
+use crate::interface::message::content::Content;
+use crate::protocol::archive::Key;
+use crate::protocol::archive::retention::Retention;
 use crate::vec_map::VecMap;
 
 /// Maximum number of documents in memory.
@@ -139,8 +139,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::archive::tests::{document, regions};
     use crate::id::GroupId;
+    use crate::protocol::archive::tests::{document, regions};
 
     #[test]
     fn a_few_documents_stay_however_large_and_many_if_they_are_small() {

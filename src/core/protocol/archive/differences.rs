@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::data::ledger::difference::{DifferenceError, apply, between, put_varint, take_varint};
+use crate::data::ledger::document::{DOCUMENT_BYTES_MAX, Document, RegionCheckpoint};
+use crate::data::system::CheckpointRef;
 use crate::id::{Hash, Index, RegionId};
-use crate::ledger::difference::{DifferenceError, apply, between, put_varint, take_varint};
-use crate::ledger::document::{DOCUMENT_BYTES_MAX, Document, RegionCheckpoint};
-use crate::message::content::Content;
-use crate::system::CheckpointRef;
+use crate::interface::message::content::Content;
 use crate::vec_map::VecMap;
 
 /// Newest checkpoints of each region that are remembered. More than one, because a global document may name a

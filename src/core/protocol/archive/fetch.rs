@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use crate::archive::{Archive, Fact, Key};
-use crate::cx::Cx;
-use crate::effect::Effect;
+use crate::data::ledger::body::{BODY_BYTES_MAX, Body, BodyError};
+use crate::data::ledger::document::{DOCUMENT_BYTES_MAX, Document};
 use crate::id::{Hash, NodeId};
-use crate::ledger::body::{BODY_BYTES_MAX, Body, BodyError};
-use crate::ledger::document::{DOCUMENT_BYTES_MAX, Document};
-use crate::message::ContentMessage;
-use crate::message::content::{CheckpointBody, CheckpointFetch, Content};
-use crate::notice::Notice;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::message::ContentMessage;
+use crate::interface::message::content::{CheckpointBody, CheckpointFetch, Content};
+use crate::interface::notice::Notice;
+use crate::interface::work::{Source, Work};
+use crate::protocol::archive::{Archive, Fact, Key};
 use crate::time::Mono;
-use crate::work::{Source, Work};
 
 /// How long a peer may take to answer before another one is asked.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::archive::{Archive, Fact};
-use crate::cx::Cx;
-use crate::hard_state::{Position, Record};
+use crate::data::ledger::document::{Anchor, Document};
 use crate::id::{GroupId, Hash, Index, NodeId};
-use crate::ledger::document::{Anchor, Document};
-use crate::message::content::Content;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::{Position, Record};
+use crate::interface::message::content::Content;
+use crate::protocol::archive::{Archive, Fact};
 
 /// Minimum age at which a gateway may prune documents.
 pub const THINNED_AFTER: Duration = Duration::from_secs(24 * 3600);
@@ -152,14 +152,14 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::archive::tests::document;
+    use crate::data::ledger::document::Header;
     use crate::id::RegionId;
-    use crate::ledger::document::Header;
-    use crate::message::ContentMessage;
-    use crate::message::content::CheckpointBody;
+    use crate::interface::message::ContentMessage;
+    use crate::interface::message::content::CheckpointBody;
+    use crate::interface::writes::Writes;
+    use crate::protocol::archive::tests::document;
     use crate::rng::Rng;
     use crate::time::{Mono, Now, Wall};
-    use crate::writes::Writes;
 
     const HOUR: u64 = 3600;
     const DAY: u64 = 24 * HOUR;

@@ -21,16 +21,16 @@ mod tests;
 
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::hard_state::{HeldBody, Position};
+use crate::data::ledger::body::Body;
+use crate::data::ledger::document::Document;
+use crate::data::system::CheckpointRef;
 use crate::id::{GroupId, Hash, NodeId, RegionId};
-use crate::ledger::body::Body;
-use crate::ledger::document::Document;
-use crate::message::ContentMessage;
-use crate::message::content::Content;
-use crate::system::CheckpointRef;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::{HeldBody, Position};
+use crate::interface::message::ContentMessage;
+use crate::interface::message::content::Content;
+use crate::interface::view::Footprint;
 use crate::vec_map::VecMap;
-use crate::view::Footprint;
 
 use cache::Cache;
 use differences::Differences;

@@ -4,14 +4,14 @@
 //! received. A voter is sent the difference once, and the whole document every time after that. A voter that cannot
 //! make the document from the difference fetches it.
 
-use crate::archive::Archive;
-use crate::cx::Cx;
+use crate::data::ledger::document::Document;
 use crate::id::{GroupId, Hash, NodeId, Voter};
-use crate::ledger::document::Document;
-use crate::message::agreement::{CheckpointPropose, Refusal};
-use crate::message::content::Content;
-use crate::message::relay::Carried;
-use crate::message::{AgreementMessage, Message, RelayMessage};
+use crate::interface::cx::Cx;
+use crate::interface::message::agreement::{CheckpointPropose, Refusal};
+use crate::interface::message::content::Content;
+use crate::interface::message::relay::Carried;
+use crate::interface::message::{AgreementMessage, Message, RelayMessage};
+use crate::protocol::archive::Archive;
 use crate::vec_map::VecMap;
 
 /// Each group's newest outgoing and incoming proposal.

@@ -8,9 +8,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::hard_state::HeldBody;
+use crate::data::ledger::document::Document;
 use crate::id::{Hash, Index};
-use crate::ledger::document::Document;
+use crate::interface::hard_state::HeldBody;
 use crate::time::Wall;
 use crate::vec_map::VecMap;
 
@@ -201,11 +201,11 @@ fn bodies_of(stored: &HeldBody) -> impl Iterator<Item = Hash> + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hlc::{Hlc, Stamp};
+    use crate::data::hlc::{Hlc, Stamp};
+    use crate::data::ledger::document::{Counts, Header};
+    use crate::data::ledger::rules::RuleSet;
+    use crate::data::voters::Voters;
     use crate::id::{GroupId, NodeId, RegionId, StoreId, Voter};
-    use crate::ledger::document::{Counts, Header};
-    use crate::ledger::rules::RuleSet;
-    use crate::voters::Voters;
 
     /// A region's checkpoint with a body of its own, or a global document.
     fn document(group: GroupId, index: u64, seconds: u64) -> Document {

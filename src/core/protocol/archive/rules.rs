@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::archive::Archive;
-use crate::cx::Cx;
-use crate::hard_state::Record;
+use crate::data::ledger::document::Document;
+use crate::data::ledger::rules::RuleSet;
 use crate::id::{Hash, NodeId};
-use crate::ledger::document::Document;
-use crate::ledger::rules::RuleSet;
-use crate::message::content::Content;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::Record;
+use crate::interface::message::content::Content;
+use crate::protocol::archive::Archive;
 
 /// The first timeout for a chunk of rules, which may have to cross a slow uplink. Each failure doubles it.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,14 +1,14 @@
 //! Serves requests for documents and bodies, from memory or else from disk.
 
-use crate::archive::{Archive, Fact, Key};
-use crate::cx::Cx;
-use crate::effect::Effect;
+use crate::data::ledger::body::{Body, COMPARED_BYTES_MAX};
 use crate::id::{Hash, NodeId};
-use crate::ledger::body::{Body, COMPARED_BYTES_MAX};
-use crate::message::ContentMessage;
-use crate::message::content::{CheckpointBody, CheckpointFetch, Content};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::message::ContentMessage;
+use crate::interface::message::content::{CheckpointBody, CheckpointFetch, Content};
+use crate::interface::work::{Source, Work};
+use crate::protocol::archive::{Archive, Fact, Key};
 use crate::vec_map::VecMap;
-use crate::work::{Source, Work};
 
 /// Bytes of a document or body carried by one CHECKPOINT_BODY, before base64.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;

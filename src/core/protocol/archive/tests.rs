@@ -1,20 +1,20 @@
 use super::fetch::FETCH_ATTEMPTS;
 use super::serve::CHUNK_BYTES;
 use super::*;
-use crate::consensus::Documents;
-use crate::effect::Effect;
-use crate::hard_state::{Position, Record};
-use crate::hlc::{Hlc, Stamp};
+use crate::data::hlc::{Hlc, Stamp};
+use crate::data::ledger::body::BODY_BYTES_MAX;
+use crate::data::ledger::document::{Counts, Header, RegionCheckpoint};
+use crate::data::voters::Voters;
 use crate::id::{Index, StoreId, Voter};
-use crate::ledger::body::BODY_BYTES_MAX;
-use crate::ledger::document::{Counts, Header, RegionCheckpoint};
-use crate::message::content::{CheckpointBody, CheckpointFetch};
-use crate::notice::Notice;
+use crate::interface::effect::Effect;
+use crate::interface::hard_state::{Position, Record};
+use crate::interface::message::content::{CheckpointBody, CheckpointFetch};
+use crate::interface::notice::Notice;
+use crate::interface::work::{Done, Work};
+use crate::interface::writes::Writes;
+use crate::protocol::consensus::Documents;
 use crate::rng::Rng;
 use crate::time::{Mono, Now, Wall};
-use crate::voters::Voters;
-use crate::work::{Done, Work};
-use crate::writes::Writes;
 use std::collections::BTreeMap;
 
 type Regions = BTreeMap<RegionId, RegionCheckpoint>;
@@ -296,7 +296,7 @@ fn a_body_with_a_wrong_hash_is_fetched_again() {
         assert!(matches!(fx[..], [Effect::Compute { .. }]), "{fx:?}");
         (request, compute(&mut archive, fx, &peers).len())
     };
-    let other = crate::ledger::difference::between(b"held", b"another");
+    let other = crate::data::ledger::difference::between(b"held", b"another");
     assert_eq!(answered(Some(base.hash()), &other), ((name("b"), Some(base.hash())), 0));
     assert_eq!(answered(None, base.packed()), ((name("b"), None), 1), "the same is asked for the whole; it is told of");
     assert_eq!(answered(None, body.packed()), ((name("c"), None), 0), "then another");
@@ -343,7 +343,7 @@ fn cached_and_in_flight_content_is_counted() {
 fn a_gap_is_given_up_when_its_epoch_ends() {
     let group = GroupId::Region(region("eu"));
     let mut archive = archive(1);
-    let lost = crate::hard_state::Position { index: Index(5), hash: Hash::of(b"lost") };
+    let lost = crate::interface::hard_state::Position { index: Index(5), hash: Hash::of(b"lost") };
     with(|cx| archive.note_hole(cx, &group, lost, None, &name("b")));
     assert_eq!((archive.gaps.len(), archive.fetches.len()), (1, 1));
     let later_epoch = Index(1 << 40).epoch_start();

@@ -3,19 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::alarm::state::Alarms;
-use crate::consensus::membership::without_voting;
-use crate::consensus::{AfterWrite, Documents, Fact, Group, RoleState};
-use crate::cx::Cx;
-use crate::fusion::document::Fused;
-use crate::hard_state::{Accepted, Position, Record};
-use crate::hlc::Stamp;
+use crate::data::alarm::state::Alarms;
+use crate::data::fusion::document::Fused;
+use crate::data::hlc::Stamp;
+use crate::data::ledger::document::{Chain, Counts, Document, Header, RegionCheckpoint, TopOrigin};
+use crate::data::ledger::rules::RuleSet;
 use crate::id::{GroupId, Hash, Index, NodeId, RegionId, Voter};
-use crate::ledger::document::{Chain, Counts, Document, Header, RegionCheckpoint, TopOrigin};
-use crate::ledger::rules::RuleSet;
-use crate::message::AgreementMessage;
-use crate::message::agreement::{CheckpointAck, CheckpointPropose, Refusal};
-use crate::notice::{Notice, StepDown};
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::{Accepted, Position, Record};
+use crate::interface::message::AgreementMessage;
+use crate::interface::message::agreement::{CheckpointAck, CheckpointPropose, Refusal};
+use crate::interface::notice::{Notice, StepDown};
+use crate::protocol::consensus::membership::without_voting;
+use crate::protocol::consensus::{AfterWrite, Documents, Fact, Group, RoleState};
 
 /// The contents of the next checkpoint, as the leader's node has made them.
 #[derive(Clone, Debug)]

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, LeaderState, RoleState};
-use crate::cx::Cx;
-use crate::hard_state::Position;
+use crate::data::ledger::document::Document;
+use crate::data::voters::Voters;
 use crate::id::{GroupId, Hash, NodeId, Round, Term, Voter};
-use crate::ledger::document::Document;
-use crate::message::AgreementMessage;
-use crate::message::agreement::{ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal};
-use crate::message::content::Content;
-use crate::notice::{Notice, StepDown};
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::Position;
+use crate::interface::message::AgreementMessage;
+use crate::interface::message::agreement::{ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal};
+use crate::interface::message::content::Content;
+use crate::interface::notice::{Notice, StepDown};
+use crate::protocol::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, LeaderState, RoleState};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
-use crate::voters::Voters;
 
 /// A voter that has granted a pre-vote does not campaign for this fraction of its shortest election timeout (a sixth).
 /// That is longer than a round trip, which is at most a tenth, and much shorter than the time until the candidate asks

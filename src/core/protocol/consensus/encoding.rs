@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::consensus::{AfterWrite, Group, RoleState, VoterChange};
-use crate::hard_state::{Accepted, HardState, Position};
 use crate::id::{Hash, NodeId, Voter};
-use crate::message::AgreementMessage;
-use crate::message::agreement::{CheckpointPropose, Refusal};
-use crate::writes::Writes;
+use crate::interface::hard_state::{Accepted, HardState, Position};
+use crate::interface::message::AgreementMessage;
+use crate::interface::message::agreement::{CheckpointPropose, Refusal};
+use crate::interface::writes::Writes;
+use crate::protocol::consensus::{AfterWrite, Group, RoleState, VoterChange};
 
 /// One token of an encoded state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

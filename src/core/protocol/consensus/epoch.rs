@@ -2,13 +2,13 @@
 //!
 //! Invariant: a member handles messages of its own epoch only, and enters a later one only by its first document.
 
-use crate::consensus::{Documents, Group, RoleState};
-use crate::cx::Cx;
-use crate::hard_state::{Accepted, Position};
+use crate::data::ledger::document::Document;
 use crate::id::RegionId;
-use crate::ledger::document::Document;
-use crate::message::AgreementMessage;
-use crate::notice::StepDown;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::{Accepted, Position};
+use crate::interface::message::AgreementMessage;
+use crate::interface::notice::StepDown;
+use crate::protocol::consensus::{Documents, Group, RoleState};
 
 impl Group {
     pub(crate) fn epoch(&self) -> u64 {

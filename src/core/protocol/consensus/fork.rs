@@ -4,11 +4,11 @@
 //! and then decides differently. A node that detects a fork stops participating in the group until an operator has
 //! chosen one history (C9).
 
-use crate::consensus::{Group, RoleState};
-use crate::cx::Cx;
-use crate::hard_state::{Fork, Position};
-use crate::ledger::document::Document;
-use crate::notice::{Notice, StepDown};
+use crate::data::ledger::document::Document;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::{Fork, Position};
+use crate::interface::notice::{Notice, StepDown};
+use crate::protocol::consensus::{Group, RoleState};
 use crate::time::Mono;
 
 impl Group {

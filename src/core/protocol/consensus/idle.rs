@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use crate::consensus::{Fact, Group, LeaderState, RoleState};
-use crate::cx::Cx;
 use crate::id::{NodeId, Voter};
+use crate::interface::cx::Cx;
+use crate::protocol::consensus::{Fact, Group, LeaderState, RoleState};
 use crate::time::Mono;
 
 impl Group {

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::consensus::{Group, RoleState};
-use crate::cx::Cx;
+use crate::data::voters::Voters;
 use crate::id::{GroupId, NodeId, RegionId, Voter};
-use crate::notice::Notice;
+use crate::interface::cx::Cx;
+use crate::interface::notice::Notice;
+use crate::protocol::consensus::{Group, RoleState};
 use crate::time::Mono;
-use crate::voters::Voters;
 
 /// A change of one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! protocol page).
 //!
 //! Each region has a group, and so has the top. They differ in what makes a quorum (see
-//! [`crate::voters::Voters`]) and in their timeouts. A group decides which document has which index. It knows
+//! [`crate::data::voters::Voters`]) and in their timeouts. A group decides which document has which index. It knows
 //! neither readings nor links, nor which nodes are alive.
 //!
 //! Invariants: no message leaves that depends on a write which is not durable. A document is accepted only together
@@ -30,19 +30,19 @@ pub use membership::{Member, VoterChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::hard_state::{Accepted, HardState, Position, Record};
+use crate::data::ledger::document::Document;
+use crate::data::voters::Voters;
 use crate::id::{GroupId, Hash, NodeId, PersistSeq, RegionId, RequestId, Round, Term, Voter};
-use crate::ledger::document::Document;
-use crate::message::AgreementMessage;
-use crate::message::agreement::CheckpointPropose;
-use crate::message::content::Content;
-use crate::notice::{Notice, StepDown};
-use crate::params::ConsensusParams;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::{Accepted, HardState, Position, Record};
+use crate::interface::message::AgreementMessage;
+use crate::interface::message::agreement::CheckpointPropose;
+use crate::interface::message::content::Content;
+use crate::interface::notice::{Notice, StepDown};
+use crate::interface::params::ConsensusParams;
+use crate::interface::view::Role;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
-use crate::view::Role;
-use crate::voters::Voters;
 
 /// Something that the node has to do for the group.
 #[derive(Clone, Debug, PartialEq)]

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use crate::consensus::{Group, RoleState};
-use crate::cx::Cx;
 use crate::id::GroupId;
-use crate::message::agreement::ElectionRequest;
+use crate::interface::cx::Cx;
+use crate::interface::message::agreement::ElectionRequest;
+use crate::protocol::consensus::{Group, RoleState};
 use crate::time::Mono;
 
 /// The shortest pause before a pre-vote is repeated is this fraction of `heartbeat_interval`.

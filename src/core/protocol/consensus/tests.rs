@@ -5,16 +5,16 @@ mod voters;
 use std::time::Duration;
 
 use super::*;
-use crate::effect::Effect;
-use crate::hlc::Stamp;
+use crate::data::hlc::Stamp;
+use crate::data::ledger::document::Counts;
 use crate::id::{Index, RegionId, StoreId};
-use crate::ledger::document::Counts;
-use crate::message::agreement::{
+use crate::interface::effect::Effect;
+use crate::interface::message::agreement::{
     CheckpointAck, CheckpointPropose, ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck, Refusal,
 };
+use crate::interface::writes::Writes;
 use crate::rng::Rng;
 use crate::time::{Now, Wall};
-use crate::writes::Writes;
 use std::collections::BTreeMap;
 
 const REPLACE_AFTER: Duration = Duration::from_secs(30);

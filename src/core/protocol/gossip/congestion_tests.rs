@@ -1,15 +1,15 @@
 //! Many nodes on fixed links that are congested for a while, so that copies and repairs overtake the trees.
 
 use super::*;
-use crate::effect::Effect;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::Value;
 use crate::id::{Channel, RegionId, StoreId};
-use crate::message::Message;
+use crate::interface::effect::Effect;
+use crate::interface::message::Message;
+use crate::interface::writes::Writes;
 use crate::reading::Reading;
 use crate::rng::Rng;
-use crate::state::entry::Value;
 use crate::time::{Now, Wall};
-use crate::writes::Writes;
 
 const NODES: usize = 60;
 /// The first nodes write.

@@ -16,18 +16,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::gossip::push::{Offer, SharedEntry};
-use crate::gossip::routes::Route;
-use crate::gossip::{Fact, Gossip, Mechanism};
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::replica::{Outcome, Replica};
+use crate::data::signature::is_batch;
+use crate::data::state::entry::{EntryRefusal, Key, KeyedEntry, Scope, Travel};
+use crate::data::system::{SystemValue, has_priority, policy};
 use crate::id::{LinkId, NodeId, RegionId};
-use crate::message::GossipMessage;
-use crate::message::gossip::Confirm;
-use crate::replica::{Outcome, Replica};
-use crate::signature::is_batch;
-use crate::state::entry::{EntryRefusal, Key, KeyedEntry, Scope, Travel};
-use crate::system::{SystemValue, has_priority, policy};
+use crate::interface::cx::Cx;
+use crate::interface::message::GossipMessage;
+use crate::interface::message::gossip::Confirm;
+use crate::protocol::gossip::push::{Offer, SharedEntry};
+use crate::protocol::gossip::routes::Route;
+use crate::protocol::gossip::{Fact, Gossip, Mechanism};
 use crate::time::{Mono, Now};
 
 /// How an entry has arrived.

@@ -1,15 +1,15 @@
 //! The part of [`Gossip`] that opens uplinks, and passes entries between them and push.
 
-use crate::cx::Cx;
-use crate::gossip::{Gossip, Mechanism};
+use crate::data::replica::Replica;
+use crate::data::state::entry::{Key, Scope};
+use crate::data::system::node_channel;
 use crate::id::{LinkId, NodeId, RegionId};
-use crate::message::gossip::SensorUpdate;
-use crate::message::uplink::UplinkSync;
-use crate::message::{Message, UplinkMessage};
-use crate::replica::Replica;
-use crate::session::Peer;
-use crate::state::entry::{Key, Scope};
-use crate::system::node_channel;
+use crate::interface::cx::Cx;
+use crate::interface::message::gossip::SensorUpdate;
+use crate::interface::message::uplink::UplinkSync;
+use crate::interface::message::{Message, UplinkMessage};
+use crate::protocol::gossip::{Gossip, Mechanism};
+use crate::protocol::session::Peer;
 
 impl Gossip {
     /// Sets whether our region is metered.

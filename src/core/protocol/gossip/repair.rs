@@ -18,18 +18,18 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::cx::Cx;
+use crate::data::replica::{Cursor, Replica, Share};
+use crate::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
+use crate::data::state::filter::Filter;
+use crate::data::state::sketch;
+use crate::data::state::sketch::{Difference, Run};
 use crate::id::{LinkId, NodeId};
-use crate::message::GossipMessage;
-use crate::message::gossip::{Rest, StateDigest, StateRequest, StateUpdate};
-use crate::notice::Notice;
-use crate::params::Params;
-use crate::replica::{Cursor, Replica, Share};
-use crate::session::Peer;
-use crate::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
-use crate::state::filter::Filter;
-use crate::state::sketch;
-use crate::state::sketch::{Difference, Run};
+use crate::interface::cx::Cx;
+use crate::interface::message::GossipMessage;
+use crate::interface::message::gossip::{Rest, StateDigest, StateRequest, StateUpdate};
+use crate::interface::notice::Notice;
+use crate::interface::params::Params;
+use crate::protocol::session::Peer;
 use crate::time::{Mono, Wall};
 use crate::vec_map::VecMap;
 

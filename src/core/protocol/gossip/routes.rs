@@ -6,11 +6,11 @@
 //!
 //! Invariant: sender and receiver decide by the same entries, so a spare needs no PRUNE, and is no parent.
 
-use crate::cx::Cx;
-use crate::gossip::Gossip;
+use crate::data::replica::Replica;
 use crate::id::{LinkId, NodeId, RegionId};
-use crate::replica::Replica;
-use crate::session::Peer;
+use crate::interface::cx::Cx;
+use crate::protocol::gossip::Gossip;
+use crate::protocol::session::Peer;
 use crate::vec_map::{VecMap, VecSet};
 
 /// The regions that have a border link.

@@ -1,14 +1,14 @@
 use super::*;
-use crate::effect::Effect;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::Value;
 use crate::id::{Channel, RegionId, StoreId};
-use crate::message::Message;
+use crate::interface::effect::Effect;
+use crate::interface::message::Message;
 use crate::reading::Reading;
 use crate::rng::Rng;
-use crate::state::entry::Value;
 
+use crate::interface::writes::Writes;
 use crate::time::{Now, Wall};
-use crate::writes::Writes;
 
 const LINK: LinkId = LinkId(1);
 const WALL: Wall = Wall::from_millis(1_700_000_000_000);

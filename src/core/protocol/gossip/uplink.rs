@@ -8,18 +8,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::notification::Receipts;
-use crate::cx::Cx;
-use crate::hlc::Hlc;
+use crate::data::alarm::notification::Receipts;
+use crate::data::hlc::Hlc;
+use crate::data::replica::{Replica, Share};
+use crate::data::state::entry::{Key, KeyRef, KeyedEntry};
+use crate::data::state::filter::Filter;
+use crate::data::system;
+use crate::data::system::{TopClaim, policy};
 use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
-use crate::message::gossip::{Rest, SensorUpdate};
-use crate::message::uplink::{BATCH_INTERVAL, UplinkBatch, UplinkDigest, UplinkSync};
-use crate::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
-use crate::replica::{Replica, Share};
-use crate::state::entry::{Key, KeyRef, KeyedEntry};
-use crate::state::filter::Filter;
-use crate::system;
-use crate::system::{TopClaim, policy};
+use crate::interface::cx::Cx;
+use crate::interface::message::gossip::{Rest, SensorUpdate};
+use crate::interface::message::uplink::{BATCH_INTERVAL, UplinkBatch, UplinkDigest, UplinkSync};
+use crate::interface::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
 use crate::time::Mono;
 use crate::vec_map::{VecMap, VecSet};
 
@@ -386,7 +386,7 @@ impl Uplink {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::entry::{Entry, Scope, Value};
+    use crate::data::state::entry::{Entry, Scope, Value};
 
     #[test]
     fn a_site_whose_suspicion_is_outdated_gets_the_refutation_at_once() {

@@ -17,15 +17,15 @@ pub use regions::{Claim, Regions, total};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::consensus;
-use crate::consensus::Group;
-use crate::cx::Cx;
-use crate::hard_state::HardState;
+use crate::data::ledger::document::Document;
 use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
-use crate::ledger::document::Document;
-use crate::message::relay::{Carried, Relay, RelayAnswer};
-use crate::message::{AgreementMessage, ContentMessage, Message, RelayMessage};
-use crate::params::ConsensusParams;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::HardState;
+use crate::interface::message::relay::{Carried, Relay, RelayAnswer};
+use crate::interface::message::{AgreementMessage, ContentMessage, Message, RelayMessage};
+use crate::interface::params::ConsensusParams;
+use crate::protocol::consensus;
+use crate::protocol::consensus::Group;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 

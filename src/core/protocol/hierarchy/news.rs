@@ -5,13 +5,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::fusion::document::Summary;
-use crate::hierarchy::Claim;
+use crate::data::fusion::document::Summary;
+use crate::data::ledger::difference::{apply, between};
+use crate::data::state::entry::{VALUE_BYTES_MAX, Value};
+use crate::data::system::CheckpointRef;
 use crate::id::{Hash, Index, NodeId, RegionId};
-use crate::ledger::difference::{apply, between};
-use crate::message::news::{RegionNews, RegionNewsAck};
-use crate::state::entry::{VALUE_BYTES_MAX, Value};
-use crate::system::CheckpointRef;
+use crate::interface::message::news::{RegionNews, RegionNewsAck};
+use crate::protocol::hierarchy::Claim;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::ledger::document::{Counts, Document, Header, RegionCheckpoint};
+use crate::data::system::{CheckpointRef, LeaderClaim, RegionVoters};
+use crate::data::voters::Voters;
 use crate::id::{Index, NodeId, RegionId, Term, Voter};
-use crate::ledger::document::{Counts, Document, Header, RegionCheckpoint};
-use crate::system::{CheckpointRef, LeaderClaim, RegionVoters};
 use crate::time::Wall;
 use crate::vec_map::VecMap;
-use crate::voters::Voters;
 
 /// A node's claim to lead a region or the top level.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -244,7 +244,7 @@ pub fn total(regions: &BTreeMap<RegionId, RegionCheckpoint>) -> Counts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hlc::Hlc;
+    use crate::data::hlc::Hlc;
     use crate::id::{Hash, StoreId};
 
     fn region(name: &str) -> RegionId {

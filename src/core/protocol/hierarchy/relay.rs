@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::message::relay::Carried;
+use crate::interface::message::relay::Carried;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
@@ -108,8 +108,8 @@ impl Relays {
 mod tests {
     use super::*;
     use crate::id::Hash;
-    use crate::message::ContentMessage;
-    use crate::message::content::{CheckpointFetch, Content};
+    use crate::interface::message::ContentMessage;
+    use crate::interface::message::content::{CheckpointFetch, Content};
 
     fn name(text: &str) -> NodeId {
         NodeId::new(text).unwrap()

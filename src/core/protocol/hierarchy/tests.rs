@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::archive::Archive;
-use crate::consensus::{Contents, Snapshot};
-use crate::effect::Effect;
-use crate::hard_state::Accepted;
-use crate::hlc::{Hlc, Stamp};
+use crate::data::hlc::{Hlc, Stamp};
+use crate::data::ledger::document::{Counts, RegionCheckpoint};
+use crate::data::system::{CheckpointRef, RegionVoters};
+use crate::data::voters::Voters;
 use crate::id::{Hash, Index, PersistSeq, Round, StoreId};
-use crate::ledger::document::{Counts, RegionCheckpoint};
-use crate::message::agreement::{
+use crate::interface::effect::Effect;
+use crate::interface::hard_state::Accepted;
+use crate::interface::message::agreement::{
     CheckpointAck, CheckpointPropose, ElectionRequest, ElectionVote, Heartbeat, HeartbeatAck,
 };
-use crate::notice::Notice;
+use crate::interface::notice::Notice;
+use crate::interface::writes::Writes;
+use crate::protocol::archive::Archive;
+use crate::protocol::consensus::{Contents, Snapshot};
 use crate::rng::Rng;
-use crate::system::{CheckpointRef, RegionVoters};
 use crate::time::{Now, Wall};
-use crate::voters::Voters;
-use crate::writes::Writes;
 
 fn voter(region: usize, n: usize) -> Voter {
     Voter { node: NodeId::new(&format!("gw-{region:04}-{n}")).unwrap(), store: StoreId((region * 8 + n) as u128) }
@@ -81,7 +81,7 @@ impl Leader {
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut self.rng, writes: &mut self.writes, fx: &mut fx };
         act(&mut self.top, &mut self.archive, &mut cx);
         for effect in &fx {
-            if let crate::effect::Effect::Persist { seq, .. } = effect {
+            if let crate::interface::effect::Effect::Persist { seq, .. } = effect {
                 self.persisted = *seq;
             }
         }
@@ -279,8 +279,8 @@ fn a_voter_makes_the_whole_of_a_difference_or_asks_for_it_and_accepts_nothing_el
     for (mut archive, why) in cases {
         assert_eq!(archive.whole(&cx, &propose), None, "{why}");
         let facts = archive.take_facts();
-        let asked = |fact: &crate::archive::Fact| match fact {
-            crate::archive::Fact::Send { to, message: ContentMessage::CheckpointFetch(fetch) } => {
+        let asked = |fact: &crate::protocol::archive::Fact| match fact {
+            crate::protocol::archive::Fact::Send { to, message: ContentMessage::CheckpointFetch(fetch) } => {
                 *to == propose.leader && fetch.hash == propose.hash && fetch.base.is_none()
             }
             _ => false,

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::history::History;
-use crate::history::seal::{SEAL_BYTES_MAX, SEAL_SAMPLES};
+use crate::protocol::history::History;
+use crate::protocol::history::seal::{SEAL_BYTES_MAX, SEAL_SAMPLES};
 use crate::time::Mono;
 
 /// Size of the tail from which clients are refused.

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::history::{Fact, History, MESSAGE_BYTES};
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Segment, TailPosition};
-use crate::message::HistoryMessage;
-use crate::message::history::{HistoryFetch, Part};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryFetch, Part};
+use crate::protocol::history::{Fact, History, MESSAGE_BYTES};
 use crate::time::Mono;
 
 /// Time between two requests to the other replica.

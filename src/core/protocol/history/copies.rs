@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::history::backlog::DROP_BYTES;
-use crate::history::keepers::COPIES;
-use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Segment, TailPosition};
-use crate::message::HistoryMessage;
-use crate::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail, Medium, Part};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail, Medium, Part};
+use crate::protocol::history::backlog::DROP_BYTES;
+use crate::protocol::history::keepers::COPIES;
+use crate::protocol::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
 use crate::series;
 use crate::time::Mono;
 

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::history::{Fact, History, MEMBERS_DELAY};
+use crate::data::system::Chains;
 use crate::id::{Hash, NodeId, Voter};
-use crate::keeping::Block;
-use crate::message::HistoryMessage;
-use crate::message::history::{HistoryBlock, HistoryFetch, Part};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::keeping::Block;
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryBlock, HistoryFetch, Part};
+use crate::protocol::history::{Fact, History, MEMBERS_DELAY};
 use crate::series::Header;
-use crate::system::Chains;
 use crate::time::Mono;
 
 /// Bytes of a payload in one message, before base64.

@@ -3,11 +3,11 @@
 //! They are blocks of a further chain in that gateway's name, to which only the correcting store appends. So they are copied,
 //! proved and backed up together with the readings that they correct.
 
-use crate::cx::Cx;
-use crate::event::RefusedCommand;
-use crate::history::History;
 use crate::id::{NodeId, RequestId, StoreId, Voter};
-use crate::keeping::TailPosition;
+use crate::interface::cx::Cx;
+use crate::interface::event::RefusedCommand;
+use crate::interface::keeping::TailPosition;
+use crate::protocol::history::History;
 use crate::series::{self, Series};
 
 /// The upper half of the store id of such a chain. The lower half is that of the correcting store.

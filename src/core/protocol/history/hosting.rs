@@ -3,10 +3,10 @@
 //! A gateway of the hub to which it has a link, its *host*, gets the tail and fetches the blocks. Two more gateways of the hub
 //! fetch the blocks from the host, as they would those of any member.
 
-use crate::cx::Cx;
-use crate::history::{History, REPLACED_AFTER};
+use crate::data::system::Chains;
 use crate::id::{NodeId, Voter};
-use crate::system::Chains;
+use crate::interface::cx::Cx;
+use crate::protocol::history::{History, REPLACED_AFTER};
 use crate::time::Mono;
 
 impl History {

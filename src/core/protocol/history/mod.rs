@@ -27,18 +27,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::fusion::params::Rules;
-use crate::hlc::Hlc;
+use crate::data::fusion::params::Rules;
+use crate::data::hlc::Hlc;
+use crate::data::system::{Chain, Chains};
 use crate::id::{Channel, NodeId, RegionId, RequestId, Voter};
-use crate::keeping::{Block, Head, Inventory, RecoveredHistory, Segment, TailPosition, Watermarks, missing_segments};
-use crate::message::HistoryMessage;
-use crate::message::history::{HistoryFetch, HistoryTail, Part};
-use crate::params::HistoryParams;
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{
+    Block, Head, Inventory, RecoveredHistory, Segment, TailPosition, Watermarks, missing_segments,
+};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryFetch, HistoryTail, Part};
+use crate::interface::params::HistoryParams;
 use crate::reading::Reading;
 use crate::series;
 use crate::series::{Sample, Series, Source};
-use crate::system::{Chain, Chains};
 use crate::time::{Mono, Wall};
 use crate::vec_map::{VecMap, VecSet};
 

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::history::{Fact, History, MESSAGE_BYTES};
 use crate::id::{Channel, NodeId, Voter};
-use crate::keeping::{Segment, TailPosition};
-use crate::message::HistoryMessage;
-use crate::message::history::{HistoryConfirm, HistoryReturn, Medium};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryConfirm, HistoryReturn, Medium};
+use crate::protocol::history::{Fact, History, MESSAGE_BYTES};
 use crate::series::{self, Sample, Series, Source};
 use crate::time::{Mono, Wall};
 

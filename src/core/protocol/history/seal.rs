@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::fusion::params::Rules;
-use crate::history::History;
+use crate::data::fusion::params::Rules;
 use crate::id::{Hash, RegionId, Voter};
-use crate::keeping::{Block, Inventory, TailPosition};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::keeping::{Block, Inventory, TailPosition};
+use crate::interface::work::Work;
+use crate::protocol::history::History;
 use crate::series::{self, Header, Sealed, Span};
 use crate::time::{Mono, Wall};
-use crate::work::Work;
 
 /// Approximate number of samples and bytes per seal. An unpacked sample takes a hundred bytes of memory.
 pub(super) const SEAL_SAMPLES: usize = 250_000;

@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::history::{Fact, History};
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Block, Inventory, Keep, Segment, TailPosition};
-use crate::message::HistoryMessage;
-use crate::message::history::HistoryConfirm;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::keeping::{Block, Inventory, Keep, Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::HistoryConfirm;
+use crate::protocol::history::{Fact, History};
 use crate::series::Kind;
 use crate::time::Mono;
 

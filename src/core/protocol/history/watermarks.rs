@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::history::History;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Keep, StoredWatermark, TailPosition, Watermark, Watermarks, missing_segments};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Keep, StoredWatermark, TailPosition, Watermark, Watermarks, missing_segments};
+use crate::protocol::history::History;
 use crate::time::Mono;
 
 /// Watermarks that only advance are written this often.

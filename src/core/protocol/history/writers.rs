@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::history::keepers::COPIES;
-use crate::history::{Fact, History};
 use crate::id::{NodeId, RequestId};
-use crate::keeping::{Segment, TailPosition};
-use crate::message::HistoryMessage;
-use crate::message::history::{HistoryConfirm, HistoryTail, Medium};
+use crate::interface::cx::Cx;
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::message::HistoryMessage;
+use crate::interface::message::history::{HistoryConfirm, HistoryTail, Medium};
+use crate::protocol::history::keepers::COPIES;
+use crate::protocol::history::{Fact, History};
 use crate::time::Mono;
 
 /// Initial and maximum backoff for re-requesting confirmations from replicas.

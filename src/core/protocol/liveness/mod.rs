@@ -14,24 +14,24 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::Value;
+use crate::data::system;
+use crate::data::system::{NodeInfo, Suspicion};
 use crate::id::{Channel, LinkId, NodeId};
-use crate::liveness::timers::{LinkKind, Timers};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::message::SessionMessage;
+use crate::interface::message::session::Keepalive;
+use crate::interface::message::uplink::BATCH_INTERVAL;
+use crate::interface::notice::SuspicionCause;
+use crate::interface::params::Params;
+use crate::interface::view::{Footprint, Liveness as Life};
 use crate::lookup::Lookup;
-use crate::message::SessionMessage;
-use crate::message::session::Keepalive;
-use crate::message::uplink::BATCH_INTERVAL;
-use crate::notice::SuspicionCause;
-use crate::params::Params;
-use crate::session::Peer;
-use crate::state::entry::Value;
-use crate::system;
-use crate::system::{NodeInfo, Suspicion};
+use crate::protocol::liveness::timers::{LinkKind, Timers};
+use crate::protocol::session::Peer;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
-use crate::view::{Footprint, Liveness as Life};
 
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,8 +1,8 @@
 use super::*;
 use crate::id::{RegionId, StoreId};
+use crate::interface::writes::Writes;
 use crate::rng::Rng;
 use crate::time::{Now, Wall};
-use crate::writes::Writes;
 
 struct World {
     live: Liveness,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::params::Params;
+use crate::interface::params::Params;
 
 /// Timers of a metered uplink. The transport ends a link that is silent for 30 s.
 const METERED: Timers = Timers { keepalive: Duration::from_secs(25), silence: Duration::from_secs(60) };

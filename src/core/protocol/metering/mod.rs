@@ -6,15 +6,15 @@ mod traffic;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::consensus::Group;
+use crate::data::state::entry::Key;
+use crate::data::system;
+use crate::data::system::{Feature, UplinkReport};
 use crate::id::{LinkId, NodeId, RegionId};
-use crate::message::Message;
-use crate::metering::traffic::Traffic;
-use crate::state::entry::Key;
-use crate::system;
-use crate::system::{Feature, UplinkReport};
+use crate::interface::message::Message;
+use crate::protocol::consensus::Group;
+use crate::protocol::metering::traffic::Traffic;
+use crate::protocol::topology::Topology;
 use crate::time::Mono;
-use crate::topology::Topology;
 use crate::vec_map::VecMap;
 
 /// If its region has had no uplink for this long, a gateway dials although it does not lead.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::message::bytes_on_the_line;
+use crate::interface::message::bytes_on_the_line;
 use crate::time::Mono;
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -10,14 +10,14 @@ mod requests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::event::RefusedCommand;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::system;
 use crate::id::{LinkId, NodeId, RegionId, RequestId};
-use crate::message::probe::{Arrival, ProbeAnswer};
-use crate::message::{GossipMessage, Message};
-use crate::params::Params;
-use crate::system;
+use crate::interface::cx::Cx;
+use crate::interface::event::RefusedCommand;
+use crate::interface::message::probe::{Arrival, ProbeAnswer};
+use crate::interface::message::{GossipMessage, Message};
+use crate::interface::params::Params;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::event::Reply;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
 use crate::id::{NodeId, RequestId};
-use crate::message::probe::Arrival;
-use crate::probes::micros;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::event::Reply;
+use crate::interface::message::probe::Arrival;
+use crate::protocol::probes::micros;
 use crate::time::Mono;
 
 /// Maximum number of probes started per second.

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::data::ledger::document::{Anchor, Chain};
+use crate::data::state::entry::Entry;
+use crate::data::system::Chains;
 use crate::id::{NodeId, Voter};
-use crate::ledger::document::{Anchor, Chain};
-use crate::state::entry::Entry;
-use crate::system::Chains;
 use crate::time::Wall;
 
 /// Maximum number of chains that a document references, at about 150 bytes each. The next document references the rest.

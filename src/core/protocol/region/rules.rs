@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::archive::Archive;
-use crate::fusion::document::Fused;
-use crate::fusion::params::Rules;
+use crate::data::fusion::document::Fused;
+use crate::data::fusion::params::Rules;
+use crate::data::ledger::rules::RuleSet;
 use crate::id::NodeId;
-use crate::ledger::rules::RuleSet;
+use crate::protocol::archive::Archive;
 
 /// The rules of a document that is being made.
 #[derive(Clone, Debug)]

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use crate::hlc::{Hlc, MARK_STEP};
-use crate::replication::wall_offset::{STEP_MS, wall_offset};
+use crate::data::hlc::{Hlc, MARK_STEP};
+use crate::protocol::replication::wall_offset::{STEP_MS, wall_offset};
 use crate::time::{CLOCKS_SET, Now};
 
 /// Takes the place of the wall clock until that is set, or turns out to be right.

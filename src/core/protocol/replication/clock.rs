@@ -4,15 +4,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::hard_state::Record;
-use crate::hlc::{Clock, Hlc, MARK_STEP};
+use crate::data::hlc::{Clock, Hlc, MARK_STEP};
 use crate::id::{NodeId, PersistSeq};
-use crate::notice::Notice;
-use crate::params::Params;
-use crate::replication::boot_clock::{BootClock, is_unset};
-use crate::replication::hub_clock::HubClock;
-use crate::replication::wall_offset::wall_offset;
+use crate::interface::cx::Cx;
+use crate::interface::hard_state::Record;
+use crate::interface::notice::Notice;
+use crate::interface::params::Params;
+use crate::protocol::replication::boot_clock::{BootClock, is_unset};
+use crate::protocol::replication::hub_clock::HubClock;
+use crate::protocol::replication::wall_offset::wall_offset;
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 
@@ -391,8 +391,8 @@ impl Timekeeper {
 mod tests {
     use super::*;
     use crate::id::RegionId;
+    use crate::interface::writes::Writes;
     use crate::rng::Rng;
-    use crate::writes::Writes;
 
     #[test]
     fn a_clock_that_restarts_far_ahead_issues_no_stamp_that_others_refuse() {

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::fusion::document::{Fused, Summary, fuse_global};
-use crate::fusion::params::Rules;
+use crate::data::fusion::document::{Fused, Summary, fuse_global};
+use crate::data::fusion::params::Rules;
+use crate::data::ledger::document::RegionCheckpoint;
+use crate::data::system;
+use crate::data::system::SystemValue;
 use crate::id::RegionId;
-use crate::ledger::document::RegionCheckpoint;
-use crate::replication::Replication;
-use crate::system;
-use crate::system::SystemValue;
+use crate::protocol::replication::Replication;
 use crate::time::Wall;
 
 impl Replication {

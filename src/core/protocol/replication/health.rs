@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::cx::Cx;
+use crate::data::replica::Replica;
+use crate::data::state::entry::{Key, Value};
+use crate::data::system;
+use crate::data::system::Health;
 use crate::id::NodeId;
-use crate::replica::Replica;
-use crate::replication::Replication;
-use crate::state::entry::{Key, Value};
-use crate::system;
-use crate::system::Health;
+use crate::interface::cx::Cx;
+use crate::protocol::replication::Replication;
 
 /// Maximum number of published reasons, and of characters in each.
 const REASONS_MAX: usize = 16;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::replication::wall_offset::{STEP_MS, wall_offset};
+use crate::protocol::replication::wall_offset::{STEP_MS, wall_offset};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 

@@ -1,11 +1,11 @@
 //! Coordinates gossip and liveness for links between regions.
 
-use crate::cx::Cx;
-use crate::gossip::Gossip;
 use crate::id::{LinkId, NodeId};
-use crate::message::gossip::SensorUpdate;
-use crate::message::uplink::UplinkSync;
-use crate::replication::{Part, Replication};
+use crate::interface::cx::Cx;
+use crate::interface::message::gossip::SensorUpdate;
+use crate::interface::message::uplink::UplinkSync;
+use crate::protocol::gossip::Gossip;
+use crate::protocol::replication::{Part, Replication};
 use crate::time::Mono;
 
 impl Replication {

@@ -21,28 +21,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::alarm::notification::AlarmConfig;
-use crate::consensus::Member;
-use crate::cx::Cx;
-use crate::gossip::Gossip;
-use crate::hlc::Hlc;
+use crate::data::alarm::notification::AlarmConfig;
+use crate::data::hlc::Hlc;
+use crate::data::ledger::body::Body;
+use crate::data::replica::Replica;
+use crate::data::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
+use crate::data::system;
+use crate::data::system::{Addr, NodeInfo, SenderState, Suspicion, SystemValue};
 use crate::id::{Channel, LinkId, NodeId, Voter};
-use crate::ledger::body::Body;
-use crate::liveness::Liveness;
-use crate::message::GossipMessage;
-use crate::notice::{Notice, SuspicionCause};
-use crate::params::Params;
-use crate::replica::Replica;
-use crate::replication::orphans::Orphans;
-use crate::replication::signing::Signing;
-use crate::replication::verifying::Unverified;
-use crate::session::Peer;
-use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::system::{Addr, NodeInfo, SenderState, Suspicion, SystemValue};
+use crate::interface::cx::Cx;
+use crate::interface::message::GossipMessage;
+use crate::interface::notice::{Notice, SuspicionCause};
+use crate::interface::params::Params;
+use crate::interface::view::{Footprint, Liveness as Life};
+use crate::protocol::consensus::Member;
+use crate::protocol::gossip::Gossip;
+use crate::protocol::liveness::Liveness;
+use crate::protocol::replication::orphans::Orphans;
+use crate::protocol::replication::signing::Signing;
+use crate::protocol::replication::verifying::Unverified;
+use crate::protocol::session::Peer;
+use crate::protocol::{gossip, liveness};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
-use crate::view::{Footprint, Liveness as Life};
-use crate::{gossip, liveness, system};
 
 pub(crate) use clock::ClockReport;
 use clock::Timekeeper;
@@ -594,7 +595,7 @@ impl Replication {
         self.refusals.iter().map(|(why, (n, who))| (*why, *n, who.clone())).collect()
     }
 
-    pub(crate) fn anti_entropy(&self) -> &crate::view::AntiEntropy {
+    pub(crate) fn anti_entropy(&self) -> &crate::interface::view::AntiEntropy {
         self.gossip.anti_entropy()
     }
 
@@ -707,7 +708,7 @@ impl Replication {
     }
 
     /// Restarts with another scope of readings, as far as that matters here.
-    pub(crate) fn set_scope(&mut self, scope: crate::state::entry::Scope) {
+    pub(crate) fn set_scope(&mut self, scope: crate::data::state::entry::Scope) {
         Arc::make_mut(&mut self.params).scope = scope;
     }
 }

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::roster::Roster;
+use crate::data::signature::{Digest, SIGNED, digest, is_batch};
 use crate::id::NodeId;
-use crate::notice::Notice;
-use crate::replication::Replication;
-use crate::roster::Roster;
-use crate::signature::{Digest, SIGNED, digest, is_batch};
+use crate::interface::cx::Cx;
+use crate::interface::notice::Notice;
+use crate::protocol::replication::Replication;
 use crate::time::Mono;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::hard_state::Record;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::replica::Share;
+use crate::data::signature::is_batch;
+use crate::data::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
+use crate::data::system;
+use crate::data::system::{Forget, ForgetChannel, Metering, NodeInfo};
 use crate::id::{Channel, LinkId, NodeId, PersistSeq};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::hard_state::Record;
 use crate::lookup::Lookup;
+use crate::protocol::replication::unwritten::Unwritten;
+use crate::protocol::replication::{Part, Replication};
 use crate::reading::{Quality, Reading};
-use crate::replica::Share;
-use crate::replication::unwritten::Unwritten;
-use crate::replication::{Part, Replication};
-use crate::signature::is_batch;
-use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
-use crate::system;
-use crate::system::{Forget, ForgetChannel, Metering, NodeInfo};
 use crate::time::{FAST_MAX, Mono, Wall};
 
 /// Own channels and the stamps under which they were written.

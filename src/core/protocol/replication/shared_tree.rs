@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::gossip::SharedTreeState;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::{Key, Scope, Value};
+use crate::data::system;
+use crate::data::system::SharedTree;
 use crate::id::NodeId;
-use crate::replication::Replication;
-use crate::state::entry::{Key, Scope, Value};
-use crate::system;
-use crate::system::SharedTree;
+use crate::interface::cx::Cx;
+use crate::protocol::gossip::SharedTreeState;
+use crate::protocol::replication::Replication;
 use crate::time::Mono;
 
 /// An older entry, such as one that a new gateway gets by repair, identifies the root but not the current load.

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cx::Cx;
+use crate::data::replica::Share;
+use crate::data::signature::{BATCH_MAX, Batch, Digest, SIGNED, Signer, digest, is_batch};
+use crate::data::state::entry::{Entry, Key, Scope, Value};
+use crate::data::system;
 use crate::id::Channel;
+use crate::interface::cx::Cx;
 use crate::lookup::Lookup;
-use crate::replica::Share;
-use crate::replication::Replication;
-use crate::signature::{BATCH_MAX, Batch, Digest, SIGNED, Signer, digest, is_batch};
-use crate::state::entry::{Entry, Key, Scope, Value};
-use crate::system;
+use crate::protocol::replication::Replication;
 use crate::time::Mono;
 
 /// Least time between two signatures, unless a client waits for peers.

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::replica::Share;
+use crate::data::roster::Roster;
+use crate::data::signature::{Batch, Digest, SIGNED, digest, is_batch};
+use crate::data::state::entry::{Key, KeyRef, KeyedEntry, Scope};
 use crate::id::{LinkId, NodeId};
-use crate::notice::Notice;
-use crate::replica::Share;
-use crate::replication::Replication;
-use crate::roster::Roster;
-use crate::signature::{Batch, Digest, SIGNED, digest, is_batch};
-use crate::state::entry::{Key, KeyRef, KeyedEntry, Scope};
+use crate::interface::cx::Cx;
+use crate::interface::notice::Notice;
+use crate::protocol::replication::Replication;
 use crate::time::Mono;
 use crate::vec_map::VecSet;
 

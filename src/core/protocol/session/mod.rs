@@ -12,16 +12,16 @@ mod refusals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::{Effect, StopReason};
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::roster::Restore;
+use crate::data::system::Addr;
 use crate::id::{ClusterId, LinkId, NodeId, RegionId, StoreId, Voter};
-use crate::message::SessionMessage;
-use crate::message::session::{ErrorCode, ErrorMessage, Hello};
-use crate::notice::Notice;
-use crate::params::Params;
-use crate::roster::Restore;
-use crate::system::Addr;
+use crate::interface::cx::Cx;
+use crate::interface::effect::{Effect, StopReason};
+use crate::interface::message::SessionMessage;
+use crate::interface::message::session::{ErrorCode, ErrorMessage, Hello};
+use crate::interface::notice::Notice;
+use crate::interface::params::Params;
 use crate::time::Mono;
 use crate::vec_map::{VecMap, VecSet};
 

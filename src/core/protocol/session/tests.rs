@@ -1,9 +1,9 @@
 use super::*;
 use crate::id::Hash;
-use crate::message::Message;
+use crate::interface::message::Message;
+use crate::interface::writes::Writes;
 use crate::rng::Rng;
 use crate::time::{Now, Wall};
-use crate::writes::Writes;
 
 struct World {
     sessions: Sessions,

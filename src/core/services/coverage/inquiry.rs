@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::coverage::{self, Answered, Holders};
-use crate::history::keepers_among;
+use crate::data::system::{self, NodeInfo};
 use crate::id::NodeId;
-use crate::keeping::Watermark;
+use crate::interface::keeping::Watermark;
+use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::system::{self, NodeInfo};
+use crate::protocol::history::keepers_among;
+use crate::services::coverage::{self, Answered, Holders};
 use crate::time::Wall;
 use crate::vec_map::VecSet;
-use crate::view::Liveness;
 
 /// A reading reaches the replicas within this time.
 const COPIED_WITHIN: Duration = Duration::from_secs(3);

@@ -6,10 +6,10 @@ mod inquiry;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::is_correction_chain;
+use crate::data::system::{self, Chain, Chains};
 use crate::id::{NodeId, StoreId};
 use crate::node::Node;
-use crate::system::{self, Chain, Chains};
+use crate::protocol::history::is_correction_chain;
 use crate::time::Wall;
 
 pub use inquiry::{Coverage, Inquiry, Source, sources};

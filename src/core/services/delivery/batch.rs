@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use crate::delivery::blocks::{BlockStore, PendingBlocks, Seal, Unavailable};
-use crate::delivery::chains::{ChainTask, Position, position};
 use crate::id::{Channel, NodeId};
 use crate::series;
 use crate::series::{Sample, Series, SeriesError};
+use crate::services::delivery::blocks::{BlockStore, PendingBlocks, Seal, Unavailable};
+use crate::services::delivery::chains::{ChainTask, Position, position};
 use crate::time::Wall;
 
 /// A batch takes no further block or segment once it has this many readings.

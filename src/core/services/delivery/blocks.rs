@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::delivery::chains::{ChainTask, Position, position};
+use crate::data::system::ChainProgress;
 use crate::id::Voter;
-use crate::keeping::{Block, TailPosition};
+use crate::interface::keeping::{Block, TailPosition};
 use crate::series::Kind;
-use crate::system::ChainProgress;
+use crate::services::delivery::chains::{ChainTask, Position, position};
 use crate::time::Wall;
 
 /// Where blocks are read from. Its methods may block.
@@ -121,7 +121,7 @@ impl PendingBlocks {
 }
 
 #[cfg(test)]
-impl BlockStore for crate::keeping::MemoryHistory {
+impl BlockStore for crate::interface::keeping::MemoryHistory {
     fn header(&self, chain: &Voter, number: u64) -> Result<Block, Unavailable> {
         let block = self.blocks.get(&(chain.clone(), number)).ok_or(Unavailable::Gone)?;
         Ok(Block { header: block.header.clone(), covers: block.covers, payload: None })

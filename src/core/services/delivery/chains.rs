@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::delivery::sites::{self, Incarnations};
-use crate::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
-use crate::history::{History, REPLACED_AFTER};
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::system::{ChainProgress, SenderState};
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Segment, TailPosition};
+use crate::interface::keeping::{Segment, TailPosition};
+use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::system::{ChainProgress, SenderState};
+use crate::protocol::history::{History, REPLACED_AFTER};
+use crate::services::delivery::sites::{self, Incarnations};
+use crate::services::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
 use crate::time::{Mono, Wall};
 use crate::vec_map::VecSet;
-use crate::view::Liveness;
 
 /// A gateway that may be restarting keeps its chains for this long: its disk has the most exact progress.
 const RESTART_GRACE: Duration = Duration::from_secs(30);

@@ -17,9 +17,9 @@ mod queue;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
 use crate::id::{Channel, Index, NodeId, Voter};
 use crate::node::Node;
-use crate::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
 use crate::time::{Mono, Now, Wall};
 use chains::Chains;
 
@@ -68,7 +68,7 @@ pub struct Delivery {
 /// What a gateway is to do for a target now.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// Give these to the node first, by [`Event::Serving`](crate::event::Event::Serving).
+    /// Give these to the node first, by [`Event::Serving`](crate::interface::event::Event::Serving).
     pub publish: Vec<(Channel, OutputProgress)>,
     /// Send the estimates of all checkpoints after this one.
     pub estimates_after: Option<Index>,

@@ -5,12 +5,12 @@
 
 use std::ops::Range;
 
-use crate::delivery::batch::{Batch, Selection, record_sent_spans};
-use crate::delivery::blocks::{BlockStore, PendingBlocks};
-use crate::delivery::chains::{ChainTask, Position};
+use crate::data::system::ChainProgress;
 use crate::series;
 use crate::series::{Dated, Series};
-use crate::system::ChainProgress;
+use crate::services::delivery::batch::{Batch, Selection, record_sent_spans};
+use crate::services::delivery::blocks::{BlockStore, PendingBlocks};
+use crate::services::delivery::chains::{ChainTask, Position};
 use crate::time::Wall;
 
 /// Progress with this many steps gets no new split, so that a link which fails again and again cannot make it grow.

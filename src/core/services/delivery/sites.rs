@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::delivery::Table;
-use crate::history::History;
+use crate::data::state::entry::Key;
+use crate::data::system;
+use crate::data::system::{ChainProgress, NodeInfo, OutputProgress, SenderState, UplinkReport};
 use crate::id::{NodeId, RegionId, StoreId};
+use crate::interface::view::Liveness;
 use crate::node::Node;
 use crate::pattern::Pattern;
-use crate::state::entry::Key;
-use crate::system;
-use crate::system::{ChainProgress, NodeInfo, OutputProgress, SenderState, UplinkReport};
+use crate::protocol::history::History;
+use crate::services::delivery::Table;
 use crate::time::Wall;
-use crate::view::Liveness;
 
 /// Progress is remembered for this many incarnations of a site's gateway.
 const INCARNATIONS_MAX: usize = 4;

@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::KeyRef;
+use crate::data::system;
+use crate::data::system::{ChainProgress, NodeInfo, OutputProgress, OutputSettings, SenderState};
 use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, Voter};
+use crate::interface::view::Liveness;
 use crate::node::Node;
-use crate::state::entry::KeyRef;
-use crate::system;
-use crate::system::{ChainProgress, NodeInfo, OutputProgress, OutputSettings, SenderState};
-use crate::view::Liveness;
 
 /// Hexadecimal digits of a target's digest.
 const DIGEST_DIGITS: usize = 16;

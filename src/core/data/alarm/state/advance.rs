@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::about::{About, Cause, Observation};
-use crate::alarm::evaluation::{Finding, Findings, Verdict};
-use crate::alarm::gap;
-use crate::alarm::rule::Checked;
-use crate::alarm::state::transition::{end, fire, step};
-use crate::alarm::state::{ALARMS_MAX, Alarm, Alarms, Delivery, Ending, State, is_later};
+use crate::data::alarm::about::{About, Cause, Observation};
+use crate::data::alarm::evaluation::{Finding, Findings, Verdict};
+use crate::data::alarm::gap;
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::transition::{end, fire, step};
+use crate::data::alarm::state::{ALARMS_MAX, Alarm, Alarms, Delivery, Ending, State, is_later};
 use crate::time::Wall;
 use crate::vec_map::{VecMap, VecSet};
 

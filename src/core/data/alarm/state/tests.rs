@@ -1,8 +1,8 @@
 use super::*;
-use crate::alarm::evaluation::Findings;
-use crate::alarm::rule::Rule;
-use crate::alarm::rule::When;
-use crate::alarm::silence::Silence;
+use crate::data::alarm::evaluation::Findings;
+use crate::data::alarm::rule::Rule;
+use crate::data::alarm::rule::When;
+use crate::data::alarm::silence::Silence;
 use crate::id::RegionId;
 
 const MINUTE: u64 = 60_000;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::alarm::about::{Cause, Observation};
-use crate::alarm::evaluation::{Finding, Verdict};
-use crate::alarm::gap;
-use crate::alarm::rule::Checked;
-use crate::alarm::state::{Alarm, Delivery, Ending, State};
+use crate::data::alarm::about::{Cause, Observation};
+use crate::data::alarm::evaluation::{Finding, Verdict};
+use crate::data::alarm::gap;
+use crate::data::alarm::rule::Checked;
+use crate::data::alarm::state::{Alarm, Delivery, Ending, State};
 use crate::time::Wall;
 
 /// The evaluator waits this much longer than `for` until it fires an alarm that the sensor's gateway should have listed.

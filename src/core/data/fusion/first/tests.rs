@@ -1,11 +1,11 @@
 //! Recomputes the estimates in ledgers that a gateway of edition 1 wrote.
 
-use crate::fusion::document::{summarize_again, verify, verify_global};
-use crate::fusion::params::Edition;
+use crate::data::fusion::document::{summarize_again, verify, verify_global};
+use crate::data::fusion::params::Edition;
+use crate::data::ledger::document::{Document, Header};
+use crate::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope, Value};
 use crate::id::{Channel, GroupId, Index, NodeId, RegionId};
-use crate::ledger::document::{Document, Header};
 use crate::reading::Reading;
-use crate::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope, Value};
 use crate::time::Wall;
 
 /// A global document, and that of each of its two regions: with rules, units as people write them, and faulty sensors.

@@ -1,8 +1,8 @@
 //! Senders, receivers that fail or are outside their hours, and the heartbeat.
 
 use super::*;
-use crate::ledger::rules::RuleSet;
-use crate::ledger::rules_report;
+use crate::data::ledger::rules::RuleSet;
+use crate::data::ledger::rules_report;
 
 #[test]
 fn an_alarm_of_a_site_is_sent_after_days_without_the_hub() {

@@ -1,8 +1,8 @@
 //! A value that crosses its limit again and again sends few messages, and hides no clear change.
 
 use super::*;
-use crate::alarm::flapping::Before;
-use crate::alarm::state::{Alarm, Alarms};
+use crate::data::alarm::flapping::Before;
+use crate::data::alarm::state::{Alarm, Alarms};
 use State::{Over, Ringing};
 
 /// Writes each value and waits. Returns what the receiver has got.

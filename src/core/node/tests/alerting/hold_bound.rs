@@ -1,11 +1,11 @@
 //! Property: a hold is bounded. A table is advanced directly, since a timeline lasts for hours.
 
 use super::*;
-use crate::alarm::evaluation::{Scene, evaluate};
-use crate::alarm::flapping::Before;
-use crate::alarm::notification::AlarmConfig;
-use crate::alarm::silence::Silence;
-use crate::alarm::state::{Alarm, Alarms};
+use crate::data::alarm::evaluation::{Scene, evaluate};
+use crate::data::alarm::flapping::Before;
+use crate::data::alarm::notification::AlarmConfig;
+use crate::data::alarm::silence::Silence;
+use crate::data::alarm::state::{Alarm, Alarms};
 
 /// The time between two evaluations.
 const STEP_S: u64 = 15;

@@ -204,7 +204,7 @@ fn the_excursions_that_an_older_version_has_stored_are_notified() {
         serde_json::from_str(&format!(r#"{{"episodes":[[7,{listed}]],"open":[{open}]}}"#)).unwrap();
     fleet.restart("gw-1");
     let node = fleet.world.nodes.get_mut("gw-1").unwrap();
-    node.alerting.recall(&system::channel(system::MISSED), &crate::state::entry::Value::of(&missed));
+    node.alerting.recall(&system::channel(system::MISSED), &crate::data::state::entry::Value::of(&missed));
     assert_eq!(fleet.causes(20), [(Some(Cause::Above), Some(Ending::Past)); 2]);
 }
 

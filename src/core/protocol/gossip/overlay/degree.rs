@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
-use crate::gossip::overlay::links::Neighbour;
-use crate::gossip::overlay::{Overlay, dials};
 use crate::id::{LinkId, NodeId};
-use crate::message::GossipMessage;
-use crate::message::gossip::Release;
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
+use crate::interface::message::GossipMessage;
+use crate::interface::message::gossip::Release;
+use crate::protocol::gossip::overlay::links::Neighbour;
+use crate::protocol::gossip::overlay::{Overlay, dials};
 use crate::time::Mono;
 
 /// How long a neighbour may take to give up a link after RELEASE.

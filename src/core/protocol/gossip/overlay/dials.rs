@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::effect::Effect;
+use crate::data::system::Addr;
 use crate::id::{LinkId, NodeId};
+use crate::interface::cx::Cx;
+use crate::interface::effect::Effect;
 use crate::rng::Rng;
-use crate::system::Addr;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 

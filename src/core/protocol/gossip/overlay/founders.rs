@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use crate::id::{Hash, NodeId};
-use crate::params::Params;
+use crate::interface::params::Params;
 
 /// With at most this many times `cross_links` other founders, every link stays.
 const KEEP_ALL_FACTOR: usize = 4;

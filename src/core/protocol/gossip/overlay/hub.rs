@@ -1,11 +1,11 @@
 //! A metered region's single uplink. Its gateways make no other cross-region dials, and other regions never dial them
 //! (M3).
 
-use crate::cx::Cx;
-use crate::gossip::overlay::Overlay;
-use crate::gossip::overlay::dials::Retry;
+use crate::data::system::Addr;
 use crate::id::{LinkId, NodeId, RegionId};
-use crate::system::Addr;
+use crate::interface::cx::Cx;
+use crate::protocol::gossip::overlay::Overlay;
+use crate::protocol::gossip::overlay::dials::Retry;
 use crate::time::Mono;
 
 /// The gateways that a metered region may dial.

@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::data::system::Addr;
 use crate::id::NodeId;
-use crate::system::Addr;
 use crate::time::Mono;
 
 /// Number of members whose addresses are kept.

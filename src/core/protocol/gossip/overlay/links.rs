@@ -1,7 +1,7 @@
 //! The links in use, found by their number or by the node at the other end.
 
+use crate::data::system::Addr;
 use crate::id::{LinkId, NodeId, RegionId};
-use crate::system::Addr;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 

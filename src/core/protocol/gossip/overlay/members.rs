@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::data::system::Addr;
 use crate::id::NodeId;
 use crate::lookup::Lookup;
 use crate::rng::Rng;
-use crate::system::Addr;
 
 /// Every other attempt goes to one of this many members that died last, since these come back most often.
 const RECENTLY_DEAD: usize = 16;

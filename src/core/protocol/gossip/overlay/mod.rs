@@ -28,22 +28,22 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::gossip::overlay::dials::{Dials, Retry};
-use crate::gossip::overlay::founders::Founders;
-use crate::gossip::overlay::hub::Hubs;
-use crate::gossip::overlay::last_seen::LastSeen;
-use crate::gossip::overlay::links::{Links, Neighbour};
-use crate::gossip::overlay::members::{Members, Membership};
-use crate::gossip::overlay::unmentioned::Unmentioned;
+use crate::data::system::Addr;
 use crate::id::{LinkId, NodeId, RegionId};
-use crate::params::Params;
+use crate::interface::cx::Cx;
+use crate::interface::params::Params;
+use crate::interface::view::Liveness as Life;
+use crate::protocol::gossip::overlay::dials::{Dials, Retry};
+use crate::protocol::gossip::overlay::founders::Founders;
+use crate::protocol::gossip::overlay::hub::Hubs;
+use crate::protocol::gossip::overlay::last_seen::LastSeen;
+use crate::protocol::gossip::overlay::links::{Links, Neighbour};
+use crate::protocol::gossip::overlay::members::{Members, Membership};
+use crate::protocol::gossip::overlay::unmentioned::Unmentioned;
+use crate::protocol::session::Peer;
 use crate::rng::Rng;
-use crate::session::Peer;
-use crate::system::Addr;
 use crate::time::Mono;
 use crate::vec_map::{VecMap, VecSet};
-use crate::view::Liveness as Life;
 
 /// Time between rounds that correct the number of neighbours. Others dial us as well, and need this time to do so.
 const SETTLE: Duration = Duration::from_secs(1);

@@ -1,11 +1,11 @@
 //! Nodes that must be reached: bootstrap addresses, pinned nodes, ends of temporary links, everyone in a small region,
 //! lost neighbours, and now and then a dead member.
 
-use crate::cx::Cx;
-use crate::gossip::overlay::members::Membership;
-use crate::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
+use crate::data::system::Addr;
 use crate::id::NodeId;
-use crate::system::Addr;
+use crate::interface::cx::Cx;
+use crate::protocol::gossip::overlay::members::Membership;
+use crate::protocol::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
 use crate::time::Mono;
 
 /// A node that founds no cluster dials this many bootstrap addresses at a time (O9).

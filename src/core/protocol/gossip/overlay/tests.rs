@@ -1,10 +1,10 @@
 use super::*;
-use crate::effect::Effect;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
 use crate::id::StoreId;
-use crate::message::{GossipMessage, Message};
+use crate::interface::effect::Effect;
+use crate::interface::message::{GossipMessage, Message};
+use crate::interface::writes::Writes;
 use crate::time::{Now, Wall};
-use crate::writes::Writes;
 
 struct World {
     overlay: Overlay,

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::gossip::overlay::dials::Retry;
+use crate::data::system::Addr;
 use crate::id::NodeId;
-use crate::params::Params;
+use crate::interface::params::Params;
+use crate::protocol::gossip::overlay::dials::Retry;
 use crate::rng::Rng;
-use crate::system::Addr;
 use crate::time::Mono;
 
 /// Number of addresses that are dialed at a time. One answer is enough.

@@ -16,9 +16,9 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
-use crate::gossip::push::{Offer, Push, SharedEntry};
+use crate::data::state::entry::{Key, Scope};
 use crate::id::{LinkId, NodeId};
-use crate::state::entry::{Key, Scope};
+use crate::protocol::gossip::push::{Offer, Push, SharedEntry};
 use crate::time::Mono;
 
 impl Push {

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::data::replica::Replica;
+use crate::data::state::entry::{Key, KeyedEntry, Travel};
+use crate::data::system::has_priority;
 use crate::id::{Channel, NodeId};
-use crate::replica::Replica;
-use crate::state::entry::{Key, KeyedEntry, Travel};
-use crate::system::has_priority;
 
 /// Bytes of an entry on the wire besides its names and value, roughly.
 const ENTRY_OVERHEAD: usize = 72;

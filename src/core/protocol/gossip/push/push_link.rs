@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cx::Cx;
-use crate::gossip::push::bits::Bits;
-use crate::gossip::push::outbox::Outbox;
 use crate::id::{LinkId, NodeId};
-use crate::message::GossipMessage;
-use crate::message::gossip::{Graft, Prune};
+use crate::interface::cx::Cx;
+use crate::interface::message::GossipMessage;
+use crate::interface::message::gossip::{Graft, Prune};
+use crate::protocol::gossip::push::bits::Bits;
+use crate::protocol::gossip::push::outbox::Outbox;
 use crate::time::Mono;
 
 /// Minimum number of unwanted origins for the first PRUNE to list the wanted ones instead (`all_but`).

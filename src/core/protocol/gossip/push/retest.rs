@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use crate::gossip::push::{Origin, Push};
 use crate::id::{LinkId, NodeId};
+use crate::protocol::gossip::push::{Origin, Push};
 use crate::time::Mono;
 
 /// An origin's links are retested at most at every so many of its readings, which bounds the share of copies.

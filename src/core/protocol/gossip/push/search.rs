@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use crate::gossip::push::push_link::PushLink;
-use crate::gossip::push::{Origin, Push};
 use crate::id::{LinkId, NodeId};
+use crate::protocol::gossip::push::push_link::PushLink;
+use crate::protocol::gossip::push::{Origin, Push};
 use crate::time::Mono;
 
 /// Number of neighbours that get a GRAFT when a parent is lost. They are chosen among those that do not depend on us

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::gossip::push::push_link::PushLink;
-use crate::gossip::push::{ENTRIES_ENOUGH, Offer, Origin, Push};
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::state::entry::{Key, Scope, Travel};
 use crate::id::{LinkId, NodeId};
-use crate::state::entry::{Key, Scope, Travel};
+use crate::protocol::gossip::push::push_link::PushLink;
+use crate::protocol::gossip::push::{ENTRIES_ENOUGH, Offer, Origin, Push};
 use crate::time::Mono;
 
 /// The root collects entries for this long after each message. So do links to other regions: each entry that they bring

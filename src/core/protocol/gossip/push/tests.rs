@@ -7,14 +7,14 @@ mod sending;
 mod retests;
 
 use super::*;
-use crate::effect::Effect;
+use crate::data::state::entry::{Entry, Value};
 use crate::id::{Channel, RegionId};
-use crate::message::Message;
+use crate::interface::effect::Effect;
+use crate::interface::message::Message;
+use crate::interface::writes::Writes;
 use crate::reading::Reading;
 use crate::rng::Rng;
-use crate::state::entry::{Entry, Value};
 use crate::time::{Now, Wall};
-use crate::writes::Writes;
 
 struct World {
     push: Push,

@@ -1,17 +1,17 @@
 use std::time::Duration;
 
 use super::*;
-use crate::effect::Effect;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
+use crate::data::replica::Outcome;
+use crate::data::state::entry::Value;
+use crate::data::system;
 use crate::id::{Channel, RegionId, StoreId};
-use crate::message::Message;
+use crate::interface::effect::Effect;
+use crate::interface::message::Message;
+use crate::interface::writes::Writes;
 use crate::reading::Reading;
-use crate::replica::Outcome;
 use crate::rng::Rng;
-use crate::state::entry::Value;
-use crate::system;
 use crate::time::Now;
-use crate::writes::Writes;
 
 const LINK: LinkId = LinkId(1);
 /// The clock of these tests: everything written before it has settled, unless it says otherwise.

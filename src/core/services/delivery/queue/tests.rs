@@ -4,9 +4,9 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::hlc::Hlc;
+use crate::data::hlc::Hlc;
 use crate::id::{Hash, StoreId, Voter};
-use crate::keeping::{Block, MemoryHistory, Segment, TailPosition};
+use crate::interface::keeping::{Block, MemoryHistory, Segment, TailPosition};
 use crate::reading::Reading;
 use crate::series::{Header, Kind, Sample};
 

@@ -1,7 +1,7 @@
 //! The search for a new parent, after one is lost or falls silent.
 
 use super::*;
-use crate::gossip::push::search::GRAFT_FANOUT;
+use crate::protocol::gossip::push::search::GRAFT_FANOUT;
 
 #[test]
 fn a_lost_parent_is_looked_for_with_others_and_a_repair_is_asked_for() {
