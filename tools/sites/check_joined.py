@@ -19,7 +19,7 @@ from fleet import Fleet, Machine, eventually  # noqa: E402
 UPLINK_MS = 30
 OUTPUT = '\n[[outputs]]\nname = "central"\nkind = "influx"\nurl = "http://{address}:8086/write?db=fleet"\nsensors = "{sensors}"\n'
 DATABASE = """
-import gzip, http.server, sys
+import gzip, http.server, socketserver, sys
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
@@ -28,7 +28,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.send_response(204)
         self.end_headers()
     do_GET = do_POST
-http.server.ThreadingHTTPServer(("", 8086), Handler).serve_forever()
+socketserver.ThreadingTCPServer(("", 8086), Handler).serve_forever()
 """
 
 

@@ -41,7 +41,7 @@ fn disconnect_border_gateways(world: &mut World) {
 fn join(world: &mut World, number: u8) {
     let (home, node) = (format!("r{number}-"), format!("r{number}-1"));
     let first = world.nodes["r0-1"].params().initial_voters.clone();
-    world.start_in(&node, &home, &first, 100 + u128::from(number));
+    world.start_in(&node, &home, &first, 1 + u128::from(number));
     world.pass(SECONDS(5));
     world.insist("r0-1", &Command::AddRegion { region: RegionId::new(&home).unwrap(), voters: vec![name(&node)] });
 }
@@ -153,13 +153,17 @@ fn a_joined_region_that_is_filtered_or_keeps_its_readings_has_no_border_link() {
         join(&mut world, 2);
         world.run_until(SECONDS(20), |w| border_links(w) == 3);
 
+        // A restart finds the gateway's store by its place among the voters.
+        let first = world.nodes["r0-1"].params().initial_voters.clone();
+        let mut all = first.clone();
+        all.insert(RegionId::new("r2-").unwrap(), vec![name("r2-1")]);
         world.configure = Box::new(move |params| {
+            params.initial_voters = first.clone();
             params.uplink.filtered = is_filtered;
             params.scope = if is_filtered { Scope::Global } else { Scope::Region };
         });
-        let first = world.nodes["r0-1"].params().initial_voters.clone();
         world.kill("r2-1");
-        world.restart_in("r2-1", "r2-", &first);
+        world.restart_in("r2-1", "r2-", &all);
         world.pass(SECONDS(20));
 
         assert_eq!(border_links(&world), 1);
