@@ -17,7 +17,8 @@ import fleet  # noqa: E402
 from fleet import Fleet, Machine, eventually  # noqa: E402
 
 UPLINK_MS = 30
-OUTPUT = '\n[[outputs]]\nname = "central"\nkind = "influx"\nurl = "http://{address}:8086/write?db=fleet"\nsensors = "{sensors}"\n'
+# The test bed lets only the port of gateways through.
+OUTPUT = '\n[[outputs]]\nname = "central"\nkind = "influx"\nurl = "http://{address}:7401/write?db=fleet"\nsensors = "{sensors}"\n'
 DATABASE = """
 import gzip, http.server, socketserver, sys
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -28,7 +29,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.send_response(204)
         self.end_headers()
     do_GET = do_POST
-socketserver.ThreadingTCPServer(("", 8086), Handler).serve_forever()
+socketserver.ThreadingTCPServer(("", 7401), Handler).serve_forever()
 """
 
 
