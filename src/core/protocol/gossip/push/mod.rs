@@ -97,6 +97,8 @@ pub(super) struct Push {
 struct Origin {
     node: NodeId,
     parent: Option<LinkId>,
+    /// False until its tree first reaches this node.
+    has_had_parent: bool,
     /// The link that delivered the newest entry before the parent did. Links that were faster for older entries do not
     /// count, since they may be downstream of us by now.
     faster_link: Option<LinkId>,
@@ -163,6 +165,7 @@ impl Push {
         let origin = Origin {
             node: node.clone(),
             parent: None,
+            has_had_parent: false,
             faster_link: None,
             requested: Vec::new(),
             requested_at: Mono::ZERO,
@@ -302,6 +305,13 @@ impl Push {
         self.origins[self.known(origin)? as usize].parent
     }
 
+    /// True if the tree of `origin` has reached this node, and no longer does. A tree that was never there, as in a
+    /// cluster that starts, is built by the entries that are pushed.
+    pub(crate) fn has_lost_tree(&self, origin: &NodeId) -> bool {
+        let known = self.known(origin).map(|number| &self.origins[number as usize]);
+        known.is_some_and(|known| known.has_had_parent && known.parent.is_none())
+    }
+
     /// True if `link` is the parent of `origin`.
     pub(crate) fn is_parent(&mut self, link: LinkId, origin: &NodeId) -> bool {
         let number = self.number(origin);
@@ -389,6 +399,7 @@ impl Push {
 
         let origin = &mut self.origins[number as usize];
         let former_parent = origin.parent.replace(link);
+        origin.has_had_parent = true;
         origin.faster_link = None;
         origin.missed_at = Mono::NEVER;
         origin.requested.clear();
