@@ -20,7 +20,7 @@ impl Node {
     /// a note if that time is only an estimate.
     #[inline]
     pub(super) fn adjust_times(&mut self, cx: &Cx<'_>, readings: &mut [(Channel, Reading)]) {
-        let is_corrected = cx.now.wall != cx.raw_wall && self.replication.has_other_time_source();
+        let is_corrected = cx.now.wall != cx.raw_wall && self.corrects_reading_times();
         if !is_corrected && self.estimated_times.is_empty() {
             return;
         }
@@ -63,6 +63,12 @@ impl Node {
     #[doc(hidden)]
     pub fn is_time_estimated(&self) -> bool {
         self.replication.is_time_estimated()
+    }
+
+    /// True if readings that are dated by this machine's clock get the gateway's time instead.
+    #[doc(hidden)]
+    pub fn corrects_reading_times(&self) -> bool {
+        self.replication.has_other_time_source()
     }
 
     /// The operating system reports that the wall clock is synchronized.
