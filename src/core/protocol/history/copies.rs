@@ -99,9 +99,9 @@ impl TailCopy {
 
     /// The last segment before the first gap in this incarnation. `before` is the last one of earlier incarnations.
     fn find_gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
-        let lacks_earlier_end =
-            before.life < incarnation && before > self.covered && !self.segments.contains_key(&before);
-        if lacks_earlier_end {
+        // Earlier incarnations are checked once: `contiguous` reaches this one only if they are whole.
+        let is_unchecked = before.life < incarnation && self.contiguous.life != incarnation;
+        if is_unchecked && !self.has_all_up_to(before) {
             return Some(self.covered);
         }
 
@@ -118,6 +118,23 @@ impl TailCopy {
         None
     }
 
+    /// Whether this segment and all before it are stored, directly or in a block.
+    fn has_all_up_to(&self, mut end: TailPosition) -> bool {
+        while end > self.covered {
+            let is_partly_covered = self.covered.life == end.life;
+            let first = if is_partly_covered { self.covered.next() } else { TailPosition { number: 1, ..end } };
+            if !(first.number..=end.number).all(|number| self.contains(TailPosition { number, ..end })) {
+                return false;
+            }
+
+            // The first segment of each incarnation references the last one recovered from the previous incarnation.
+            let previous = self.segments.get(&first).and_then(|segment| segment.previous());
+            let Some(previous) = previous.filter(|previous| previous.life < end.life) else { break };
+            end = previous;
+        }
+        true
+    }
+
     /// The segments from before `incarnation` that their gateway may have lost, given that it has recovered the segment
     /// `last_recovered`. Each is returned once per start, and stays stored until a block covers its position.
     fn take_possibly_lost(&mut self, incarnation: Hlc, last_recovered: TailPosition) -> Vec<Arc<Segment>> {
@@ -127,7 +144,7 @@ impl TailCopy {
         }
         self.reported_before = incarnation;
 
-        // The first segment of each incarnation references the last one recovered from the previous incarnation.
+        // Each incarnation was recovered up to the segment that the first one of the next names.
         let ends = std::iter::successors(Some(last_recovered), |end| {
             let first = self.segments.get(&TailPosition { life: end.life, number: 1 })?;
             first.previous().filter(|previous| previous.life < end.life)
@@ -353,6 +370,57 @@ impl History {
             let segments: Vec<_> = copy.segments.into_values().collect();
             self.returns.add(cx.now.mono, &chain, &segments);
             self.release(cx, &chain, segments.iter().map(|segment| segment.place).collect());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::StoreId;
+
+    fn at(life: u64, number: u64) -> TailPosition {
+        TailPosition { life: Hlc::from_bits(life), number }
+    }
+
+    /// Three segments of each of the incarnations 1 to 3, and the first of incarnation 4.
+    fn tail() -> Vec<Arc<Segment>> {
+        let positions = (1..=3).flat_map(|life| (1..=3).map(move |number| at(life, number))).chain([at(4, 1)]);
+        let mut previous = TailPosition::default();
+        let segments = positions.map(|place| {
+            let before = std::mem::replace(&mut previous, place);
+            let samples = Vec::new();
+            if place.number == 1 {
+                Segment::first(place, samples, (StoreId(1), before))
+            } else {
+                Segment { place, samples }
+            }
+        });
+        segments.map(Arc::new).collect()
+    }
+
+    fn gap(covered: TailPosition, segments: Vec<Arc<Segment>>) -> Option<TailPosition> {
+        let mut copy = TailCopy { covered, ..TailCopy::default() };
+        copy.extend(segments);
+        copy.find_gap(at(4, 1).life, at(3, 3))
+    }
+
+    #[test]
+    fn a_missing_segment_of_any_earlier_incarnation_is_a_gap() {
+        for missing in 0..9 {
+            let mut segments = tail();
+            segments.remove(missing);
+            assert_eq!(gap(TailPosition::default(), segments), Some(TailPosition::default()), "segment {missing}");
+        }
+    }
+
+    #[test]
+    fn segments_that_a_block_covers_are_no_gap() {
+        assert_eq!(gap(TailPosition::default(), tail()), None);
+        for sealed in 0..9 {
+            let mut segments = tail();
+            let rest = segments.split_off(sealed + 1);
+            assert_eq!(gap(segments[sealed].place, rest), None, "up to segment {sealed}");
         }
     }
 }
