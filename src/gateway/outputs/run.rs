@@ -12,7 +12,7 @@ use crate::outputs::transfer::{Recorder, Target, Transfer};
 use crate::text::duration;
 use crate::text::first_few;
 use sensorctl_core::delivery::{
-    Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, ended_claims, missing_sites, unsent,
+    Delivery, PLAN_INTERVAL, Plan, Table, delayed_sites, differing_settings, idle_claims, missing_sites, unsent,
 };
 use sensorctl_core::id::{Channel, Index, NodeId};
 use sensorctl_core::pattern::Pattern;
@@ -65,8 +65,8 @@ struct Task {
     first_task: Option<Mono>,
     /// The sites' gateways whose readings wait for their next block, each with the time of the oldest.
     delayed: BTreeMap<NodeId, Wall>,
-    /// The gateways whose readings come here no more.
-    ended_claims: Vec<NodeId>,
+    /// The claimed gateways of which it sends no further readings.
+    idle_claims: Vec<NodeId>,
 }
 
 impl Sender {
@@ -93,7 +93,7 @@ impl Sender {
             can_hand_over: false,
             first_task: None,
             delayed: BTreeMap::new(),
-            ended_claims: Vec::new(),
+            idle_claims: Vec::new(),
         };
         // The only error is that the node has stopped.
         let _ = task.run(configured).await;
@@ -163,7 +163,7 @@ impl Task {
 
         let is_sender = plan.estimates_after.is_some() || !plan.chains.is_empty();
         let mut claims = self.sender.delivery().claims();
-        claims.retain(|gateway| !self.ended_claims.contains(gateway));
+        claims.retain(|gateway| !self.idle_claims.contains(gateway));
         monitor.update(|status| {
             status.sends_estimates = plan.estimates_after.is_some();
             status.sends_readings_of = claims.iter().map(ToString::to_string).collect();
@@ -282,11 +282,12 @@ impl Task {
         let Sender { node, settings, monitor, .. } = self.sender.clone();
         let wanted = if settings.sensors.is_empty() { None } else { Pattern::parse(&settings.sensors).ok() };
         let table = table.clone();
-        let survey = node.inspect(move |node, _| (missing_sites(node, wanted.as_ref()), ended_claims(node, &table)));
-        let (missing, ended) = survey.await?;
+        let survey = node
+            .inspect(move |node, _| (missing_sites(node, wanted.as_ref()), idle_claims(node, &table, wanted.as_ref())));
+        let (missing, idle) = survey.await?;
 
         monitor.update(|status| status.missing_sites = missing.iter().map(ToString::to_string).collect());
-        self.ended_claims = ended;
+        self.idle_claims = idle;
         Ok(())
     }
 

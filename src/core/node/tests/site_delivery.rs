@@ -10,7 +10,7 @@ use crate::pattern::Pattern;
 use crate::protocol::history::REPLACED_AFTER;
 use crate::series::{Dated, Series};
 use crate::services::delivery::{
-    ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites, ended_claims, missing_sites,
+    ChainQueue, ChainTask, Delivery, Lane, Selection, Table, channel, delayed_sites, idle_claims, missing_sites,
 };
 
 #[test]
@@ -63,7 +63,7 @@ fn a_site_is_reported_as_delayed_while_its_host_lacks_the_output() {
 fn a_site_that_gets_a_second_gateway_is_missing_for_as_long_as_it_has_no_output() {
     let mut hub = Hub::with_outputs(&["gw-2"]);
     hub.measure();
-    assert_eq!((hub.missing(Some("**")), hub.ended_claims()), (vec![], vec![]));
+    assert_eq!((hub.missing(Some("**")), hub.idle_claims("**")), (vec![], vec![]));
 
     let (token, until) = (Hash::of(b"token"), hub.world.now.wall + SECONDS(60));
     let (node, home) = (Some(name("a2")), Some(region("a")));
@@ -71,7 +71,7 @@ fn a_site_that_gets_a_second_gateway_is_missing_for_as_long_as_it_has_no_output(
     hub.world.insist("gw-1", &Command::Grant { token, grant });
     admit(&mut hub.world, token, key_of("a2")).unwrap();
     hub.run(SECONDS(3));
-    assert_eq!((hub.missing(Some("**")), hub.ended_claims()), (vec![region("a")], vec![name("a1")]));
+    assert_eq!((hub.missing(Some("**")), hub.idle_claims("**")), (vec![region("a")], vec![name("a1")]));
     assert_eq!(hub.missing(Some("**/humidity")), [], "it has no such sensor");
 
     for (state, expected) in [(SenderState::Running, vec![]), (SenderState::Stopped, vec![region("a")])] {
@@ -88,11 +88,29 @@ fn a_site_of_one_gateway_is_missing_from_an_output_that_does_not_send_its_copy()
     for pattern in [None, Some("main/*:**")] {
         assert_eq!(hub.missing(pattern), [region("a")], "{pattern:?}");
     }
+    assert_eq!(hub.idle_claims("main/*:**"), [name("a1")]);
     assert_eq!(hub.missing(Some("gw-*:**")), [], "the pattern is about other gateways");
     assert!(missing_sites(&hub.world.nodes["a1"], None).is_empty(), "a site is not meant to send the hub's readings");
 
     hub.publish_output_at_site(SenderState::Running);
     assert_eq!(hub.missing(Some("main/*:**")), []);
+}
+
+#[test]
+fn a_site_that_no_longer_shares_its_readings_is_not_missing() {
+    let mut hub = Hub::with_outputs(&["gw-2"]);
+    hub.measure();
+    assert_eq!(hub.missing(None), [region("a")]);
+
+    let configure = std::mem::replace(&mut hub.world.configure, Box::new(|_| {}));
+    hub.world.configure = Box::new(move |params| {
+        configure(params);
+        params.scope = Scope::Region;
+    });
+    hub.restart("a1", "gw-2");
+    hub.run(SECONDS(3));
+
+    assert_eq!(hub.missing(None), []);
 }
 
 /// A hub of three with a database, and a filtered site whose uplink ends at `gw-2`.
@@ -210,9 +228,9 @@ impl Hub {
         missing_sites(&self.world.nodes["gw-2"], wanted.as_ref()).into_iter().collect()
     }
 
-    fn ended_claims(&self) -> Vec<NodeId> {
+    fn idle_claims(&self, sensors: &str) -> Vec<NodeId> {
         let node = &self.world.nodes["gw-2"];
-        ended_claims(node, &Table::of(node, &database()))
+        idle_claims(node, &Table::of(node, &database()), Some(&Pattern::parse(sensors).unwrap()))
     }
 
     fn publish_output_at_site(&mut self, state: SenderState) {

@@ -27,7 +27,7 @@ pub use batch::Selection;
 pub use blocks::{BlockInfo, BlockStore, PendingBlocks, Unavailable};
 pub use chains::{ChainTask, unsent};
 pub use queue::{ChainQueue, Lane};
-pub use sites::{DelayedSite, delayed_sites, ended_claims, missing_sites};
+pub use sites::{DelayedSite, delayed_sites, idle_claims, missing_sites};
 pub use table::{Table, channel, differing_settings};
 
 /// Time between two calls of [`Delivery::plan`] while nothing waits.

@@ -90,23 +90,25 @@ pub fn delayed_sites(node: &Node, table: &Table, wanted: &Pattern) -> Vec<Delaye
     delayed
 }
 
-/// The gateways whose chains this one still claims, although no further readings of them come here: they were removed,
-/// or their site has got a second gateway.
+/// The gateways whose chains this one claims, although it sends no further readings of them: they were removed, their
+/// site has got a second gateway, or the output's pattern leaves their site out.
 #[doc(hidden)]
-pub fn ended_claims(node: &Node, table: &Table) -> Vec<NodeId> {
+pub fn idle_claims(node: &Node, table: &Table, wanted: Option<&Pattern>) -> Vec<NodeId> {
     let Some(own) = table.entries.get(&node.params().node) else { return Vec::new() };
     let removed = node.roster().removed_names();
 
-    let mut ended = Vec::new();
+    let mut idle = Vec::new();
     for gateway in &own.claims {
         let site = node.replica().member(gateway).map(|info| &info.region).filter(|it| **it != node.params().region);
         let has_site_changed =
             site.is_some_and(|site| !is_in_cluster(node, site) || !node.topology().is_alone_in(site, gateway));
-        if has_site_changed || removed.contains(gateway) {
-            ended.push(gateway.clone());
+        let is_unwanted =
+            site.zip(wanted).is_some_and(|(site, wanted)| !wanted.matches_node(site.as_str(), gateway.as_str()));
+        if has_site_changed || is_unwanted || removed.contains(gateway) {
+            idle.push(gateway.clone());
         }
     }
-    ended
+    idle
 }
 
 /// The sites whose readings an output of this hub leaves out, and that have no output of their own. `wanted` is `None`
@@ -148,6 +150,11 @@ fn has_output(node: &Node, gateway: &NodeId, info: &NodeInfo) -> bool {
 /// Whether a gateway of another region shares a reading that an output here would want of its own gateways, and does not
 /// send of that one. A site with `scope = "region"` shares none.
 fn has_unsent_reading(node: &Node, gateway: &NodeId, info: &NodeInfo, wanted: Option<&Pattern>) -> bool {
+    // Readings that it shared before its scope was changed stay here until they expire.
+    if info.regional {
+        return false;
+    }
+
     let mut readings = node.replica().of_origin(gateway).filter(|(key, _)| !key.channel.is_system());
     let Some(wanted) = wanted else { return readings.next().is_some() };
 
