@@ -1,4 +1,5 @@
-//! The links of the README and the manual lead somewhere, and the manual's index names every page.
+//! The links of the README and the manual lead somewhere, the manual's index names every page, and the README's figures are those of
+//! the sections that it links to.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,10 +14,7 @@ fn every_link_leads_to_a_file_or_a_heading() {
             assert!(prose.contains(&format!("\n[{label}]: ")), "{}: [{label}] is not defined", page.display());
         }
         for target in enclosed(&prose, "](", ')').chain(enclosed(&prose, "]: ", '\n')) {
-            let exists = match target.strip_prefix('#') {
-                Some(anchor) => anchors(&text).any(|heading| heading == anchor),
-                None => target.starts_with("https://") || page.with_file_name(target).exists(),
-            };
+            let exists = target.starts_with("https://") || resolve(&page, target).is_some();
             assert!(exists, "{}: {target} does not exist", page.display());
         }
     }
@@ -29,6 +27,27 @@ fn every_page_is_in_the_index_and_in_rustdoc() {
         let file = page.strip_prefix(root().join("src/docs")).unwrap().to_str().unwrap();
         assert!(index.contains(&format!("]: {file}\n")), "src/docs/README.md lacks {file}");
         assert!(modules.contains(&format!("\"{file}\"")), "src/docs/mod.rs lacks {file}");
+    }
+}
+
+#[test]
+fn the_figures_of_the_readme_are_in_the_sections_that_they_link_to() {
+    let readme = root().join("README.md");
+    let figures = resolve(&readme, "#figures").unwrap();
+    let rows: Vec<&str> = figures.lines().filter(|line| line.starts_with('|')).skip(2).collect();
+    assert!(!rows.is_empty());
+
+    for row in rows {
+        let cells: Vec<&str> = row.split('|').collect();
+        let target =
+            enclosed(cells[1], "](", ')').next().unwrap_or_else(|| panic!("this row links to no section: {row}"));
+        let section = resolve(&readme, target).unwrap();
+        for figure in numbers(cells[2]) {
+            assert!(
+                numbers(&section).any(|number| number == figure),
+                "README.md has {figure}, which is not in {target}"
+            );
+        }
     }
 }
 
@@ -52,7 +71,28 @@ fn enclosed<'a>(text: &'a str, open: &'a str, close: char) -> impl Iterator<Item
     text.split(open).skip(1).filter_map(move |rest| rest.split(close).next())
 }
 
-fn anchors(text: &str) -> impl Iterator<Item = String> {
-    let headings = text.lines().filter_map(|line| line.strip_prefix('#'));
-    headings.map(|heading| heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-"))
+/// The text that a link leads to: a section up to the next heading, or nothing for a link without an anchor.
+fn resolve(page: &Path, target: &str) -> Option<String> {
+    let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
+    let path = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    if anchor.is_empty() {
+        return path.exists().then(String::new);
+    }
+
+    let text = fs::read_to_string(path).ok()?;
+    let mut lines = text.lines();
+    lines.find(|line| line.starts_with('#') && anchor_of(line) == anchor)?;
+    Some(lines.take_while(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n"))
+}
+
+fn anchor_of(heading: &str) -> String {
+    heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-")
+}
+
+/// Numbers as they are written, such as `1,400` and `0.07`.
+fn numbers(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|character: char| !character.is_alphanumeric() && !",.".contains(character));
+    words
+        .map(|word| word.trim_end_matches([',', '.']))
+        .filter(|word| word.starts_with(|first: char| first.is_ascii_digit()))
 }
