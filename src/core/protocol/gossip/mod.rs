@@ -190,6 +190,9 @@ impl Gossip {
     /// A member's liveness has changed.
     pub fn on_life(&mut self, node: &NodeId, liveness: Life) {
         self.overlay.on_life(node, liveness);
+        if liveness == Life::Dead {
+            self.push.on_dead(node);
+        }
     }
 
     /// A node's entries were forgotten, or are too old to be kept.

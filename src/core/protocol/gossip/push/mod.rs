@@ -97,8 +97,8 @@ pub(super) struct Push {
 struct Origin {
     node: NodeId,
     parent: Option<LinkId>,
-    /// False until its tree first reaches this node.
-    has_had_parent: bool,
+    /// True if it has counted as dead since its tree last reached this node.
+    was_dead: bool,
     /// The link that delivered the newest entry before the parent did. Links that were faster for older entries do not
     /// count, since they may be downstream of us by now.
     faster_link: Option<LinkId>,
@@ -165,7 +165,7 @@ impl Push {
         let origin = Origin {
             node: node.clone(),
             parent: None,
-            has_had_parent: false,
+            was_dead: false,
             faster_link: None,
             requested: Vec::new(),
             requested_at: Mono::ZERO,
@@ -305,11 +305,18 @@ impl Push {
         self.origins[self.known(origin)? as usize].parent
     }
 
-    /// True if the tree of `origin` has reached this node, and no longer does. A tree that was never there, as in a
-    /// cluster that starts, is built by the entries that are pushed.
+    /// An origin counts as dead.
+    pub(super) fn on_dead(&mut self, origin: &NodeId) {
+        if let Some(number) = self.known(origin) {
+            self.origins[number as usize].was_dead = true;
+        }
+    }
+
+    /// True if `origin` has counted as dead, and its tree has not returned (P22). A parent that is missing for another
+    /// reason, as in a cluster that starts or is overloaded, is found through the entries that are pushed.
     pub(crate) fn has_lost_tree(&self, origin: &NodeId) -> bool {
         let known = self.known(origin).map(|number| &self.origins[number as usize]);
-        known.is_some_and(|known| known.has_had_parent && known.parent.is_none())
+        known.is_some_and(|known| known.was_dead && known.parent.is_none())
     }
 
     /// True if `link` is the parent of `origin`.
@@ -399,7 +406,7 @@ impl Push {
 
         let origin = &mut self.origins[number as usize];
         let former_parent = origin.parent.replace(link);
-        origin.has_had_parent = true;
+        origin.was_dead = false;
         origin.faster_link = None;
         origin.missed_at = Mono::NEVER;
         origin.requested.clear();

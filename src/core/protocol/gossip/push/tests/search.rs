@@ -230,3 +230,19 @@ fn where_push_is_late_a_parent_that_brings_news_is_kept() {
     world.now = world.now + Duration::from_secs(11);
     assert!(!world.sent_kinds().contains(&(3, "GRAFT")));
 }
+
+#[test]
+fn a_tree_counts_as_lost_only_between_the_death_of_its_origin_and_a_new_parent() {
+    let mut world = World::new(&["a", "b", "c"]);
+    let origin = name("z");
+    world.news(1, "z");
+    world.push.on_link_down(world.now, LinkId(1));
+    assert!(!world.push.has_lost_tree(&origin), "its origin lives");
+
+    world.push.on_dead(&origin);
+    assert!(world.push.has_lost_tree(&origin));
+
+    world.news(2, "z");
+    world.push.on_link_down(world.now, LinkId(2));
+    assert!(!world.push.has_lost_tree(&origin), "the tree has returned since");
+}
