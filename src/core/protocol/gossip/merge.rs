@@ -265,7 +265,7 @@ impl Gossip {
 
         let is_from_repair = arrival.mechanism == Mechanism::Repair;
         let has_shared_tree = self.push.uses_shared_tree(now.mono) || self.push.marks_foreign(is_from_repair);
-        !has_shared_tree && self.push.has_lost_tree(origin)
+        !has_shared_tree && self.push.has_lost_tree(now.mono, origin)
     }
 
     /// True if an entry's origin is of another region. A `@node` entry states that itself.

@@ -188,11 +188,9 @@ impl Gossip {
     }
 
     /// A member's liveness has changed.
-    pub fn on_life(&mut self, node: &NodeId, liveness: Life) {
+    pub fn on_life(&mut self, now: Mono, node: &NodeId, liveness: Life) {
         self.overlay.on_life(node, liveness);
-        if liveness == Life::Dead {
-            self.push.on_dead(node);
-        }
+        self.push.on_life(now, node, liveness == Life::Dead);
     }
 
     /// A node's entries were forgotten, or are too old to be kept.

@@ -292,7 +292,7 @@ fn departed_members_are_not_dialed_and_forgotten_ones_leave_no_state() {
         let fx = linked(&[], |gossip, cx, replica| {
             gossip.on_member(&z, &info(region), Some(Life::Alive));
             gossip.set_votes(votes);
-            gossip.on_life(&z, life);
+            gossip.on_life(Mono::ZERO, &z, life);
             gossip.on_deadline(cx, replica);
         });
         fx.iter().filter(|effect| matches!(effect, Effect::Dial { .. })).count()

@@ -510,7 +510,7 @@ impl Replication {
     }
 
     fn on_life(&mut self, cx: &mut Cx<'_>, node: &NodeId, state: Life, why: SuspicionCause) {
-        self.gossip.on_life(node, state);
+        self.gossip.on_life(cx.now.mono, node, state);
         let node = node.clone();
         cx.notice(match state {
             Life::Alive => Notice::Alive { node },

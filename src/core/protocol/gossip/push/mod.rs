@@ -52,6 +52,8 @@ const PRUNE_DELAY_FACTOR: u32 = 5;
 /// If a peer still sends a pruned origin after this time, it has lost the PRUNE, for instance because it forgot the
 /// origin. It is sent again.
 const PRUNE_RETRY: Duration = Duration::from_secs(5);
+/// After an origin has returned from being dead, its tree may still be found and lost again for this long (P22).
+const HEALING_TIME: Duration = Duration::from_secs(5);
 /// A lagging node pauses after sending entries, for this multiple of its lag.
 const PAUSE_FACTOR: u32 = 8;
 /// Longest such pause. A link that carries some tens of entries a second collects several in this time.
@@ -97,8 +99,8 @@ pub(super) struct Push {
 struct Origin {
     node: NodeId,
     parent: Option<LinkId>,
-    /// True if it has counted as dead since its tree last reached this node.
-    was_dead: bool,
+    /// Until when P22 applies to it: while it counts as dead, and for [`HEALING_TIME`] afterwards.
+    healing_until: Mono,
     /// The link that delivered the newest entry before the parent did. Links that were faster for older entries do not
     /// count, since they may be downstream of us by now.
     faster_link: Option<LinkId>,
@@ -165,7 +167,7 @@ impl Push {
         let origin = Origin {
             node: node.clone(),
             parent: None,
-            was_dead: false,
+            healing_until: Mono::ZERO,
             faster_link: None,
             requested: Vec::new(),
             requested_at: Mono::ZERO,
@@ -305,18 +307,18 @@ impl Push {
         self.origins[self.known(origin)? as usize].parent
     }
 
-    /// An origin counts as dead.
-    pub(super) fn on_dead(&mut self, origin: &NodeId) {
-        if let Some(number) = self.known(origin) {
-            self.origins[number as usize].was_dead = true;
-        }
+    /// An origin's liveness has changed.
+    pub(super) fn on_life(&mut self, now: Mono, origin: &NodeId, is_dead: bool) {
+        let Some(number) = self.known(origin) else { return };
+        let until = &mut self.origins[number as usize].healing_until;
+        *until = if is_dead { Mono::NEVER } else { (*until).min(now + HEALING_TIME) };
     }
 
-    /// True if `origin` has counted as dead, and its tree has not returned (P22). A parent that is missing for another
+    /// True if `origin` has recently counted as dead, and has no parent here (P22). A parent that is missing for another
     /// reason, as in a cluster that starts or is overloaded, is found through the entries that are pushed.
-    pub(crate) fn has_lost_tree(&self, origin: &NodeId) -> bool {
+    pub(crate) fn has_lost_tree(&self, now: Mono, origin: &NodeId) -> bool {
         let known = self.known(origin).map(|number| &self.origins[number as usize]);
-        known.is_some_and(|known| known.was_dead && known.parent.is_none())
+        known.is_some_and(|known| now < known.healing_until && known.parent.is_none())
     }
 
     /// True if `link` is the parent of `origin`.
@@ -406,7 +408,6 @@ impl Push {
 
         let origin = &mut self.origins[number as usize];
         let former_parent = origin.parent.replace(link);
-        origin.was_dead = false;
         origin.faster_link = None;
         origin.missed_at = Mono::NEVER;
         origin.requested.clear();

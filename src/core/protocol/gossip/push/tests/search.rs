@@ -232,17 +232,18 @@ fn where_push_is_late_a_parent_that_brings_news_is_kept() {
 }
 
 #[test]
-fn a_tree_counts_as_lost_only_between_the_death_of_its_origin_and_a_new_parent() {
+fn a_tree_counts_as_lost_only_while_its_origin_is_dead_or_has_just_returned() {
     let mut world = World::new(&["a", "b", "c"]);
-    let origin = name("z");
+    let (now, origin) = (world.now, name("z"));
     world.news(1, "z");
-    world.push.on_link_down(world.now, LinkId(1));
-    assert!(!world.push.has_lost_tree(&origin), "its origin lives");
+    world.push.on_link_down(now, LinkId(1));
+    world.push.on_life(now, &origin, false);
+    assert!(!world.push.has_lost_tree(now, &origin), "its origin lives");
 
-    world.push.on_dead(&origin);
-    assert!(world.push.has_lost_tree(&origin));
+    world.push.on_life(now, &origin, true);
+    assert!(world.push.has_lost_tree(now + HEALING_TIME, &origin));
 
-    world.news(2, "z");
-    world.push.on_link_down(world.now, LinkId(2));
-    assert!(!world.push.has_lost_tree(&origin), "the tree has returned since");
+    world.push.on_life(now, &origin, false);
+    assert!(world.push.has_lost_tree(now, &origin));
+    assert!(!world.push.has_lost_tree(now + HEALING_TIME, &origin));
 }
