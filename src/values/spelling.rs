@@ -28,7 +28,8 @@ pub fn spelled(name: &str) -> Cow<'_, str> {
 
 /// Decodes a percent-encoded name. Sequences that [`spelled`] cannot produce are left unchanged.
 pub fn written(name: &str) -> Cow<'_, str> {
-    if !name.contains('%') {
+    // For texts as short as names, this is faster than `contains`.
+    if name.bytes().all(|byte| byte != b'%') {
         return name.into();
     }
 

@@ -66,15 +66,6 @@ pub fn write_part(into: &mut Vec<u8>, start: &str, text: &str) {
     into.extend_from_slice(text.as_bytes());
 }
 
-/// Appends many such texts. Not inlined, since its callers are optimized for size.
-#[doc(hidden)]
-#[inline(never)]
-pub fn write_parts(into: &mut Vec<u8>, parts: &[&str]) {
-    for part in parts {
-        into.extend_from_slice(part.as_bytes());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::option::of;

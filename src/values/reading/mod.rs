@@ -7,6 +7,8 @@ pub mod json;
 pub mod note;
 #[doc(hidden)]
 pub mod plain;
+#[doc(hidden)]
+pub mod row;
 pub mod usual;
 
 use std::sync::Arc;

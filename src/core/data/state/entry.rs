@@ -4,15 +4,16 @@
 //! put into snapshot bodies byte for byte, so nodes of different versions never disagree about it.
 
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
+use triomphe::{Arc, HeaderSlice};
 
 use crate::data::hlc::{Hlc, Stamp};
 use crate::id::{Channel, NodeId};
 use crate::reading::Reading;
 use crate::reading::json::write_part;
+use crate::reading::row::Fields;
 use crate::reading::usual::RawReading;
 
 /// The key of an entry: an origin and one of its channels. Only the origin writes it.
@@ -89,29 +90,44 @@ pub enum ValueError {
 
 /// JSON text of at most [`VALUE_BYTES_MAX`] bytes on one line. Cheap to clone.
 #[derive(Clone)]
-pub struct Value(Arc<str>);
+pub struct Value(Arc<HeaderSlice<Option<Fields>, str>>);
 
 impl Value {
+    /// Parses the text once, for all who need its [fields](Self::fields).
+    fn new(json: &str) -> Self {
+        let fields = Fields::at_start(json).filter(|(_, rest)| rest.is_empty()).map(|(fields, _)| fields);
+        Self(Arc::from_header_and_str(fields, json))
+    }
+
     /// Writes `value` as JSON.
     ///
     /// # Panics
     /// If it cannot be written as JSON, which none of our own types can cause.
     pub fn of<T: Serialize>(value: &T) -> Self {
-        Self(serde_json::to_string(value).expect("our own types are JSON").into())
+        Self::new(&serde_json::to_string(value).expect("our own types are JSON"))
     }
 
     /// The value at the start of a text, and what follows it.
     pub fn at_start(text: &str) -> Option<(Self, &str)> {
-        let (json, rest) = text.split_at(match RawReading::at_start(text) {
-            Some((_, rest)) => text.len() - rest.len(),
-            None => end_of_json(text)?,
-        });
-        Some((Self(json.trim_ascii_start().into()), rest))
+        if let Some((fields, rest)) = Fields::at_start(text) {
+            let json = &text[..text.len() - rest.len()];
+            return Some((Self(Arc::from_header_and_str(Some(fields), json)), rest));
+        }
+        let (json, rest) = text.split_at(end_of_json(text)?);
+        Some((Self::new(json.trim_ascii_start()), rest))
     }
 
     /// The exact text.
+    #[inline]
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.0.slice
+    }
+
+    /// The time and the places of the other main fields, if the text is a [`RawReading`], as nearly all readings are.
+    #[doc(hidden)]
+    #[inline]
+    pub fn fields(&self) -> Option<&Fields> {
+        self.0.header.as_ref()
     }
 
     /// Reads the text as `T`.
@@ -153,7 +169,7 @@ fn end_of_json(text: &str) -> Option<usize> {
 
 impl From<&RawValue> for Value {
     fn from(raw: &RawValue) -> Self {
-        Self(raw.get().into())
+        Self::new(raw.get())
     }
 }
 
@@ -161,13 +177,13 @@ impl From<&Reading> for Value {
     fn from(reading: &Reading) -> Self {
         let mut json = Vec::with_capacity(256);
         reading.write_json(&mut json);
-        Self(str::from_utf8(&json).expect("JSON is text").into())
+        Self::new(str::from_utf8(&json).expect("JSON is text"))
     }
 }
 
 impl PartialEq for Value {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0
+        Arc::ptr_eq(&self.0, &other.0) || self.as_str() == other.as_str()
     }
 }
 

@@ -19,7 +19,6 @@ use crate::data::ledger::document::{Counts, Document};
 use crate::data::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
 use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
 use crate::reading::Reading;
-use crate::reading::usual::RawReading;
 use crate::time::Wall;
 
 #[doc(hidden)]
@@ -504,9 +503,9 @@ pub enum SystemValue {
 /// [`ValueError`] if it is too long, or of the wrong type.
 #[inline]
 pub fn understand(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError> {
-    match RawReading::of(value.as_str()) {
-        Some(raw) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => {
-            Ok(SystemValue::Reading(raw.time))
+    match value.fields() {
+        Some(fields) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => {
+            Ok(SystemValue::Reading(fields.time))
         }
         _ => parse_any(channel, value),
     }

@@ -109,7 +109,9 @@ impl Gossip {
                     continue;
                 }
             }
-            confirmed.extend(confirmation);
+            if let Some(confirmation) = confirmation {
+                confirmed.push(confirmation);
+            }
         }
 
         if has_news_for_repair {

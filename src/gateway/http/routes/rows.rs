@@ -7,72 +7,59 @@ use crate::api::rfc3339;
 use crate::status::readings::reading_row;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
-use sensorctl_core::reading::json::write_parts;
-use sensorctl_core::reading::usual::RawReading;
+use sensorctl_core::reading::row::Row;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::time::Wall;
 
 /// Writes the JSON of a [`reading_row`] without making one: watchers are sent a row for every reading.
 #[derive(Default)]
 pub(super) struct RowWriter {
-    /// The minute of the last reading, and the text of its time up to the seconds.
-    minute: Option<(u64, [u8; MINUTE_BYTES])>,
+    /// The time of the last reading as text.
+    time: Vec<u8>,
+    /// The minute of that time, if the text ends with seconds and milliseconds.
+    minute: Option<u64>,
 }
 
-/// Length of `2023-11-14T22:13:`.
-const MINUTE_BYTES: usize = 17;
 const MINUTE_MS: u64 = 60_000;
 
 impl RowWriter {
     /// Appends a row. Appends nothing, and returns false, if the entry is no reading.
     pub(super) fn write(&mut self, into: &mut Vec<u8>, key: &Key, entry: &Entry, region: &RegionId, now: Wall) -> bool {
-        let Some(reading) = RawReading::of(entry.value.as_str()) else {
+        let Some(fields) = entry.value.fields() else {
             return write_any(into, key, entry, region, now);
         };
 
-        // Names need no escapes.
-        let channel = key.channel.written();
-        let names = [r#"{"node":""#, key.origin.as_str(), r#"","region":""#, region.as_str(), r#"","channel":""#];
-        write_parts(into, &names);
-        write_parts(into, &[&channel, r#"","value":"#, reading.value]);
-        match reading.unit {
-            Some(unit) => write_parts(into, &[r#","unit":""#, unit, r#"","sigma":"#]),
-            None => write_parts(into, &[r#","unit":null,"sigma":"#]),
-        }
-        write_parts(into, &[reading.sigma.unwrap_or("null"), r#","quality":"good"#]);
-        if let Some(note) = reading.note {
-            write_parts(into, &[r#"","note":""#, note]);
-        }
-
-        let [mut millis, mut counter] = [itoa::Buffer::new(); 2];
-        let millis = millis.format(entry.stamp.wall().as_millis());
-        let counter = counter.format(u64::from(entry.stamp.counter()));
-        write_parts(into, &[r#"","stamp":""#, millis, ".", counter, r#"","time":""#]);
-        self.write_time(into, reading.time);
-        let age_ms = now.millis_after(reading.time).max(0) as u64;
-        write_parts(into, &[r#"","age_ms":"#, itoa::Buffer::new().format(age_ms), "}"]);
+        let row = Row {
+            node: key.origin.as_str(),
+            region: region.as_str(),
+            channel: &key.channel.written(),
+            json: entry.value.as_str(),
+            fields,
+            stamp: (entry.stamp.wall(), entry.stamp.counter().into()),
+            time: self.time_text(fields.time),
+            age_ms: now.millis_after(fields.time).max(0) as u64,
+        };
+        row.write_json(into);
         true
     }
 
-    /// Appends a time as [`rfc3339`] writes it.
-    fn write_time(&mut self, into: &mut Vec<u8>, time: Wall) {
+    /// A time as [`rfc3339`] writes it. Within the minute of the last reading, only the seconds are written again.
+    fn time_text(&mut self, time: Wall) -> &[u8] {
         let minute = time.as_millis() / MINUTE_MS;
         let millis = time.as_millis() % MINUTE_MS;
-        match &self.minute {
-            Some((known, text)) if *known == minute => {
+        match self.time.last_chunk_mut() {
+            Some(seconds) if self.minute == Some(minute) => {
                 let digit = |unit: u64| b'0' + (millis / unit % 10) as u8;
-                into.extend_from_slice(text);
-                into.extend_from_slice(&[digit(10_000), digit(1000), b'.', digit(100), digit(10), digit(1), b'Z']);
+                *seconds = [digit(10_000), digit(1000), b'.', digit(100), digit(10), digit(1), b'Z'];
             }
             _ => {
-                let text = rfc3339(time);
-                // The last minute that a `Timestamp` can hold is not kept, since part of it has no RFC 3339 text.
+                self.time = rfc3339(time).into_bytes();
+                // Part of the last minute that a `Timestamp` can hold has no RFC 3339 text.
                 let is_in_range = minute < Timestamp::MAX.as_millisecond() as u64 / MINUTE_MS;
-                self.minute =
-                    if is_in_range { text.as_bytes().first_chunk().map(|text| (minute, *text)) } else { None };
-                into.extend_from_slice(text.as_bytes());
+                self.minute = is_in_range.then_some(minute);
             }
         }
+        &self.time
     }
 }
 
@@ -129,10 +116,19 @@ mod tests {
             u64::MAX,
         ];
         let plain = times.map(|time| Reading::new(-1e-7, Wall::from_millis(time)));
+        // Each optional field is absent, empty or present, in every combination.
+        let texts = [None, Some(""), Some("°C")].map(|text| text.map(String::from));
+        let mut partial = Vec::new();
+        for (unit, note) in texts.iter().flat_map(|unit| texts.iter().map(move |note| (unit, note))) {
+            let reading = |sigma| Reading { unit: unit.clone(), note: note.clone(), sigma, ..full.clone() };
+            partial.extend([None, Some(0.25)].map(reading));
+        }
         let mut writer = RowWriter::default();
 
-        for reading in [full, failed, escaped].into_iter().chain(plain) {
-            let entry = Entry { value: Value::of(&reading), stamp: Hlc::new(at, 3), scope: Scope::Global };
+        let readings = [full, failed, escaped].into_iter().chain(plain).chain(partial);
+        let received = |own: &Value| Value::at_start(&format!("{}}},{{", own.as_str())).unwrap().0;
+        for value in readings.map(|reading| Value::of(&reading)).flat_map(|own| [received(&own), own]) {
+            let entry = Entry { value, stamp: Hlc::new(at, 3), scope: Scope::Global };
             let mut written = Vec::new();
             assert!(writer.write(&mut written, &key, &entry, &"eu".parse().unwrap(), now));
             assert_eq!(
