@@ -3,6 +3,7 @@
 use super::quiet::regions_with;
 use super::*;
 use crate::data::alarm::rule::{Rule, When};
+use crate::interface::message::GossipMessage;
 use crate::interface::params::AlarmParams;
 use crate::node::queries::next_hop;
 
@@ -80,6 +81,27 @@ fn connections_that_are_reset_cause_no_election() {
 }
 
 #[test]
+fn dials_that_time_out_do_not_show_that_the_leader_is_gone() {
+    let mut world = settled(World::new(&THREE));
+    move_to(&mut world, "gw-1");
+    world.notices.clear();
+    world.dialed.clear();
+
+    hang(&mut world, "gw-1");
+    for follower in ["gw-2", "gw-3"] {
+        cut(&mut world, follower, "gw-1");
+    }
+    world.pass(MILLIS(200));
+
+    for follower in ["gw-2", "gw-3"] {
+        assert!(world.dialed.contains(&(follower.into(), "gw-1".into())), "{follower} has not dialed");
+        assert!(!world.nodes[follower].group().unwrap().is_leader_gone());
+    }
+    assert_eq!(campaigns(&world), 0);
+    world.run_until(SECONDS(2), |w| w.leader().is_some());
+}
+
+#[test]
 fn one_voter_whose_dials_are_refused_deposes_nobody() {
     let mut world = settled(World::new(&THREE));
     move_to(&mut world, "gw-1");
@@ -126,6 +148,23 @@ fn the_top_follows_a_region_whose_leader_is_killed_or_stopped() {
         world.pass(SECONDS(20));
         assert_eq!(campaigns(&world), 2, "one in the region, and one at the top");
     }
+}
+
+#[test]
+fn voters_elect_the_successor_of_the_top_level_leader_before_gossip_tells_them_of_it() {
+    let mut world = regions_with(3, 3, 0, |_| {});
+    let top = world.top_leader().unwrap();
+    let home = top[..3].to_owned();
+    world.tamper = Box::new(move |from, to, message| {
+        let leaves_region = from.starts_with(&home) && !to.starts_with(&home);
+        let has_entries =
+            matches!(message, Message::Gossip(GossipMessage::SensorUpdate(_) | GossipMessage::StateUpdate(_)));
+        (!leaves_region || !has_entries).then_some(message)
+    });
+
+    kill(&mut world, &top);
+
+    world.run_until(AT_ONCE, |w| w.top_leader().is_some_and(|next| next != top));
 }
 
 #[test]

@@ -627,3 +627,15 @@ fn relayed_requests_and_return_paths_are_counted() {
     assert!(leader.top.on_relay_answer(now, &near, answer).is_empty(), "it is not for us");
     assert_eq!(leader.top.under_way(), 3, "the way back stays");
 }
+
+#[test]
+fn only_the_leader_of_a_region_takes_over_at_the_top() {
+    for leads in [false, true] {
+        let mut node = Leader::new(3);
+        let before = node.top.group().hard().term;
+
+        node.act(|top, _, cx| top.group_mut(cx, Lead { leads, ..LEADS }).take_over(cx));
+
+        assert_eq!(node.top.group().hard().term > before, leads);
+    }
+}
