@@ -132,8 +132,8 @@ endpoints! {
     FUSE_HISTORY: GET "/v1/fuse/history", READER => PastEstimates as "sensorctl/fuse-history/v1";
     /// this region's latest readings of the groups that span regions, in the form of `@summary`; for other gateways
     FUSE_SUMMARY: GET "/v1/fuse/summary", READER => Raw;
-    /// server-sent events: `estimate`, first for every estimate and then for each change; or `unreachable` (with the
-    /// region's name)
+    /// server-sent events: `estimate`, first for every estimate and then for each change, and without a value for one
+    /// that is gone; or `unreachable` (with the region's name)
     FUSE_WATCH: GET "/v1/fuse/watch", READER => Raw;
     /// the ledger, newest first; `group=top` for global checkpoints
     CHECKPOINTS: GET "/v1/checkpoints", READER => Checkpoints as "sensorctl/checkpoint-ls/v1";

@@ -1,6 +1,5 @@
 //! `GET /v1/fuse` and `/v1/fuse/watch`: estimates of the newest readings, or those of a committed checkpoint.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use crate::http::error::Failure;
 use crate::http::extract::Query;
 use crate::http::remote::regions;
 use crate::http::routes::checkpoint_names::Checkpoint;
+use crate::http::routes::fuse_changes::Sent;
 use crate::http::routes::watch::Live;
 use crate::http::routes::{fuse_regions, snapshot};
 use crate::http::state::Api;
@@ -322,22 +322,18 @@ pub(super) async fn watch(State(api): State<Api>, Query(query): Query<WatchQuery
             .then(|| of_region(endpoints::FUSE_WATCH, &filter, region).with("interval_ms", interval))
     });
 
-    let start = (api, wanted, ticks, BTreeMap::new());
-    let updates = stream::unfold(start, |(api, wanted, mut ticks, mut last)| async move {
+    let start = (api, wanted, ticks, Sent::default());
+    let updates = stream::unfold(start, |(api, wanted, mut ticks, mut sent)| async move {
         ticks.tick().await;
         let fused = api.fuser.estimates(&wanted, false).await.ok()?;
         let now = api.node.inspect(|_, now| now.wall).await.ok()?;
 
         let mut events = Vec::new();
-        for one in fused {
-            let estimate = &one.estimate;
-            let seen = (estimate.value, estimate.status, estimate.n, estimate.used);
-            if last.insert(estimate.subject.clone(), seen) != Some(seen) {
-                let data = serde_json::to_string(&labelled(&api, one, now)).expect("a row is JSON");
-                events.push(Ok::<_, Infallible>(Event::default().event("estimate").data(data)));
-            }
+        for one in sent.update(fused, &api.node.rules().get(), now) {
+            let data = serde_json::to_string(&labelled(&api, one, now)).expect("a row is JSON");
+            events.push(Ok::<_, Infallible>(Event::default().event("estimate").data(data)));
         }
-        Some((stream::iter(events), (api, wanted, ticks, last)))
+        Some((stream::iter(events), (api, wanted, ticks, sent)))
     });
 
     let keep_alive = KeepAlive::new().interval(Duration::from_secs(5));

@@ -19,6 +19,7 @@ mod disk;
 mod effective_rules;
 mod events;
 mod fuse;
+mod fuse_changes;
 mod fuse_history;
 mod fuse_regions;
 mod history;
