@@ -18,6 +18,7 @@ use crate::print::fields;
 use crate::print::output::{Format, json_line, or_dash, print_note, printable, value_text};
 use crate::print::{flat, time};
 use crate::verbs::selection::{self, suggestions};
+use sensorctl_core::reading::Quality;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::ReadingRow;
 
@@ -140,7 +141,11 @@ fn line(format: Format, row: &ReadingRow) -> String {
         Format::Table | Format::Wide => {
             let value = or_dash(row.value.map(|value| value_text(value, row.sigma)));
             let clock = time::clock(&row.time);
-            let note = row.note.as_ref().map(|note| format!("  {}: {note}", row.quality)).unwrap_or_default();
+            let note = match &row.note {
+                Some(note) => format!("  {}: {note}", row.quality),
+                None if row.quality == Quality::Good.as_str() => String::new(),
+                None => format!("  {}", row.quality),
+            };
             let unit = row.unit.as_deref().unwrap_or_default();
             let line = format!("{clock}  {:<8} {:<24} {value:>14} {unit}{note}", row.node, row.channel);
             printable(&line) + "\n"
@@ -216,6 +221,16 @@ mod tests {
             printed,
             format!("{clock}  gw-1     lobby/temp                         21.5 °C  bad: a\\u{{1b}}[2J\n")
         );
+    }
+
+    #[test]
+    fn a_line_for_people_names_every_quality_but_good_also_without_a_note() {
+        for (quality, end) in [("good", " °C\n"), ("uncertain", " °C  uncertain\n"), ("bad", " °C  bad\n")] {
+            let text = r#"{"node":"gw-1","region":"eu","channel":"temp","value":21.5,"unit":"°C","sigma":null,
+                "quality":"QUALITY","stamp":"1.0","time":"2026-01-01T00:00:00.000Z","age_ms":1500}"#;
+            let printed = line(Format::Table, &serde_json::from_str(&text.replace("QUALITY", quality)).unwrap());
+            assert!(printed.ends_with(end), "{printed}");
+        }
     }
 
     #[test]
