@@ -35,10 +35,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [lint library, protocol, mutants]
+        parts: [lint library, protocol, mutants, world]
     steps:
       - uses: actions/checkout@v6
       - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && apt-get install -y python3-venv
       - run: rustup component add clippy rustfmt
       - run: tools/check ${{ matrix.parts }}
   # The README's first command, as far as it runs without a terminal.
