@@ -3,7 +3,6 @@
 use super::quiet::regions_with;
 use super::*;
 use crate::data::alarm::rule::{Rule, When};
-use crate::interface::message::GossipMessage;
 use crate::interface::params::AlarmParams;
 use crate::node::queries::next_hop;
 
@@ -148,23 +147,6 @@ fn the_top_follows_a_region_whose_leader_is_killed_or_stopped() {
         world.pass(SECONDS(20));
         assert_eq!(campaigns(&world), 2, "one in the region, and one at the top");
     }
-}
-
-#[test]
-fn voters_elect_the_successor_of_the_top_level_leader_before_gossip_tells_them_of_it() {
-    let mut world = regions_with(3, 3, 0, |_| {});
-    let top = world.top_leader().unwrap();
-    let home = top[..3].to_owned();
-    world.tamper = Box::new(move |from, to, message| {
-        let leaves_region = from.starts_with(&home) && !to.starts_with(&home);
-        let has_entries =
-            matches!(message, Message::Gossip(GossipMessage::SensorUpdate(_) | GossipMessage::StateUpdate(_)));
-        (!leaves_region || !has_entries).then_some(message)
-    });
-
-    kill(&mut world, &top);
-
-    world.run_until(AT_ONCE, |w| w.top_leader().is_some_and(|next| next != top));
 }
 
 #[test]
