@@ -251,6 +251,11 @@ impl Flapping {
 
     /// Whether an alarm must not wait behind the all-clear of `first`.
     fn is_urgent(&self, alarm: &Alarm, first: &Alarm, rule: Option<&Rule>, before: &Before, now: Wall) -> bool {
+        // Nobody is told of a silenced alarm, so it cannot replace `first`: the receivers would never get an all-clear.
+        if alarm.silenced && alarm.ended.is_none() {
+            return false;
+        }
+
         let is_other = !alarm.has_cause_of(first) || self.is_clearly_worse(before.excess(alarm));
         match alarm.state {
             State::Waiting => false,

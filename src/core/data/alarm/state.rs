@@ -341,8 +341,13 @@ impl Alarm {
     }
 
     /// Whether it fires under this number or handle.
-    pub(crate) fn fires_as(&self, number: u64) -> bool {
+    fn fires_as(&self, number: u64) -> bool {
         self.is_firing() && (self.number == Some(number) || self.handle() == number)
+    }
+
+    /// Whether it has ended, and its all-clear waits because its subject is flapping.
+    fn has_held_all_clear(&self) -> bool {
+        self.hovers && self.state == State::Over && self.ended.is_none()
     }
 
     /// The last observation that violated its rule.
@@ -419,9 +424,18 @@ impl Alarms {
         firing.map(|alarm| (alarm.handle() as u32, alarm.seen.is_some())).collect()
     }
 
+    /// The index of the firing alarm that a receiver means by this number or handle.
+    pub(crate) fn position_of_firing(&self, number: u64) -> Option<usize> {
+        // While an all-clear is held back, its receivers know the next alarm about the subject by the old number.
+        let held = self.alarms.iter().find(|alarm| alarm.number == Some(number) && alarm.has_held_all_clear());
+        let continues_held = |alarm: &Alarm| alarm.is_firing() && held.is_some_and(|held| held.has_subject_of(alarm));
+        self.alarms.iter().position(|alarm| alarm.fires_as(number) || continues_held(alarm))
+    }
+
     /// Acknowledges the alarm with this number. Returns false if no such alarm is firing.
     pub(crate) fn acknowledge(&mut self, number: u64, by: Option<String>, now: Wall) -> bool {
-        let Some(alarm) = self.alarms.iter_mut().find(|alarm| alarm.fires_as(number)) else { return false };
+        let Some(index) = self.position_of_firing(number) else { return false };
+        let alarm = &mut self.alarms[index];
         if alarm.seen.is_none() || alarm.missing.is_some() {
             alarm.seen = Some(now);
             alarm.seen_by = by;

@@ -301,7 +301,7 @@ impl Alerting {
         let mut lost = self.lost_regions(inputs, now.wall);
         let own = self.evaluator.branch.as_ref().map_or(inputs.committed, |branch| &branch.shown);
         let table = if *region == inputs.params.region { own } else { lost.entry(region.clone()).or_default() };
-        let Some(alarm) = table.alarms.iter().find(|alarm| alarm.fires_as(number)) else { return false };
+        let Some(alarm) = table.position_of_firing(number).map(|index| &table.alarms[index]) else { return false };
 
         let incident =
             Incident::unsent(region, "", &Alarm { seen: Some(now.wall), seen_by: by.clone(), ..alarm.clone() });

@@ -68,6 +68,11 @@ impl Table {
         table
     }
 
+    fn silence(&mut self, minutes: u64) {
+        let until = self.now + SECONDS(minutes * 60);
+        self.silences.push(Silence { alarm: "*".into(), from: self.now, until, ..Silence::default() });
+    }
+
     fn ringing(&self) -> Option<&Alarm> {
         self.alarms.alarms.iter().find(|alarm| alarm.is_firing())
     }
@@ -153,10 +158,50 @@ fn acknowledged_and_silenced_alarms_do_not_shorten_a_hold() {
         assert_eq!([table.play(8.0, 12), table.play(4.9, 2)].concat(), []);
     }
 
-    let until = table.now + SECONDS(7200);
-    table.silences.push(Silence { alarm: "*".into(), from: table.now, until, ..Silence::default() });
-    assert_eq!(table.play(8.0, 14), []);
-    assert!(!table.play(8.0, 30).iter().any(|message| message.alarm.is_firing()));
+    table.silence(120);
+    assert_eq!(table.play(8.0, 44), []);
+}
+
+#[test]
+fn a_hold_whose_last_alarm_ends_in_a_silence_ends_with_an_all_clear() {
+    let mut table = Table::flapping(warm());
+    table.silence(120);
+    assert_eq!([table.play(8.0, 20), table.play(12.0, 20)].concat(), []);
+
+    let sent = table.play(3.0, 16);
+    let states: Vec<_> = sent.iter().map(|message| (message.alarm.is_firing(), message.alarm.ended)).collect();
+    assert_eq!(states, [(false, None)]);
+}
+
+#[test]
+fn a_held_alarm_that_outlasts_its_silence_is_sent_then() {
+    let mut table = Table::flapping(warm());
+    table.silence(30);
+    assert_eq!(table.play(8.0, 29), []);
+    assert_eq!(rings_at(&table.play(8.0, 2), "duty"), Some(1));
+}
+
+#[test]
+fn the_number_of_the_last_message_acknowledges_the_alarm_that_is_held_behind_it() {
+    let mut table = Table::flapping(warm());
+    let last_sent = table.alarms.last;
+    assert!(!table.alarms.acknowledge(last_sent, None, table.now), "nothing rings");
+
+    assert_eq!(table.play(8.0, 1), []);
+    assert!(!table.alarms.acknowledge(last_sent - 1, None, table.now), "that alarm has had its all-clear");
+    assert!(table.alarms.acknowledge(last_sent, None, table.now));
+    assert!(table.ringing().unwrap().seen.is_some());
+}
+
+#[test]
+fn the_number_of_a_held_all_clear_acknowledges_no_other_subject_and_no_alarm_that_was_sent() {
+    let mut table = Table::flapping(Rule { sensor: Some("temp*".into()), ..warm() });
+    let last_sent = table.alarms.last;
+    assert_eq!(table.step(&[3.0, 8.0]).len(), 1);
+    assert!(!table.alarms.acknowledge(last_sent, None, table.now), "another sensor");
+
+    assert!(rings_at(&table.step(&[12.0, 8.0]), "duty").is_some());
+    assert!(!table.alarms.acknowledge(last_sent, None, table.now), "the worse alarm has a message of its own");
 }
 
 #[test]
