@@ -245,7 +245,7 @@ pub fn value_text(value: f64, sigma: Option<f64>) -> String {
     let digits = decimals(sigma);
     if digits <= DECIMALS_MAX && value.abs().max(sigma) < LARGE {
         let digits = digits.max(0) as usize;
-        return format!("{value:.digits$} ± {sigma:.digits$}");
+        return format!("{} ± {sigma:.digits$}", fixed_point(value, digits));
     }
 
     let sigma = if (SMALL..LARGE).contains(&sigma) { without_sigma(two_digits(sigma)) } else { format!("{sigma:.1e}") };
@@ -261,9 +261,19 @@ pub fn value_text(value: f64, sigma: Option<f64>) -> String {
 pub fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
     let digits = if sigma > 0.0 { decimals(sigma) } else { 6 };
     if digits <= DECIMALS_MAX && lo.abs().max(hi.abs()) < LARGE {
-        format!("[{lo:.0$}, {hi:.0$}]", digits.max(0) as usize)
+        let digits = digits.max(0) as usize;
+        format!("[{}, {}]", fixed_point(lo, digits), fixed_point(hi, digits))
     } else {
         format!("[{}, {}]", without_sigma(lo), without_sigma(hi))
+    }
+}
+
+/// Formats a number with this many decimal places. One that rounds to zero has no sign.
+pub(crate) fn fixed_point(value: f64, places: usize) -> String {
+    let text = format!("{value:.places$}");
+    match text.strip_prefix('-') {
+        Some(digits) if digits.bytes().all(|byte| matches!(byte, b'0' | b'.')) => digits.to_owned(),
+        _ => text,
     }
 }
 
@@ -377,6 +387,13 @@ mod tests {
         assert_eq!(value_text(0.000_123_456_7, None), "0.000123457");
         assert_eq!(duration_ms(1500), "1.5 s");
         assert_eq!(duration_us(1500), "1.50 ms");
+    }
+
+    #[test]
+    fn a_number_that_rounds_to_zero_has_no_sign_and_any_other_keeps_it() {
+        let texts = [-0.004, -0.0, -0.006, -10.0].map(|value| value_text(value, Some(0.25)));
+        assert_eq!(texts, ["0.00 ± 0.25", "0.00 ± 0.25", "-0.01 ± 0.25", "-10.00 ± 0.25"]);
+        assert_eq!(range_text((-0.5, -0.001), 0.25), "[-0.50, 0.00]");
     }
 
     #[test]

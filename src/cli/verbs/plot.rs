@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{print_note, print_notes, printable, value_text};
+use crate::print::output::{fixed_point, print_note, print_notes, printable, value_text};
 use crate::print::{output, time};
 use crate::values::seconds;
 use crate::verbs::fuse::history;
@@ -535,7 +535,7 @@ fn chart(lines: &[&Series], area: Rect) -> Buffer {
     let grey = Style::default().fg(Color::DarkGray);
     let x = Axis::default().style(grey).bounds([from, to]).labels(times).labels_alignment(Alignment::Right);
     let digits = (1.0 - (high - low).log10().floor()).clamp(0.0, 9.0) as usize;
-    let labels = [low, (low + high) / 2.0, high].map(|value| format!("{value:.digits$}"));
+    let labels = [low, (low + high) / 2.0, high].map(|value| fixed_point(value, digits));
     let y = Axis::default().style(grey).bounds([low, high]).labels(labels);
 
     let mut buffer = Buffer::empty(area);

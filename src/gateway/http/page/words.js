@@ -4,7 +4,8 @@ const NUMBERS = ['No', 'One', 'Two', 'Three', 'Four', 'Five', 'Six', 'Seven', 'E
 /** What lies beyond is written with a power of ten. */
 const [SMALL, LARGE] = [1e-4, 1e9];
 
-const minus = text => text.replace('-', '−');
+/** Uses the typographic minus sign. A number that was rounded to zero has no sign. */
+const minus = text => text.replace('-', Number(text) === 0 ? '' : '−');
 
 /** A number with six digits, or as many as its uncertainty gives a meaning. */
 export function number(value, sigma) {
