@@ -39,6 +39,20 @@ pub fn clock(time: &str) -> String {
     format_time(time, zone(), "%H:%M:%S%.3f")
 }
 
+/// The time of day, with the date unless it is today.
+pub(crate) fn clock_or_date_time(time: &str) -> String {
+    clock_or_date_time_at(time, &Timestamp::now().to_zoned(zone().clone()))
+}
+
+fn clock_or_date_time_at(time: &str, now: &Zoned) -> String {
+    let is_today = time.parse().is_ok_and(|time| is_same_day(time, now));
+    format_time(time, now.time_zone(), if is_today { "%H:%M:%S%.3f" } else { "%Y-%m-%dT%H:%M:%S%.3f" })
+}
+
+fn is_same_day(time: Timestamp, now: &Zoned) -> bool {
+    now.time_zone().to_datetime(time).date() == now.date()
+}
+
 /// The time of day, to the second, from Unix milliseconds.
 pub(crate) fn clock_at(ms: i64) -> String {
     Timestamp::from_millisecond(ms).map(|time| format_with_offset(time, zone(), "%H:%M:%S")).unwrap_or_default()
@@ -52,7 +66,7 @@ pub(crate) fn axis_labels<const N: usize>(times: [i64; N]) -> [String; N] {
 fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
     let zone = now.time_zone();
     let times = times.map(|ms| Timestamp::from_millisecond(ms).unwrap_or_default());
-    let is_today = times.iter().all(|time| time.to_zoned(zone.clone()).date() == now.date());
+    let is_today = times.iter().all(|time| is_same_day(*time, now));
     times.map(|time| format_with_offset(time, zone, if is_today { "%H:%M:%S" } else { "%Y-%m-%d %H:%M" }))
 }
 
@@ -62,9 +76,8 @@ pub fn minute_at(ms: u64) -> String {
         return "a time out of range".to_owned();
     };
 
-    let time = time.to_zoned(zone().clone());
-    let is_today = time.date() == Timestamp::now().to_zoned(zone().clone()).date();
-    time.strftime(if is_today { "%H:%M" } else { "%Y-%m-%d %H:%M" }).to_string()
+    let is_today = is_same_day(time, &Timestamp::now().to_zoned(zone().clone()));
+    time.to_zoned(zone().clone()).strftime(if is_today { "%H:%M" } else { "%Y-%m-%d %H:%M" }).to_string()
 }
 
 /// A timestamp as wall-clock time. One before 1970 becomes zero.
@@ -231,6 +244,13 @@ mod tests {
         let ago = |hours: i64| now.timestamp().as_millisecond() - hours * 3_600_000;
         assert_eq!(labels_at([ago(2), ago(0)], &now), ["13:30:00Z", "15:30:00Z"]);
         assert_eq!(labels_at([ago(48), ago(0)], &now), ["2026-03-03 15:30Z", "2026-03-05 15:30Z"]);
+    }
+
+    #[test]
+    fn a_time_has_its_date_unless_it_is_of_the_local_today() {
+        let now: Zoned = "2026-03-05T01:00+02:00[+02:00]".parse().unwrap();
+        let shown = ["2026-03-04T22:30:00Z", "2026-03-04T21:30:00Z"].map(|time| clock_or_date_time_at(time, &now));
+        assert_eq!(shown, ["00:30:00.000+02:00", "2026-03-04T23:30:00.000+02:00"]);
     }
 
     #[test]

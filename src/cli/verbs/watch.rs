@@ -140,7 +140,7 @@ fn line(format: Format, row: &ReadingRow) -> String {
         Format::Csv => flat::csv_row(&FIELDS, row),
         Format::Table | Format::Wide => {
             let value = or_dash(row.value.map(|value| value_text(value, row.sigma)));
-            let clock = time::clock(&row.time);
+            let clock = time::clock_or_date_time(&row.time);
             let note = match &row.note {
                 Some(note) => format!("  {}: {note}", row.quality),
                 None if row.quality == Quality::Good.as_str() => String::new(),
@@ -216,7 +216,7 @@ mod tests {
         let text = r#"{"node":"gw-1","region":"eu","channel":"lobby/temp","value":21.5,"unit":"°C","sigma":null,
             "quality":"bad","note":"a\u001b[2J","stamp":"1.0","time":"2026-01-01T00:00:00.000Z","age_ms":1500}"#;
         let printed = line(Format::Table, &serde_json::from_str(text).unwrap());
-        let clock = time::clock("2026-01-01T00:00:00.000Z");
+        let clock = time::date_time("2026-01-01T00:00:00.000Z");
         assert_eq!(
             printed,
             format!("{clock}  gw-1     lobby/temp                         21.5 °C  bad: a\\u{{1b}}[2J\n")
