@@ -8,6 +8,7 @@ use std::thread;
 use serde_json::{Value, json};
 
 use crate::harness::Cluster;
+use crate::regions::three_regions;
 use crate::single_gateway::{SingleGateway, ask};
 
 /// A webhook server that records notifications until the test ends. A body of plain text becomes a JSON string.
@@ -86,6 +87,31 @@ fn an_alarm_and_its_resolution_are_notified_once_despite_a_leader_crash() {
     let received = received.lock().unwrap();
     let notified: Vec<_> = received.iter().map(|one| (one["number"].clone(), one["state"].clone())).collect();
     assert_eq!(notified, [(json!(1), json!("ringing")), (json!(1), json!("over"))]);
+}
+
+#[test]
+fn a_number_without_a_region_silences_the_alarm_of_the_own_region_and_no_other() {
+    let c = three_regions(1, "[[defaults.alarm]]\nname = \"too warm\"\nsensor = \"cold/temp\"\nabove = 5.0\n");
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+    for (node, id) in [("gw-1", "eu:1"), ("gw-2", "us:1")] {
+        c.ok(&["put", "cold/temp", "6.5", "--node", node]);
+        c.until("it rings", || {
+            let list = c.json(&["alarms", "--node", node]);
+            list["alarms"].as_array()?.iter().any(|alarm| alarm["id"] == id).then_some(())
+        });
+    }
+    let silence = |node| c.run(&["alarms", "silence", "1", "--for", "1h", "--node", node]);
+
+    // A silence needs a top-level leader, which may not be elected yet.
+    c.until("the silence is accepted", || silence("gw-2").status.success().then_some(()));
+    let silences = c.until("it is listed", || c.json(&["alarms", "--node", "gw-2"])["silences"].as_array().cloned());
+    assert!(silences.iter().all(|silence| silence["region"] == "us"), "{silences:?}");
+
+    c.until("a region without alarms refuses the number", || {
+        let output = silence("gw-3");
+        assert!(!output.status.success());
+        String::from_utf8_lossy(&output.stderr).contains("no alarm 1 is listed").then_some(())
+    });
 }
 
 #[test]

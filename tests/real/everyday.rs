@@ -105,6 +105,7 @@ fn alarms_are_addressed_by_name_or_number() {
     c.ok(&["alarms", "unsilence", "too high"]);
     assert_eq!(c.json(&["alarms"])["silences"], Value::Null);
     assert!(c.fails(2, &["alarms", "seen", "too hihg"]).contains("did you mean `too high`"));
+    assert_eq!(c.fails(2, &["alarms", "seen", "frost"]).matches("too high").count(), 1, "a name is listed once");
     c.ok(&["alarms", "seen", "too high"]);
     c.until("both are acknowledged", || (count("seen", Value::is_string) == 2).then_some(()));
     c.ok(&["alarms", "silence", "*", "--about", "Cold store", "--for", "1h"]);

@@ -104,7 +104,9 @@ pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
         return Err(CliError::unreachable(why).hint("`sensorctl status` shows which gateways are missing"));
     }
     if ids.is_empty() {
-        let names: Vec<&str> = firing.map(|alarm| alarm.name.as_str()).collect();
+        let mut names: Vec<&str> = firing.map(|alarm| alarm.name.as_str()).collect();
+        names.sort_unstable();
+        names.dedup();
         let why = format!("no alarm called {:?} is ringing{}", args.id, did_you_mean(&args.id, &names));
         return Err(CliError::usage(why).hint("`sensorctl alarms` lists names and numbers"));
     }

@@ -115,7 +115,7 @@ fn show(cx: &Context, report: &BacktestReport) -> Result<(), CliError> {
         ));
     }
     for name in &report.skipped {
-        print_note(&format!("{name:?} is not tried: the history does not say when gateways and regions were lost"));
+        print_note(&format!("{name:?} is not tried: the history does not record the state of gateways and regions"));
     }
     Ok(())
 }

@@ -99,8 +99,11 @@ async fn subject(client: &Client, text: String) -> Result<String, CliError> {
 
 /// Narrows a silence to the rule, subject and region of the alarm whose number it has.
 async fn for_number(client: &Client, wanted: NewSilence) -> Result<NewSilence, CliError> {
-    let list = client.get(&endpoints::ALARMS, TIMEOUT).await?;
-    let Some(alarm) = list.alarms.into_iter().find(|alarm| alarm.id.as_ref() == Some(&wanted.alarm)) else {
+    // As for `acknowledge`, a number without a region is one of the gateway's own region.
+    let is_of_own_region = !wanted.alarm.contains(':');
+    let list = client.get(&endpoints::ALARMS.with("here", is_of_own_region), TIMEOUT).await?;
+    let is_wanted = |id: &str| id == wanted.alarm || id.ends_with(&format!(":{}", wanted.alarm));
+    let Some(alarm) = list.alarms.into_iter().find(|alarm| alarm.id.as_deref().is_some_and(is_wanted)) else {
         return Err(CliError::failed(format!("no alarm {} is listed", wanted.alarm)).hint("see `sensorctl alarms`"));
     };
     let about = alarm.about;
