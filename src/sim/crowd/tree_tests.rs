@@ -162,7 +162,8 @@ fn assert_readings_cross_after_a_border_fails(nodes: usize, regions: usize, seed
         let before = fleet.border_links();
         let (border, _) = *before.first().unwrap();
 
-        let (_, recovered_us) = fleet.fail(border, hangs);
+        let (longest_us, recovered_us) = fleet.fail(border, hangs);
+        println!("{nodes} gateways, seed {seed}, hangs: {hangs}: the longest delay is {longest_us} µs");
         assert!(recovered_us <= limit_us, "seed {seed}, hangs: {hangs}: updates were late for {recovered_us} µs");
 
         // A gateway that hangs still reports its old links.
