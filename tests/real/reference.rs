@@ -161,7 +161,7 @@ fn add_command(c: &Cluster, words: &[&str], page: &mut String) {
     let text = help(c, &[words, &["--help"]].concat());
     let (own, rest) = text.split_once("Options of all commands:\n").unwrap();
     let after: Vec<_> = rest.lines().skip_while(|line| line.is_empty() || line.starts_with(' ')).collect();
-    let shown = own.to_owned() + &after.join("\n");
+    let shown = without_help(own) + &after.join("\n");
     let level = "#".repeat(words.len() + 1);
     writeln!(page, "\n{level} {}\n\n```text\n{}\n```", words.join(" "), shown.trim_end()).unwrap();
     if let Some((_, list)) = own.split_once("\nCommands:\n") {
@@ -169,6 +169,15 @@ fn add_command(c: &Cluster, words: &[&str], page: &mut String) {
             add_command(c, &[words, &[name]].concat(), page);
         }
     }
+}
+
+/// Removes the option `--help` and the subcommand `help`, which all commands have.
+fn without_help(text: &str) -> String {
+    const OPTION: &str = "  -h, --help\n          Print help (see a summary with '-h')\n\n";
+
+    let text = text.replace(&format!("Options:\n{OPTION}"), "").replace(OPTION, "");
+    let is_subcommand = |line: &&str| line.starts_with("  help ");
+    text.split_inclusive('\n').filter(|line| !is_subcommand(line)).collect()
 }
 
 /// The TOML tables that begin in a paragraph, even if they are commented out. A source is named with its kind.
