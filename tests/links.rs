@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 #[test]
 fn every_link_leads_to_a_file_or_a_heading() {
-    let others = ["README.md", "CHANGELOG.md", ".github/CONTRIBUTING.md", ".github/SECURITY.md"];
+    let others =
+        ["README.md", "CHANGELOG.md", ".github/CONTRIBUTING.md", ".github/SECURITY.md", "src/sim/oracles/README.md"];
     for page in pages().into_iter().chain(others.map(|file| root().join(file))) {
         let text = fs::read_to_string(&page).unwrap();
         let prose = without_code(&text);
