@@ -7,7 +7,7 @@
 name: sensorctl
 
 x-gateway: &gateway
-  image: sensorctl:0.1.5
+  image: sensorctl:0.1.6
   read_only: true
   cap_drop: [ALL]
   restart: unless-stopped
