@@ -4,11 +4,16 @@
 //! Each node runs in a network namespace of its own on a small disk of its own, where the machine lets us make them;
 //! otherwise the faults that need them are skipped and reported.
 
+#[path = "../real/skipped.rs"]
+mod skipped;
+
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
+
+use crate::skipped::report_skipped;
 
 /// Nodes of the cluster.
 const NODES: usize = 5;
@@ -100,7 +105,7 @@ impl Testbed {
         let home = tempfile::tempdir().unwrap();
         let net = Net::make();
         if net.is_none() {
-            eprintln!("SKIPPED network namespaces: no right to make them here; links are not cut");
+            report_skipped("network namespaces, since there is no right to make them; no link is cut one way");
         }
         let host = net.as_ref().map_or_else(|| "127.0.0.1".to_owned(), |net| net.host(253));
         let taken = std::net::TcpListener::bind((host, 0)).unwrap();
@@ -113,7 +118,7 @@ impl Testbed {
             if mount.is_ok_and(|output| output.status.success()) {
                 testbed.disks.push(disk)
             } else {
-                eprintln!("SKIPPED a small disk for {node}: no right to mount one here")
+                report_skipped(&format!("a small disk for {node}, since there is no right to mount one"))
             }
         }
         testbed

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::harness::Cluster;
+use crate::skipped::report_skipped;
 
 /// Resident memory of a process in MiB, if the system reports it.
 fn resident_mib(pid: u64) -> Option<u64> {
@@ -71,8 +72,9 @@ fn garbage_truncation_size_and_slowness_cost_that_connection_and_nothing_else() 
     assert!(String::from_utf8_lossy(&answer[..read]).contains("413"), "{}", String::from_utf8_lossy(&answer[..read]));
 
     assert_eq!(c.json(&["status", "--node", "gw-1"])["healthy"], true);
-    if let Some(resident) = resident_mib(pid) {
-        assert!(resident < 150, "{resident} MiB");
+    match resident_mib(pid) {
+        Some(resident) => assert!(resident < 150, "{resident} MiB"),
+        None => report_skipped("the memory of a gateway after garbage, since there is no /proc"),
     }
     assert!(closed(&mut slow[0]), "a stranger that sends too slowly is disconnected");
     let metrics = std::str::from_utf8(&http_get(&c.apis[0], "/metrics")).unwrap().to_owned();

@@ -53,6 +53,7 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_worker_that_is_killed_fails_the_run_with_that_reason() {
     let c = Cluster::prepare();
     let log = c.home.path().join("stderr");

@@ -2,11 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, TIMEOUT};
+use crate::harness::{Cluster, TIMEOUT, python};
 
 /// The commands that only `tools/check` runs, each with its script and the text there that runs it.
 const RUN_BY_TOOLS: [(&str, &str, &str); 8] = [
@@ -77,16 +76,16 @@ fn one_gateway_is_inspected_with_the_rarer_commands() {
 #[test]
 #[ignore = "long"]
 fn top_shows_a_reading_and_ends_with_q() {
+    let Some(mut python) = python("`top` in a terminal") else { return };
     let c = Cluster::of(1);
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     c.ok(&["put", "hall/temp", "21"]);
 
     let top = c.command(&["top"]);
-    let mut python = Command::new("python3");
     python.args(["-c", IN_TERMINAL, "hall/temp", &TIMEOUT.as_secs().to_string()]);
     python.arg(top.get_program()).args(top.get_args());
     python.env("SENSORCTL_HOME", c.home.path().join("home")).env_remove("SENSORCTL_NODE").env("TERM", "xterm");
-    let output = python.output().expect("the long tier needs python3");
+    let output = python.output().unwrap();
 
     assert!(output.status.success(), "{output:?}");
 }

@@ -1,5 +1,7 @@
 //! The sources in the manual: every example runs as it is written, and must give the right value.
 
+#![cfg_attr(not(target_os = "linux"), allow(unused, reason = "the test of sources needs /proc"))]
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
@@ -90,6 +92,7 @@ fn memory_used() -> f64 {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn every_source_in_the_guide_reads_the_right_value() {
     let line = block("json");
     let last = block("csv").trim_end().rsplit(',').next().unwrap().parse().unwrap();

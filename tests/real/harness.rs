@@ -7,10 +7,12 @@ use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::capacity::Permit;
 use crate::poll::until_some;
+use crate::skipped::report_skipped;
 
 /// Generous for a slow machine under load; a passing test never waits this long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,6 +40,21 @@ pub(crate) fn free_row(count: u16) -> u16 {
     let draw = || 10_000 + (first + NEXT.fetch_add(count, Ordering::Relaxed)) % 8_000;
     let is_free = |first: &u16| (*first..first + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
     std::iter::repeat_with(draw).find(is_free).expect("it goes on until there is one")
+}
+
+/// Sends a signal without the program `kill`, which slim systems lack.
+pub(crate) fn signal(pid: impl Into<u64>, signal: Signal) {
+    let pid = i32::try_from(pid.into()).ok().and_then(Pid::from_raw).expect("a process id");
+    kill_process(pid, signal).unwrap();
+}
+
+/// A command for Python. If that is not installed, reports `test` as skipped.
+pub(crate) fn python(test: &str) -> Option<Command> {
+    if Command::new("python3").arg("--version").output().is_err() {
+        report_skipped(&format!("{test}, since python3 is not installed"));
+        return None;
+    }
+    Some(Command::new("python3"))
 }
 
 impl Cluster {

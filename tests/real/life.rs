@@ -1,8 +1,9 @@
 //! What a user does with a healthy cluster.
 
+use rustix::process::Signal;
 use sha2::{Digest, Sha256};
 
-use crate::harness::{Cluster, extends};
+use crate::harness::{Cluster, extends, signal};
 
 #[test]
 fn a_cluster_answers_every_verb_and_goes_on_after_a_stop() {
@@ -59,8 +60,8 @@ fn commands_agree_that_a_gateway_that_left_is_not_silent_and_that_a_dead_one_is(
     };
     let commands: [&[&str]; 2] = [&["outputs", "--node", "gw-1"], &["sensors", "--all", "--node", "gw-1"]];
 
-    let pid = c.status_of("gw-3").unwrap()["nodes"][2]["pid"].to_string();
-    assert!(std::process::Command::new("kill").arg(pid).status().unwrap().success());
+    let pid = c.status_of("gw-3").unwrap()["nodes"][2]["pid"].as_u64().unwrap();
+    signal(pid, Signal::TERM);
     becomes("left");
     for command in commands {
         let done = c.run(command);

@@ -45,7 +45,9 @@ mod regions;
 mod reload;
 mod restarts;
 mod service;
+#[cfg(target_os = "linux")]
 mod setup;
+mod skipped;
 mod snapshots;
 mod stores;
 mod streams;

@@ -1,5 +1,6 @@
 //! `cluster partition` and `cluster heal`.
 
+#[cfg(target_os = "linux")]
 use crate::closed::{Machine, port};
 use crate::harness::Cluster;
 use crate::regions::three_regions;
@@ -78,6 +79,7 @@ fn gateways_in_one_process_are_partitioned_too() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_real_gateway_has_no_switch() {
     let machine = Machine::new();
     machine.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);

@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::process::Command;
 
-use crate::harness::{Cluster, free_row};
+use rustix::process::Signal;
+
+use crate::harness::{Cluster, free_row, signal};
 use crate::single_gateway::ask;
 
 const SOURCE: &str =
@@ -150,7 +151,7 @@ fn pid(c: &Cluster) -> u64 {
 }
 
 fn hang_up(c: &Cluster) {
-    assert!(Command::new("sh").args(["-c", &format!("kill -HUP {}", pid(c))]).status().unwrap().success());
+    signal(pid(c), Signal::HUP);
 }
 
 /// Runs the command in the line of `status` that has these words.

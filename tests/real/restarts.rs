@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{Cluster, TIMEOUT};
+use crate::harness::{Cluster, TIMEOUT, signal};
 use crate::poll::continuously_until;
 
 /// Time between two lines that the test program writes.
@@ -63,9 +64,11 @@ fn restart(c: &Cluster, node: &str, in_order: bool, meanwhile: impl FnOnce()) {
     if in_order {
         let status = c.until("it answers", || c.status_of(node));
         let nodes = status["nodes"].as_array().unwrap();
-        let pid = nodes.iter().find(|row| row["id"] == node).unwrap()["pid"].to_string();
-        assert!(Command::new("kill").arg(&pid).status().unwrap().success());
-        c.until("it ends", || (!Path::new("/proc").join(&pid).exists()).then_some(()));
+        let pid = nodes.iter().find(|row| row["id"] == node).unwrap()["pid"].as_u64().unwrap();
+        signal(pid, Signal::TERM);
+        // The lock shows the end. The process itself stays as a zombie where no init process reaps it.
+        let lock = fs::File::open(c.dir(node).join("data/lock")).unwrap();
+        c.until("it ends", || lock.try_lock_shared().ok());
     } else {
         c.ok(&["cluster", "kill", node]);
     }

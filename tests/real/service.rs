@@ -6,9 +6,10 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use redb::{Database, TableDefinition};
+use rustix::process::Signal;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::harness::{Cluster, TIMEOUT, free};
+use crate::harness::{Cluster, TIMEOUT, free, signal};
 
 /// A gateway's process, gone at the end of the test.
 struct Gateway(Child);
@@ -23,7 +24,7 @@ impl Gateway {
 
     /// Stops the gateway as a service manager would.
     fn stop(&mut self) {
-        assert!(Command::new("kill").arg(self.0.id().to_string()).status().unwrap().success());
+        signal(self.0.id(), Signal::TERM);
         assert!(self.0.wait().unwrap().success());
     }
 }

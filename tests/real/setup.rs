@@ -7,8 +7,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::Signal;
+
 use crate::closed::{Machine, port, texts_in};
-use crate::harness::free;
+use crate::harness::{free, signal};
 use crate::poll::until;
 
 /// A machine whose files are in a folder. Its gateway is started by hand.
@@ -61,7 +63,7 @@ impl Image {
     fn stop(&mut self) {
         let Some(mut gateway) = self.gateway.take() else { return };
         // Stops the gateway as a service manager would.
-        Command::new("kill").arg(gateway.id().to_string()).status().unwrap();
+        signal(gateway.id(), Signal::TERM);
         gateway.wait().unwrap();
     }
 

@@ -4,9 +4,11 @@ use std::io::Read as _;
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
+use rustix::process::Signal;
+
 use crate::alarms::webhook;
 use crate::closed::Machine;
-use crate::harness::Cluster;
+use crate::harness::{Cluster, signal};
 use crate::readme::{README, output_of, prints_the_lines_of, wording};
 
 const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
@@ -130,7 +132,7 @@ fn follow_the_readme(c: &Cluster, second: &Machine, measurements: Measurements) 
     c.until("the roof's sensor is rejected", || {
         String::from_utf8_lossy(&c.run(fuse).stdout).contains("gw-3:greenhouse/roof/temp").then_some(())
     });
-    assert!(Command::new("kill").args(["-INT", &terminal.id().to_string()]).status().unwrap().success());
+    signal(terminal.id(), Signal::INT);
     assert!(terminal.wait().unwrap().success());
 
     c.ok(start_regions);

@@ -1,20 +1,18 @@
 //! The description of the wire format is enough for a peer in another language.
 
-use std::process::Command;
-
 use serde_json::Value;
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, python};
 
 #[test]
 #[ignore = "long"]
 fn the_python_peer_sends_and_receives_a_reading() {
+    let Some(mut python) = python("the peer in Python") else { return };
     let c = Cluster::of(1);
     c.ok(&["cluster", "start", "--detach", "--open", "--config", &c.file()]);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/wire/peer.py");
 
-    let output = Command::new("python3").args([script, &c.peers[0], "test", "hall/temp", "21.5"]).output();
-    let output = output.expect("the long tier needs python3");
+    let output = python.args([script, &c.peers[0], "test", "hall/temp", "21.5"]).output().unwrap();
 
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let received: Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -284,6 +284,7 @@ mod tests {
         node
     }
 
+    #[cfg(target_os = "linux")]
     fn is_found(noted: &ProcessRef) -> bool {
         Processes::running(&node_in(tempfile::tempdir().unwrap().path(), noted)).is_some()
     }
@@ -303,6 +304,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn a_process_is_found_again_when_the_clock_was_set() {
         let own = process_ref(std::process::id());
         assert!(is_found(&own));
@@ -314,6 +316,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg(target_os = "linux")]
     async fn a_gateway_started_by_hand_is_known_by_its_lock_and_an_old_pid_is_not_signalled() {
         let folder = tempfile::tempdir().unwrap();
         let mut stranger = Command::new("sh").args(["-c", "read line"]).stdin(Stdio::piped()).spawn().unwrap();

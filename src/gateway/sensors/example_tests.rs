@@ -46,7 +46,7 @@ async fn request(addr: &str, head: &str, body: &str) -> String {
 
 #[tokio::test]
 async fn a_rule_gives_its_unit_to_readings_of_the_api_and_of_sources() {
-    let ((_api, api), (_port, addr)) = (free_address().await, free_address().await);
+    let ((_api, api), (_port, addr)) = (free_address(), free_address());
     let node = format!(
         "[node]\nlisten = '127.0.0.1:0'\napi = '{api}'\ndata_dir = ':memory:'\n[cluster.voters]\nmain = ['gw-1']\n"
     );
@@ -217,7 +217,7 @@ async fn iio_inputs_are_named_by_their_bus_address_and_scaled() {
 
 #[tokio::test]
 async fn weather_stations_upload_in_both_protocols_and_browsers_do_not() {
-    let (dir, (_port, addr)) = (tempdir().unwrap(), free_address().await);
+    let (dir, (_port, addr)) = (tempdir().unwrap(), free_address());
     let mut source = Running::start(&dir, &example("0.0.0.0:7580", &addr));
     let ecowitt = async |form: &str| request(&addr, "POST  HTTP/1.1", &format!("PASSKEY=K&dateutc=now&{form}")).await;
     assert!(ecowitt("tempf=50.5&soilmoisture1=31").await.contains(" 200 "));

@@ -12,7 +12,7 @@ use rumqttc::mqttbytes::v4::{
     Codec, ConnAck, Connect, ConnectReturnCode, Packet, Publish, SubAck, SubscribeReasonCode,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::codec::Framed;
@@ -98,10 +98,16 @@ pub(super) async fn port() -> (TcpListener, String) {
     (listener, addr)
 }
 
-/// An address for a source to listen on. Its port is reserved while the listener on the neighbouring address lives.
-pub(super) async fn free_address() -> (TcpListener, String) {
-    let (reservation, addr) = port().await;
-    (reservation, addr.replace("127.0.0.1", "127.0.0.2"))
+/// An address for a source to listen on. Its port is reserved while the returned socket lives.
+pub(super) fn free_address() -> (TcpSocket, String) {
+    // With SO_REUSEADDR, Linux lets another socket listen on the port since this one never listens, and BSD since this
+    // one has the wildcard address.
+    let reservation = TcpSocket::new_v4().unwrap();
+    reservation.set_reuseaddr(true).unwrap();
+    reservation.bind(([0, 0, 0, 0], 0).into()).unwrap();
+
+    let port = reservation.local_addr().unwrap().port();
+    (reservation, format!("127.0.0.1:{port}"))
 }
 
 /// Connects as soon as the port is open.

@@ -23,12 +23,15 @@ fn owner(list: &str, peer: SocketAddr) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Ipv4Addr, TcpListener, TcpStream};
+    use std::net::Ipv4Addr;
 
     use super::*;
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn the_kernel_knows_whose_connection_it_is() {
+        use std::net::{TcpListener, TcpStream};
+
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (_, peer) = listener.accept().unwrap();

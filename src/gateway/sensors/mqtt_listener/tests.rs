@@ -22,7 +22,7 @@ fn tasmota() -> Connect {
 
 #[tokio::test]
 async fn a_device_is_answered_as_by_a_broker_and_its_will_marks_it_bad() {
-    let (dir, (_port, addr)) = (tempdir().unwrap(), free_address().await);
+    let (dir, (_port, addr)) = (tempdir().unwrap(), free_address());
     let mut source = Running::start(&dir, &settings(&addr));
     let (mut device, code) = MqttPeer::connect(&addr, tasmota()).await;
     assert_eq!(code, ConnectReturnCode::Success);
@@ -42,7 +42,7 @@ async fn a_device_is_answered_as_by_a_broker_and_its_will_marks_it_bad() {
 
 #[tokio::test]
 async fn the_will_of_a_device_that_is_back_already_is_dropped() {
-    let (dir, (_port, addr)) = (tempdir().unwrap(), free_address().await);
+    let (dir, (_port, addr)) = (tempdir().unwrap(), free_address());
     let source = Running::start(&dir, &settings(&addr));
     let (mut old, _) = MqttPeer::connect(&addr, tasmota()).await;
     let (mut new, _) = MqttPeer::connect(&addr, tasmota()).await;
@@ -71,7 +71,7 @@ impl Admission for Password {
 
 #[tokio::test]
 async fn a_device_writes_only_while_its_password_is_accepted() {
-    let (dir, (_port, addr)) = (tempdir().unwrap(), free_address().await);
+    let (dir, (_port, addr)) = (tempdir().unwrap(), free_address());
     let password = Arc::new(Password(AtomicBool::new(true)));
     let source = Running::guarded(&dir, &settings(&addr), &watch::channel(Some(password.clone() as _)).1);
     assert_eq!(MqttPeer::connect(&addr, tasmota()).await.1, ConnectReturnCode::NotAuthorized);
