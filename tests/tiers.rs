@@ -1,5 +1,6 @@
-//! Every ignored test belongs to a tier that a documented command runs: see the aliases in `.cargo/config.toml`.
+//! Every ignored test belongs to a tier that a documented command runs: an alias in `.cargo/config.toml`, or `tools/check`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -16,24 +17,53 @@ fn rust_files(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-#[test]
-fn every_ignored_test_has_a_tier_and_few_are_long() {
+struct IgnoredTest {
+    name: String,
+    is_long: bool,
+}
+
+fn ignored_tests() -> Vec<IgnoredTest> {
     let mut files = Vec::new();
     for folder in ["src", "tests"] {
         rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut files);
     }
 
-    let mut long_tests = 0;
+    let mut tests = Vec::new();
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
         let mut lines = text.lines().map(str::trim);
         while let Some(attribute) = lines.find(|line| line.starts_with("#[ignore")) {
-            let signature = lines.find(|line| line.contains("fn ")).unwrap();
-            let is_long = attribute == r#"#[ignore = "long"]"#;
-            assert_ne!(is_long, signature.contains("fn opt_in_"), "{}: {signature}", file.display());
-            long_tests += usize::from(is_long);
+            let (_, signature) = lines.find_map(|line| line.split_once("fn ")).unwrap();
+            let name = signature.split('(').next().unwrap().to_owned();
+            tests.push(IgnoredTest { name, is_long: attribute == r#"#[ignore = "long"]"# });
         }
     }
+    tests
+}
 
+#[test]
+fn every_ignored_test_has_a_tier_and_few_are_long() {
+    let tests = ignored_tests();
+
+    for test in &tests {
+        assert_ne!(test.is_long, test.name.starts_with("opt_in_"), "{}", test.name);
+    }
+    let long_tests = tests.iter().filter(|test| test.is_long).count();
     assert!((1..=LONG_TESTS_MAX).contains(&long_tests), "{long_tests} long tests: shorten some");
+}
+
+#[test]
+fn tools_check_lists_exactly_the_opt_in_tests() {
+    let tests = ignored_tests();
+    let written: BTreeSet<&str> = tests.iter().filter(|test| !test.is_long).map(|test| test.name.as_str()).collect();
+
+    let script = include_str!("../tools/check");
+    let listed: BTreeSet<&str> = script
+        .lines()
+        .filter_map(|line| line.split_whitespace().next())
+        .filter(|word| word.starts_with("opt_in_"))
+        .collect();
+
+    let differing: Vec<_> = written.symmetric_difference(&listed).collect();
+    assert!(differing.is_empty(), "the table in tools/check lacks these tests, or they are gone: {differing:#?}");
 }

@@ -273,7 +273,8 @@ fn assert_trees_stay_fast(nodes: usize, interval_us: u64, age_s: u64, seed: u64)
     const WRITES: u64 = 1000;
 
     let mut fleet = Fleet::new(nodes, 1, seed);
-    let (new_median, new_p99) = fleet.measure(10 * nodes as u64, interval_us);
+    // As many writes as later, since the p99 of fewer rests on one or two. They come faster, so that the cluster stays new.
+    let (new_median, new_p99) = fleet.measure(WRITES, interval_us / 5);
     println!("seed {seed}, new: median {new_median} µs, p99 {new_p99} µs");
 
     let assert_fast = |fleet: &mut Fleet, when: &str| {
@@ -305,9 +306,15 @@ fn assert_trees_stay_fast(nodes: usize, interval_us: u64, age_s: u64, seed: u64)
 #[test]
 #[ignore = "long"]
 fn trees_stay_fast_while_neighbours_are_swapped_and_gateways_restart() {
-    // The new cluster's p99 rests on two writes, and varies from 2.3 to 3.7 ms among seeds 1 to 7. Seed 1 has the lowest,
-    // and reaches 1.58 times that after the restarts. The others stay below 1.4.
-    for seed in 2..=4 {
+    for seed in 1..=2 {
+        assert_trees_stay_fast(20, SECOND / 2, 20 * 60, seed);
+    }
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn opt_in_trees_stay_fast_with_twenty_seeds() {
+    for seed in 1..=20 {
         assert_trees_stay_fast(20, SECOND / 2, 20 * 60, seed);
     }
 }
