@@ -90,7 +90,7 @@ impl Cluster {
         let wait = exponential(&mut self.rng, period);
         self.queue.after(wait, SimEvent::Sense { member: m });
 
-        let wall = self.reading_time(m);
+        let wall = self.members[m].clock.now(at).wall;
         let mut readings = Vec::new();
         for channel in self.members[m].channels.clone() {
             if self.rng.chance(0.6) {
@@ -111,17 +111,6 @@ impl Cluster {
             self.step(m, Event::Sensed { readings });
         }
         self.maybe_query(m);
-    }
-
-    /// The time of a new reading, which is that of the machine's clock even if that is wrong.
-    fn reading_time(&self, m: usize) -> Wall {
-        let member = &self.members[m];
-        let now = member.clock.now(self.queue.now());
-        match &member.node {
-            // The history's oracle knows readings by their times, so it needs those that the gateway will store (T11).
-            Some(node) if self.plan.scenario.history && node.corrects_reading_times() => node.believed(now).wall,
-            _ => now.wall,
-        }
     }
 
     /// A client writes on a random gateway.
@@ -149,7 +138,7 @@ impl Cluster {
         if self.members[m].node.is_none() {
             return;
         }
-        let wall = self.reading_time(m);
+        let wall = self.members[m].clock.now(self.queue.now()).wall;
         let readings = channels.iter().map(|c| (c.clone(), Reading::new(self.rng.unit(), wall))).collect();
         let id = self.request();
         let node = self.members[m].id.clone();

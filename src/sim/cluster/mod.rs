@@ -34,6 +34,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use crate::clock::truth;
 use crate::cluster::state::{Cluster, Gateway, Phase, exponential};
 use crate::fault::{Fault, PerFault};
+use crate::oracles::reading_times::TimeCorrection;
 use crate::oracles::spread::Spread;
 use crate::oracles::{Actor, Violation};
 use crate::queue::SimEvent;
@@ -302,12 +303,14 @@ impl Cluster {
         {
             self.oracles.spread.received(message);
         }
+        let now = member.clock.now(at);
         if self.plan.scenario.history {
-            self.oracles.history.told(at, &member.id, &event);
+            let corrected = TimeCorrection::of(node, now, &member.params).and_then(|rule| rule.apply(&event));
+            self.oracles.history.told(at, &member.id, corrected.as_ref().unwrap_or(&event));
         }
 
         let mut fx = mem::take(&mut self.fx);
-        node.handle(event, member.clock.now(at), &mut fx);
+        node.handle(event, now, &mut fx);
         self.steps += 1;
 
         let cut = self.mid_step_crash(fx.len());

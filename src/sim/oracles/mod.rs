@@ -24,6 +24,7 @@ pub mod hierarchy;
 pub mod memory;
 pub mod written;
 pub mod history;
+pub(crate) mod reading_times;
 pub mod alarms;
 pub(crate) mod alarm_truth;
 pub(crate) mod inbox;
