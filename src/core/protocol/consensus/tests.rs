@@ -249,6 +249,21 @@ fn a_refused_candidate_asks_for_what_is_newer_than_its_own_and_once() {
 }
 
 #[test]
+fn a_refusal_does_not_count_as_a_vote() {
+    let mut fixture = Fixture::new('a', "abc");
+    let accepted = fixture.group.hard().accepted;
+    fixture.time_out();
+    fixture.vote('b', true, true, None, accepted);
+
+    // This refusal has the campaign's term, so only `granted` tells it from a vote.
+    fixture.vote('b', false, false, Some(Refusal::VotedOther), accepted);
+    assert_eq!(fixture.group.role(), Role::Candidate, "b has voted for another candidate, who may win with it");
+
+    fixture.vote('c', false, true, None, accepted);
+    assert!(fixture.group.is_leader());
+}
+
+#[test]
 fn a_refused_candidate_fetches_again_in_each_campaign() {
     let mut fixture = Fixture::new('a', "abcde");
     // In the last campaign, the only voter with the newest document is down.
