@@ -325,10 +325,13 @@ impl Group {
             }
         }
 
+        // Rounds begin anew in each term. If the same leader has been elected again, it would take the round of its
+        // delayed heartbeat for one of the present term, and confirm reads with it (C10). No read waits for round 0.
+        let round = if heartbeat.term == self.hard.term { heartbeat.round } else { Round(0) };
         let ack = AgreementMessage::HeartbeatAck(HeartbeatAck {
             group: self.id.clone(),
             term: self.hard.term,
-            round: heartbeat.round,
+            round,
             voter: self.me.clone(),
             holds: self.durable_commit,
         });

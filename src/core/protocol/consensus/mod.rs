@@ -8,7 +8,7 @@
 //! Invariants: no message leaves that depends on a write which is not durable. A document is accepted only together
 //! with its body.
 //!
-//! Source: ballots after Lamport, The RoleState-Time Parliament, 1998, over one slot with parent hashes; terms,
+//! Source: ballots after Lamport, The Part-Time Parliament, 1998, over one slot with parent hashes; terms,
 //! pre-vote and read rounds after Ongaro, Consensus: Bridging Theory and Practice, 2014.
 
 mod checkpoint;

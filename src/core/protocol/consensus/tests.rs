@@ -672,6 +672,41 @@ fn an_answer_of_an_earlier_term_confirms_no_read() {
 }
 
 #[test]
+fn the_answer_to_a_delayed_heartbeat_of_an_earlier_term_confirms_no_read() {
+    let (mut leader, mut follower) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
+    let newest_heartbeat = |leader: &Fixture| {
+        let RoleState::Leader(leading) = &leader.group.role_state else { panic!("it leads") };
+        leader.group.heartbeat(leading.round)
+    };
+    let mut answer = |heartbeat: AgreementMessage| {
+        follower.facts.clear();
+        follower.with(|group, cx, shelf| group.on_message(cx, shelf, &heartbeat));
+        follower.answer(|said| Some(said.clone()))
+    };
+    let is_confirmed_by = |leader: &mut Fixture, ack: &AgreementMessage| {
+        leader.with(|group, cx, shelf| group.on_message(cx, shelf, ack));
+        leader.facts.iter().any(|fact| matches!(fact, Fact::ReadReady { .. }))
+    };
+
+    // The second heartbeat of the first term is delayed until the leader has been elected again.
+    leader.lead('c');
+    leader.with(|group, cx, _| group.start_heartbeat_round(cx));
+    let delayed = newest_heartbeat(&leader);
+    leader.with(|group, cx, _| group.step_down(cx));
+    leader.lead('c');
+    leader.accepted_by("c");
+    answer(newest_heartbeat(&leader));
+    let early_answer = answer(delayed);
+
+    // The follower has answered before this read began, and may have elected another leader since.
+    leader.with(|group, cx, _| group.read_latest(cx, RequestId(7)));
+
+    assert!(!is_confirmed_by(&mut leader, &early_answer));
+    let present_answer = answer(newest_heartbeat(&leader));
+    assert!(is_confirmed_by(&mut leader, &present_answer));
+}
+
+#[test]
 fn nothing_is_read_from_a_leader_that_has_committed_nothing_in_its_term() {
     let mut fixture = Fixture::new('a', "abc");
     fixture.lead('b');
