@@ -67,7 +67,7 @@ impl Node {
         }
     }
 
-    /// An operator wants this node to lead its region, or the `top`. The reply says that it leads or campaigns.
+    /// An operator wants this node to lead its region, or the `top`. The reply says that it leads, or prepares to.
     pub(super) fn on_take_over(&mut self, cx: &mut Cx<'_>, request: RequestId, top: bool) {
         if let Some(why) = take_over_refusal(self.topology(), top) {
             return cx.refuse(request, why);
@@ -90,7 +90,7 @@ impl Node {
             self.region.group_mut()
         };
         if let Some(group) = group {
-            group.take_over(cx);
+            group.prepare_take_over(cx);
         }
         cx.reply(request, Reply::Done);
     }

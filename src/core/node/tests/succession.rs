@@ -250,6 +250,39 @@ fn a_move_that_cannot_succeed_is_refused_and_deposes_nobody() {
 }
 
 #[test]
+fn a_move_to_a_voter_whose_links_are_silent_deposes_nobody_when_they_work_again() {
+    let mut world = settled(World::new(&THREE));
+    move_to(&mut world, "gw-1");
+    let before = leader_and_term(&world);
+
+    world.tamper = Box::new(|from, to, message| (from != "gw-2" && to != "gw-2").then_some(message));
+    world.ask("gw-2", Command::TakeOver { top: false });
+    world.pass(SECONDS(1));
+    world.tamper = Box::new(|_, _, message| Some(message));
+    world.pass(SECONDS(5));
+
+    assert_eq!(leader_and_term(&world), before);
+}
+
+#[test]
+fn a_move_needs_a_disk_that_answers_within_an_election_timeout() {
+    for (sync_ms, expected) in [(200, "gw-2"), (700, "gw-1"), (1_500, "gw-1")] {
+        let mut world = settled(World::new(&THREE));
+        move_to(&mut world, "gw-1");
+        world.notices.clear();
+
+        world.stalled_disk = Some(("gw-2".into(), Vec::new()));
+        world.ask("gw-2", Command::TakeOver { top: false });
+        world.pass(MILLIS(sync_ms));
+        assert_eq!(campaigns(&world), 0);
+        world.resume_disk();
+        world.pass(SECONDS(5));
+
+        assert_eq!((world.leader().unwrap().as_str(), campaigns(&world)), (expected, usize::from(expected == "gw-2")));
+    }
+}
+
+#[test]
 fn stopping_all_gateways_sends_no_alarm() {
     let lost = Rule { name: "lost".into(), gateway: Some("*".into()), when: Some(When::Lost), ..Rule::default() };
     for pause_ms in [0, 20, 400] {

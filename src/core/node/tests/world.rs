@@ -18,6 +18,8 @@ pub(super) struct World {
     pub pasts: BTreeMap<String, MemoryHistory>,
     /// The node whose history writes fail, if there is one.
     pub full: Option<String>,
+    /// The node whose disk does not answer, and the answers that it owes.
+    pub stalled_disk: Option<(String, Vec<Event>)>,
     /// The roster that nodes start with.
     pub roster: Roster,
     /// The key with which a node authenticates, if it is not the default derived from its name.
@@ -128,6 +130,7 @@ impl World {
             disks: BTreeMap::new(),
             pasts: BTreeMap::new(),
             full: None,
+            stalled_disk: None,
             roster: Roster::default(),
             keys: BTreeMap::new(),
             unsigning: BTreeSet::new(),
@@ -291,7 +294,10 @@ impl World {
             Effect::Hangup { link } => self.cut(link),
             Effect::Persist { seq, records } => {
                 self.disks.entry(node.to_owned()).or_default().extend(records);
-                self.queue.push_back((node.to_owned(), Event::Persisted { seq }));
+                match &mut self.stalled_disk {
+                    Some((stalled, owed)) if stalled == node => owed.push(Event::Persisted { seq }),
+                    _ => self.queue.push_back((node.to_owned(), Event::Persisted { seq })),
+                }
             }
             Effect::Load { content, hash } => {
                 let mut written = self.disks.get(node).into_iter().flatten();
@@ -345,6 +351,12 @@ impl World {
             }
             Effect::Stop { .. } => self.kill(node),
         }
+    }
+
+    pub(super) fn resume_disk(&mut self) {
+        let (node, owed) = self.stalled_disk.take().expect("a disk has stalled");
+        self.queue.extend(owed.into_iter().map(|event| (node.clone(), event)));
+        self.drain();
     }
 
     pub(super) fn cut(&mut self, link: LinkId) {

@@ -252,6 +252,7 @@ impl Group {
             return self.count_votes(cx);
         }
 
+        self.on_answer_for_take_over(cx, vote);
         if vote.reason == Some(Refusal::HearsLeader) {
             self.retry_pre_vote(cx.now.mono);
         }

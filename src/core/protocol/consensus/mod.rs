@@ -20,6 +20,7 @@ mod membership;
 mod encoding;
 mod reads;
 mod succession;
+mod take_over;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +42,7 @@ use crate::interface::message::content::Content;
 use crate::interface::notice::{Notice, StepDown};
 use crate::interface::params::ConsensusParams;
 use crate::interface::view::Role;
+use crate::protocol::consensus::take_over::TakeOverCheck;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
@@ -103,6 +105,7 @@ pub struct Group {
     /// Since when the leader of the present term is known to be gone (C12).
     leader_gone_at: Option<Mono>,
     election_due: Mono,
+    take_over_check: Option<TakeOverCheck>,
     /// The write that made the present term and vote durable.
     term_write: PersistSeq,
     /// The write that made the present accepted pair, document and body durable.
@@ -252,6 +255,7 @@ impl Group {
             leader_seen_at: cx.now.mono,
             leader_gone_at: None,
             election_due: Mono::ZERO,
+            take_over_check: None,
             term_write: PersistSeq(0),
             accepted_write: PersistSeq(0),
             deferred: VecMap::new(),
@@ -398,6 +402,7 @@ impl Group {
                 self.on_durable(cx, deferred_action);
             }
         }
+        self.ask_for_take_over(cx);
     }
 
     fn on_durable(&mut self, cx: &mut Cx<'_>, deferred_action: AfterWrite) {

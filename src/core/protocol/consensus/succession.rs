@@ -1,12 +1,10 @@
-//! Elections that wait for no timeout: the leader is known to be gone (C12, H19), or an operator moves the leadership
-//! (C13).
+//! Elections that wait for no timeout: the leader is known to be gone (C12, H19).
 //!
 //! These rules only choose when a campaign begins, and whether a pre-vote is granted. Safety depends on neither.
 
 use std::time::Duration;
 
 use crate::id::GroupId;
-use crate::interface::cx::Cx;
 use crate::interface::message::agreement::ElectionRequest;
 use crate::protocol::consensus::{Group, RoleState};
 use crate::time::Mono;
@@ -67,16 +65,5 @@ impl Group {
             voters.region_of(leader).is_some_and(|home| voters.region_of(&request.candidate.node) == Some(home));
 
         is_of_same_region && request.term > self.hard.term
-    }
-
-    /// Campaigns at once and without a pre-vote, which voters that hear their leader would refuse (C13). If this node is
-    /// behind, the refusals make it catch up and campaign again (C3).
-    #[doc(hidden)]
-    pub fn take_over(&mut self, cx: &mut Cx<'_>) {
-        let is_elected_soon = matches!(&self.role_state, RoleState::Candidate(campaign) if !campaign.pre);
-        if self.may_campaign() && !self.is_leader() && !is_elected_soon {
-            self.catch_up_to = None;
-            self.start_election(cx);
-        }
     }
 }

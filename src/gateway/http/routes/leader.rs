@@ -20,6 +20,7 @@ use sensorctl_core::event::{Command, RefusedCommand, Reply};
 use sensorctl_core::id::{GroupId, NodeId};
 use sensorctl_core::node::Node;
 use sensorctl_core::system::Feature;
+use sensorctl_core::time::Now;
 
 /// How long the gateway may take to dial the others, and then again to be elected.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
@@ -62,16 +63,51 @@ async fn forward(api: &Api, target: NodeId, group: Option<String>) -> Result<Jso
     if response.status().is_success() { Ok(commands::done()) } else { Err(remote::failure_of(&target, response).await) }
 }
 
-/// Begins the campaign, as soon as the gateway has the links that it needs.
+/// Begins the campaign, as soon as the gateway has the links that it needs, and its disk and a majority answer in time.
+/// After a failure the leader is untouched.
 async fn campaign(api: &Api, top: bool) -> Result<(), Failure> {
     let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
-        match api.node.ask(Command::TakeOver { top }, STEP_TIMEOUT).await? {
-            Reply::Refused { why: RefusedCommand::Unreached(..) } if Instant::now() < deadline => {}
-            reply => return api.accepted(reply).await.map(drop),
+        let failure = match api.node.ask(Command::TakeOver { top }, STEP_TIMEOUT).await? {
+            Reply::Refused { why: why @ RefusedCommand::Unreached(..) } => why,
+            reply => {
+                api.accepted(reply).await?;
+                if has_campaigned(api, top).await? {
+                    return Ok(());
+                }
+                let why = "its disk or a majority of the voters answers too slowly; nothing has changed";
+                RefusedCommand::CannotLead(api.node.params().node.clone(), why.to_owned())
+            }
+        };
+
+        if deadline <= Instant::now() {
+            return Err(failure.into());
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits for the end of the check before a campaign. True if the gateway has raised its term, or leads already.
+async fn has_campaigned(api: &Api, top: bool) -> Result<bool, Failure> {
+    loop {
+        let outcome = move |node: &Node, now: Now| match group_of(node, top) {
+            Some(group) if group.is_preparing_take_over(now.mono) => None,
+            Some(group) => {
+                // One that lost the last election has voted for itself too, but follows the winner.
+                let follows_another = group.leader().is_some() && !group.is_leader();
+                Some(group.hard().voted_for.as_ref() == Some(group.me()) && !follows_another)
+            }
+            None => Some(false),
+        };
+        if let Some(has_campaigned) = api.node.inspect(outcome).await? {
+            return Ok(has_campaigned);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn group_of(node: &Node, top: bool) -> Option<&Group> {
+    if top { node.top() } else { node.group() }
 }
 
 /// Waits until the gateway leads and has committed in its term, so that it can answer the client's next request.
@@ -79,7 +115,7 @@ async fn await_election(api: &Api, top: bool) -> Result<(), Failure> {
     let deadline = Instant::now() + STEP_TIMEOUT;
     loop {
         let progress = move |node: &Node, _| {
-            let group = if top { node.top() } else { node.group() };
+            let group = group_of(node, top);
             (group.is_some_and(Group::is_settled), group.and_then(Group::leader).cloned())
         };
         let (is_settled, leader) = api.node.inspect(progress).await?;
@@ -94,7 +130,10 @@ async fn await_election(api: &Api, top: bool) -> Result<(), Failure> {
                 Some(leader) => format!("the voters have elected {leader}"),
                 None => "no majority has voted for it, and the voters go on to elect a leader".to_owned(),
             };
-            let message = format!("{me} has not taken over within {} s: {why}", STEP_TIMEOUT.as_secs());
+            let message = format!(
+                "{me} has not taken over within {} s, but the move may still take effect: {why}",
+                STEP_TIMEOUT.as_secs()
+            );
             return Err(Failure::refused(message).hint("`sensorctl status` shows which gateway leads"));
         }
         sleep(POLL_INTERVAL).await;
