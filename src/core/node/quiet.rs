@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::{Feature, LeaderClaim, Outline, TopClaim};
-use crate::id::NodeId;
+use crate::id::{NodeId, Term};
 use crate::interface::cx::Cx;
 use crate::interface::hard_state::Position;
 use crate::interface::message::agreement::CheckpointPropose;
@@ -34,6 +34,8 @@ pub(super) struct Quiet {
     claim: Option<LeaderClaim>,
     /// The `@top` with the newest checkpoint.
     top: Option<TopClaim>,
+    /// The newest term whose top-level leader has said that it stepped down.
+    pub(super) resigned_term: Option<Term>,
 }
 
 impl Quiet {
@@ -60,6 +62,10 @@ impl Quiet {
 
     /// Stores a `@top` entry, unless a known one names a newer checkpoint.
     pub(super) fn on_top_claim(&mut self, claim: &TopClaim) {
+        if claim.resigned {
+            self.resigned_term = self.resigned_term.max(Some(claim.term));
+        }
+
         let Some((known, _)) = self.top.as_ref().and_then(|known| known.committed) else {
             self.top = Some(claim.clone());
             return;
@@ -96,6 +102,8 @@ impl Node {
 
     /// Does what depends on who leads the top: called every second, and whenever that may have changed.
     pub(super) fn tick_top(&mut self, cx: &mut Cx<'_>) {
+        self.note_top_resignation(cx);
+
         let topology = self.topology();
         let own = own_heartbeat_interval(topology);
         let of_leader = leader_heartbeat_interval(topology);

@@ -1,7 +1,7 @@
 //! Tells the groups when their leader is gone and who campaigns first (C12, H19), and checks an operator's request to
 //! move a leadership (C13).
 //!
-//! Invariant: the evidence is this node's own, or the leader's goodbye, or an election. A closed connection and another
+//! Invariant: the evidence is this node's own, or the leader's own word, or an election. A closed connection and another
 //! gateway's suspicion count for nothing here.
 
 use crate::data::system::LeaderClaim;
@@ -46,9 +46,24 @@ impl Node {
         // The top-level leader's own claim may arrive after its first heartbeat, and so is no evidence.
         let replaces_top_leader =
             top.leader().is_some_and(|leader| leader != origin && voters.region_of(leader) == Some(&claim.region));
-        let has_no_rival = top.is_leader_gone() || voters.regions().keys().eq([&claim.region]);
+        // After two quick elections in a region, its first new leader is a candidate that may no longer lead (H1).
+        let candidate = top.hard().voted_for.as_ref().map(|voter| &voter.node);
+        let replaces_candidate = top.leader().is_none()
+            && candidate.is_some_and(|node| node != origin && voters.region_of(node) == Some(&claim.region));
+        let has_no_rival = top.is_leader_gone() || replaces_candidate || voters.regions().keys().eq([&claim.region]);
 
         if replaces_top_leader || (*origin == self.me.node && has_no_rival) {
+            self.on_top_leader_gone(cx);
+        }
+    }
+
+    /// Acts on the announcement that the top's leader has stepped down. It is checked again and again, since a heartbeat
+    /// that arrives after it makes the group follow that leader once more.
+    pub(super) fn note_top_resignation(&mut self, cx: &mut Cx<'_>) {
+        let Some(top) = self.top() else { return };
+        let has_resigned = self.quiet.resigned_term == Some(top.hard().term);
+
+        if has_resigned && top.leader().is_some() && !top.is_leader_gone() {
             self.on_top_leader_gone(cx);
         }
     }

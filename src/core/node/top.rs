@@ -270,15 +270,18 @@ impl Node {
     }
 }
 
-/// If this node leads the top, publishes that, and the newest committed global checkpoint.
+/// If this node leads the top, or has stepped down in the present term, publishes that, and the newest committed global
+/// checkpoint.
 fn publish_top(cx: &mut Cx<'_>, me: &NodeId, hierarchy: &mut Hierarchy, replication: &mut Replication) {
     let group = hierarchy.group();
-    if !group.is_leader() {
+    let has_led =
+        hierarchy.regions().top_claim().is_some_and(|claim| claim.node == *me && claim.term == group.hard().term);
+    if !group.is_leader() && !has_led {
         return;
     }
     let committed = group.hard().committed.map(|position| (position.index, position.hash));
     let outline = group.committed().map(|document| Box::new(Outline::of(document)));
-    let claim = TopClaim { term: group.hard().term, committed, outline };
+    let claim = TopClaim { term: group.hard().term, committed, outline, resigned: !group.is_leader() };
     hierarchy.regions_mut().claim_top(claim.term, me);
     replication.publish(cx, system::channel(system::TOP), Value::of(&claim));
 }

@@ -201,6 +201,10 @@ pub struct TopClaim {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub outline: Option<Box<Outline>>,
+    /// True once the writer has stepped down in this term (H19).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub resigned: bool,
 }
 
 /// A global document in short. Its size does not grow with the number of regions.

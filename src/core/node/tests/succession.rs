@@ -160,6 +160,25 @@ fn another_region_takes_the_top_at_once_from_a_stopped_region_of_one() {
 }
 
 #[test]
+#[ignore = "long"]
+fn another_region_takes_the_top_from_a_leader_whose_region_has_lost_its_majority() {
+    for lose in [kill, stop, hang] {
+        let mut world = regions_with(3, 3, 0, |_| {});
+        move_to(&mut world, "r0-1");
+        move_top_to(&mut world, "r0-1");
+        world.notices.clear();
+
+        lose(&mut world, "r0-2");
+        lose(&mut world, "r0-3");
+
+        world.run_until(SECONDS(2), |w| !w.nodes["r0-1"].is_leader());
+        world.run_until(SECONDS(1), |w| w.top_leader().is_some_and(|next| next != "r0-1"));
+        world.pass(SECONDS(20));
+        assert_eq!(campaigns(&world), 1, "the announcement does not unseat the successor");
+    }
+}
+
+#[test]
 fn the_top_waits_for_no_second_timeout_if_its_leader_hangs_and_is_the_border_gateway() {
     let mut world = regions_with(3, 3, 0, |_| {});
     move_to(&mut world, "r0-1");
