@@ -296,8 +296,8 @@ impl Node {
             }
             Event::LinkDown { link } => {
                 self.access.on_link_down(link);
-                self.queries.on_link_down(link);
                 self.sessions.on_link_down(cx, link);
+                queries::on_link_down(cx, topology!(self), &mut self.queries, link);
                 self.replication.on_disconnected(cx.now.mono, link);
             }
             Event::DialFailed { addr, refused } => {
@@ -455,6 +455,7 @@ impl Node {
         self.share_hub_time(cx);
         self.tick_top(cx);
         self.tick_uplink(cx);
+        self.queries.drop_expired(cx.now.mono);
         self.borders.drop_expired(&self.replication);
         self.update_borders(cx);
         self.pin_voters();

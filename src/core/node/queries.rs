@@ -1,6 +1,7 @@
 //! Routes queries to the target gateway, and responses back along the same path (Q1, Q2, Q4).
 //!
-//! A query carries its route, so the gateways on the way remember nothing of it.
+//! A query carries its route, so an answer needs no state on its way. Gateways remember a query only to report a link
+//! that breaks behind it.
 
 use crate::data::roster::Role;
 use crate::data::system::Feature;
@@ -49,12 +50,22 @@ pub(super) fn on_message(
     route(cx, topology, queries, message);
 }
 
+/// Tells the requesters of the queries that a closed link leaves unanswered (Q2).
+pub(super) fn on_link_down(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, link: LinkId) {
+    for (id, route) in queries.on_link_down(link) {
+        route_answer(cx, topology, queries, QueryAnswer::interruption(id, topology.me.node.clone(), route));
+    }
+}
+
 /// Passes a query on. From a dead end it goes back one step, to try another way from there.
 fn route_query(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, query: Query) {
     let me = topology.me.node.clone();
     if query.to == me {
         return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::Query(query)) });
     }
+
+    let key = (query.route.first().unwrap_or(&me).clone(), query.id);
+    queries.forget(&key);
 
     let mut onward = query.clone();
     // A link that we have asked to close would drop the query, so it is the last choice.
@@ -63,6 +74,7 @@ fn route_query(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, q
     let link = match hop(&[&query.avoid[..], &released].concat()).or_else(|| hop(&query.avoid)) {
         _ if query.route.len() + query.avoid.len() >= HOPS_MAX => None,
         Some(link) => {
+            queries.on_forwarded(cx.now.mono, key, link, query.route.clone());
             onward.route.push(me.clone());
             Some(link)
         }
@@ -86,8 +98,10 @@ fn route_query(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, q
     );
 }
 
-/// Forwards a response. If the return path is gone or congested, the requester times out.
+/// Forwards a response. If the link back is gone, the gateway at its other end has told the requester.
 fn route_answer(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, mut answer: QueryAnswer) {
+    queries.forget(&(answer.route.first().unwrap_or(&topology.me.node).clone(), answer.id));
+
     let Some(previous) = answer.route.pop() else {
         return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::QueryAnswer(answer)) });
     };

@@ -1,12 +1,12 @@
-//! Queries on the links: their limits, and a queue for each link.
+//! Queries on the links: their limits, a queue for each link, and which of them still await an answer.
 //!
 //! A link has one frame of queries under way, and the next one follows when the network has taken it. So a heartbeat waits for
 //! one such frame at most (Q3). Which link a query takes is decided by the node.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::id::LinkId;
+use crate::id::{LinkId, NodeId};
 use crate::interface::cx::Cx;
 use crate::interface::message::QueryMessage;
 use crate::interface::message::query::{Ask, Outcome};
@@ -24,6 +24,10 @@ const WAITING_MAX: usize = 512;
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// For this long after a query or an answer, a link is likely to carry the reply.
 const IN_USE_FOR: Duration = Duration::from_secs(15);
+/// A query is remembered for as long as the most patient requester waits.
+const PENDING_FOR: Duration = Duration::from_secs(330);
+/// Further queries are not remembered. If their link breaks, their requesters time out.
+const PENDING_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(crate) struct Queries {
@@ -31,6 +35,15 @@ pub(crate) struct Queries {
     queues: VecMap<LinkId, Queue>,
     /// When each link last carried a query or an answer, in either direction.
     used: VecMap<LinkId, Mono>,
+    /// The queries that this node has sent on, and whose answers have not come back, by requester and id.
+    pending: BTreeMap<(NodeId, u64), Pending>,
+}
+
+struct Pending {
+    link: LinkId,
+    /// The gateways before this one, the requester first.
+    route: Vec<NodeId>,
+    until: Mono,
 }
 
 #[derive(Default)]
@@ -73,10 +86,29 @@ impl Queries {
         }
     }
 
-    /// Drops what waits for a link. The requesters time out.
-    pub(crate) fn on_link_down(&mut self, link: LinkId) {
+    /// Remembers that a query, named by requester and id, goes on over `link`. It has come by `route`.
+    pub(crate) fn on_forwarded(&mut self, now: Mono, key: (NodeId, u64), link: LinkId, route: Vec<NodeId>) {
+        if self.pending.len() < PENDING_MAX {
+            self.pending.insert(key, Pending { link, route, until: now + PENDING_FOR });
+        }
+    }
+
+    /// A query has been answered, or has come back from a dead end.
+    pub(crate) fn forget(&mut self, key: &(NodeId, u64)) {
+        self.pending.remove(key);
+    }
+
+    pub(crate) fn drop_expired(&mut self, now: Mono) {
+        self.pending.retain(|_, pending| now < pending.until);
+    }
+
+    /// Drops what waits for a link. Returns the ids and routes of the queries that it leaves unanswered.
+    pub(crate) fn on_link_down(&mut self, link: LinkId) -> Vec<(u64, Vec<NodeId>)> {
         self.queues.remove(&link);
         self.used.remove(&link);
+
+        let interrupted = self.pending.extract_if(.., |_, pending| pending.link == link);
+        interrupted.map(|((_, id), pending)| (id, pending.route)).collect()
     }
 
     pub(crate) fn on_used(&mut self, link: LinkId, now: Mono) {

@@ -81,7 +81,7 @@ pub(super) async fn via(
 
     let (request, node) = (&request, &node);
     let attempt = move || {
-        let sending = remote::send(api, node, request, TIMEOUT);
+        let sending = remote::send_repeating(api, node, request, TIMEOUT, is_repeatable);
         sending.map(|sent| sent.unwrap_or_else(|error| Failure::from(error).into_response())).boxed()
     };
     leader_requests::answer(api, request, is_repeatable, &attempt).await

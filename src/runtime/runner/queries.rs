@@ -1,10 +1,10 @@
 //! Queries between gateways: outgoing ones that await a response, and incoming ones that await this gateway's API.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::runner::{Input, NodeHandle};
 use sensorctl_core::event::Event;
@@ -18,6 +18,8 @@ use sensorctl_core::vec_map::VecMap;
 const OPEN_MAX: usize = 1024;
 /// Maximum queued incoming queries.
 const INCOMING_MAX: usize = 256;
+/// After a link on its route has broken, a query's answer may still come over the link that replaces it.
+const INTERRUPTION_GRACE: Duration = Duration::from_millis(750);
 
 /// Why a query got no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +30,9 @@ pub enum QueryError {
     /// The query may have been carried out.
     #[error("no answer within {} s", .0.as_secs_f64())]
     TimedOut(Duration),
+    /// The query may have been carried out.
+    #[error("a link on the way to it has broken")]
+    Interrupted,
 }
 
 #[derive(Default)]
@@ -35,8 +40,15 @@ pub(super) struct Queries(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    open: VecMap<u64, (NodeId, oneshot::Sender<Outcome>)>,
+    open: VecMap<u64, Outgoing>,
     incoming: Option<mpsc::Sender<Query>>,
+}
+
+/// A query that awaits its answer.
+struct Outgoing {
+    recipient: NodeId,
+    answer: oneshot::Sender<Outcome>,
+    interruption: Arc<Notify>,
 }
 
 /// Removes a pending query when its caller stops waiting.
@@ -49,10 +61,12 @@ impl Queries {
         let query = match message {
             QueryMessage::Query(query) => query,
             QueryMessage::QueryAnswer(answer) => {
-                // Accept a response only from the queried gateway.
-                let (target, _) = state.open.get(&answer.id)?;
-                if answer.by == *target || matches!(answer.outcome, Outcome::Failed(_)) {
-                    let _ = state.open.remove(&answer.id)?.1.send(answer.outcome);
+                let outgoing = state.open.get(&answer.id)?;
+                // Only the queried gateway may respond. Those on the way may report failures.
+                if answer.is_interruption(&outgoing.recipient) {
+                    outgoing.interruption.notify_one();
+                } else if answer.by == outgoing.recipient || matches!(answer.outcome, Outcome::Failed(_)) {
+                    let _ = state.open.remove(&answer.id)?.answer.send(answer.outcome);
                 }
                 return None;
             }
@@ -83,7 +97,7 @@ impl NodeHandle {
     /// Sends one query over the links and waits for its answer. `id` is random, and the same for all parts of a response.
     ///
     /// # Errors
-    /// If the gateway cannot be reached, or does not answer in time.
+    /// If the gateway cannot be reached, does not answer in time, or a link on the way breaks.
     pub async fn query(
         &self,
         id: u64,
@@ -92,13 +106,14 @@ impl NodeHandle {
         ask: Ask,
         timeout: Duration,
     ) -> Result<Part, QueryError> {
-        let (sender, answered) = oneshot::channel();
+        let (answer, answered) = oneshot::channel();
+        let interruption = Arc::new(Notify::new());
         {
             let open = &mut self.queries.state().open;
             if open.len() >= OPEN_MAX {
                 return Err(QueryError::Failed(format!("too many requests wait at {}", self.params.node)));
             }
-            open.insert(id, (to.clone(), sender));
+            open.insert(id, Outgoing { recipient: to.clone(), answer, interruption: interruption.clone() });
         }
         let _open = Open(&self.queries, id);
         let query = QueryMessage::Query(Query { id, to: to.clone(), route: Vec::new(), avoid: Vec::new(), role, ask });
@@ -106,7 +121,17 @@ impl NodeHandle {
             self.inputs.send(Input::Event(Event::Query { message: Box::new(query) })).await.ok()?;
             answered.await.ok()
         };
-        match tokio::time::timeout(timeout, request).await {
+        let interrupted = async {
+            interruption.notified().await;
+            tokio::time::sleep(INTERRUPTION_GRACE).await;
+        };
+
+        let outcome = tokio::select! {
+            biased;
+            outcome = tokio::time::timeout(timeout, request) => outcome,
+            () = interrupted => return Err(QueryError::Interrupted),
+        };
+        match outcome {
             Ok(Some(Outcome::Part(part))) => Ok(part),
             Ok(Some(Outcome::Failed(why))) => Err(QueryError::Failed(why)),
             Ok(None) => Err(QueryError::Failed(format!("{} has stopped", self.params.node))),
@@ -140,7 +165,10 @@ mod tests {
     fn an_answer_of_another_gateway_does_not_count() {
         let [me, queried, other] = ["gw-1", "gw-2", "gw-3"].map(|name| NodeId::new(name).unwrap());
         let (queries, (sender, mut answered)) = (Queries::default(), oneshot::channel());
-        queries.state().open.insert(7, (queried.clone(), sender));
+        queries
+            .state()
+            .open
+            .insert(7, Outgoing { recipient: queried.clone(), answer: sender, interruption: Arc::default() });
         let by = |by: &NodeId| {
             QueryMessage::QueryAnswer(QueryAnswer {
                 id: 7,

@@ -11,7 +11,7 @@ use rustls::Connection;
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::task;
@@ -48,6 +48,8 @@ struct Outgoing {
     waiting: Mutex<Waiting>,
     /// Wakes the writer.
     work: Notify,
+    /// Interrupts a writer that waits for a peer which does not read.
+    closing: Notify,
 }
 
 struct Waiting {
@@ -82,6 +84,7 @@ impl LinkHandle {
     /// Closes the link after flushing its queue.
     pub fn hang_up(&self) {
         self.out.waiting().hang_up = true;
+        self.out.closing.notify_one();
         self.out.work.notify_one();
     }
 }
@@ -138,7 +141,7 @@ where
         Writing::Memory(_) => None,
     };
     let waiting = Mutex::new(Waiting { direct, bytes: Vec::new(), taken: 0, notify: false, hang_up: false });
-    let out = Arc::new(Outgoing { waiting, work: Notify::new() });
+    let out = Arc::new(Outgoing { waiting, work: Notify::new(), closing: Notify::new() });
     let handle = LinkHandle { id, out: out.clone() };
     sink.up(handle.clone(), dialed.clone(), key).await;
 
@@ -272,9 +275,20 @@ async fn write_frames<S: Sink>(mut write: Writing, link: LinkId, out: &Outgoing,
             out.waiting().direct = None;
             return write.shut_down().await;
         }
-        if write.all(&bytes).await.is_err() {
+
+        let given_up = async {
+            out.closing.notified().await;
+            sleep(HANGUP_TIMEOUT).await;
+        };
+        let is_written = tokio::select! {
+            biased;
+            result = write.all(&bytes) => result.is_ok(),
+            () = given_up => false,
+        };
+        if !is_written {
             return;
         }
+
         out.waiting().taken = 0;
         if notify {
             sink.event(Event::LinkReady { link }).await;

@@ -68,9 +68,13 @@ impl Cluster {
             }
             QueryMessage::QueryAnswer(answer) => {
                 let (from, to, _) = self.queries.sent[answer.id as usize];
-                let is_right = self.members[from].params.node == me
-                    && (answer.by == self.members[to].params.node || matches!(answer.outcome, Outcome::Failed(_)));
-                let outcome = if let Outcome::Failed(why) = answer.outcome { Err(why) } else { Ok(()) };
+                let recipient = &self.members[to].params.node;
+                let outcome = match &answer.outcome {
+                    Outcome::Failed(why) => Err(why.clone()),
+                    Outcome::Part(_) if answer.is_interruption(recipient) => Err("a link has broken".to_owned()),
+                    Outcome::Part(_) => Ok(()),
+                };
+                let is_right = self.members[from].params.node == me && (answer.by == *recipient || outcome.is_err());
                 self.queries.outcomes.entry(answer.id).or_insert(outcome);
                 is_right
                     .then_some(())

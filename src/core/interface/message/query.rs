@@ -44,12 +44,31 @@ pub enum Ask {
 pub struct QueryAnswer {
     /// The id of the query.
     pub id: u64,
-    /// The responding gateway. Only a failure may come from a gateway other than the target.
+    /// The responding gateway. Only a failure or an interruption may come from a gateway other than the target.
     pub by: NodeId,
     /// The gateways that are left on the way back, the requester first.
     pub route: Vec<NodeId>,
     /// The answer itself.
     pub outcome: Outcome,
+}
+
+/// The status of the part by which a gateway on the way reports a broken link: Bad Gateway.
+const INTERRUPTED: u16 = 502;
+
+impl QueryAnswer {
+    /// Says that a link broke after `by` had sent a query on it, so the query may have been carried out.
+    ///
+    /// It is a part and not a failure, which released requesters would take for proof that nothing has happened. They
+    /// ignore a part that is not from the recipient.
+    pub(crate) fn interruption(id: u64, by: NodeId, route: Vec<NodeId>) -> Self {
+        Self { id, by, route, outcome: Outcome::Part(Part { status: INTERRUPTED, ..Part::default() }) }
+    }
+
+    /// True if this reports a broken link on the way to `recipient`.
+    #[doc(hidden)]
+    pub fn is_interruption(&self, recipient: &NodeId) -> bool {
+        self.by != *recipient && matches!(&self.outcome, Outcome::Part(part) if part.status == INTERRUPTED)
+    }
 }
 
 /// What a [`QueryAnswer`] brings.

@@ -48,6 +48,39 @@ fn without_a_direct_link_a_query_and_its_answer_pass_a_third_gateway() {
 }
 
 #[test]
+fn a_link_that_breaks_behind_an_unanswered_query_is_reported_to_its_requester() {
+    for (one, other) in [("gw-1", "gw-2"), ("gw-2", "gw-3")] {
+        for is_answered in [false, true] {
+            let mut world = three();
+            unlink(&mut world, "gw-1", "gw-3");
+            send(&mut world, "gw-1", QueryMessage::Query(query("gw-3", Vec::new())));
+            if is_answered {
+                let route = vec![name("gw-1"), name("gw-2")];
+                let answer = QueryAnswer { id: 7, by: name("gw-3"), route, outcome: Outcome::Part(Part::default()) };
+                send(&mut world, "gw-3", QueryMessage::QueryAnswer(answer));
+            }
+
+            unlink(&mut world, one, other);
+
+            let report = QueryMessage::QueryAnswer(QueryAnswer::interruption(7, name(one), Vec::new()));
+            let expected = if is_answered { Vec::new() } else { vec![("gw-1".to_owned(), report)] };
+            assert_eq!(world.queried, expected, "between {one} and {other}");
+        }
+    }
+}
+
+#[test]
+fn a_slow_query_is_not_interrupted_by_time_or_by_a_link_off_its_route() {
+    let mut world = three();
+    send(&mut world, "gw-1", QueryMessage::Query(query("gw-3", Vec::new())));
+
+    unlink(&mut world, "gw-1", "gw-2");
+    world.pass(SECONDS(60));
+
+    assert_eq!(world.queried, []);
+}
+
+#[test]
 fn a_link_is_not_released_while_an_answer_may_come() {
     for (from, to) in [(0, 1), (1, 0)] {
         let mut world = World::new(&THREE);

@@ -11,6 +11,7 @@ use flate2::Compression;
 use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use futures_util::{StreamExt as _, stream};
+use tokio::time::Instant;
 
 use crate::api::request::Request;
 use crate::http::remote::departure::unless_gone;
@@ -26,12 +27,20 @@ use sensorctl_runtime::runner::QueryError;
 pub(crate) const UPLOAD: &str = "UPLOAD";
 /// How long a later part may take. A gateway that has nothing to send yet sends an empty part before that.
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
-/// When an unanswered `GET` is sent a second time. A link that closes drops its queries, and nobody reports that.
+/// When an unanswered `GET` is sent a second time. A released gateway on the way does not report a link that breaks.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
+/// How often a harmless request is sent again after a link on its way has broken.
+const REPEATS_MAX: usize = 3;
 
-pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Duration) -> Result<Response, QueryError> {
+pub(super) async fn send(
+    api: &Api,
+    to: &NodeId,
+    request: &Request,
+    timeout: Duration,
+    is_repeatable: bool,
+) -> Result<Response, QueryError> {
     let role = request.role.unwrap_or(Role::Read);
-    let attempt = || async move {
+    let ask_once = move |timeout| async move {
         let id = entropy::seed();
         let body = if request.body.len() > PART_BYTES_MAX {
             for part in request.body.chunks(PART_BYTES_MAX) {
@@ -46,6 +55,7 @@ pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Dur
         let ask = Ask::Start { method: request.method.to_string(), path: request.path.to_string(), body };
         api.node.query(id, to, role, ask, timeout).await.map(|part| (id, part))
     };
+    let attempt = || repeat_if_interrupted(ask_once, timeout, if is_repeatable { REPEATS_MAX } else { 0 });
     let (id, first) =
         if request.method == Method::GET { hedge(attempt(), RETRY_DELAY, attempt()).await? } else { attempt().await? };
 
@@ -66,6 +76,27 @@ pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Dur
     });
     let body = Body::from_stream(stream::iter([decompress(&first.data)]).chain(rest));
     head.body(body).map_err(|error| QueryError::Failed(error.to_string()))
+}
+
+/// The result of the first attempt that no broken link interrupts. All attempts together have `timeout`.
+async fn repeat_if_interrupted<T, F: Future<Output = Result<T, QueryError>>>(
+    attempt: impl Fn(Duration) -> F,
+    timeout: Duration,
+    repeats: usize,
+) -> Result<T, QueryError> {
+    let deadline = Instant::now() + timeout;
+    let mut result = attempt(timeout).await;
+
+    for _ in 0..repeats {
+        if !matches!(result, Err(QueryError::Interrupted)) {
+            break;
+        }
+        result = match attempt(deadline.saturating_duration_since(Instant::now())).await {
+            Err(QueryError::TimedOut(_)) => Err(QueryError::TimedOut(timeout)),
+            result => result,
+        };
+    }
+    result
 }
 
 /// The result of `first`, unless `second`, which starts after `delay`, succeeds earlier.
@@ -123,6 +154,21 @@ mod tests {
             Err("no link")
         };
         assert_eq!(hedge(slow, Duration::ZERO, retry).await, Ok(1));
+    }
+
+    #[tokio::test]
+    async fn only_an_interrupted_request_is_repeated_and_only_if_it_may_be() {
+        let attempts_after = async |error: QueryError, repeats| {
+            let attempts = std::cell::Cell::new(0);
+            let attempt =
+                |_| ready(if attempts.replace(attempts.get() + 1) == 0 { Err(error.clone()) } else { Ok(()) });
+            let result = repeat_if_interrupted(attempt, PART_TIMEOUT, repeats).await;
+            (attempts.get(), result.is_ok())
+        };
+
+        assert_eq!(attempts_after(QueryError::Interrupted, REPEATS_MAX).await, (2, true));
+        assert_eq!(attempts_after(QueryError::Interrupted, 0).await, (1, false));
+        assert_eq!(attempts_after(QueryError::TimedOut(PART_TIMEOUT), REPEATS_MAX).await, (1, false));
     }
 
     #[test]

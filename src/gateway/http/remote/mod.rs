@@ -119,6 +119,17 @@ pub(super) async fn send(
     request: &Request,
     timeout: Duration,
 ) -> Result<Response, SendError> {
+    send_repeating(api, node, request, timeout, request.method == Method::GET).await
+}
+
+/// Like [`send`]. A request that `is_repeatable` is sent again if a link on its way breaks.
+pub(super) async fn send_repeating(
+    api: &Api,
+    node: &NodeId,
+    request: &Request,
+    timeout: Duration,
+    is_repeatable: bool,
+) -> Result<Response, SendError> {
     let refused = |why: &str| SendError::NotDelivered(RemoteError::new(node, why));
     let wanted = node.clone();
     let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, departure::is_gone(own, &wanted)))).await;
@@ -131,7 +142,7 @@ pub(super) async fn send(
         return Err(refused("it runs an older version, which takes no request this long; upgrade it"));
     }
 
-    let exchange = send_over_links_or_http(api, node, &info, request, timeout);
+    let exchange = send_over_links_or_http(api, node, &info, request, timeout, is_repeatable);
     let outcome = departure::unless_gone(&api.node, node, exchange).await;
     outcome.unwrap_or_else(|gone| Err(SendError::unanswered(node, request, gone)))
 }
@@ -142,11 +153,14 @@ async fn send_over_links_or_http(
     info: &NodeInfo,
     request: &Request,
     timeout: Duration,
+    is_repeatable: bool,
 ) -> Result<Response, SendError> {
     let why = if info.supports(Feature::Queries) {
-        match links::send(api, node, request, timeout).await {
+        match links::send(api, node, request, timeout, is_repeatable).await {
             Ok(response) => return Ok(response),
-            Err(error @ QueryError::TimedOut(_)) => return Err(SendError::unanswered(node, request, error)),
+            Err(error @ (QueryError::TimedOut(_) | QueryError::Interrupted)) => {
+                return Err(SendError::unanswered(node, request, error));
+            }
             // Fall back to HTTP: all routes over the links may pass through older gateways, which do not forward
             // queries.
             Err(QueryError::Failed(why)) => why,
