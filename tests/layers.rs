@@ -12,7 +12,7 @@ type Layers = &'static [&'static [&'static str]];
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 const CORE: Layers = &[
-    &["base64_bytes", "hlc", "shared", "lateness"],
+    &["base64_bytes", "hlc", "shared", "lateness", "congestion"],
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "signature"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "alerting", "queries", "probes"],

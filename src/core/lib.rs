@@ -25,6 +25,8 @@ pub use sensorctl_series as series;
 pub use sensorctl_values::vec_map;
 pub use sensorctl_values::{id, lookup, pattern, reading, rng, spelling, time};
 
+#[doc(hidden)]
+pub use data::congestion;
 pub use data::{alarm, base64_bytes, fusion, hlc, ledger, replica, roster, state, system, voters};
 #[doc(hidden)]
 pub use data::{lateness, signature};

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::flight::Flight;
 use crate::queue::{Queue, SimEvent};
 use crate::scenario::Distance;
+use sensorctl_core::congestion::REPORT_INTERVAL;
 use sensorctl_core::id::LinkId;
 use sensorctl_core::message::Message;
 use sensorctl_core::rng::Rng;
@@ -20,6 +21,10 @@ const TCP_GIVES_UP_US: u64 = 924_600_000;
 
 /// Maximum messages in flight in one direction before the sender must wait.
 const WINDOW: usize = 64;
+/// Bytes that a socket takes before a sender on a slow link must wait.
+const SEND_BUFFER_BYTES: u64 = 128 * 1024;
+/// Bytes of a frame's length and of the headers of its first packet.
+const FRAME_OVERHEAD_BYTES: u64 = 70;
 
 /// One end of a connection.
 #[derive(Clone, Debug)]
@@ -41,6 +46,8 @@ pub struct End {
 struct Direction {
     flights: VecDeque<(u64, Flight)>,
     last_due: u64,
+    /// On a slow link: when the last byte that was sent leaves.
+    busy_until: u64,
     /// True if the next delivery is in the event queue.
     scheduled: bool,
     /// True if everything that is sent is lost.
@@ -110,6 +117,10 @@ pub struct Network {
     locations: Vec<(usize, Distance)>,
     /// For each member, a factor for all latencies.
     slowness: Vec<u64>,
+    /// The member whose links have a limited bandwidth, and that bandwidth in kbit/s.
+    slow_member: Option<(usize, u64)>,
+    /// Bytes that were sent to that member.
+    pub(crate) bytes_to_slow_member: u64,
     /// Shortest and longest one-way latency between regions, in microseconds.
     pub wan_us: (u64, u64),
     /// The current fault probabilities.
@@ -126,6 +137,8 @@ impl Network {
             blocked: BTreeMap::new(),
             locations: Vec::new(),
             slowness: Vec::new(),
+            slow_member: None,
+            bytes_to_slow_member: 0,
             wan_us: (15_000, 55_000),
             mangling: Mangling::default(),
             mangled: Mangled::default(),
@@ -178,6 +191,47 @@ impl Network {
     /// Multiplies all latencies of a member by this factor.
     pub fn slow_down(&mut self, member: usize, factor: u64) {
         self.slowness[member] = factor;
+    }
+
+    /// Limits each direction of each of a member's connections to this bandwidth.
+    pub(crate) fn limit_bandwidth(&mut self, member: usize, kbit: u64) {
+        self.slow_member = Some((member, kbit));
+    }
+
+    /// Queues a message for the bandwidth of its connection. Returns the time until its last byte has left, and until the
+    /// socket takes more, in microseconds.
+    fn transmit(&mut self, queue: &mut Queue, conn: usize, side: usize, message: &Message, latency: u64) -> (u64, u64) {
+        let (from, to) = self.pair(conn, side);
+        let Some((slow, kbit)) = self.slow_member.filter(|(slow, _)| [from, to].contains(slow)) else { return (0, 0) };
+        let time_for = |bytes: u64| bytes * 8_000 / kbit;
+
+        let mut frame = Vec::new();
+        message.encode(&mut frame);
+        let bytes = frame.len() as u64 + FRAME_OVERHEAD_BYTES;
+        if to == slow {
+            self.bytes_to_slow_member += bytes;
+        }
+
+        let direction = &mut self.conns[conn].directions[side];
+        let begins = direction.busy_until.max(queue.now());
+        direction.busy_until = begins + time_for(bytes);
+
+        let interval = REPORT_INTERVAL.as_micros() as usize;
+        for at in (begins..direction.busy_until).step_by(interval).skip(1) {
+            queue.at(at + latency, SimEvent::Progress { conn, side });
+        }
+
+        let wait = direction.busy_until - queue.now();
+        (wait, wait.saturating_sub(time_for(SEND_BUFFER_BYTES)))
+    }
+
+    /// The receiver of the bytes of a long message. `None` if nothing arrives at the moment.
+    pub(crate) fn receiving(&self, now: u64, conn: usize, side: usize) -> Option<(usize, LinkId)> {
+        let direction = &self.conns[conn].directions[side];
+        if direction.flights.is_empty() || direction.stalled_until > now {
+            return None;
+        }
+        self.stray(conn, side)
     }
 
     /// Draws the latency of one message, in microseconds.
@@ -243,6 +297,8 @@ impl Network {
         let to = self.conns[conn].ends[1 - side].member;
         let now = queue.now();
         let latency = self.latency(member, to) + self.retransmission();
+        let (until_sent, until_ready) = self.transmit(queue, conn, side, &message, latency);
+        let latency = latency + until_sent;
         let mangle = self.mangle(&message);
 
         let direction = &mut self.conns[conn].directions[side];
@@ -250,7 +306,7 @@ impl Network {
             let full = direction.flights.len() > WINDOW || direction.stalled_until > now;
             direction.owes_ready = full;
             if !full {
-                direction.ready_due = now + 10;
+                direction.ready_due = now + until_ready + 10;
                 queue.at(direction.ready_due, SimEvent::Ready { conn, side });
             }
         }
@@ -567,7 +623,7 @@ mod tests {
     }
 
     fn say(net: &mut Network, queue: &mut Queue) {
-        net.send(queue, 0, LinkId(1), Message::Session(SessionMessage::Keepalive(Keepalive {})), true);
+        net.send(queue, 0, LinkId(1), Message::Session(SessionMessage::Keepalive(Keepalive::default())), true);
     }
 
     #[test]

@@ -40,6 +40,12 @@ pub enum SimEvent {
         conn: usize,
         side: usize,
     },
+    /// More bytes of a long message arrive in one direction of a connection.
+    #[doc(hidden)]
+    Progress {
+        conn: usize,
+        side: usize,
+    },
     /// An out-of-order message arrives.
     Stray {
         conn: usize,

@@ -60,6 +60,9 @@ pub struct Scenario {
     pub scope: Scope,
     /// Shortest and longest round trip between regions, in milliseconds.
     pub wan_ms: (u64, u64),
+    /// Bandwidth of each link of the last gateway, in kbit/s and each direction. With 0 it is unlimited, like all others.
+    #[doc(hidden)]
+    pub slow_link_kbit: u64,
     /// What sensors and clients do.
     pub load: Load,
     /// Consensus timing within a region.
@@ -194,6 +197,7 @@ impl Default for Scenario {
             distance: Distance::Lan,
             scope: Scope::Global,
             wan_ms: (30, 110),
+            slow_link_kbit: 0,
             duration_s: 20.0,
             swarm: true,
             broken_rest: true,
@@ -278,6 +282,7 @@ impl Scenario {
             ("timing.voters_max", self.timing.voters_max as f64, 1.0, 9.0, "1 to 9"),
             ("wan_ms", self.wan_ms.0 as f64, 0.0, self.wan_ms.1 as f64, "the shorter of two, in milliseconds"),
             ("wan_ms", self.wan_ms.1 as f64, 0.0, 1e4, "0 to 10000"),
+            ("slow_link_kbit", self.slow_link_kbit as f64, 0.0, 1e7, "0 to 10000000"),
             ("top.heartbeat_ms", self.top.heartbeat_ms as f64, 1.0, 6e5, "1 to 600000"),
             ("top.election_timeout_ms", self.top.election_timeout_ms as f64, 5.0, 6e5, "5 to 600000"),
             ("top.checkpoint_ms", self.top.checkpoint_ms as f64, 10.0, 3.6e6, "10 to 3600000"),

@@ -68,6 +68,7 @@ impl Trace {
                 self.bytes(addr.as_bytes());
             }
             Event::LinkReady { link } => self.numbers(&[4, link.get()]),
+            Event::Receiving { link } => self.numbers(&[4, link.get(), 1]),
             // The message itself was hashed when it was sent.
             Event::Received { link, message } => {
                 self.numbers(&[5, link.get()]);

@@ -6,6 +6,8 @@ pub(crate) mod shared;
 #[doc(hidden)]
 pub mod lateness;
 #[doc(hidden)]
+pub mod congestion;
+#[doc(hidden)]
 pub mod signature;
 pub mod voters;
 pub mod roster;

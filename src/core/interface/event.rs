@@ -35,6 +35,9 @@ pub enum Event {
     DialFailed { addr: Addr, refused: bool },
     /// Everything sent on this link with `notify` has been handed to the network: there is room for more.
     LinkReady { link: LinkId },
+    /// More bytes of a frame have come that has been arriving for a while: see [`crate::congestion`].
+    #[doc(hidden)]
+    Receiving { link: LinkId },
     /// A message came.
     Received { link: LinkId, message: Box<Message> },
     /// All writes up to and including this one are durable.

@@ -115,6 +115,9 @@ pub struct Condition {
     pub refused_peers: Vec<NodeId>,
     /// Peers with flapping links.
     pub breaking: Vec<NodeId>,
+    /// Those of them whose links carry short messages, and stall at the first long one.
+    #[doc(hidden)]
+    pub stalling: Vec<NodeId>,
     /// Histories of its region and of the top that contradict what it holds.
     pub forks: Vec<(GroupId, Fork)>,
     /// Why history writes to disk currently fail, if they do.

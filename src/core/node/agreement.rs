@@ -60,6 +60,9 @@ impl Node {
                     self.send_or_dial(cx, node, message.clone());
                 }
             }
+            // New checkpoints may come faster than a slow link carries them. When the present body has arrived, the group
+            // asks for the newest, which then comes as a difference.
+            consensus::Fact::Fetch { content: Content::Body, .. } if self.archive.slow_bodies().next().is_some() => {}
             consensus::Fact::Fetch { content, hash, from } => {
                 let from = self.topology().linked_or_any_peer(cx, from);
                 let current = self.region.group().map(Group::newest);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::congestion::CongestedPeers;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::document::Document;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
@@ -30,6 +31,8 @@ pub(super) struct Clients {
     history: BTreeMap<RequestId, Option<Reply>>,
     peers: BTreeMap<RequestId, PeersAck>,
     confirm_due: Mono,
+    /// Peers that are not asked again, since the first request is still on its way.
+    pub(super) congested: CongestedPeers,
     checkpoint: Vec<(RequestId, Stamped)>,
     /// Requests that wait until a committed document says which nodes may vote.
     voting: Vec<Voting>,
@@ -95,6 +98,7 @@ impl Default for Clients {
             history: BTreeMap::new(),
             peers: BTreeMap::new(),
             confirm_due: Mono::NEVER,
+            congested: CongestedPeers::default(),
             checkpoint: Vec::new(),
             voting: Vec::new(),
             regions: Vec::new(),
@@ -219,7 +223,9 @@ impl Clients {
         }
 
         self.confirm_due = cx.now.mono + CONFIRM_RETRY;
-        for link in sessions.peers().iter().filter_map(|peer| sessions.link_of(peer)) {
+        let now = cx.now.mono;
+        let peers = sessions.peers().into_iter().filter(|peer| !self.congested.contains(now, peer));
+        for link in peers.filter_map(|peer| sessions.link_of(&peer)) {
             replication.confirm_with(cx, link, &channels);
         }
     }

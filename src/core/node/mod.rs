@@ -28,6 +28,7 @@ mod alarms;
 mod restores;
 mod rules;
 mod clients;
+mod congestion;
 mod joining;
 mod agreement;
 mod ledgers;
@@ -57,6 +58,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::data::congestion::Direction;
 use crate::data::fusion::document::Summary;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::Body;
@@ -296,7 +298,7 @@ impl Node {
             }
             Event::LinkDown { link } => {
                 self.access.on_link_down(link);
-                self.sessions.on_link_down(cx, link);
+                self.sessions.on_link_down_during(cx, link, self.replication.gossip().awaits_first_repair(link));
                 queries::on_link_down(cx, topology!(self), &mut self.queries, link);
                 self.replication.on_disconnected(cx.now.mono, link);
             }
@@ -311,6 +313,7 @@ impl Node {
                 self.replication.on_link_ready(cx, link);
                 self.queries.on_link_ready(cx, link);
             }
+            Event::Receiving { link } => self.on_receiving(cx, link),
             Event::Received { link, message } => {
                 self.metering.count_frame(topology!(self), cx.now.mono, link, &message);
                 self.on_message(cx, link, *message);
@@ -509,9 +512,10 @@ impl Node {
                 self.sessions.on_error(cx, link, &error);
                 self.on_hub_error(cx, link, error.code);
             }
-            // A keepalive has no contents.
-            Message::Session(SessionMessage::Keepalive(_)) => {
-                self.accept_message(cx, link, is_in_use, kind);
+            Message::Session(SessionMessage::Keepalive(keepalive)) => {
+                if self.accept_message(cx, link, is_in_use, kind) && keepalive.receiving {
+                    self.on_congested(cx, link, Direction::Outbound);
+                }
             }
             // A node that joins fetches the genesis over a link that is not in use yet.
             Message::Content(message) => {

@@ -60,6 +60,7 @@ impl Node {
             refused_peers: self.sessions.refused_peers(now.mono),
             // A refusal also closes links, and is reported with its own reason.
             breaking: if self.sessions.refused().is_some() { Vec::new() } else { self.sessions.breaking(now.mono) },
+            stalling: self.sessions.stalling(now.mono),
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
             history_refuses: self.history.as_ref().is_some_and(crate::protocol::history::History::refuses_writes),
             history_dropped: self.history.as_ref().map_or(0, |history| history.dropped(now.mono)),

@@ -222,10 +222,12 @@ fn peer_problems(condition: &Condition) -> Vec<Problem> {
         problems.push(Problem::new("refusal", peer.as_str(), why));
     }
     for peer in &condition.breaking {
-        let text = format!(
-            "its links to {peer} break again and again: if small packets arrive and large ones do not, lower the MTU \
-             of the interface; if {peer} restarts again and again, read its log"
-        );
+        let advice = if condition.stalling.contains(peer) {
+            "short messages arrive and long ones do not, so lower the MTU of the interface".to_owned()
+        } else {
+            format!("check the network, and the log of {peer} for restarts or overload")
+        };
+        let text = format!("its links to {peer} break again and again: {advice}");
         problems.push(Problem::new("breaking links", peer.as_str(), text));
     }
     problems

@@ -36,6 +36,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("closing", include_str!("../scenarios/closing.toml")),
     ("closed", include_str!("../scenarios/closed.toml")),
     ("slow", include_str!("../scenarios/slow.toml")),
+    ("narrow", include_str!("../scenarios/narrow.toml")),
     ("recovery", include_str!("../scenarios/recovery.toml")),
     ("regions-3x3", include_str!("../scenarios/regions-3x3.toml")),
     ("succession", include_str!("../scenarios/succession.toml")),

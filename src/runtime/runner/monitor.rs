@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn a_slow_monitor_loses_records_and_one_that_has_gone_costs_nothing() {
         let mut monitors = linked();
-        let keepalive = SessionMessage::Keepalive(Keepalive {}).into();
+        let keepalive = SessionMessage::Keepalive(Keepalive::default()).into();
         let mut records = monitors.subscribe();
 
         for _ in 0..RECORDS_MAX + 7 {

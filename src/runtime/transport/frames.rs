@@ -4,9 +4,13 @@
 //! occasionally.
 
 use std::io;
+use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+
+use sensorctl_core::congestion::REPORT_INTERVAL;
 
 /// Bytes before a frame, which give its length.
 const HEAD: usize = 4;
@@ -16,6 +20,8 @@ const ROOM_MIN: usize = 1024;
 const ROOM_MAX: usize = 64 * 1024;
 /// Bytes that longer frames may take on all links of this process together. Beyond it a link waits before it reads on.
 const LONG_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// A frame that has been arriving for this long no longer counts as progress, so a peer cannot hold the budget for ever.
+const ARRIVAL_MAX: Duration = Duration::from_secs(600);
 
 static LONG_BYTES: Semaphore = Semaphore::const_new(LONG_BYTES_MAX);
 
@@ -28,18 +34,32 @@ pub(super) struct Frames<R> {
     budget: &'static Semaphore,
     /// The part of the budget that the buffer takes.
     permit: Option<SemaphorePermit<'static>>,
+    /// Whether [`Frames::next`] reports a frame that takes long to arrive.
+    pub(super) reports_progress: bool,
+    /// When the present frame began to arrive, and when its progress is next reported.
+    arrival: Option<(Instant, Instant)>,
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
     pub(super) fn new(read: R) -> Self {
-        Self { read, buffer: Vec::new(), taken: 0, budget: &LONG_BYTES, permit: None }
+        Self {
+            read,
+            buffer: Vec::new(),
+            taken: 0,
+            budget: &LONG_BYTES,
+            permit: None,
+            reports_progress: false,
+            arrival: None,
+        }
     }
 
     /// The content of the next frame; `None` at the end of the connection.
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] as soon as a frame of more than `bytes_max` is announced, or any I/O error.
+    /// [`io::ErrorKind::Interrupted`] reports progress, and the next call goes on with the same frame.
     pub(super) async fn next(&mut self, bytes_max: usize) -> io::Result<Option<&[u8]>> {
+        let mut has_read = false;
         loop {
             let waiting = &self.buffer[self.taken..];
             let len = waiting.first_chunk().map_or(0, |head| u32::from_be_bytes(*head) as usize);
@@ -49,17 +69,37 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             }
             if waiting.len() >= HEAD + len {
                 self.taken += HEAD + len;
+                self.arrival = None;
                 return Ok(Some(&self.buffer[self.taken - len..self.taken]));
             }
+            if has_read && self.take_progress() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+
             if HEAD + len > self.buffer.capacity().max(ROOM_MAX) {
                 self.permit = None;
                 self.permit = self.budget.acquire_many((HEAD + len).min(LONG_BYTES_MAX) as u32).await.ok();
             }
             self.make_room(HEAD + len);
-            if self.read.read_buf(&mut self.buffer).await? == 0 {
-                return Ok(None);
+            match self.read.read_buf(&mut self.buffer).await {
+                Ok(0) => return Ok(None),
+                // TLS is interrupted when it has read part of a record.
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => return Err(error),
+                Ok(_) | Err(_) => has_read = true,
             }
         }
+    }
+
+    /// Notes that more of an incomplete frame has come. True if that is to be reported.
+    fn take_progress(&mut self) -> bool {
+        let now = Instant::now();
+        let (began, report_due) = self.arrival.get_or_insert((now, now + REPORT_INTERVAL));
+
+        let is_due = self.reports_progress && *report_due <= now && now < *began + ARRIVAL_MAX;
+        if is_due {
+            *report_due = now + REPORT_INTERVAL;
+        }
+        is_due
     }
 
     /// Discards consumed bytes, and makes room for a frame of `needed` bytes.
@@ -121,6 +161,28 @@ mod tests {
         assert!(third.next(usize::MAX).await.unwrap().is_some());
         assert_eq!(first.next(usize::MAX).await.unwrap(), None);
         assert_eq!(second.next(usize::MAX).await.unwrap().map(<[u8]>::len), Some(2 * ROOM_MAX));
+    }
+
+    #[tokio::test]
+    async fn progress_is_reported_only_for_new_bytes_of_a_slow_frame_from_a_known_peer() {
+        for is_known in [true, false] {
+            let (mut write, read) = tokio::io::duplex(64);
+            let mut frames = Frames { reports_progress: is_known, ..Frames::new(read) };
+            let poll = |frames: &mut Frames<_>| {
+                let next = frames.next(9).now_or_never()?;
+                Some(next.map(|frame| frame.map(<[u8]>::len)).map_err(|error| error.kind()))
+            };
+
+            write.write_all(&[0, 0, 0, 3, 1]).await.unwrap();
+            assert_eq!(poll(&mut frames), None, "a frame that has just begun");
+            frames.arrival = frames.arrival.map(|(began, due)| (began, due - REPORT_INTERVAL));
+            assert_eq!(poll(&mut frames), None, "a silent link");
+
+            write.write_all(&[2]).await.unwrap();
+            assert_eq!(poll(&mut frames), is_known.then_some(Err(io::ErrorKind::Interrupted)));
+            write.write_all(&[3]).await.unwrap();
+            assert_eq!(poll(&mut frames), Some(Ok(Some(3))));
+        }
     }
 
     #[tokio::test]

@@ -194,6 +194,10 @@ async fn read_frames<S: Sink>(
 
         let bytes = match next {
             Some(Ok(bytes)) => bytes,
+            Some(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {
+                sink.event(Event::Receiving { link }).await;
+                continue;
+            }
             Some(Err(error)) => return report_read_error(&*sink, link, dialed.as_ref(), error).await,
             None => {
                 if let Some(addr) = &dialed {
@@ -235,6 +239,8 @@ async fn read_frames<S: Sink>(
         }
 
         sink.count_in(message.type_name(), bytes.len());
+        // A stranger's first frame gets no more time for arriving slowly.
+        frames.reports_progress = true;
         sink.event(Event::Received { link, message: Box::new(message) }).await;
     }
 }

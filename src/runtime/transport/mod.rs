@@ -43,7 +43,7 @@ pub use memory::{MemoryListener, MemoryNet};
 pub const HELLO_BYTES_MAX: usize = 64 * 1024;
 /// Timeout for a new peer's HELLO.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for receiving a frame. Since peers send keepalives, a link that is silent for this long is dead.
+/// Timeout for receiving a frame, or more of a long one. Since peers send keepalives, a link that is silent for this long is dead.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a host may take to answer a dial.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -124,10 +124,13 @@ impl Write for Now<'_> {
 }
 
 impl AsyncRead for SocketReader {
+    /// Fails with [`io::ErrorKind::Interrupted`] if only part of a TLS record has come. A record can take seconds on a slow
+    /// link, which is not silent meanwhile.
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { socket, session } = self.get_mut();
         let Some(session) = session else { return Pin::new(socket).poll_read(cx, into) };
         let mut session = lock(session);
+        let mut has_read = false;
         loop {
             match session.reader().fill_buf() {
                 Ok(text) => {
@@ -140,7 +143,10 @@ impl AsyncRead for SocketReader {
                 Err(_) => {}
             }
             match session.read_tls(&mut Ready { socket, cx }) {
-                Ok(_) => {}
+                Ok(_) => has_read = true,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock && has_read => {
+                    return Poll::Ready(Err(io::ErrorKind::Interrupted.into()));
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Poll::Pending,
                 Err(error) => return Poll::Ready(Err(error)),
             }

@@ -52,6 +52,8 @@ impl Sink for RecordingSink {
             Event::LinkDown { .. } => SinkEvent::Down,
             Event::LinkReady { .. } => SinkEvent::Ready,
             Event::DialFailed { .. } => SinkEvent::DialFailed,
+            // A long frame may take long enough for that.
+            Event::Receiving { .. } => return,
             other => panic!("no link says {other:?}"),
         };
         let _ = self.received.send(received);

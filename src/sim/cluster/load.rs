@@ -140,6 +140,11 @@ impl Cluster {
         }
         let wall = self.members[m].clock.now(self.queue.now()).wall;
         let readings = channels.iter().map(|c| (c.clone(), Reading::new(self.rng.unit(), wall))).collect();
+        self.put(m, channels, readings, ack);
+    }
+
+    /// A client writes readings of these channels, and the oracles await the answer.
+    pub(super) fn put(&mut self, m: usize, channels: Vec<Channel>, readings: Vec<(Channel, Reading)>, ack: Ack) {
         let id = self.request();
         let node = self.members[m].id.clone();
         self.oracles.stamps.asked(id, &node);

@@ -55,6 +55,10 @@ impl Cluster {
             }
         }
 
+        if self.plan.scenario.slow_link_kbit > 0 {
+            self.net.limit_bandwidth(self.members.len() - 1, self.plan.scenario.slow_link_kbit);
+        }
+
         self.enroll_all();
         if self.plan.scenario.founded {
             self.found(&initial);

@@ -25,6 +25,8 @@ mod admission;
 mod convergence;
 mod phases;
 mod processor;
+#[cfg(test)]
+mod slow_link_tests;
 mod week;
 mod year;
 
@@ -175,9 +177,9 @@ impl Cluster {
             | SimEvent::Query { member, .. }
             | SimEvent::Sense { member } => Some(*member),
             SimEvent::Connect { from, .. } => Some(*from),
-            SimEvent::Deliver { conn, side } | SimEvent::Stray { conn, side, .. } => {
-                Some(self.net.end(*conn, 1 - side).member)
-            }
+            SimEvent::Deliver { conn, side }
+            | SimEvent::Progress { conn, side }
+            | SimEvent::Stray { conn, side, .. } => Some(self.net.end(*conn, 1 - side).member),
             SimEvent::Accept { conn } => Some(self.net.end(*conn, 1).member),
             SimEvent::Down { conn, side } | SimEvent::Ready { conn, side } => Some(self.net.end(*conn, *side).member),
             SimEvent::Start { .. }
@@ -211,6 +213,11 @@ impl Cluster {
             SimEvent::SetUp { member } => self.set_up(member),
             SimEvent::Wake { member, life, at } => self.on_wake(member, life, at),
             SimEvent::Deliver { conn, side } => self.on_deliver(conn, side),
+            SimEvent::Progress { conn, side } => {
+                if let Some((member, link)) = self.net.receiving(self.queue.now(), conn, side) {
+                    self.step(member, Event::Receiving { link });
+                }
+            }
             SimEvent::Stray { conn, side, message } => {
                 if let Some((member, link)) = self.net.stray(conn, side) {
                     self.step(member, Event::Received { link, message });

@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn each_limit_is_checked() {
         let mut spread = Spread { counted_us: 1_000_000, nodes: 3, updates: 10, pushed: 20, ..Spread::default() };
-        spread.sent(&Message::Session(SessionMessage::Keepalive(Keepalive {})), 600);
+        spread.sent(&Message::Session(SessionMessage::Keepalive(Keepalive::default())), 600);
         spread.deaths_us = vec![1_000, 2_000_000];
         let good = Expect {
             copies_max: Some(1.05),

@@ -223,7 +223,9 @@ impl Message {
     pub fn encode(&self, into: &mut Vec<u8>) {
         match self {
             // Most frames of an idle cluster are keepalives, so they are encoded as an empty object.
-            Self::Session(SessionMessage::Keepalive(_)) => into.extend_from_slice(KEEPALIVE),
+            Self::Session(SessionMessage::Keepalive(Keepalive { receiving: false })) => {
+                into.extend_from_slice(KEEPALIVE)
+            }
             Self::Gossip(GossipMessage::SensorUpdate(update)) => quick::write(update, into),
             _ => serde_json::to_writer(into, self).expect("messages are JSON"),
         }
@@ -232,7 +234,7 @@ impl Message {
     /// Reads the content of one frame. Unknown fields are ignored.
     pub fn decode(frame: &[u8]) -> Result<Self, DecodeError> {
         if frame == KEEPALIVE {
-            return Ok(SessionMessage::Keepalive(Keepalive {}).into());
+            return Ok(SessionMessage::Keepalive(Keepalive::default()).into());
         }
         if let Some(update) = quick::sensor_update(frame) {
             return Ok(GossipMessage::SensorUpdate(update).into());
@@ -295,7 +297,7 @@ mod tests {
     #[test]
     fn a_keepalive_is_an_empty_object_or_says_so_in_full() {
         for frame in [&b"{}"[..], br#"{"type":"KEEPALIVE"}"#] {
-            assert_eq!(Message::decode(frame), Ok(SessionMessage::Keepalive(Keepalive {}).into()));
+            assert_eq!(Message::decode(frame), Ok(SessionMessage::Keepalive(Keepalive::default()).into()));
         }
     }
 

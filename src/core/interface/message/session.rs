@@ -77,8 +77,13 @@ impl Hello {
 }
 
 /// Keepalive on an idle link.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Keepalive {}
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Keepalive {
+    /// True if the sender is in the middle of a frame that takes long to arrive (L11).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub receiving: bool,
+}
 
 /// Says what was refused, and what to do. The sender closes the connection after it if it must.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,6 +19,10 @@ impl Documents for Archive {
         self.cache.body(hash).is_some()
     }
 
+    fn is_body_arriving_slowly(&self, hash: &Hash) -> bool {
+        self.slow_bodies().any(|slow| slow == hash)
+    }
+
     fn adopt(&mut self, document: &Document) -> Vec<Record> {
         self.cache.add_document(document.clone(), false);
         let mut records: Vec<Record> = self.cache.write_document(&document.hash()).into_iter().collect();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::data::congestion::postponed;
 use crate::data::ledger::body::{BODY_BYTES_MAX, Body, BodyError};
 use crate::data::ledger::document::{DOCUMENT_BYTES_MAX, Document};
 use crate::id::{Hash, NodeId};
@@ -34,6 +35,12 @@ pub(super) struct Fetch {
     pub(super) bytes: Vec<u8>,
     /// When another peer is asked.
     due: Mono,
+    /// When the present chunk was asked for.
+    asked: Mono,
+    /// True once the link to the peer has been congested.
+    is_slow: bool,
+    /// True if the peer has answered without the chunk.
+    is_refused: bool,
     /// A timeout in place of [`FETCH_TIMEOUT`], which doubles with each failure.
     timeout: Option<Duration>,
     /// Number of failed attempts.
@@ -51,6 +58,8 @@ impl Fetch {
     }
 
     fn wait_from(&mut self, now: Mono) {
+        self.asked = now;
+        self.is_refused = false;
         self.due = now + self.timeout.unwrap_or(FETCH_TIMEOUT);
     }
 }
@@ -87,8 +96,21 @@ impl Archive {
         if self.fetches.contains_key(&key) {
             return;
         }
-        let due = cx.now.mono + timeout.unwrap_or(FETCH_TIMEOUT);
-        let fetch = Fetch { from, base, bytes: Vec::new(), due, timeout, attempts: 0, fallback: None, checking: None };
+        let asked = cx.now.mono;
+        let due = asked + timeout.unwrap_or(FETCH_TIMEOUT);
+        let fetch = Fetch {
+            from,
+            base,
+            bytes: Vec::new(),
+            due,
+            asked,
+            is_slow: false,
+            is_refused: false,
+            timeout,
+            attempts: 0,
+            fallback: None,
+            checking: None,
+        };
         self.fetches.insert(key, fetch);
         self.ask(key);
     }
@@ -121,6 +143,7 @@ impl Archive {
     fn try_next_peer(&mut self, cx: &mut Cx<'_>, key: Key, peers: &[NodeId]) {
         let Some(fetch) = self.fetches.get_mut(&key) else { return };
         fetch.attempts += 1;
+        fetch.is_slow = false;
         if fetch.attempts >= FETCH_ATTEMPTS {
             cx.notice(Notice::FetchFailed { hash: key.1, peer: fetch.from.clone() });
             let last = self.fetches.remove(&key).map(|fetch| fetch.from);
@@ -140,6 +163,20 @@ impl Archive {
             fetch.from = peer.clone();
         }
         self.ask(key);
+    }
+
+    /// The link to `peer` is congested: its chunks are late, but on their way.
+    pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
+        for fetch in self.fetches.values_mut().filter(|fetch| fetch.is_from(peer) && !fetch.is_refused) {
+            fetch.due = postponed(fetch.due, fetch.asked, now);
+            fetch.is_slow = true;
+        }
+    }
+
+    /// The bodies that are coming over congested links.
+    pub(crate) fn slow_bodies(&self) -> impl Iterator<Item = &Hash> {
+        let slow = self.fetches.iter().filter(|((content, _), fetch)| *content == Content::Body && fetch.is_slow);
+        slow.map(|((_, hash), _)| hash)
     }
 
     /// When [`Archive::on_deadline`] is to be called next.
@@ -197,6 +234,7 @@ impl Archive {
             // The peer does not hold it, or the chunk is malformed: another peer is asked after a short pause.
             _ => {
                 fetch.due = cx.now.mono + FETCH_TIMEOUT / 5;
+                fetch.is_refused = true;
                 return;
             }
         };

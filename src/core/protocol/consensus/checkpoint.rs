@@ -365,6 +365,12 @@ impl Group {
             let document = self.accepted.clone();
             return self.commit(cx, position, document, Vec::new());
         }
+
+        // Behind a slow link, a gateway that always turned to the newest checkpoint would never complete one.
+        let awaited_body = self.learning.and_then(|learning| documents.document(&learning.hash)?.header().body);
+        if awaited_body.is_some_and(|body| documents.is_body_arriving_slowly(&body)) {
+            return;
+        }
         self.learning = Some(position);
         self.try_learn(cx, documents, from);
     }

@@ -51,6 +51,7 @@ impl Group {
         self.hard.term = self.hard.term.next();
         self.hard.voted_for = Some(self.me.clone());
         self.leader = None;
+        self.unrefused_campaign = Some(cx.now.mono);
         let term = self.hard.term;
         self.note_campaign(cx, term, false);
         self.rearm_election(cx);
@@ -252,6 +253,9 @@ impl Group {
             return self.count_votes(cx);
         }
 
+        if !vote.pre && !vote.granted {
+            self.unrefused_campaign = None;
+        }
         self.on_answer_for_take_over(cx, vote);
         if vote.reason == Some(Refusal::HearsLeader) {
             self.retry_pre_vote(cx.now.mono);
@@ -400,7 +404,9 @@ impl Group {
             self.facts.push(Fact::WantCheckpoint);
         } else if !leading.settled && leading.resend_due <= now {
             leading.resend_due = now + resend_interval;
-            self.resend_proposal(|_| true);
+            // On a congested link the first copy is still on its way, and may be what congests it.
+            let congested = self.congested.clone();
+            self.resend_proposal(|voter| !congested.contains(now, &voter.node));
         }
 
         if matches!(&self.role_state, RoleState::Leader(leading) if leading.heartbeat_due <= now)
@@ -416,7 +422,10 @@ impl Group {
         let RoleState::Leader(leading) = &self.role_state else { return false };
         let is_responsive = |voter: &Voter| {
             let last_seen = leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
-            *voter == self.me || now.since(last_seen) < self.answer_timeout()
+            // A voter behind a congested link answers late, but is there. Without it there may be no other leader.
+            *voter == self.me
+                || now.since(last_seen) < self.answer_timeout()
+                || self.congested.contains(now, &voter.node)
         };
         self.active_voter_sets().iter().all(|voters| voters.is_quorum(is_responsive))
     }

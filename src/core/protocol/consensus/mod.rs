@@ -19,6 +19,7 @@ mod idle;
 mod membership;
 mod encoding;
 mod reads;
+mod slow_links;
 mod succession;
 mod take_over;
 #[cfg(test)]
@@ -31,6 +32,7 @@ pub use membership::{Member, VoterChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::congestion::CongestedPeers;
 use crate::data::ledger::document::Document;
 use crate::data::voters::Voters;
 use crate::id::{GroupId, Hash, NodeId, PersistSeq, RegionId, RequestId, Round, Term, Voter};
@@ -81,6 +83,11 @@ pub trait Documents {
     fn has_rules(&self, hash: &Hash) -> bool {
         self.has_body(hash)
     }
+    /// True while the body of this hash is coming over a congested link.
+    #[doc(hidden)]
+    fn is_body_arriving_slowly(&self, _hash: &Hash) -> bool {
+        false
+    }
     /// Keeps a document whose body is available. Returns the records that must be written for both; none if they are on
     /// disk or on their way there.
     fn adopt(&mut self, document: &Document) -> Vec<Record>;
@@ -105,7 +112,10 @@ pub struct Group {
     /// Since when the leader of the present term is known to be gone (C12).
     leader_gone_at: Option<Mono>,
     election_due: Mono,
+    /// When this node last raised its term, unless a voter has refused it since.
+    unrefused_campaign: Option<Mono>,
     take_over_check: Option<TakeOverCheck>,
+    congested: CongestedPeers,
     /// The write that made the present term and vote durable.
     term_write: PersistSeq,
     /// The write that made the present accepted pair, document and body durable.
@@ -255,7 +265,9 @@ impl Group {
             leader_seen_at: cx.now.mono,
             leader_gone_at: None,
             election_due: Mono::ZERO,
+            unrefused_campaign: None,
             take_over_check: None,
+            congested: CongestedPeers::default(),
             term_write: PersistSeq(0),
             accepted_write: PersistSeq(0),
             deferred: VecMap::new(),

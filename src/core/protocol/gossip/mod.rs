@@ -20,6 +20,7 @@ mod uplink;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::congestion::Direction;
 use crate::data::hlc::Hlc;
 use crate::data::replica::Replica;
 use crate::data::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
@@ -167,6 +168,16 @@ impl Gossip {
     pub fn on_behind(&mut self, by: Duration) {
         self.push.on_behind(by);
         self.behind = by;
+    }
+
+    /// A frame on this link takes long to arrive.
+    pub(crate) fn on_congested(&mut self, now: Mono, link: LinkId, direction: Direction) {
+        self.repair.on_congested(now, link, direction);
+    }
+
+    /// True if a link is to have a first repair, and that has not ended yet.
+    pub(crate) fn awaits_first_repair(&self, link: LinkId) -> bool {
+        self.repair.awaits_first_result(link)
     }
 
     /// There is room for more on a link.

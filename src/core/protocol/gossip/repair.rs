@@ -16,8 +16,10 @@
 //! neither.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
+use crate::data::congestion::{CONGESTED_FOR, Direction};
 use crate::data::replica::{Cursor, Replica, Share};
 use crate::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
 use crate::data::state::filter::Filter;
@@ -62,6 +64,8 @@ const SILENT_INTERVALS_MAX: u32 = 5;
 const DELAY_FACTOR: u32 = 128;
 /// Longest such delay.
 const DELAY_MAX: Duration = Duration::from_secs(4);
+/// A congested link holds off the repairs with other peers for at most this long, since it may stay congested.
+const HELD_OFF_MAX: Duration = Duration::from_secs(60);
 
 /// The repairs of one node.
 #[derive(Debug)]
@@ -97,6 +101,18 @@ struct Partner {
     answers: VecDeque<Answer>,
     /// True while a chunk is on its way to the network.
     sending: bool,
+    /// Until when the link counts as congested, in either direction.
+    congested_until: Mono,
+    /// The last stretch of time in which it was congested towards us.
+    backlog: Range<Mono>,
+}
+
+impl Partner {
+    /// True while much is arriving from this peer. Others would send the same entries, probably through the same
+    /// bottleneck.
+    fn has_backlog(&self, now: Mono) -> bool {
+        now < self.backlog.end.min(self.backlog.start + HELD_OFF_MAX)
+    }
 }
 
 /// An exchange from its opener's side.
@@ -190,6 +206,8 @@ impl Repair {
             filling: None,
             answers: VecDeque::new(),
             sending: false,
+            congested_until: Mono::ZERO,
+            backlog: Mono::ZERO..Mono::ZERO,
         };
         self.partners.insert(peer.link, partner);
         if peer.dialed.is_some() {
@@ -202,6 +220,25 @@ impl Repair {
         self.partners.remove(&link);
         self.awaiting_first.remove(&link);
         self.schedule_first_repair(cx);
+    }
+
+    /// A frame on `link` takes long to arrive. Its exchange is late, but has not been abandoned.
+    pub(super) fn on_congested(&mut self, now: Mono, link: LinkId, direction: Direction) {
+        let is_filled = self.is_filled(now, link);
+        let Some(partner) = self.partners.get_mut(&link) else { return };
+        partner.congested_until = now + CONGESTED_FOR;
+
+        if let Some(open) = &mut partner.open {
+            open.last_seen = now;
+        }
+        if is_filled && let Some(last_chunk) = &mut partner.filling {
+            *last_chunk = now;
+        }
+
+        if direction == Direction::Inbound {
+            let start = if now < partner.backlog.end { partner.backlog.start } else { now };
+            partner.backlog = start..partner.congested_until;
+        }
     }
 
     /// Opens an exchange with the peer on `link` that covers young entries as well, as soon as no other is under way.
@@ -251,6 +288,10 @@ impl Repair {
     fn on_opened(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: &StateDigest) {
         if self.is_filled_by_another(cx.now.mono, link) {
             // While another peer fills our replica, a second one would only send the same again.
+            return;
+        }
+        // What we lack is on its way. The first exchange of a link is answered, since that peer may lack everything.
+        if self.has_compared(link) && self.has_backlog(cx.now.mono) {
             return;
         }
 
@@ -509,7 +550,12 @@ impl Repair {
             return false;
         }
 
-        let free_links = links.iter().copied().filter(|link| !self.is_busy(now, *link));
+        if self.has_backlog(now) {
+            return false;
+        }
+
+        let free_links =
+            links.iter().copied().filter(|link| !self.is_busy(now, *link) && !self.is_congested(now, *link));
         let candidates: Vec<LinkId> = free_links.filter(|link| self.is_worth_comparing(now, replica, *link)).collect();
         if let Some(link) = cx.rng.pick(&candidates) {
             if self.partners.get(link).is_some_and(|partner| partner.share == Share::Global) {
@@ -549,8 +595,20 @@ impl Repair {
     }
 
     fn is_filled(&self, now: Mono, link: LinkId) -> bool {
-        let filling = self.partners.get(&link).and_then(|partner| partner.filling);
-        filling.is_some_and(|last_seen| self.is_recent(now, last_seen))
+        let Some(partner) = self.partners.get(&link) else { return false };
+        // On a slow link, an exchange by symbols takes as long as one by filters on a fast link.
+        let is_in_exchange = partner.open.is_some() || partner.equal.is_none();
+
+        partner.filling.is_some_and(|last_seen| self.is_recent(now, last_seen))
+            || (is_in_exchange && partner.has_backlog(now))
+    }
+
+    fn has_backlog(&self, now: Mono) -> bool {
+        self.partners.values().any(|partner| partner.has_backlog(now))
+    }
+
+    fn is_congested(&self, now: Mono, link: LinkId) -> bool {
+        self.partners.get(&link).is_some_and(|partner| now < partner.congested_until)
     }
 
     fn is_filled_by_another(&self, now: Mono, link: LinkId) -> bool {
@@ -569,6 +627,11 @@ impl Repair {
     /// True if an exchange with the peer on `link` has ended.
     pub(crate) fn has_compared(&self, link: LinkId) -> bool {
         self.partners.get(&link).is_some_and(|partner| partner.equal.is_some())
+    }
+
+    /// True if no exchange with the peer on `link` has ended, nor has a long frame been seen on its way.
+    pub(super) fn awaits_first_result(&self, link: LinkId) -> bool {
+        self.partners.get(&link).is_some_and(|partner| partner.equal.is_none() && partner.congested_until == Mono::ZERO)
     }
 
     /// Share of peers with which the last exchange found no difference older than `settle_after`.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::data::congestion::POSTPONED_MAX;
 use crate::id::{NodeId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
@@ -38,6 +39,10 @@ impl History {
         for chain in chains {
             let part = Part::After(self.newest_stored(&chain));
             for to in self.ring.keepers_of(&chain.node).filter(|keeper| **keeper != self.me.node) {
+                // The answer to the last request may still be on its way.
+                if self.congested.contains(now, to) && now < self.catch_up_due + POSTPONED_MAX {
+                    continue;
+                }
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });
                 self.facts.push(Fact::Send { to: to.clone(), message });
                 self.catch_up_due = now + INTERVAL;

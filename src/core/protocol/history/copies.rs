@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::data::congestion::postponed;
 use crate::data::hlc::Hlc;
 use crate::id::{NodeId, Voter};
 use crate::interface::cx::Cx;
@@ -35,6 +36,8 @@ pub(super) struct TailCopy {
     reported_before: Hlc,
     /// The earliest time for the next request to its gateway.
     request_due: Mono,
+    /// When missing segments were last asked for.
+    requested: Option<Mono>,
     /// No segment of its incarnation is missing up to this one.
     contiguous: TailPosition,
     /// True if nothing was missing when the newest segment came.
@@ -53,6 +56,15 @@ impl TailCopy {
         copy.extend(segments);
         copy.unwritten.clear();
         copy
+    }
+
+    /// The link to its gateway is congested. A second request would bring the whole tail a second time.
+    pub(super) fn on_congested(&mut self, now: Mono) {
+        if let Some(requested) = self.requested
+            && now < self.request_due
+        {
+            self.request_due = postponed(self.request_due, requested, now);
+        }
     }
 
     pub(super) fn segments(&self) -> impl Iterator<Item = &Arc<Segment>> {
@@ -260,6 +272,7 @@ impl History {
             && let Some(after) = gap
         {
             copy.request_due = cx.now.mono + REQUEST_RETRY;
+            copy.requested = Some(cx.now.mono);
             let fetch = HistoryFetch { chain: chain.clone(), part: Part::After(after) };
             self.facts.push(Fact::Send { to: from.clone(), message: HistoryMessage::HistoryFetch(fetch) });
         }

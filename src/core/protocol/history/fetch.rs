@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::data::congestion::postponed;
 use crate::data::system::Chains;
 use crate::id::{Hash, NodeId, Voter};
 use crate::interface::cx::Cx;
@@ -32,6 +33,8 @@ pub(super) struct Fetching {
     holders: BTreeMap<Voter, BTreeMap<NodeId, u64>>,
     in_flight: Option<InFlight>,
     due: Mono,
+    /// When the present chunk was asked for.
+    asked: Mono,
     /// Blocks whose payload our disk has lost.
     damaged: BTreeMap<(Voter, u64), Hash>,
     /// Blocks whose payload may exist only on a gateway that has just died.
@@ -50,6 +53,7 @@ impl Default for Fetching {
             holders,
             in_flight: None,
             due: Mono::NEVER,
+            asked: Mono::ZERO,
             damaged,
             postponed: BTreeSet::new(),
             requested: Vec::new(),
@@ -76,6 +80,13 @@ struct InFlight {
 impl Fetching {
     pub(super) fn deadline(&self) -> Mono {
         self.due
+    }
+
+    /// The link to `peer` is congested: its chunk is late, but on its way.
+    pub(super) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
+        if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.from == *peer && !in_flight.is_whole) {
+            self.due = postponed(self.due, self.asked, now);
+        }
     }
 
     /// The greatest length of a chain at any holder.
@@ -219,6 +230,7 @@ impl History {
         let part = Part::Block(in_flight.number, in_flight.payload.len() as u64);
         let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: in_flight.chain.clone(), part });
         self.facts.push(Fact::Send { to: in_flight.from.clone(), message });
+        self.fetching.asked = cx.now.mono;
         self.fetching.due = cx.now.mono + ANSWER_MAX;
     }
 

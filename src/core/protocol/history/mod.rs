@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::data::congestion::CongestedPeers;
 use crate::data::fusion::params::Rules;
 use crate::data::hlc::Hlc;
 use crate::data::system::{Chain, Chains};
@@ -160,6 +161,8 @@ pub struct History {
     guests: VecMap<Voter, Mono>,
     catch_up_due: Mono,
     fetching: Fetching,
+    /// Peers to which nothing is sent a second time, since the first copy or its answer is still on its way.
+    congested: CongestedPeers,
     /// When to recompute the replicas, after a new gateway has announced a history.
     members_due: Mono,
     /// The driver's storage error, if any.
@@ -234,6 +237,7 @@ impl History {
             guests: VecMap::new(),
             catch_up_due: Mono::ZERO,
             fetching: Fetching::default(),
+            congested: CongestedPeers::default(),
             members_due: Mono::NEVER,
             trouble: None,
             facts: Vec::new(),
@@ -297,6 +301,15 @@ impl History {
         let own = [self.members_due, self.segment_due, self.resend_due, self.seal_due, self.watermarks_due];
         let parts = [self.storing.due, self.writers.due, self.returns.due, self.fetching.deadline()];
         own.into_iter().chain(parts).fold(Mono::NEVER, Mono::min)
+    }
+
+    /// The link to `peer` is congested.
+    pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId) {
+        self.congested.note(now, peer);
+        self.fetching.on_congested(now, peer);
+        for (_, copy) in self.copies.iter_mut().filter(|(chain, _)| chain.node == *peer) {
+            copy.on_congested(now);
+        }
     }
 
     /// Does what is due.

@@ -77,7 +77,10 @@ impl History {
         for (chain, pending) in &self.returns.chains {
             let node = &chain.node;
             let can_take = *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
-            if !can_take {
+            // The last message may still be on its way. Segments that wait for too long are adopted here.
+            let is_congested =
+                self.congested.contains(cx.now.mono, node) && cx.now.mono.since(pending.since) < ADOPT_AFTER;
+            if !can_take || is_congested {
                 continue;
             }
 

@@ -49,6 +49,8 @@ struct Writer {
     /// Position of its last segment.
     last: TailPosition,
     confirmed: BTreeMap<NodeId, BTreeSet<TailPosition>>,
+    /// The replicas that have been sent the segments.
+    asked: BTreeSet<NodeId>,
     began: Mono,
     ask_due: Mono,
 }
@@ -93,7 +95,15 @@ impl History {
         let segments = if safety.copies > 0 { self.tail.range(first..).cloned().collect() } else { Vec::new() };
         let began = cx.now.mono;
         let confirmed = BTreeMap::new();
-        let writer = Writer { safety, pieces: segments, last: self.last, confirmed, began, ask_due: began };
+        let writer = Writer {
+            safety,
+            pieces: segments,
+            last: self.last,
+            confirmed,
+            asked: BTreeSet::new(),
+            began,
+            ask_due: began,
+        };
         self.writers.waiting.insert(request, writer);
 
         self.request_confirmations(cx, request);
@@ -123,7 +133,14 @@ impl History {
         if writer.copies() >= writer.safety.copies {
             return;
         }
-        for to in self.ring.keepers_of(&self.me.node).filter(|keeper| !writer.is_confirmed_by(keeper)) {
+
+        let mut keepers: Vec<&NodeId> = self.ring.keepers_of(&self.me.node).collect();
+        keepers.retain(|keeper| !writer.is_confirmed_by(keeper));
+        for to in keepers {
+            let is_repeated = !writer.asked.insert(to.clone());
+            if is_repeated && self.congested.contains(cx.now.mono, to) {
+                continue;
+            }
             let segments = writer.pieces.clone();
             let confirm = Some(writer.safety.medium);
             let tail =

@@ -661,7 +661,7 @@ impl Liveness {
         for (link, watched) in &mut self.links {
             if watched.keepalive_due(&self.params) <= now {
                 watched.sent = now;
-                cx.send(*link, SessionMessage::Keepalive(Keepalive {}));
+                cx.send(*link, SessionMessage::Keepalive(Keepalive::default()));
             }
             if watched.last_seen + watched.timers.silence <= now {
                 watched.last_seen = now;

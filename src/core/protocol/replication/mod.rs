@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::data::alarm::notification::AlarmConfig;
+use crate::data::congestion::Direction;
 use crate::data::hlc::Hlc;
 use crate::data::ledger::body::Body;
 use crate::data::replica::Replica;
@@ -283,6 +284,11 @@ impl Replication {
     /// Something was sent on a link, which needs no keepalive for a while.
     pub(crate) fn on_sent(&mut self, now: Mono, link: LinkId) {
         self.liveness.on_sent(now, link);
+    }
+
+    /// A frame on this link takes long to arrive.
+    pub(crate) fn on_congested(&mut self, now: Mono, link: LinkId, direction: Direction) {
+        self.gossip.on_congested(now, link, direction);
     }
 
     /// Something came on a link in use.

@@ -25,7 +25,7 @@ use crate::interface::params::Params;
 use crate::time::Mono;
 use crate::vec_map::{VecMap, VecSet};
 
-use breaks::Breaks;
+use breaks::{Break, Breaks};
 use refusals::{FOLLOWS_WITHIN, Refusals};
 
 /// A peer on a link that is ready for use.
@@ -227,6 +227,11 @@ impl Sessions {
         self.breaks.many(now)
     }
 
+    /// Those of them whose links carry short messages, and stall at the first long one.
+    pub(crate) fn stalling(&self, now: Mono) -> Vec<NodeId> {
+        self.breaks.many(now).into_iter().filter(|peer| self.breaks.have_stalled(peer)).collect()
+    }
+
     /// The link to `node` that is in use.
     pub fn link_of(&self, node: &NodeId) -> Option<LinkId> {
         self.in_use.get(node).copied()
@@ -361,13 +366,20 @@ impl Sessions {
 
     /// A connection is gone.
     pub fn on_link_down(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+        self.on_link_down_during(cx, link, false);
+    }
+
+    /// Like [`Sessions::on_link_down`], and says whether the link's `first_repair` had not ended.
+    pub(crate) fn on_link_down_during(&mut self, cx: &mut Cx<'_>, link: LinkId, first_repair: bool) {
         let Some(gone) = self.links.remove(&link) else { return };
         self.deadlines.remove(&(gone.queued, link));
         self.trials.remove(&link);
         if gone.state == State::Ready {
             self.retire(cx, link, &gone);
             if let Some(peer) = &gone.peer {
-                self.breaks.note(cx.now.mono, &peer.node);
+                let at = cx.now.mono;
+                let has_stalled = first_repair && at.since(gone.opened) >= self.params.liveness.silence_max / 2;
+                self.breaks.note(&peer.node, Break { at, peer_start: peer.start, has_stalled });
             }
         }
 

@@ -1,0 +1,57 @@
+//! Tells the parts that wait for a peer when its link is congested, so that they wait instead of asking again (L11).
+
+use crate::data::congestion::Direction;
+use crate::id::{LinkId, NodeId, Voter};
+use crate::interface::cx::Cx;
+use crate::interface::message::SessionMessage;
+use crate::interface::message::session::Keepalive;
+use crate::node::Node;
+use crate::protocol::topology::Topology;
+
+impl Node {
+    /// Part of a long frame has come.
+    pub(super) fn on_receiving(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+        // A stranger must not keep a link open by sending slowly.
+        if self.sessions.peer_on(link).is_none() {
+            return;
+        }
+        self.sessions.on_frame(cx, link);
+        self.replication.on_frame(cx, link);
+
+        // The sender cannot see it, since its frame may have left for a buffer long ago. An uplink has long timeouts
+        // anyway, and each of its bytes may cost money.
+        if !self.replication.gossip().is_uplink(link) {
+            cx.send(link, SessionMessage::Keepalive(Keepalive { receiving: true }));
+        }
+        self.on_congested(cx, link, Direction::Inbound);
+    }
+
+    /// A request and its answer take one direction each, so congestion in either makes the answer late.
+    pub(super) fn on_congested(&mut self, cx: &mut Cx<'_>, link: LinkId, direction: Direction) {
+        let Some(peer) = self.sessions.name_on(link).cloned() else { return };
+        let now = cx.now.mono;
+
+        self.replication.on_congested(now, link, direction);
+        self.archive.on_congested(now, &peer);
+        self.clients.congested.note(now, &peer);
+        if let Some(history) = &mut self.history {
+            history.on_congested(now, &peer);
+        }
+
+        let is_needed = is_needed_for_quorum(self.topology(), &peer);
+        if let Some(group) = self.region.group_mut() {
+            group.on_congested(now, &peer, is_needed);
+        }
+    }
+}
+
+/// True if `peer` is a voter of our region, without which the linked voters are no majority.
+fn is_needed_for_quorum(topology: Topology<'_>, peer: &NodeId) -> bool {
+    let Some(group) = topology.group() else { return false };
+    let voters = group.voters();
+    let is_other_linked = |voter: &Voter| {
+        voter == topology.me || (voter.node != *peer && topology.sessions.link_of(&voter.node).is_some())
+    };
+
+    voters.of_node(peer).is_some() && !voters.is_quorum(is_other_linked)
+}

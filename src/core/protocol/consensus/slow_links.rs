@@ -1,0 +1,25 @@
+//! Voters behind a congested link (L11). Heartbeats and votes wait there behind long frames, often for longer than an
+//! election timeout. Safety does not depend on these timings.
+//!
+//! A follower gets no more time: if its leader is the one behind the slow link, the others do well to elect another.
+
+use crate::data::congestion::postponed;
+use crate::id::NodeId;
+use crate::protocol::consensus::{Group, RoleState};
+use crate::time::Mono;
+
+impl Group {
+    /// The link to `peer` is congested. It `is_needed` if the other voters that can be reached are no quorum.
+    pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId, is_needed: bool) {
+        self.congested.note(now, peer);
+
+        // A new campaign would void the vote that is on its way, and its own request would be just as late.
+        let is_elected_soon = matches!(&self.role_state, RoleState::Candidate(campaign) if !campaign.pre);
+        if let Some(began) = self.unrefused_campaign
+            && is_elected_soon
+            && is_needed
+        {
+            self.election_due = postponed(self.election_due, began, now);
+        }
+    }
+}
