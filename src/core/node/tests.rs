@@ -7,6 +7,7 @@ mod clock;
 mod closed;
 mod coverage;
 mod delivery;
+mod fast_sensors;
 mod fleet;
 mod foreign;
 mod forgetting;

@@ -181,7 +181,11 @@ impl Gossip {
 
     /// Adds the origin of an old entry to `settled`. If a repair has brought the entry, push has missed it (P9).
     fn note_if_missed(&mut self, now: Now, arrival: &Arrival, key: &Key, settled: &mut BTreeSet<NodeId>) {
-        if arrival.stamp.wall() >= now.wall - self.params.gossip.settle_after {
+        // A fast sensor's entry is always young, but the one that it replaces may have been here for too long (R12).
+        let is_old = arrival.stamp.wall() < now.wall - self.params.gossip.settle_after;
+        let replaces_stale = arrival.mechanism == Mechanism::Repair
+            && self.repair.replaces_stale(now.mono, arrival.link, key, arrival.stamp);
+        if !is_old && !replaces_stale {
             return;
         }
 

@@ -423,6 +423,7 @@ impl Gossip {
         if self.repair.deadline() <= cx.now.mono {
             // A node that keeps up only because of the shared tree has no time to spare either (R10).
             self.repair.on_behind(if self.push.uses_shared_tree(cx.now.mono) { Duration::MAX } else { self.behind });
+            self.repair.check_suspects(cx, replica);
             let links: Vec<LinkId> = self.peers.keys().copied().collect();
             let wants_unlinked_partner = self.repair.on_deadline(cx, replica, &links);
             if wants_unlinked_partner {

@@ -1,5 +1,5 @@
 //! Anti-entropy: compares the replicas of two nodes, and sends each one what it lacks. One such exchange is a *repair*
-//! (rules R1 to R11 of the protocol page).
+//! (rules R1 to R12 of the protocol page).
 //!
 //! An exchange has these steps:
 //! 1. The opener sends the number and the sum of its fingerprints. If the other has the same, the exchange is over.
@@ -15,11 +15,14 @@
 //! one chunk of entries at a time, so that push gets its turn. An entry that has expired at one of the two counts at
 //! neither.
 
+mod stale;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
 use crate::data::congestion::{CONGESTED_FOR, Direction};
+use crate::data::hlc::Hlc;
 use crate::data::replica::{Cursor, Replica, Share};
 use crate::data::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope};
 use crate::data::state::filter::Filter;
@@ -34,6 +37,8 @@ use crate::interface::params::Params;
 use crate::protocol::session::Peer;
 use crate::time::{Mono, Wall};
 use crate::vec_map::VecMap;
+
+use stale::Suspects;
 
 /// Number of symbols in the first answer, enough to find a few differences.
 const FIRST_SYMBOLS: usize = 32;
@@ -81,6 +86,7 @@ pub(super) struct Repair {
     cross_due: Mono,
     /// New links whose first repair is still to begin.
     awaiting_first: BTreeSet<LinkId>,
+    suspects: Suspects,
 }
 
 /// The repairs with one linked peer.
@@ -120,6 +126,8 @@ impl Partner {
 struct Open {
     session: u64,
     young: bool,
+    /// True if it checks entries that may be stale.
+    checks_suspects: bool,
     /// Number and sum of our fingerprints, as long as the peer has not said that its own differ.
     summary: Option<(u64, u64)>,
     /// Symbols asked for after the first answer.
@@ -192,6 +200,7 @@ impl Repair {
             partners: VecMap::new(),
             cross_due: Mono::ZERO,
             awaiting_first: BTreeSet::new(),
+            suspects: Suspects::default(),
         }
     }
 
@@ -265,7 +274,16 @@ impl Repair {
         let horizon = Wall::default();
         let session = self.session;
         let summary = Some(replica.summary_of(partner.share));
-        partner.open = Some(Open { session, young, summary, requested: 0, mine, horizon, last_seen: cx.now.mono });
+        partner.open = Some(Open {
+            session,
+            young,
+            checks_suspects: false,
+            summary,
+            requested: 0,
+            mine,
+            horizon,
+            last_seen: cx.now.mono,
+        });
         partner.missed = false;
 
         let digest = digest(cx, replica, partner.share, self.session, &Run::default());
@@ -338,6 +356,16 @@ impl Repair {
         let symbols_max = replica.symbols_len(partner.share);
         let common = ours.len().min(run.symbols.len());
         if let Some(difference) = sketch::difference(&ours[..common], &run.symbols[..common]) {
+            // The peer was sent the suspect and still lacks it, so it has a newer entry. That one cannot be asked for by
+            // its fingerprint, since a fast sensor may replace it before the request arrives.
+            let has_stale_entry = open.checks_suspects
+                && replica
+                    .with_fingerprints(partner.share, &difference.ours)
+                    .iter()
+                    .any(|(key, _)| self.suspects.is_checked(*key));
+            if has_stale_entry {
+                return self.exchange_filters(cx, replica, link, theirs);
+            }
             return self.request_missing(cx, replica, link, theirs.horizon, difference);
         }
 
@@ -407,7 +435,7 @@ impl Repair {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = &partner.open else { return };
         let session = open.session;
-        let young = open.young;
+        let young = open.young || open.checks_suspects;
         let share = partner.share;
 
         // A very small replica is sent whole: that is shorter than the other's filter.
@@ -496,6 +524,16 @@ impl Repair {
         let Some(answer) = partner.answers.front_mut() else { return };
 
         let (entries, more) = answer.take(replica);
+        if partner.share == Share::All {
+            let settled_by = cx.now.wall - self.params.gossip.settle_after;
+            let due = cx.now.mono + self.params.gossip.settle_after + self.delay;
+            let readings =
+                entries.iter().filter(|keyed| keyed.origin != self.params.node && !keyed.channel.is_system());
+            for keyed in readings.filter(|keyed| keyed.stamp.wall() < settled_by) {
+                self.suspects.add(Key::new(keyed.origin.clone(), keyed.channel.clone()), keyed.stamp, link, due);
+            }
+        }
+
         let update = StateUpdate { session: answer.session, entries, more };
         partner.sending = true;
         cx.send_then_notify(link, GossipMessage::StateUpdate(update));
@@ -527,6 +565,30 @@ impl Repair {
     /// about to deliver (R10).
     pub(super) fn on_behind(&mut self, by: Duration) {
         self.delay = by.saturating_mul(DELAY_FACTOR).min(DELAY_MAX);
+    }
+
+    /// Compares again with the peers that lacked an old entry, if push has not replaced that meanwhile (R12).
+    pub(super) fn check_suspects(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+        let now = cx.now.mono;
+        for link in self.suspects.take_due(now, replica, self.params.gossip.settle_after) {
+            // Push is late there, not broken.
+            if self.is_busy(now, link) || self.is_congested(now, link) || self.has_backlog(now) {
+                continue;
+            }
+            self.open(cx, replica, link, false);
+            if let Some(open) = self.partners.get_mut(&link).and_then(|partner| partner.open.as_mut()) {
+                open.checks_suspects = true;
+            }
+        }
+    }
+
+    /// A repair on `link` has brought a new entry. True if it replaces one that was found stale.
+    pub(super) fn replaces_stale(&mut self, now: Mono, link: LinkId, key: &Key, stamp: Hlc) -> bool {
+        let is_stale = self.suspects.is_checked(key.borrowed());
+        if is_stale {
+            self.suspects.on_replaced(key.clone(), stamp, link, now + self.params.gossip.settle_after + self.delay);
+        }
+        is_stale
     }
 
     /// Opens an exchange on one of `links` if it is due. Returns true if one with a member without a link is due as
@@ -621,7 +683,7 @@ impl Repair {
 
     /// When the next repair is due.
     pub(super) fn deadline(&self) -> Mono {
-        self.due
+        self.due.min(self.suspects.deadline())
     }
 
     /// True if an exchange with the peer on `link` has ended.
