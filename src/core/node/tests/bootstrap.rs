@@ -12,6 +12,24 @@ fn new_site(world: &mut World, node: &str, address: &str) {
 }
 
 #[test]
+fn an_address_is_dialed_again_after_a_connection_that_ended_before_its_hello() {
+    let mut world = World::empty();
+    world.tamper = Box::new(|_, _, _| None);
+    for (store, node) in (1..).zip(THREE) {
+        world.start(node, &THREE, store);
+    }
+    world.pass(SECONDS(4));
+
+    world.tamper = Box::new(|_, _, message| Some(message));
+    for link in world.links.keys().copied().collect::<Vec<_>>() {
+        world.cut(link);
+    }
+    world.drain();
+
+    world.run_until(SECONDS(20), |w| w.leader().is_some());
+}
+
+#[test]
 fn a_new_site_founds_its_own_cluster_though_another_of_the_same_name_dials_it() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));

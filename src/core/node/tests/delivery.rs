@@ -74,6 +74,19 @@ fn a_position_expires_only_while_its_gateway_runs_without_the_output() {
 }
 
 #[test]
+fn estimates_go_on_from_their_position_however_many_checkpoints_were_not_sent() {
+    let mut world = World::with_history(&["gw-1"]);
+    let mut delivery = output(&world);
+    plan_for(&mut world, "gw-1", &mut delivery, SECONDS(20));
+    let position = delivery.plan(&world.nodes["gw-1"], world.now).estimates_after.unwrap();
+
+    plan_for(&mut world, "gw-1", &mut delivery, SECONDS(30));
+
+    assert!(world.committed("gw-1").unwrap().get() > position.get() + 4);
+    assert_eq!(delivery.plan(&world.nodes["gw-1"], world.now).estimates_after, Some(position));
+}
+
+#[test]
 fn a_replica_that_starts_first_waits_for_the_progress_of_the_others() {
     let mut world = World::empty();
     // Each segment is sealed at once, so no tail is left to be adopted.

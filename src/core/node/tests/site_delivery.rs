@@ -25,6 +25,21 @@ fn readings_follow_the_uplink_to_each_gateway_of_the_hub_and_arrive_once() {
 }
 
 #[test]
+fn nothing_arrives_twice_when_a_tail_is_sealed_before_its_last_reading_is_sent() {
+    let mut hub = Hub::with_outputs(&THREE);
+    hub.measure();
+    hub.measure();
+
+    hub.measured.push(hub.world.now.wall);
+    put(&mut hub.world, "a1", 1.0, Ack::Memory);
+    hub.world.seal("a1");
+    hub.world.pass(SECONDS(10));
+    hub.run(SECONDS(12));
+
+    assert_eq!(hub.received, hub.measured);
+}
+
+#[test]
 fn nothing_arrives_twice_when_the_host_restarts() {
     let mut hub = Hub::with_outputs(&THREE);
     hub.measure();

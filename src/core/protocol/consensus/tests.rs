@@ -291,6 +291,30 @@ fn a_refused_candidate_takes_what_it_fetched_and_acknowledges_nothing() {
 }
 
 #[test]
+fn a_committed_document_that_a_voter_only_learns_gets_no_ballot() {
+    let (mut fixture, mut leader) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
+    leader.lead('c');
+    leader.accepted_by("c");
+    leader.propose();
+    leader.accepted_by("c");
+    let committed = leader.group.hard().committed;
+    fixture.shelf.documents.extend(leader.shelf.documents.iter().cloned());
+    let accepted = fixture.group.hard().accepted;
+
+    // With the ballot 9, it would outrank a successor that was committed in an earlier term.
+    let beat = Heartbeat {
+        group: fixture.group.id().clone(),
+        term: Term(9),
+        leader: voter('b').node,
+        round: Round(1),
+        committed,
+    };
+    fixture.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
+
+    assert_eq!((fixture.group.hard().committed, fixture.group.hard().accepted), (committed, accepted));
+}
+
+#[test]
 fn a_follower_asks_again_for_what_is_committed_until_it_has_it() {
     let mut fixture = Fixture::new('a', "abc");
     let heartbeat = |fixture: &mut Fixture, index: u64| {

@@ -101,6 +101,18 @@ fn linked(regions: &[&str], act: impl FnOnce(&mut Gossip, &mut Cx<'_>, &mut Repl
     fx
 }
 
+#[test]
+fn an_entry_is_confirmed_only_if_it_is_held() {
+    for (scope, is_held) in [(Scope::Global, true), (Scope::Region, false)] {
+        let (key, entry) = written("gw-1", "temp", Duration::ZERO, scope);
+        let update = SensorUpdate { entries: vec![KeyedEntry { confirm: true, ..KeyedEntry::new(&key, &entry) }] };
+
+        let fx = linked(&["us"], |gossip, cx, replica| gossip.on_sensor_update(cx, replica, LINK, update));
+
+        assert_eq!(sent_kinds(&fx).contains(&(1, "CONFIRM")), is_held);
+    }
+}
+
 fn sent_kinds(fx: &[Effect]) -> Vec<(u64, &'static str)> {
     let sent = |effect: &Effect| match effect {
         Effect::Send { link, message, .. } => Some((link.get(), message.type_name())),

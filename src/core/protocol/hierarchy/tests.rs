@@ -370,6 +370,23 @@ fn a_region_keeps_its_state_from_the_parent_document_until_a_newer_report() {
 }
 
 #[test]
+fn the_answer_of_a_relay_counts_for_no_other_voter_of_its_region() {
+    let mut leader = Leader::new(3);
+    let relay = voter(1, 0);
+    let ack = HeartbeatAck { group: GroupId::Top, term: Term(1), round: Round(1), voter: relay.clone(), holds: None };
+    let answers = vec![Carried::from(AgreementMessage::HeartbeatAck(ack))];
+    let answer = RelayAnswer {
+        asker: voter(0, 0).node,
+        seq: 1,
+        region: region(1),
+        region_term: Term(1),
+        answers: answers.clone(),
+    };
+
+    assert_eq!(leader.top.on_relay_answer(leader.now, &relay, answer), answers);
+}
+
+#[test]
 fn a_voter_speaks_for_itself_and_for_nobody_else() {
     let (me, other, document) = (voter(1, 0), voter(1, 1), proposal_fixture().0);
     let (term, round, index, hash) = (Term(3), Round(1), Index(1), document.hash());
