@@ -15,7 +15,10 @@ pub const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// between two long ones.
 pub(crate) const CONGESTED_FOR: Duration = Duration::from_secs(3);
 /// Congestion postpones a timeout by at most this. The peer may keep the link busy with other things, and never answer.
-pub(crate) const POSTPONED_MAX: Duration = Duration::from_secs(120);
+const POSTPONED_MAX: Duration = Duration::from_secs(120);
+/// A message is repeated after this time in spite of congestion. A link may be congested for good, and a peer may have
+/// dropped the first copy.
+const REPEATED_AFTER: Duration = Duration::from_secs(30);
 
 /// The direction in which a link is congested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +39,11 @@ impl CongestedPeers {
 
     pub(crate) fn contains(&self, now: Mono, peer: &NodeId) -> bool {
         self.0.get(peer).is_some_and(|reported| now.since(*reported) < CONGESTED_FOR)
+    }
+
+    /// True if a message that was `sent` to a peer, or its answer, is probably still on its way.
+    pub(crate) fn delays(&self, now: Mono, peer: &NodeId, sent: Mono) -> bool {
+        self.contains(now, peer) && now.since(sent) < REPEATED_AFTER
     }
 }
 

@@ -33,6 +33,8 @@ pub(super) struct Clients {
     confirm_due: Mono,
     /// Peers that are not asked again, since the first request is still on its way.
     pub(super) congested: CongestedPeers,
+    /// When all peers were last asked for the confirmations that are missing.
+    all_asked: Mono,
     checkpoint: Vec<(RequestId, Stamped)>,
     /// Requests that wait until a committed document says which nodes may vote.
     voting: Vec<Voting>,
@@ -99,6 +101,7 @@ impl Default for Clients {
             peers: BTreeMap::new(),
             confirm_due: Mono::NEVER,
             congested: CongestedPeers::default(),
+            all_asked: Mono::ZERO,
             checkpoint: Vec::new(),
             voting: Vec::new(),
             regions: Vec::new(),
@@ -172,6 +175,9 @@ impl Clients {
 
     /// Answers as soon as `wanted` peers have confirmed all entries of a write.
     pub(crate) fn await_peers(&mut self, now: Mono, request: RequestId, wanted: u32, stamps: Stamped) {
+        if self.peers.is_empty() {
+            self.all_asked = now;
+        }
         self.peers.insert(request, PeersAck { wanted: wanted as usize, stamps, confirmed: BTreeMap::new() });
         self.confirm_due = self.confirm_due.min(now + CONFIRM_RETRY);
     }
@@ -224,8 +230,12 @@ impl Clients {
 
         self.confirm_due = cx.now.mono + CONFIRM_RETRY;
         let now = cx.now.mono;
-        let peers = sessions.peers().into_iter().filter(|peer| !self.congested.contains(now, peer));
-        for link in peers.filter_map(|peer| sessions.link_of(&peer)) {
+        let (delayed, asked): (Vec<NodeId>, Vec<NodeId>) =
+            sessions.peers().into_iter().partition(|peer| self.congested.delays(now, peer, self.all_asked));
+        if delayed.is_empty() {
+            self.all_asked = now;
+        }
+        for link in asked.iter().filter_map(|peer| sessions.link_of(peer)) {
             replication.confirm_with(cx, link, &channels);
         }
     }

@@ -55,6 +55,10 @@ impl Site {
         Some(self.node(member).group()?.hard().committed?.index)
     }
 
+    fn accepted(&self, member: usize) -> Option<Index> {
+        Some(self.node(member).group()?.hard().accepted.index)
+    }
+
     fn term(&self, member: usize) -> u64 {
         self.node(member).group().unwrap().hard().term.get()
     }
@@ -152,9 +156,11 @@ fn a_slow_voter_delays_no_commit_and_catches_up_although_checkpoints_follow_each
     let (term, wanted) = (site.term(0), site.committed(0));
 
     for _ in 0..25 {
+        // A simulated leader takes up to ten seconds to compute a checkpoint, so the time counts from its proposal.
         let before = site.committed(0);
         site.put(0, 1);
-        site.until(SECOND + SECOND / 10, |site| site.committed(0) > before).expect("the others commit");
+        site.until(15 * SECOND, |site| site.accepted(0) > before).expect("the leader proposes");
+        site.until(SECOND / 4, |site| site.committed(0) > before).expect("the others commit");
     }
 
     assert!(site.committed(SLOW) >= wanted);

@@ -146,6 +146,7 @@ impl Group {
         leading.acks = BTreeSet::new();
         leading.settled = false;
         leading.resend_due = resend_due;
+        self.proposed_to_all = cx.now.mono;
 
         let group = self.id.clone();
         let term = self.hard.term;

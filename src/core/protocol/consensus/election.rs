@@ -404,9 +404,7 @@ impl Group {
             self.facts.push(Fact::WantCheckpoint);
         } else if !leading.settled && leading.resend_due <= now {
             leading.resend_due = now + resend_interval;
-            // On a congested link the first copy is still on its way, and may be what congests it.
-            let congested = self.congested.clone();
-            self.resend_proposal(|voter| !congested.contains(now, &voter.node));
+            self.resend_overdue_proposal(now);
         }
 
         if matches!(&self.role_state, RoleState::Leader(leading) if leading.heartbeat_due <= now)

@@ -116,6 +116,8 @@ pub struct Group {
     unrefused_campaign: Option<Mono>,
     take_over_check: Option<TakeOverCheck>,
     congested: CongestedPeers,
+    /// When this node last sent its proposal to all voters that lack it.
+    proposed_to_all: Mono,
     /// The write that made the present term and vote durable.
     term_write: PersistSeq,
     /// The write that made the present accepted pair, document and body durable.
@@ -268,6 +270,7 @@ impl Group {
             unrefused_campaign: None,
             take_over_check: None,
             congested: CongestedPeers::default(),
+            proposed_to_all: Mono::ZERO,
             term_write: PersistSeq(0),
             accepted_write: PersistSeq(0),
             deferred: VecMap::new(),

@@ -4,7 +4,7 @@
 //! A follower gets no more time: if its leader is the one behind the slow link, the others do well to elect another.
 
 use crate::data::congestion::postponed;
-use crate::id::NodeId;
+use crate::id::{NodeId, Voter};
 use crate::protocol::consensus::{Group, RoleState};
 use crate::time::Mono;
 
@@ -21,5 +21,18 @@ impl Group {
         {
             self.election_due = postponed(self.election_due, began, now);
         }
+    }
+
+    /// Sends the proposal again, except on congested links: there the first copy is still on its way, and may be what
+    /// congests them.
+    pub(super) fn resend_overdue_proposal(&mut self, now: Mono) {
+        let voters = self.electorate();
+        let delayed: Vec<&Voter> =
+            voters.iter().filter(|voter| self.congested.delays(now, &voter.node, self.proposed_to_all)).collect();
+
+        if delayed.is_empty() {
+            self.proposed_to_all = now;
+        }
+        self.resend_proposal(|voter| !delayed.contains(&voter));
     }
 }

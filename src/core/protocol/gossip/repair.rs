@@ -18,7 +18,6 @@
 mod stale;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
 use std::time::Duration;
 
 use crate::data::congestion::{CONGESTED_FOR, Direction};
@@ -69,7 +68,9 @@ const SILENT_INTERVALS_MAX: u32 = 5;
 const DELAY_FACTOR: u32 = 128;
 /// Longest such delay.
 const DELAY_MAX: Duration = Duration::from_secs(4);
-/// A congested link holds off the repairs with other peers for at most this long, since it may stay congested.
+/// A longer pause between two long frames ends a backlog, and leaves room for repairs.
+const BACKLOG_GAP_MAX: Duration = Duration::from_secs(1);
+/// Congestion holds off repairs for at most this long, since a link may stay congested.
 const HELD_OFF_MAX: Duration = Duration::from_secs(60);
 
 /// The repairs of one node.
@@ -107,17 +108,38 @@ struct Partner {
     answers: VecDeque<Answer>,
     /// True while a chunk is on its way to the network.
     sending: bool,
-    /// Until when the link counts as congested, in either direction.
-    congested_until: Mono,
-    /// The last stretch of time in which it was congested towards us.
-    backlog: Range<Mono>,
+    /// The last report that the link is congested, in either direction.
+    congested_at: Option<Mono>,
+    /// Congestion towards us.
+    inbound: Backlog,
+    /// Congestion towards the peer.
+    outbound: Backlog,
 }
 
 impl Partner {
-    /// True while much is arriving from this peer. Others would send the same entries, probably through the same
-    /// bottleneck.
-    fn has_backlog(&self, now: Mono) -> bool {
-        now < self.backlog.end.min(self.backlog.start + HELD_OFF_MAX)
+    /// True if the peer's next message is late only because the link is congested. Its last one came at `last_seen`.
+    fn is_delayed(&self, now: Mono, last_seen: Mono) -> bool {
+        self.congested_at.is_some_and(|at| now.since(at) < CONGESTED_FOR) && now.since(last_seen) < HELD_OFF_MAX
+    }
+}
+
+/// The last stretch of time in which one long frame followed another on a link.
+#[derive(Debug, Default)]
+struct Backlog {
+    start: Mono,
+    end: Mono,
+}
+
+impl Backlog {
+    fn extend(&mut self, now: Mono) {
+        if self.end <= now {
+            self.start = now;
+        }
+        self.end = now + BACKLOG_GAP_MAX;
+    }
+
+    fn holds_off_repairs(&self, now: Mono) -> bool {
+        now < self.end.min(self.start + HELD_OFF_MAX)
     }
 }
 
@@ -215,8 +237,9 @@ impl Repair {
             filling: None,
             answers: VecDeque::new(),
             sending: false,
-            congested_until: Mono::ZERO,
-            backlog: Mono::ZERO..Mono::ZERO,
+            congested_at: None,
+            inbound: Backlog::default(),
+            outbound: Backlog::default(),
         };
         self.partners.insert(peer.link, partner);
         if peer.dialed.is_some() {
@@ -233,20 +256,11 @@ impl Repair {
 
     /// A frame on `link` takes long to arrive. Its exchange is late, but has not been abandoned.
     pub(super) fn on_congested(&mut self, now: Mono, link: LinkId, direction: Direction) {
-        let is_filled = self.is_filled(now, link);
         let Some(partner) = self.partners.get_mut(&link) else { return };
-        partner.congested_until = now + CONGESTED_FOR;
-
-        if let Some(open) = &mut partner.open {
-            open.last_seen = now;
-        }
-        if is_filled && let Some(last_chunk) = &mut partner.filling {
-            *last_chunk = now;
-        }
-
-        if direction == Direction::Inbound {
-            let start = if now < partner.backlog.end { partner.backlog.start } else { now };
-            partner.backlog = start..partner.congested_until;
+        partner.congested_at = Some(now);
+        match direction {
+            Direction::Inbound => partner.inbound.extend(now),
+            Direction::Outbound => partner.outbound.extend(now),
         }
     }
 
@@ -652,33 +666,38 @@ impl Repair {
 
     /// True while an exchange that we have opened is under way with this peer, or the peer fills our replica.
     fn is_busy(&self, now: Mono, link: LinkId) -> bool {
-        let open = self.partners.get(&link).and_then(|partner| partner.open.as_ref());
-        open.is_some_and(|open| self.is_recent(now, open.last_seen)) || self.is_filled(now, link)
+        let Some(partner) = self.partners.get(&link) else { return false };
+        partner.open.as_ref().is_some_and(|open| self.is_recent(now, partner, open.last_seen))
+            || self.is_filled(now, link)
     }
 
     fn is_filled(&self, now: Mono, link: LinkId) -> bool {
         let Some(partner) = self.partners.get(&link) else { return false };
-        // On a slow link, an exchange by symbols takes as long as one by filters on a fast link.
+        let awaits_chunk = partner.filling.is_some_and(|last_seen| self.is_recent(now, partner, last_seen));
+        // On a slow link, an exchange by symbols takes as long as one by filters does on a fast link.
         let is_in_exchange = partner.open.is_some() || partner.equal.is_none();
 
-        partner.filling.is_some_and(|last_seen| self.is_recent(now, last_seen))
-            || (is_in_exchange && partner.has_backlog(now))
+        awaits_chunk || (is_in_exchange && partner.inbound.holds_off_repairs(now))
     }
 
+    /// True while much is arriving from some peer. Others would send the same entries, probably through the same
+    /// bottleneck.
     fn has_backlog(&self, now: Mono) -> bool {
-        self.partners.values().any(|partner| partner.has_backlog(now))
+        self.partners.values().any(|partner| partner.inbound.holds_off_repairs(now))
     }
 
+    /// True while much is on its way to the peer on `link`, which a repair would find missing and send again.
     fn is_congested(&self, now: Mono, link: LinkId) -> bool {
-        self.partners.get(&link).is_some_and(|partner| now < partner.congested_until)
+        self.partners.get(&link).is_some_and(|partner| partner.outbound.holds_off_repairs(now))
     }
 
     fn is_filled_by_another(&self, now: Mono, link: LinkId) -> bool {
         self.partners.keys().any(|other| *other != link && self.is_filled(now, *other))
     }
 
-    fn is_recent(&self, now: Mono, last_seen: Mono) -> bool {
+    fn is_recent(&self, now: Mono, partner: &Partner, last_seen: Mono) -> bool {
         now.since(last_seen) < self.params.gossip.repair_interval * SILENT_INTERVALS_MAX
+            || partner.is_delayed(now, last_seen)
     }
 
     /// When the next repair is due.
@@ -693,7 +712,7 @@ impl Repair {
 
     /// True if no exchange with the peer on `link` has ended, nor has a long frame been seen on its way.
     pub(super) fn awaits_first_result(&self, link: LinkId) -> bool {
-        self.partners.get(&link).is_some_and(|partner| partner.equal.is_none() && partner.congested_until == Mono::ZERO)
+        self.partners.get(&link).is_some_and(|partner| partner.equal.is_none() && partner.congested_at.is_none())
     }
 
     /// Share of peers with which the last exchange found no difference older than `settle_after`.

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::data::congestion::POSTPONED_MAX;
 use crate::id::{NodeId, Voter};
 use crate::interface::cx::Cx;
 use crate::interface::keeping::{Segment, TailPosition};
@@ -34,13 +33,14 @@ impl History {
         if now < self.catch_up_due {
             return;
         }
+        let last_asked = self.catch_up_due;
         let chains: Vec<Voter> =
             self.held().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
         for chain in chains {
             let part = Part::After(self.newest_stored(&chain));
             for to in self.ring.keepers_of(&chain.node).filter(|keeper| **keeper != self.me.node) {
                 // The answer to the last request may still be on its way.
-                if self.congested.contains(now, to) && now < self.catch_up_due + POSTPONED_MAX {
+                if self.congested.delays(now, to, last_asked) {
                     continue;
                 }
                 let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: chain.clone(), part });

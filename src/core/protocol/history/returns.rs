@@ -39,6 +39,8 @@ pub(super) struct Returns {
 struct Pending {
     pieces: BTreeMap<TailPosition, Arc<Segment>>,
     since: Mono,
+    /// The first segment of the last message, and when that was sent.
+    sent: Option<(TailPosition, Mono)>,
 }
 
 impl Default for Returns {
@@ -59,7 +61,8 @@ impl Returns {
 
     pub(super) fn add(&mut self, now: Mono, chain: &Voter, segments: &[Arc<Segment>]) {
         for segment in segments.iter().filter(|segment| series::count(&segment.samples) > 0) {
-            let pending = self.chains.entry(chain.clone()).or_insert(Pending { pieces: BTreeMap::new(), since: now });
+            let pending =
+                self.chains.entry(chain.clone()).or_insert(Pending { pieces: BTreeMap::new(), since: now, sent: None });
             pending.pieces.insert(segment.place, Arc::clone(segment));
             self.due = Mono::ZERO;
         }
@@ -74,15 +77,17 @@ impl History {
         }
         self.returns.due = if self.returns.chains.is_empty() { Mono::NEVER } else { cx.now.mono + RESEND_INTERVAL };
 
-        for (chain, pending) in &self.returns.chains {
+        for (chain, pending) in &mut self.returns.chains {
             let node = &chain.node;
             let can_take = *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
-            // The last message may still be on its way. Segments that wait for too long are adopted here.
-            let is_congested =
-                self.congested.contains(cx.now.mono, node) && cx.now.mono.since(pending.since) < ADOPT_AFTER;
-            if !can_take || is_congested {
+            let first = pending.pieces.keys().next().copied();
+            let is_on_its_way = pending
+                .sent
+                .is_some_and(|(position, at)| Some(position) == first && self.congested.delays(cx.now.mono, node, at));
+            if !can_take || is_on_its_way {
                 continue;
             }
+            pending.sent = first.map(|position| (position, cx.now.mono));
 
             let mut bytes = 0;
             let fitting = pending.pieces.values().take_while(|segment| {

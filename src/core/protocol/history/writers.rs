@@ -49,8 +49,8 @@ struct Writer {
     /// Position of its last segment.
     last: TailPosition,
     confirmed: BTreeMap<NodeId, BTreeSet<TailPosition>>,
-    /// The replicas that have been sent the segments.
-    asked: BTreeSet<NodeId>,
+    /// When each replica was last sent the segments.
+    asked: BTreeMap<NodeId, Mono>,
     began: Mono,
     ask_due: Mono,
 }
@@ -100,7 +100,7 @@ impl History {
             pieces: segments,
             last: self.last,
             confirmed,
-            asked: BTreeSet::new(),
+            asked: BTreeMap::new(),
             began,
             ask_due: began,
         };
@@ -137,10 +137,11 @@ impl History {
         let mut keepers: Vec<&NodeId> = self.ring.keepers_of(&self.me.node).collect();
         keepers.retain(|keeper| !writer.is_confirmed_by(keeper));
         for to in keepers {
-            let is_repeated = !writer.asked.insert(to.clone());
-            if is_repeated && self.congested.contains(cx.now.mono, to) {
+            if writer.asked.get(to).is_some_and(|sent| self.congested.delays(cx.now.mono, to, *sent)) {
                 continue;
             }
+            writer.asked.insert(to.clone(), cx.now.mono);
+
             let segments = writer.pieces.clone();
             let confirm = Some(writer.safety.medium);
             let tail =
