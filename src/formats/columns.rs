@@ -402,7 +402,19 @@ fn qualifies_time(word: &str) -> bool {
 
 /// The usual way to write a unit, if it is known.
 pub fn unit(text: &str) -> Option<String> {
-    units::find(text).map(|unit| unit.name.to_owned())
+    let known = units::find(text)?;
+    Some(case_sensitive_unit(text).unwrap_or(known.name).to_owned())
+}
+
+/// The unit, if it is one that [`units::find`] would take for another by ignoring its case: `mS` is not `ms`.
+fn case_sensitive_unit(text: &str) -> Option<&'static str> {
+    // Siemens, molar and the newton metre. A text in capitals alone, such as `MS` or `H`, says nothing by its case.
+    const UNITS: [&str; 7] = ["pS", "µS", "mS", "nM", "µM", "mM", "Nm"];
+
+    let letters = text.chars().filter(|c| c.is_alphanumeric());
+    let letters: String = letters.map(|c| if matches!(c, 'u' | 'μ') { 'µ' } else { c }).collect();
+    let is_quotient = text.contains('/');
+    UNITS.into_iter().find(|unit| *unit == letters && !is_quotient)
 }
 
 /// Takes the unit out of a header: `Inside (°C)`, `Temp, °F`, `Temperatur / °C`, `RH %`.
@@ -561,6 +573,15 @@ mod tests {
         ] {
             let values = found(header).unwrap().values;
             assert_eq!(values.iter().map(|it| (it.column, it.unit_column)).collect::<Vec<_>>(), units, "{header}");
+        }
+    }
+
+    #[test]
+    fn a_unit_keeps_its_case_only_where_that_makes_it_another_unit() {
+        let written = "µS μS uS mS pS mM Nm N·m ms MS nm mm DEGC PPM HPA H Kwh mS/cm US/CM M/S";
+        let stored = "µS µS µS mS pS mM Nm Nm ms ms nm mm °C ppm hPa h kWh mS/cm µS/cm m/s";
+        for (written, stored) in written.split(' ').zip(stored.split(' ')) {
+            assert_eq!(unit_of(&format!("x ({written})")), ("x".to_owned(), Some(stored.to_owned())));
         }
     }
 
