@@ -220,7 +220,8 @@ fn import_stores_nothing_of_labelled_rows_until_an_option_says_what_they_are() {
     let c = gateway();
     let rows =
         (0..20).map(|row| format!("{},{}\n", at(START + row * STEP), ["fridge,4.5", "freezer,-18"][row as usize % 2]));
-    let file = &write(&c, &format!("time,probe,temp\n{}", String::from_iter(rows)));
+    let table = format!("time,probe,temp\n{}", String::from_iter(rows));
+    let file = &write(&c, &table);
     let channels = || {
         let rows = c.json(&during(&["get", "**", "--every", "1y"]))["rows"].take();
         let with_values = list(&rows).iter().filter(|row| row["value"].is_f64());
@@ -228,7 +229,7 @@ fn import_stores_nothing_of_labelled_rows_until_an_option_says_what_they_are() {
     };
 
     let why = c.fails(2, &["import", file]);
-    assert!(why.contains("--sensor-column \"probe\"") && why.contains("--ignore-column \"probe\""), "{why}");
+    assert!(why.contains("--sensor-column \"probe\"") && why.contains("--one-sensor"), "{why}");
     assert_eq!(channels(), [""; 0]);
 
     c.ok(&["import", file, "--ignore-column", "probe"]);
@@ -237,6 +238,11 @@ fn import_stores_nothing_of_labelled_rows_until_an_option_says_what_they_are() {
     c.ok(&["import", file, "--undo"]);
     c.ok(&["import", file, "--sensor-column", "probe"]);
     assert_eq!(channels(), ["freezer/temp", "fridge/temp"]);
+
+    let file = &write(&c, &table.replace("fridge", "1").replace("freezer", "2"));
+    c.fails(2, &["import", file, "--prefix", "one/"]);
+    c.ok(&["import", file, "--prefix", "one/", "--one-sensor"]);
+    assert_eq!(channels(), ["freezer/temp", "fridge/temp", "one/probe", "one/temp"]);
 }
 
 #[test]

@@ -28,9 +28,9 @@ const LISTED_MAX: usize = 3;
 /// Why a table is not imported without a further option: its labels may be those of several sensors.
 #[derive(Clone, Debug, thiserror::Error)]
 pub struct MixedLabels {
-    /// The columns, the likeliest first.
-    columns: Vec<String>,
-    /// Some labels of the first.
+    /// The likeliest column.
+    column: String,
+    /// Some of its labels.
     examples: Vec<String>,
 }
 
@@ -52,8 +52,8 @@ struct CellCounts {
 #[derive(Default)]
 pub(super) struct Labels {
     columns: Vec<LabelColumn>,
-    /// For each column of values, whether it holds temperatures.
-    temperatures: Vec<bool>,
+    /// For each column of values, whether its quantity changes slowly.
+    slow_columns: Vec<bool>,
     /// The numbers of the current row, one for each column of values.
     numbers: Vec<Option<f64>>,
 }
@@ -142,8 +142,8 @@ impl Labels {
             by_device: BTreeMap::new(),
             channels: 0,
         });
-        let temperatures = roles.values.iter().map(words::is_temperature).collect();
-        Self { columns: columns.collect(), temperatures, numbers: Vec::new() }
+        let slow_columns = roles.values.iter().map(words::changes_slowly).collect();
+        Self { columns: columns.collect(), slow_columns, numbers: Vec::new() }
     }
 
     /// Takes the next cell of the current row's values.
@@ -163,32 +163,28 @@ impl Labels {
         }
     }
 
-    /// The columns whose labels look like those of several sensors, after all rows.
+    /// The likeliest column whose labels look like those of several sensors, after all rows.
     pub(super) fn finish(self, names: &[String]) -> Option<MixedLabels> {
         let mut found = Vec::new();
         for labels in &self.columns {
             let header = &names[labels.column];
-            let candidate = Candidate { header, is_numbered: labels.is_numbered, temperatures: &self.temperatures };
+            let candidate = Candidate { header, is_numbered: labels.is_numbered, slow_columns: &self.slow_columns };
             let mixed = labels.by_device.values().find(|sequence| sequence.has_several_sensors(&candidate));
             found.extend(mixed.map(|sequence| (labels, sequence)));
         }
 
-        // Measured integers differ by sensor too. Numbers are therefore named only if no other column explains them,
-        // and then only the likeliest.
+        // Measured integers differ by sensor too. Numbers are therefore named only if no other column explains them.
         let is_explained = found.iter().any(|(labels, _)| labels.is_ignored || !labels.is_numbered);
         if is_explained {
             found.retain(|(labels, _)| !labels.is_ignored && !labels.is_numbered);
             found.sort_by_key(|(labels, _)| columns::is_count(&names[labels.column]));
         } else {
             found.sort_by_key(|(labels, sequence)| (words::has_unit(&names[labels.column]), sequence.label_count()));
-            found.truncate(1);
         }
 
-        let examples = found.first()?.1.texts().take(LISTED_MAX).map(str::to_owned).collect();
-        let columns = found.iter().map(|(LabelColumn { column, .. }, _)| {
-            if names[*column].is_empty() { header::numbered(*column) } else { names[*column].clone() }
-        });
-        Some(MixedLabels { columns: columns.collect(), examples })
+        let (LabelColumn { column, .. }, sequence) = found.first()?;
+        let column = if names[*column].is_empty() { header::numbered(*column) } else { names[*column].clone() };
+        Some(MixedLabels { column, examples: sequence.texts().take(LISTED_MAX).map(str::to_owned).collect() })
     }
 }
 
@@ -221,15 +217,13 @@ impl LabelColumn {
 
 impl fmt::Display for MixedLabels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let first = &self.columns[0];
+        let column = &self.column;
         let examples: Vec<String> = self.examples.iter().map(|label| format!("{:?}", format!("{label:.40}"))).collect();
-        let ignored: Vec<String> = self.columns.iter().map(|name| format!("--ignore-column {name:?}")).collect();
         write!(
             f,
-            "its values differ by the column {first} ({}), and would go to one channel; nothing was written. \
-             For several sensors, pass --sensor-column {first:?}; for one sensor, pass {}",
-            examples.join(", "),
-            ignored.join(" ")
+            "its values differ by the column {column} ({}), and would go to one channel; nothing was written. \
+             For several sensors, pass --sensor-column {column:?}; for one sensor, pass --one-sensor",
+            examples.join(", ")
         )
     }
 }

@@ -78,9 +78,12 @@ pub struct ImportArgs {
     /// Column that tells sensors apart, if its name does not say so; its cells become part of the channel
     #[arg(long, value_name = "COLUMN")]
     sensor_column: Vec<String>,
-    /// Column to leave out, even if its cells look like the names of several sensors
+    /// Column to leave out
     #[arg(long, value_name = "COLUMN")]
     ignore_column: Vec<String>,
+    /// Import all columns as they are, even if the cells of one look like the labels of several sensors
+    #[arg(long)]
+    one_sensor: bool,
     /// Sheet of an .xlsx file, if several have tables
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,
@@ -124,7 +127,10 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
 
     let path = args.file.clone();
     let options = args.options();
-    let checked = read_in_background(move || check_table(&path, options, args.skip_unreadable, args.undo)).await?;
+    // An earlier version may have mixed the sensors, and that import must be undone as it was made.
+    let allows_labels = args.one_sensor || args.undo;
+    let skips_conflicts = args.skip_unreadable || args.undo;
+    let checked = read_in_background(move || check_table(&path, options, skips_conflicts, allows_labels)).await?;
     let (mut source, mut plan, refused) = checked.map_err(|error| unusable(&args.file, error))?;
     if args.undo {
         let imported = read_in_background(move || Imported::of(&mut source, |_| Some(Declared::default()))).await?;
@@ -187,11 +193,11 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
 fn check_table(
     path: &Path,
     options: Options,
-    skips_unreadable: bool,
-    is_undo: bool,
+    skips_conflicts: bool,
+    allows_labels: bool,
 ) -> Result<(Source, Plan, Refused), CheckError> {
     let mut source = Source::open(path, options)?;
-    if skips_unreadable || is_undo {
+    if skips_conflicts {
         // A first pass finds the conflicts, so that the second one can skip them.
         source.skips_conflicts = true;
         Plan::of(&mut source, drop)?;
@@ -200,8 +206,7 @@ fn check_table(
     let mut refused = Refused::default();
     let plan = Plan::of(&mut source, |why| refused.add(&why))?;
 
-    // An earlier version may have mixed the sensors, and that import must be undone as it was made.
-    if !is_undo && let Some(mixed) = source.mixed_labels() {
+    if !allows_labels && let Some(mixed) = source.mixed_labels() {
         return Err(CheckError::MixedLabels(mixed.clone()));
     }
     Ok((source, plan, refused))

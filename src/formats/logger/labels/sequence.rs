@@ -2,6 +2,9 @@
 //!
 //! Two things must hold. The labels take turns, as sensors do that report independently; a state or a remark takes the
 //! place of the others for a while. And a value is closer to the last one with its label than to the one just before it.
+//!
+//! The words of the header and the labels decide only between readings that the rows allow equally: a machine on a
+//! timer, logged when it switches, has the rows of two sensors with one interval.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +16,12 @@ use crate::logger::cell;
 const IDS_MAX: usize = 16;
 /// Labels that come back after this time or more may be hours, weekdays or shifts. A day may have 23 hours.
 const DAY_MS: u64 = 23 * 3_600_000;
+/// Labels that come back less often may be tides, tariffs or shifts, however punctual they are.
+const SCHEDULE_MS_MAX: u64 = 6 * 3_600_000;
+/// Returns that must be compared before their times count more than words.
+const SCHEDULE_RETURNS_MIN: u64 = 8;
+/// A relay on a timer takes longer than this for a cycle.
+const RELAY_CYCLE_MS_MIN: u64 = 15 * 60_000;
 /// A step between two rows is a break if it is this many times as long as the steps on both sides.
 const BREAK_STEPS: u64 = 4;
 
@@ -21,8 +30,8 @@ pub(super) struct Candidate<'a> {
     pub header: &'a str,
     /// Whether nothing but its few whole numbers suggests labels.
     pub is_numbered: bool,
-    /// For each column of values, whether it holds temperatures.
-    pub temperatures: &'a [bool],
+    /// For each column of values, whether its quantity changes slowly.
+    pub slow_columns: &'a [bool],
 }
 
 /// The labelled rows of one device.
@@ -43,6 +52,8 @@ pub(super) struct Sequence {
     prompt_returns: u64,
     /// How many came after the same pause as their label's previous row.
     punctual_returns: u64,
+    /// How many came after that pause to within a hundredth, or a second.
+    exact_returns: u64,
     /// The number of rows since the label changed, and how many blocks of rows were as long as the one before.
     block_rows: u64,
     previous_block_rows: u64,
@@ -119,6 +130,7 @@ impl Sequence {
             self.returns += 1;
             self.prompt_returns += u64::from(20 * step_ms <= pause_ms);
             self.punctual_returns += u64::from(label.pause_ms.is_some_and(|usual_ms| is_about(pause_ms, usual_ms)));
+            self.exact_returns += u64::from(label.pause_ms.is_some_and(|usual_ms| is_exactly(pause_ms, usual_ms)));
             match label.pause_ms {
                 Some(usual_ms) if pause_ms <= usual_ms + usual_ms / 2 => label.on_schedule += 1,
                 Some(_) => label.late += 1,
@@ -158,6 +170,9 @@ impl Sequence {
     }
 
     pub(super) fn has_several_sensors(&self, column: &Candidate<'_>) -> bool {
+        if self.have_schedules_of_sensors(column) && self.distances.iter().any(Distances::differ) {
+            return true;
+        }
         if self.cannot_name_sensors(column) {
             return false;
         }
@@ -173,7 +188,7 @@ impl Sequence {
         if self.are_read_together() {
             return self.distances.iter().any(Distances::differ);
         }
-        if is_descriptive {
+        if is_descriptive || self.is_log_of_relay(column) {
             return false;
         }
         if self.take_turns_in_bursts() && self.distances.iter().any(Distances::differ) {
@@ -218,7 +233,80 @@ impl Sequence {
         self.step_ms = step_ms;
     }
 
-    /// Whether the column is mostly empty, or holds weekdays or the state of a switch, whatever the times of its rows.
+    /// Whether each label returns on a schedule of its own, and no word explains that by the cycle of a machine.
+    fn have_schedules_of_sensors(&self, column: &Candidate<'_>) -> bool {
+        let has_enough_returns = self.returns >= self.labels.len() as u64 + SCHEDULE_RETURNS_MIN;
+        let is_measured = column.is_numbered && words::has_unit(column.header);
+        if !has_enough_returns || !self.are_punctual() || is_measured || self.is_mostly_empty() {
+            return false;
+        }
+
+        let intervals: Vec<u64> = self.labels.iter().filter_map(Label::mean_pause_ms).collect();
+        if intervals.len() < 2 || intervals.iter().any(|interval_ms| *interval_ms > SCHEDULE_MS_MAX) {
+            return false;
+        }
+
+        // Evenly spaced rows may be those of one sensor, in which a state happens to change each time.
+        let has_one_clock = 10 * (self.even_steps + 2) >= 9 * self.rows;
+        if has_one_clock {
+            let may_be_places = self.texts().all(|text| words::is_compass_point(text) || words::is_level(text));
+            return may_be_places && !words::describes_rows(column.header) && !words::names_setting(column.header);
+        }
+
+        self.have_unrelated_intervals() || !self.may_be_cycle(column)
+    }
+
+    /// Whether the words allow for the steps of a machine's cycle, or for row numbers.
+    fn may_be_cycle(&self, column: &Candidate<'_>) -> bool {
+        let is_state = |text: &str| words::is_state(text) && !words::is_level(text);
+        let has_stage_off = words::names_setting(column.header) && self.texts().any(|text| text == "0");
+        // No wind turns by a timer, whatever its column is called.
+        let has_header_of_states = words::describes_rows(column.header) && !self.texts().all(words::is_compass_point);
+
+        self.texts().all(is_state)
+            || has_header_of_states
+            || words::names_stage(column.header)
+            || has_stage_off
+            || self.counts_rows(column)
+    }
+
+    /// Whether two labels have intervals of which neither is a multiple of the other. The steps of a cycle cannot.
+    fn have_unrelated_intervals(&self) -> bool {
+        let Some(shortest_ms) = self.commonest().mean_pause_ms().filter(|ms| *ms > 0) else { return false };
+        let frequent = self.labels.iter().filter(|label| label.blocks > SCHEDULE_RETURNS_MIN);
+        frequent.filter_map(Label::mean_pause_ms).any(|interval_ms| {
+            let ratio = interval_ms as f64 / shortest_ms as f64;
+            (ratio - ratio.round()).abs() > 0.05 * ratio
+        })
+    }
+
+    /// Whether 0 and 1 alternate as those of a relay do that is logged when it switches: slowly, or not by a clock.
+    fn is_log_of_relay(&self, column: &Candidate<'_>) -> bool {
+        let alternates = 10 * (self.returns + 2) >= 9 * self.rows;
+        if !column.is_numbered || !alternates || !self.texts().all(words::is_switch_state) {
+            return false;
+        }
+
+        let has_clock = 3 * self.exact_returns >= 2 * self.returns.saturating_sub(2);
+        !has_clock || self.commonest().mean_pause_ms() > Some(RELAY_CYCLE_MS_MIN)
+    }
+
+    fn is_mostly_empty(&self) -> bool {
+        self.unlabelled_rows > self.rows
+    }
+
+    fn counts_rows(&self, column: &Candidate<'_>) -> bool {
+        columns::is_count(column.header) && self.labels.len() > IDS_MAX && cell::is_value(&self.labels[0].text)
+    }
+
+    /// Whether most labels come back after the same pause as the time before.
+    fn are_punctual(&self) -> bool {
+        // Each label's first return has no earlier pause to compare with.
+        let compared_returns = self.returns.saturating_sub(self.labels.len() as u64).max(4);
+        3 * self.punctual_returns >= 2 * compared_returns
+    }
+
+    /// Whether the column is mostly empty, or holds weekdays or the state of a switch.
     fn cannot_name_sensors(&self, column: &Candidate<'_>) -> bool {
         let header = column.header;
         if words::names_sensors(header) {
@@ -227,7 +315,7 @@ impl Sequence {
 
         // Sensors may be numbered 0 and 1.
         let may_be_switch = !column.is_numbered || words::describes_rows(header) || words::names_setting(header);
-        self.unlabelled_rows > self.rows
+        self.is_mostly_empty()
             || self.texts().all(words::is_weekday)
             || (may_be_switch && self.texts().all(words::is_switch_state))
     }
@@ -235,13 +323,11 @@ impl Sequence {
     /// Whether the header or the labels are those of row numbers, remarks, directions or states.
     fn is_descriptive(&self, column: &Candidate<'_>) -> bool {
         let header = column.header;
-        let counts_rows =
-            columns::is_count(header) && self.labels.len() > IDS_MAX && cell::is_value(&self.labels[0].text);
         // Two sensors are often called `north` and `south`.
         let are_directions = self.texts().filter(|text| words::is_compass_point(text)).count() >= 3;
         let are_states = self.texts().all(|text| words::is_state(text) && !cell::is_value(text));
         let is_setting = column.is_numbered && words::names_setting(header);
-        counts_rows || are_directions || are_states || is_setting || words::describes_rows(header)
+        self.counts_rows(column) || are_directions || are_states || is_setting || words::describes_rows(header)
     }
 
     /// Whether one sensor's rows follow those of another for the same period.
@@ -326,9 +412,7 @@ impl Sequence {
 
     /// The test for other numbers. Most are measured or set, and other columns follow them, so the times must be clear.
     fn numbers_take_turns(&self, column: &Candidate<'_>) -> bool {
-        // Each label's first return has no earlier pause to compare with.
-        let compared_returns = self.returns.saturating_sub(self.labels.len() as u64).max(4);
-        let is_punctual = 3 * self.punctual_returns >= 2 * compared_returns;
+        let is_punctual = self.are_punctual();
         if is_punctual && self.has_uneven_steps() && !self.texts().all(words::is_switch_state) {
             return self.distances.iter().any(Distances::differ);
         }
@@ -336,17 +420,17 @@ impl Sequence {
             return false;
         }
 
-        let columns = self.distances.iter().zip(column.temperatures);
+        let columns = self.distances.iter().zip(column.slow_columns);
         let mut varying = columns.filter(|(distances, _)| distances.varies);
         if is_punctual && !self.texts().all(words::is_switch_state) {
             let is_calendar = self.commonest().pause_ms >= Some(DAY_MS);
             return !is_calendar && varying.any(|(distances, _)| distances.differ());
         }
 
-        // Power and speed jump with a machine's stage. A temperature jumps only from one sensor to another.
+        // Power and speed jump with a machine's stage. A temperature or humidity jumps only from one sensor to another.
         let take_turns =
             is_punctual || self.take_turns_in_equal_blocks() || (self.has_uneven_steps() && self.changes_often());
-        take_turns && varying.any(|(distances, is_temperature)| *is_temperature && distances.are_apart(8.0))
+        take_turns && varying.any(|(distances, is_slow)| *is_slow && distances.are_apart(8.0))
     }
 
     fn has_daily_rows(&self) -> bool {
@@ -358,6 +442,10 @@ impl Label {
     /// The time between its first and its last row.
     fn span_ms(&self) -> u64 {
         self.first_ms.abs_diff(self.last_ms)
+    }
+
+    fn mean_pause_ms(&self) -> Option<u64> {
+        self.span_ms().checked_div(self.rows - 1)
     }
 
     /// The time that the periods of two labels' rows have in common. Rows may be sorted either way.
@@ -388,4 +476,9 @@ impl Distances {
 /// Whether a time is within a quarter of the usual one.
 fn is_about(time_ms: u64, usual_ms: u64) -> bool {
     time_ms.abs_diff(usual_ms) <= usual_ms / 4
+}
+
+/// Whether a time is within a hundredth of the usual one, or within the second to which times are rounded.
+fn is_exactly(time_ms: u64, usual_ms: u64) -> bool {
+    time_ms.abs_diff(usual_ms) <= (usual_ms / 100).max(1000)
 }

@@ -23,7 +23,7 @@ fn sensors_that_take_turns_are_noticed_whatever_their_column_is_called() {
     ] {
         let why = refusal(header, &fridge_and_freezer(names), Options::default()).expect(header);
         assert!(why.contains(&format!("--sensor-column {header:?}")), "{why}");
-        assert!(why.contains(&format!("--ignore-column {header:?}")) && why.contains(names[1]), "{why}");
+        assert!(why.ends_with("--one-sensor") && why.contains(names[1]), "{why}");
     }
     assert!(is_mixed("probe", &fridge_and_freezer(["a", "b"])[..4]));
 }
@@ -87,7 +87,8 @@ fn row_numbers_remarks_directions_and_states_split_nothing() {
         ("cycle", table(&|i, _| either(i % 72 < 4, ["thawing", "freezing"]))),
         ("pump", table(&|i, _| either(i % 2 == 0, ["running", "idle"]))),
         ("Status", table(&|i, _| either(i % 2 == 0, ["high", "low"]))),
-        ("from", table(&|i, _| (["N", "E", "SW"][i % 3].to_owned(), (i % 3) as f64))),
+        ("from", table(&|_, drawn| (["N", "E", "SW", "W"][drawn].to_owned(), drawn as f64))),
+        ("wind", table(&|i, _| (["N", "E", "SW"][i % 3].to_owned(), (i % 3) as f64))),
         ("sky", table(&|i, drawn| (["clear", "cloudy", "rain", "fog"][drawn].to_owned(), (i as f64 / 20.0).sin()))),
         ("checked by", table(&|i, drawn| (["Ann", "Bob"][i % 2].to_owned(), drawn as f64))),
         ("probe", table(&|i, _| either(i < 150, ["old", "new"]))),
@@ -249,12 +250,67 @@ fn either_option_settles_it() {
     }
 }
 
+#[test]
+fn labels_on_schedules_of_their_own_are_asked_about_whatever_they_are_called() {
+    let sensors = |names: &[&str], time: fn(u64, u64) -> u64| {
+        let row = |j: usize, i: u64| (time(j as u64, i), names[j].to_owned(), 5.0 * j as f64 + ripple(i));
+        let mut rows = Vec::from_iter((0..names.len()).flat_map(|j| (0..100).map(move |i| row(j, i))));
+        rows.sort_by_key(|row| row.0);
+        rows
+    };
+    let staggered = |j, i| i * 300 + j * 67;
+    let own_rates = |j, i| i * (300 - 37 * j) + j;
+    let compass = &["north", "east", "south", "west"][..];
+
+    for (header, names) in [("side", compass), ("direction", compass), ("x", &["high", "low"]), ("boiler", &["1", "2"])]
+    {
+        assert!(is_mixed(header, &sensors(names, staggered)), "{header}");
+        assert!(is_mixed(header, &sensors(names, own_rates)), "{header} at their own rates");
+    }
+    assert!(is_mixed("side", &sensors(compass, |j, i| i * 300 + j * 75)));
+    assert!(is_mixed("fan", &sensors(&["1", "2"], own_rates)));
+    assert!(is_mixed("tank", &sensors(&["0", "1"], staggered)));
+
+    // A timer gives the same rows, so the words decide.
+    assert!(!is_mixed("fan", &sensors(&["1", "2", "3"], staggered)));
+    assert!(!is_mixed("boiler", &sensors(&["0", "1", "2"], staggered)));
+    assert!(!is_mixed("mode", &sensors(&["heat", "off"], staggered)));
+    assert!(!is_mixed("tide", &sensors(&["high", "low"], |j, i| i * 44_700 + j * 15_000)));
+}
+
+#[test]
+fn a_relay_that_is_logged_when_it_switches_is_one_sensor_under_any_name() {
+    type Time = fn(u64, u64) -> u64;
+    let layouts: [Time; 4] = [
+        |j, i| i * 2400 + j * 700,
+        |j, i| i * 2400 + j * 1200,
+        |j, i| i * 2400 + j * 700 + Rng::new(2 * i + j).below(90) as u64,
+        |j, i| i * 600 + j * 200 + Rng::new(2 * i + j).below(90) as u64,
+    ];
+    for (at, time) in layouts.into_iter().enumerate() {
+        for header in ["cooling", "K1"] {
+            assert!(!is_mixed(header, &pair(["1", "0"], [5.0, 3.0], time)), "{header}: layout {at}");
+        }
+    }
+}
+
+#[test]
+fn numbered_blocks_are_noticed_by_any_quantity_that_changes_slowly() {
+    let rows = pair(["1", "2"], [40.0, 70.0], |j, i| (i / 6 * 12 + j * 6 + i % 6) * 10);
+    let lines = rows.iter().map(|(second, label, value)| format!("{},{label},{value}\n", 1_700_000_000 + second));
+    let lines = String::from_iter(lines);
+    for (quantity, is_noticed) in [("humidity", true), ("RH (%)", true), ("gas (ppm)", true), ("power (W)", false)] {
+        let refusal = refusal_of(&format!("time,x,{quantity}\n{lines}"), Options::default());
+        assert_eq!(refusal.is_some(), is_noticed, "{quantity}");
+    }
+}
+
 fn ripple(index: u64) -> f64 {
     (index % 3) as f64 / 10.0
 }
 
 fn is_mixed(header: &str, rows: &[Row]) -> bool {
-    refusal(header, rows, Options::default()).is_some_and(|why| why.contains("--ignore-column"))
+    refusal(header, rows, Options::default()).is_some_and(|why| why.contains("--sensor-column"))
 }
 
 fn refusal(header: &str, rows: &[Row], options: Options) -> Option<String> {

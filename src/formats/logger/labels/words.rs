@@ -9,13 +9,17 @@ use sensorctl_fusion::units;
 const DESCRIPTIVE_HEADERS: &str = "state status mode action trigger reason alarm event remark remarks comment comments note notes condition \
     conditions weather summary observation observations initials wind dir direction heading bearing day weekday shift tariff \
     zustand modus bemerkung kommentar richtung windrichtung";
-/// Words in the headers of columns that hold the setting of a machine, or number several machines.
-const SETTING_HEADERS: &str = "fan pump valve relay ssr heater heating burner boiler defrost compressor door stage step speed gear \
-    program setpoint lüfter pumpe ventil relais heizung brenner kompressor stufe";
+/// Words in the headers of columns that hold the state of a machine, or number several machines.
+const MACHINE_HEADERS: &str = "pump valve relay ssr heater heating cooling burner boiler defrost compressor door \
+    pumpe ventil relais heizung kühlung brenner kompressor";
+/// Words in the headers of columns that hold the stage at which a machine runs.
+const STAGE_HEADERS: &str = "fan stage step speed gear program setpoint lüfter stufe";
 /// Labels of something that is switched, besides those that are read as on and off.
 const SWITCH_STATES: &str = "0 1 0.0 1.0 start stop started stopped running idle";
 /// Labels that are other states.
-const STATES: &str = "standby heating cooling defrost charging discharging high low day night morning evening am pm";
+const STATES: &str = "standby heating cooling defrost charging discharging day night morning evening am pm";
+/// Labels that are states, or the places of two sensors.
+const LEVELS: &str = "high low";
 /// Labels of the rows in which nothing has happened.
 const NORMAL_STATES: &str = "ok normal none good valid -";
 const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday weekday workday weekend holiday \
@@ -41,7 +45,11 @@ pub(super) fn describes_rows(header: &str) -> bool {
 
 /// Whether a header may be that of a fan's stage or a pump's state.
 pub(super) fn names_setting(header: &str) -> bool {
-    has_word_among(SETTING_HEADERS, header)
+    has_word_among(MACHINE_HEADERS, header) || names_stage(header)
+}
+
+pub(super) fn names_stage(header: &str) -> bool {
+    has_word_among(STAGE_HEADERS, header)
 }
 
 pub(super) fn has_unit(header: &str) -> bool {
@@ -52,11 +60,15 @@ pub(super) fn is_signal(name: &str) -> bool {
     is_among(SIGNAL_HEADERS, name)
 }
 
-/// Whether a column holds measured temperatures.
-pub(super) fn is_temperature(value: &Value) -> bool {
+/// Whether a column holds a measured quantity that does not jump when a machine is switched.
+pub(super) fn changes_slowly(value: &Value) -> bool {
     let name = value.name.to_lowercase();
-    let has_degrees = value.unit.as_deref().and_then(units::find).is_some_and(|unit| unit.kelvin().is_some());
-    (has_degrees || name.contains("temp")) && !["set", "target", "soll"].iter().any(|word| name.contains(word))
+    let has_any = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
+
+    let unit = value.unit.as_deref().and_then(units::find);
+    let has_slow_unit = unit.is_some_and(|unit| [units::TEMPERATURE, units::TRACE].contains(&unit.measures));
+    let has_slow_name = has_any(&["temp", "humid", "moist", "feuchte", "co2"]) || has_word_among("rh ph", &name);
+    (has_slow_unit || has_slow_name) && !has_any(&["set", "target", "soll"])
 }
 
 pub(super) fn is_switch_state(label: &str) -> bool {
@@ -64,7 +76,11 @@ pub(super) fn is_switch_state(label: &str) -> bool {
 }
 
 pub(super) fn is_state(label: &str) -> bool {
-    is_switch_state(label) || is_among(STATES, label)
+    is_switch_state(label) || is_among(STATES, label) || is_level(label)
+}
+
+pub(super) fn is_level(label: &str) -> bool {
+    is_among(LEVELS, label)
 }
 
 pub(super) fn is_normal_state(label: &str) -> bool {
