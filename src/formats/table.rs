@@ -111,12 +111,22 @@ impl Cells<'_> {
         })
     }
 
+    /// The number of cells beyond the header's, if all of these are empty.
+    pub(crate) fn trailing_separators(&self) -> Option<usize> {
+        let mut extra = self.record.iter().skip(self.layout.width);
+        extra.all(|cell| text(cell).is_empty()).then(|| self.record.len().saturating_sub(self.layout.width))
+    }
+
     /// Fails if the row has an extra field and the cell after `column` is all digits. The extra field could then be
     /// either a remark or this cell's decimals, split off at a decimal comma.
     pub(crate) fn check_decimals(&self, column: usize) -> Result<(), SplitDecimals> {
         if self.record.len() <= self.layout.width {
             return Ok(());
         }
+        if self.trailing_separators().is_some_and(|count| count <= self.layout.trailing_separators) {
+            return Ok(());
+        }
+
         let next = self.record.get(column + 1).unwrap_or_default().trim_ascii();
         if !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
             return Err(SplitDecimals { whole: self.text(column).into_owned(), decimals: text(next).into_owned() });
@@ -160,6 +170,8 @@ struct Layout {
     rows: usize,
     /// Fields of the header.
     width: usize,
+    /// Separators that end each row, and not the header.
+    trailing_separators: usize,
     /// How lines end.
     end: LineEnd,
 }
@@ -276,6 +288,16 @@ impl Table {
         self.layout.delimiter == b';'
     }
 
+    /// Whether a decimal comma would end a cell.
+    pub(crate) fn has_commas(&self) -> bool {
+        self.layout.delimiter == b','
+    }
+
+    /// Accepts so many empty cells beyond the header's, which would otherwise suggest that a value was split.
+    pub(crate) fn allow_trailing_separators(&mut self, count: usize) {
+        self.layout.trailing_separators = count;
+    }
+
     /// Reads the rows below the header with their line numbers, until `take` returns false.
     pub fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), TableError> {
         let layout = &self.layout;
@@ -353,7 +375,8 @@ impl Table {
             let first: String = text(first.unwrap_or_default()).chars().take(80).collect();
             return Err(TableError::NoHeader { missing: missing.to_owned(), first });
         };
-        Ok((Self { path: path.to_owned(), sheet: None, layout: Layout { delimiter, rows, width, end } }, header))
+        let layout = Layout { delimiter, rows, width, trailing_separators: 0, end };
+        Ok((Self { path: path.to_owned(), sheet: None, layout }, header))
     }
 
     fn of_workbook<T>(
@@ -386,7 +409,7 @@ impl Table {
         let (name, Located { rows, header, .. }) =
             tables.pop().ok_or_else(|| TableError::NoSheetWithHeader { missing: missing.to_owned() })?;
         // No delimiter can cut a cell of a workbook in two, so no row is too wide.
-        let layout = Layout { delimiter: b',', rows, width: usize::MAX, end: LineEnd::Lf };
+        let layout = Layout { delimiter: b',', rows, width: usize::MAX, trailing_separators: 0, end: LineEnd::Lf };
         Ok((Self { path: path.to_owned(), sheet: Some(name), layout }, header))
     }
 }

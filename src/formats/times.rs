@@ -92,6 +92,7 @@ pub fn read(text: &str, order: Option<Order>) -> Option<Moment> {
 
 /// Whether this is a date in any order.
 pub(crate) fn is_date(text: &str) -> bool {
+    let (text, _) = split_unclear_zone(text);
     read(text, None).is_some() || ORDERS.iter().any(|order| read(text, Some(*order)).is_some())
 }
 
@@ -188,6 +189,31 @@ pub(crate) fn has_unclear_zone(header: &str) -> bool {
     names.dedup();
     let has_utc = names.iter().any(|name| zone(name).1 == Some(Offset::UTC));
     !has_utc && (names.len() > 1 || names.iter().any(|name| AMBIGUOUS_ZONES.contains(name)))
+}
+
+/// Takes an abbreviation off the end of a time, if it looks like that of a zone and has no single known offset.
+pub(crate) fn split_unclear_zone(text: &str) -> (&str, Option<&str>) {
+    let rest = text.trim_end().trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let word = text[rest.len()..].trim_end();
+    if !(2..=5).contains(&word.len()) || !rest.contains(':') || trailing_zone_name(word).is_some() {
+        return (text, None);
+    }
+
+    // Nearly all abbreviations end in the T of "time". The others are those of Moscow and Indonesia.
+    let is_in_capitals = word.bytes().all(|byte| byte.is_ascii_uppercase());
+    let is_abbreviation = is_in_capitals && (word.ends_with('T') || ["MSK", "WIB", "WITA"].contains(&word));
+    if is_abbreviation || is_zone(word) { (rest.trim_end(), Some(word)) } else { (text, None) }
+}
+
+/// The instant of a local time that has this abbreviation, if the zone uses the abbreviation in that year. Some
+/// loggers write `CST` in summer too, and mean it.
+pub(crate) fn abbreviated_time_ms(local: DateTime, abbreviation: &str, zone: &TimeZone) -> Option<i64> {
+    let roughly = Offset::UTC.to_timestamp(local).ok()?;
+    let offset = [0, -120, 120, -240, 240].into_iter().find_map(|days| {
+        let info = zone.to_offset_info(roughly.checked_add(SignedDuration::from_hours(24 * days)).ok()?);
+        info.abbreviation().eq_ignore_ascii_case(abbreviation).then(|| info.offset())
+    })?;
+    Some(offset.to_timestamp(local).ok()?.as_millisecond())
 }
 
 /// Reads the day number of a spreadsheet, from 1970 to 2099, to the second.

@@ -6,6 +6,7 @@
 mod header;
 mod zone;
 mod rows;
+mod row_ends;
 mod cell;
 mod series;
 mod labels;
@@ -28,6 +29,7 @@ use sensorctl_values::time::Wall;
 use cell::{Content, DecimalMarks};
 use header::{Header, Kind};
 use labels::{Census, Labels};
+use row_ends::RowEnds;
 use rows::{Device, Field, RawCells, Spelling, UnreadableCause, has_digit, time_text};
 use series::Series;
 use zone::{ClockChanges, Seasonal, Stated};
@@ -434,6 +436,7 @@ impl Logger {
         let mut dates = Dates::default();
         let mut marks = vec![DecimalMarks::default(); names.len()];
         let mut census = Census::new(names.len());
+        let mut row_ends = RowEnds::default();
 
         let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
         // Assume spreadsheet day numbers only if the header mentions a date: under `Time`, they could be elapsed
@@ -461,11 +464,12 @@ impl Logger {
             let is_sampled = rows <= LEARNED_ROWS;
 
             if is_sampled || dates.is_needed() {
-                dates.learn(&text);
+                dates.learn(times::split_unclear_zone(&text).0);
             }
             if is_sampled {
                 self.has_day_numbers = self.has_day_numbers && times::day_number(&text).is_some();
                 census.add(&cells, &columns.times);
+                row_ends.add(&cells);
             }
             if is_sampled && is_wide {
                 // In a wide table, a column with decimals holds values whatever its name is.
@@ -493,6 +497,8 @@ impl Logger {
 
         let of_all_columns =
             DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
+        let separators = row_ends.trailing_separators(&self.table, &self.header, of_all_columns);
+        self.table.allow_trailing_separators(separators);
         self.marks = marks.into_iter().map(|marks| marks.or(of_all_columns)).collect();
         self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {
             None => dates.order().map_err(LoggerError::DateOrder)?,

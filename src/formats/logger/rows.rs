@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::cell::{self, Content, DecimalMarks};
 use super::header::{self, Header, Kind};
 use super::series::Series;
+use super::zone::Stated;
 use super::{Logger, LoggerError, Row, export};
 use crate::columns::{self, Columns, Value};
 use crate::logger::export::ExportError;
@@ -55,6 +56,8 @@ struct Cursor {
     time: RawCells,
     /// What `time` means.
     moment: Option<Moment>,
+    /// The abbreviation that ends `time`, if it does not determine the zone.
+    unclear_zone: Option<String>,
     /// The position of its names among the spellings.
     spelling: Option<usize>,
 }
@@ -158,6 +161,8 @@ pub enum RowError {
     TooManyChannels { columns: String },
     #[error(transparent)]
     Channel(#[from] NameError),
+    #[error("{name:?} does not name one time zone: say which, as in --timezone America/Chicago")]
+    UnclearZone { name: String },
     #[error("{0}")]
     LocalTime(String),
 }
@@ -207,6 +212,7 @@ impl Logger {
             let is_left_out = has_value || (cursor.has_data && !cells.is_empty());
             return Ok(!is_left_out || each(Field::Heading));
         };
+        let moment = self.resolve_abbreviation(moment, cursor.unclear_zone.as_deref())?;
         cursor.has_data = true;
 
         let spelling = match self.known_spelling(cells, cursor) {
@@ -310,10 +316,26 @@ impl Logger {
         if !cursor.time.are(cells, &self.header.columns.times) {
             cursor.time.set(cells, &self.header.columns.times);
             let text = time_text(&self.header.columns, cells);
-            cursor.moment =
-                if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };
+            let (text, unclear_zone) = times::split_unclear_zone(&text);
+            cursor.unclear_zone = unclear_zone.map(str::to_owned);
+            cursor.moment = if self.has_day_numbers { times::day_number(text) } else { times::read(text, self.order) };
         }
         cursor.moment
+    }
+
+    /// Reads a time that ends in an abbreviation such as `CST` in the zone that the user or the table names.
+    #[inline]
+    fn resolve_abbreviation(&self, moment: Moment, name: Option<&str>) -> Result<Moment, RowError> {
+        let (Moment::Local(local), Some(name)) = (moment, name) else { return Ok(moment) };
+
+        let is_given = self.settings.zone.is_some();
+        let is_stated = matches!(self.stated_zone, Stated::Zone(_));
+        match times::abbreviated_time_ms(local, name, &self.zone) {
+            Some(time_ms) if is_given || is_stated => Ok(Moment::Sure(time_ms)),
+            // An offset has no abbreviation, and neither have many zones in the IANA database.
+            None if is_given => Ok(moment),
+            _ => Err(RowError::UnclearZone { name: name.to_owned() }),
+        }
     }
 
     /// Whether a row without a time has no readings: it is empty, a remark, or a part of the header.

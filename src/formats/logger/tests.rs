@@ -412,3 +412,68 @@ fn a_table_of_notes_above_the_readings_is_skipped() {
     assert_eq!(all_of("time,event\n2024-03-01,1\ntime,event\n2024-03-02,2\n").len(), 2);
     assert!(parse_table("time,a\n2024-03-01,NaN\ntime,b,a\n2024-03-02,2,1\n", utc()).is_err());
 }
+
+#[test]
+fn a_separator_at_the_end_of_each_row_is_read() {
+    for (table, expected) in [
+        (
+            "time,set,air,fan\n2024-03-04 12:00,76,78.9,300,\n",
+            ["set 04 11:00 76", "air 04 11:00 78.9", "fan 04 11:00 300"],
+        ),
+        ("time,a,b,c (s)\n2024-03-04 12:00,1,2,3,,\n", ["a 04 11:00 1", "b 04 11:00 2", "c 04 11:00 3s"]),
+        ("time;a;b;c\n2024-03-04 12:00;1;2;3;\n", ["a 04 11:00 1", "b 04 11:00 2", "c 04 11:00 3"]),
+    ] {
+        let parsed = parse_table(table, berlin()).unwrap();
+        assert_eq!(render(&parsed), expected, "{:?}", parsed.refused);
+    }
+}
+
+#[test]
+fn a_decimal_comma_is_noticed_also_in_a_row_that_ends_in_a_separator() {
+    for (header, rows) in [
+        ("temp", &["21,5,"][..]),
+        ("temp,remark", &["21,5,"]),
+        ("temp,RH (%)", &["21,5,", "22,5,40"]),
+        ("temp,remark", &["22.5,", "23.5,", "21,5,"]),
+        ("temp,RH (%)", &["22.5,40,", "23.5,40,", "21,5,40,"]),
+        ("temp,RH (%)", &["22.5,40,", "23.5,40,", "21,5,40"]),
+    ] {
+        let lines = rows.iter().enumerate().map(|(minute, row)| format!("2024-03-04 12:0{minute},{row}\n"));
+        let parsed = parse_table(&format!("time,{header}\n{}", String::from_iter(lines)), berlin()).unwrap();
+        assert!(parsed.refused.iter().any(|why| why.contains("21 may be 21.5")), "{header}: {rows:?}");
+        assert!(parsed.readings.iter().all(|reading| reading.2 != 21.0), "{header}: {rows:?}");
+    }
+}
+
+#[test]
+fn an_ambiguous_abbreviation_behind_a_time_is_read_in_the_named_zone_only() {
+    for (time, zone, utc) in [
+        ("01-Jan-23 12:00:00 AM CST", "America/Chicago", "01 06:00"),
+        ("1/13/2023 12:00 CST", "Asia/Shanghai", "13 04:00"),
+        ("2023-07-01 12:00 CST", "America/Chicago", "01 18:00"),
+        ("2023-11-05 01:30 CST", "America/Chicago", "05 07:30"),
+        ("2023-07-01 12:00 CST", "-06:00", "01 18:00"),
+        ("2023-10-29 01:30 BST", "Europe/London", "29 00:30"),
+        ("2023-07-01 12:00 IST", "Asia/Kolkata", "01 06:30"),
+        ("2023-07-01 12:00 WEST", "Europe/Lisbon", "01 11:00"),
+        ("2023-07-01 12:00 NPT", "Asia/Kathmandu", "01 06:15"),
+    ] {
+        let table = format!("when,t\n{time},4\n");
+        let named = Settings { zone: Some(times::zone_named(zone).unwrap()), ..Settings::default() };
+        assert_eq!(render(&parse_table(&table, named).unwrap()), [format!("t {utc} 4")], "{time}");
+
+        let why = parse_table(&table, Settings::default()).err().unwrap();
+        assert!(why.contains("--timezone") && why.contains(time.rsplit(' ').next().unwrap()), "{why}");
+    }
+}
+
+#[test]
+fn a_clear_abbreviation_an_offset_or_a_stated_zone_needs_no_option() {
+    for table in [
+        "time,t\n2023-01-01 13:00 CDT,4\n",
+        "time,t\n2023-01-01 12:00:00 -0600 CST,4\n",
+        "Time zone,America/Chicago\ntime,t\n2023-01-01 12:00 CST,4\n",
+    ] {
+        assert_eq!(render(&parse_table(table, Settings::default()).unwrap()), ["t 01 18:00 4"], "{table}");
+    }
+}
