@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use crate::json::{PushError, PushReading};
 use crate::names::{NAME_BYTES_MAX, composed, short};
-use crate::{Readings, value};
+use crate::{Readings, telegraf, value};
 use sensorctl_values::reading::DEVICE_BYTES_MAX;
 use sensorctl_values::spelling::is_letter;
 use sensorctl_values::time::Wall;
@@ -31,7 +31,7 @@ const MILLISECOND: i64 = 1_000_000;
 const SECOND: i64 = 1_000_000_000;
 
 impl Precision {
-    const AUTO: Self = Self { nanos: None };
+    pub(crate) const AUTO: Self = Self { nanos: None };
 
     /// Reads the `precision` of a request; without one, times are nanoseconds.
     ///
@@ -79,7 +79,7 @@ impl Precision {
         time.map(Some).ok_or(LineError::TimeOutOfRange)
     }
 
-    fn millis(self, time: i64) -> Option<i64> {
+    pub(crate) fn millis(self, time: i64) -> Option<i64> {
         // As in InfluxDB 3, `auto` is the largest unit in which the time is before the year 2128.
         let guessed = || match time.unsigned_abs() / 5_000_000_000 {
             0 => SECOND,
@@ -177,6 +177,8 @@ impl<'a> Lines<'a> {
         let unit = tags.iter().find(|(key, unit)| key == "unit" && value::may_be_unit(unit));
         let unit = unit.map(|(_, unit)| unit.clone());
 
+        let status = opcua_status(fields);
+
         let mut readings = Readings::new();
         for field in numeric_fields(fields) {
             let (field, value) = field?;
@@ -199,7 +201,11 @@ impl<'a> Lines<'a> {
                 // A time in 1970 is the uptime of a device, or was sent in another precision than the request names.
                 recorded: time.as_deref().is_some_and(|time| time >= "1971"),
             };
-            readings.push(pushed.validate(now)?);
+            let (channel, mut reading) = pushed.validate(now)?;
+            if let Some(status) = status {
+                telegraf::apply_opcua_status(status, &mut reading);
+            }
+            readings.push((channel, reading));
         }
         Ok(readings)
     }
@@ -236,6 +242,8 @@ pub(crate) struct Point {
     /// Sorted by key.
     pub tags: Vec<(String, String)>,
     pub fields: Vec<(String, f64)>,
+    /// See [`telegraf::OPCUA_STATUS`].
+    pub opcua_status: Option<String>,
     pub time: Option<jiff::Timestamp>,
 }
 
@@ -243,8 +251,9 @@ pub(crate) struct Point {
 pub(crate) fn points(mut text: &str) -> impl Iterator<Item = Result<Point, LineError>> {
     std::iter::from_fn(move || next_line(&mut text)).map(|line| {
         let Line { measurement, tags, fields, time } = Line::split(line)?;
+        let opcua_status = opcua_status(fields).map(str::to_owned);
         let fields = numeric_fields(fields).collect::<Result<_, _>>()?;
-        Ok(Point { measurement, tags, fields, time: Precision::AUTO.timestamp(time)? })
+        Ok(Point { measurement, tags, fields, opcua_status, time: Precision::AUTO.timestamp(time)? })
     })
 }
 
@@ -275,6 +284,23 @@ fn numeric_fields(mut text: &str) -> impl Iterator<Item = Result<(String, f64), 
         Ok(None)
     };
     std::iter::from_fn(move || next().transpose())
+}
+
+/// The text in the field [`telegraf::OPCUA_STATUS`], if a line has it.
+fn opcua_status(mut fields: &str) -> Option<&str> {
+    // Most lines have no text at all.
+    if !fields.contains('"') {
+        return None;
+    }
+
+    while !fields.is_empty() {
+        let (key, value, more) = cut_field(fields).ok()?;
+        if key == telegraf::OPCUA_STATUS {
+            return Some(value.trim_matches('"'));
+        }
+        fields = more;
+    }
+    None
 }
 
 /// The keys and values in `room=attic,floor=2`, sorted by key.

@@ -53,6 +53,8 @@ pub struct Decoded {
     pub sleeps: bool,
     pub is_relayed: bool,
     pub is_copy: bool,
+    /// Whether it has metrics of Telegraf.
+    pub is_telegraf: bool,
     /// The MQTT client that has sent it, if that is known.
     pub client: Option<String>,
     /// Whether it was sent with QoS 0, so that nobody keeps such messages while a connection is down.
@@ -109,6 +111,7 @@ impl Decoded {
             sleeps: origin.sleeps,
             is_relayed: origin.is_relayed,
             is_copy: origin.is_copy,
+            is_telegraf: origin.profile.format == Some(Format::Telegraf),
             ..Self::default()
         }
     }
@@ -263,6 +266,10 @@ pub fn pick(picks: &[Pick], open: &[&str], origin: &Origin<'_>, source: &str, me
         }
     }
 
+    if decoded.is_telegraf {
+        telegraf::apply_status(telegraf::opcua_status(message), &mut decoded);
+    }
+
     if let Some(pick) = picks.first()
         && decoded.skipped.len() == picks.len()
     {
@@ -285,6 +292,9 @@ fn picked_channel(pick: &Pick, levels: &[&str]) -> Result<Channel, NameError> {
 fn own_time(profile: &Profile, message: &Value, now: Wall) -> Option<Wall> {
     match &profile.time {
         Some(keys) => keys.iter().find_map(|key| time_at(message, key, now)),
+        None if profile.format == Some(Format::Telegraf) => {
+            telegraf::stated_time(message).filter(|time| (CLOCKS_SET..=now).contains(time))
+        }
         None => TIME_KEYS.into_iter().find_map(|key| time_at(message, key, now)),
     }
 }

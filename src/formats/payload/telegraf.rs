@@ -7,22 +7,24 @@
 
 use std::borrow::Cow;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::Decoded;
 use super::walk::{FIELDS_MAX, Walk};
-use super::{Decoded, time_at};
 use crate::description::Identity;
 use crate::json::CLOCKS_SET;
-use crate::line_protocol::{Point, points};
+use crate::line_protocol::{Point, Precision, points};
 use crate::names::whole_part;
 use crate::profile::{Format, Origin};
-use crate::telegraf::{json_metrics, parts};
+use crate::telegraf::{OPCUA_STATUS, apply_opcua_status, json_metrics, parts};
 use crate::{path, value};
 use sensorctl_values::id::Hash;
 use sensorctl_values::time::Wall;
 
 /// Digits of the hash that identifies a series.
 const ID_DIGITS: usize = 16;
+/// Follows a series' id in the keys of sensors whose channels have no tags.
+const UNTAGGED: &str = "-untagged";
 
 /// The fields of one series at one time.
 struct Metric<'a> {
@@ -30,27 +32,71 @@ struct Metric<'a> {
     /// Sorted by key.
     tags: Vec<(String, String)>,
     fields: Cow<'a, Value>,
+    opcua_status: Option<String>,
     /// All of it, if it has come as JSON.
     json: Option<&'a Value>,
     time: Option<Wall>,
 }
 
-/// The id of a JSON message's only series, if its channels depend on whether its topic has other series.
-pub fn tagged_series(origin: &Origin<'_>, message: &Value) -> Option<String> {
-    if origin.profile.format != Some(Format::Telegraf) {
-        return None;
-    }
-
-    let mut metrics = json_metrics(message).iter().filter_map(|metric| Metric::of_json(metric, Wall::default()));
-    let first = metrics.next()?;
-    let id = first.series(&origin.topic);
-    let is_only_series = metrics.all(|other| other.series(&origin.topic) == id);
-    (is_only_series && !first.levels(&origin.topic).is_empty()).then_some(id)
+/// The series of a metric in JSON.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Series {
+    pub id: String,
+    pub measurement: String,
+    /// The metric's time by its sender's clock, which may be wrong.
+    pub time: Option<Wall>,
+    /// Whether its channels have other names with its tags than without.
+    pub has_tags: bool,
 }
 
-/// How the keys of a series' sensors begin if their channels have no tags.
-pub fn untagged_key(series: &str) -> String {
-    format!("{series}-untagged")
+/// The series of each metric in a JSON message. Empty for any other message.
+pub fn series(origin: &Origin<'_>, message: &Value) -> Vec<Series> {
+    if origin.profile.format != Some(Format::Telegraf) {
+        return Vec::new();
+    }
+
+    let of_metric = |json: &Value| {
+        let metric = Metric::of_json(json, Wall::default())?;
+        let has_tags = !metric.levels(&origin.topic).is_empty();
+        Some(Series { id: metric.series(&origin.topic), measurement: metric.name, time: stated_time(json), has_tags })
+    };
+    json_metrics(message).iter().take(FIELDS_MAX).filter_map(of_metric).collect()
+}
+
+/// A batch of its own for each metric that [`series`] lists.
+pub fn split_batch(message: &Value) -> impl Iterator<Item = Value> {
+    let metrics = json_metrics(message).iter().take(FIELDS_MAX).filter(|metric| parts(metric).is_some());
+    metrics.map(|metric| json!({ "metrics": [metric] }))
+}
+
+/// The id of the series that a sensor's key is of, if that sensor's channel has no tags.
+pub fn untagged_series(key: &str) -> Option<&str> {
+    key.split('/').next()?.strip_suffix(UNTAGGED)
+}
+
+/// The time of a metric in JSON: in RFC 3339, or in any unit from seconds to nanoseconds.
+pub(super) fn stated_time(metric: &Value) -> Option<Wall> {
+    let millis = match metric.get("timestamp")? {
+        Value::String(text) => text.parse::<jiff::Timestamp>().ok()?.as_millisecond(),
+        other => match other.as_i64() {
+            Some(count) => Precision::AUTO.millis(count)?,
+            None => (other.as_f64()? * 1000.0) as i64,
+        },
+    };
+    u64::try_from(millis).ok().map(Wall::from_millis)
+}
+
+/// The OPC UA status of a metric in JSON.
+pub(super) fn opcua_status(metric: &Value) -> Option<&str> {
+    metric.get("fields")?.get(OPCUA_STATUS)?.as_str()
+}
+
+/// Gives all values of a metric the quality of its OPC UA status, if it has one.
+pub(super) fn apply_status(status: Option<&str>, decoded: &mut Decoded) {
+    let Some(status) = status else { return };
+    for value in &mut decoded.values {
+        apply_opcua_status(status, &mut value.reading);
+    }
 }
 
 /// The numbers of all metrics in a message.
@@ -80,10 +126,17 @@ fn metrics(message: &Value, now: Wall) -> impl Iterator<Item = Result<Metric<'_>
 }
 
 impl<'a> Metric<'a> {
-    fn of_point(Point { measurement, tags, fields, time }: Point, now: Wall) -> Self {
+    fn of_point(Point { measurement, tags, fields, opcua_status, time }: Point, now: Wall) -> Self {
         let time = time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).map(Wall::from_millis);
         let time = time.filter(|time| (CLOCKS_SET..=now).contains(time));
-        Self { name: measurement, tags, fields: Cow::Owned(fields.into_iter().collect()), json: None, time }
+        Self {
+            name: measurement,
+            tags,
+            fields: Cow::Owned(fields.into_iter().collect()),
+            opcua_status,
+            json: None,
+            time,
+        }
     }
 
     fn of_json(metric: &'a Value, now: Wall) -> Option<Self> {
@@ -96,8 +149,9 @@ impl<'a> Metric<'a> {
             name,
             tags,
             fields: Cow::Borrowed(fields),
+            opcua_status: opcua_status(metric).map(str::to_owned),
             json: Some(metric),
-            time: time_at(metric, "timestamp", now),
+            time: stated_time(metric).filter(|time| (CLOCKS_SET..=now).contains(time)),
         })
     }
 
@@ -124,7 +178,8 @@ impl<'a> Metric<'a> {
 
     /// Adds its numbers to those of its message.
     fn read(&self, outer: &Origin<'_>, is_in_batch: bool, now: Wall, decoded: &mut Decoded) {
-        let series = self.series(&outer.topic);
+        // A series that has inherited its channels is the same sensor as before, also in estimates.
+        let series = outer.untagged_as.clone().unwrap_or_else(|| self.series(&outer.topic));
         let levels = self.levels(&outer.topic);
         let time = self.time.unwrap_or(now);
         let below = |levels: &[&str], key: &str| Origin {
@@ -134,10 +189,10 @@ impl<'a> Metric<'a> {
         };
         let identity = outer.identity.below(&series);
 
-        let own = match self.json {
-            Some(json) if outer.has_one_series || levels.is_empty() => {
+        let mut own = match self.json {
+            Some(json) if outer.untagged_as.is_some() || levels.is_empty() => {
                 let levels: &[&str] = if is_in_batch { &["metrics", &self.name] } else { &[] };
-                let origin = Origin { identity, ..below(levels, &untagged_key(&series)) };
+                let origin = Origin { identity, ..below(levels, &format!("{series}{UNTAGGED}")) };
                 Walk::new(&origin, json, time).all(&())
             }
             _ => {
@@ -148,6 +203,7 @@ impl<'a> Metric<'a> {
             }
         };
 
+        apply_status(self.opcua_status.as_deref(), &mut own);
         decoded.has_time |= self.time.is_some();
         decoded.values.extend(own.values);
         decoded.empty.extend(own.empty);
@@ -163,5 +219,64 @@ impl<'a> Metric<'a> {
             }
         }
         decoded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::line_protocol::Lines;
+    use crate::payload::{self, Pick};
+    use crate::profile::{Content, Envelope, Profiles, Transport};
+    use sensorctl_values::reading::{Quality, Reading};
+
+    const NOW: Wall = Wall::from_millis(1_800_000_000_000);
+
+    #[test]
+    fn a_time_in_json_is_read_in_any_unit() {
+        for (timestamp, millis) in [
+            (json!(1_700_000_000), 1_700_000_000_000),
+            (json!(1_700_000_000_123_u64), 1_700_000_000_123),
+            (json!(1_700_000_000_123_456_u64), 1_700_000_000_123),
+            (json!(1_700_000_000_123_456_789_u64), 1_700_000_000_123),
+            (json!("2023-11-14T22:13:20Z"), 1_700_000_000_000),
+            (json!(1_900_000_000_000_000_000_u64), NOW.as_millis()),
+        ] {
+            let metric = json!({ "name": "m", "tags": {}, "fields": { "t": 4 }, "timestamp": timestamp });
+            for reading in readings(&metric) {
+                assert_eq!(reading.time.as_millis(), millis, "{timestamp}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_value_has_the_quality_of_its_opcua_status() {
+        for (status, value, quality) in [
+            ("The operation succeeded. StatusGood (0x0)", Some(4.0), Quality::Good),
+            ("OK (0x0)", Some(4.0), Quality::Good),
+            ("excellent", Some(4.0), Quality::Good),
+            ("It is old, say. StatusUncertainLastUsableValue (0x40900000)", Some(4.0), Quality::Uncertain),
+            ("No link. StatusBadNoCommunication (0x80310000)", None, Quality::Bad),
+        ] {
+            let metric = json!({ "name": "opcua", "tags": { "id": "i=1" }, "fields": { "Quality": status, "t": 4 } });
+            let line = format!("opcua,id=1 t=4,Quality={status:?}");
+            let written = Lines::new(&line, "db", Precision::AUTO).next(1, NOW).remove(0).1;
+
+            for reading in [readings(&metric), readings(&line.into()), vec![written]].concat() {
+                assert_eq!((reading.value, reading.quality), (value, quality), "{status}");
+            }
+        }
+    }
+
+    /// The readings of the field `t`: among all numbers, and picked if the message is JSON.
+    fn readings(message: &Value) -> Vec<Reading> {
+        let profiles = Profiles::default();
+        let (_, Content::Data(origin)) = profiles.classify(&Envelope::new(Transport::Mqtt, "m"), message) else {
+            panic!("{message} is not read");
+        };
+        let picks = [Pick { path: "fields.t".into(), channel: "t".into(), unit: String::new() }];
+        let picked = payload::pick(&picks, &[], &origin, "m", message, NOW).values;
+        let first = numbers(&origin, message, NOW).values.remove(0);
+        picked.into_iter().chain([first]).map(|value| value.reading).collect()
     }
 }

@@ -91,8 +91,8 @@ pub struct Origin<'a> {
     pub is_relayed: bool,
     /// Whether other messages may carry the same measurements, and are preferred.
     pub is_copy: bool,
-    /// Whether its channels need no tags, since its topic has no other series of Telegraf.
-    pub has_one_series: bool,
+    /// If its series of Telegraf has channels without tags: the id of the series that those were made for.
+    pub untagged_as: Option<String>,
 }
 
 impl Origin<'_> {
@@ -120,7 +120,7 @@ impl Origin<'_> {
             on_change: false,
             is_relayed: false,
             is_copy: false,
-            has_one_series: false,
+            untagged_as: None,
         }
     }
 }
@@ -227,7 +227,7 @@ impl<'a> Match<'a, '_> {
             on_change: rule.on_change,
             is_relayed: rule.bridge.is_some() || rule.scope == Scope::Worldwide,
             is_copy: rule.same_as.is_some(),
-            has_one_series: false,
+            untagged_as: None,
         };
 
         if let Some(id) = self.device_id().map(Value::to_string) {

@@ -3,6 +3,9 @@
 //! The cache is no copy of the last message: it lacks `linkquality`, and may have nulls. So values are compared. After a
 //! crash it is up to five minutes older than that message, so a changed value may be from the cache too.
 //!
+//! The bridge sends its cache again whenever Home Assistant starts. So a device that is known to send `linkquality` is
+//! doubted until it does so again. Of other devices, only the first message after the bridge's start can be doubted.
+//!
 //! Invariant: a value that may be from the cache never becomes a good reading with a new time.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +16,7 @@ use serde_json::Value;
 use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::Origin;
 use crate::sensors::feed::Feed;
-use crate::sensors::tracker::CHANNELS_MAX;
+use crate::sensors::tracker::{CHANNELS_MAX, TrackedSensor};
 use sensorctl_core::reading::note::CACHED;
 use sensorctl_core::time::Wall;
 
@@ -55,7 +58,7 @@ pub(super) fn without_nulls(mut message: Value) -> Value {
 /// Why a message may be from the cache.
 #[derive(Clone, Copy)]
 pub(super) struct Doubt {
-    /// It is its device's first since the bridge has started.
+    /// The bridge may not have heard its device since it has started.
     pub is_after_start: bool,
     pub is_offline: bool,
     /// It has a `linkquality`, so the bridge has heard the device since its start.
@@ -65,6 +68,49 @@ pub(super) struct Doubt {
 /// Whether a message has the link quality of a radio transmission.
 pub(super) fn has_link_quality(message: &Value) -> bool {
     message.get("linkquality").is_some_and(Value::is_number)
+}
+
+/// Whether a message's device has ever sent a link quality, and has not since its bridge may last have started. A
+/// gateway that starts or reconnects may have missed that start.
+pub(super) fn awaits_link_quality(origin: &Origin<'_>, message: &Value, feed: &Feed) -> bool {
+    // With `output: attribute`, no value comes together with the link quality.
+    if origin.bridge.is_none() || !message.is_object() {
+        return false;
+    }
+
+    let mut has_link_quality = false;
+    for (_, known) in feed.tracker().sensors_mut().filter(|(_, known)| is_of_device(known, origin)) {
+        if known.is_heard {
+            return false;
+        }
+        has_link_quality |= known.has_link_quality;
+    }
+    has_link_quality
+}
+
+/// Takes note of a message with a link quality.
+pub(super) fn on_heard(origin: &Origin<'_>, feed: &Feed) {
+    let mut tracker = feed.tracker();
+    let mut is_new = false;
+    for (_, known) in tracker.sensors_mut().filter(|(_, known)| is_of_device(known, origin)) {
+        is_new |= !known.has_link_quality;
+        known.has_link_quality = true;
+        known.is_heard = true;
+    }
+    if is_new {
+        tracker.mark_changed();
+    }
+}
+
+/// Takes note that a bridge has started or stopped, at a time that a retained message does not tell.
+pub(super) fn on_bridge_state(bridge: &str, feed: &Feed) {
+    for (_, known) in feed.tracker().sensors_mut().filter(|(_, known)| known.bridge.as_deref() == Some(bridge)) {
+        known.is_heard = false;
+    }
+}
+
+fn is_of_device(known: &TrackedSensor, origin: &Origin<'_>) -> bool {
+    known.device == origin.device && known.bridge == origin.bridge
 }
 
 /// Takes the known values out of a message that may be from the cache, and marks the doubtful ones. Returns whether the

@@ -12,14 +12,14 @@ use serde_json::Value;
 use crate::config::sources::without_share;
 use crate::connect::mqtt::{IncomingMessage, MESSAGE_BYTES_MAX};
 use crate::formats::description::{Identity, stated_interval};
-use crate::formats::payload::{Decoded, Measured, mark_uncertain, telegraf};
+use crate::formats::payload::{Decoded, Measured, mark_uncertain};
 use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
 use crate::formats::topics::Pick;
 use crate::formats::{payload, topics};
 use crate::sensors::bridge_cache::BridgeCache;
 use crate::sensors::feed::Feed;
-use crate::sensors::first_messages::{FirstMessage, FirstMessages};
 use crate::sensors::presence::{Presence, State, Subject};
+use crate::sensors::telegraf::{SeriesMessage, SeriesRouter};
 use crate::sensors::tracker::CHANNELS_MAX;
 use crate::sensors::{bridge_cache, retained, valves};
 use sensorctl_core::time::{Mono, Wall};
@@ -48,6 +48,18 @@ pub(super) struct Delivery<'a> {
     pub is_at_most_once: bool,
 }
 
+/// Whether it is known which channels a message has, if it is one of Telegraf.
+#[derive(Clone, Copy)]
+enum Naming<'a> {
+    Open {
+        arrived: Mono,
+    },
+    /// See [`Origin::untagged_as`].
+    Decided {
+        untagged_as: Option<&'a str>,
+    },
+}
+
 /// The reader of one source's messages.
 pub(super) struct Messages {
     filters: Vec<String>,
@@ -62,7 +74,7 @@ pub(super) struct Messages {
     cache: BridgeCache,
     /// By topic: recent values of an id that may identify messages rather than devices.
     recent_ids: BTreeMap<String, VecDeque<String>>,
-    first_messages: FirstMessages,
+    series: SeriesRouter,
     valves_reviewed: Mono,
 }
 
@@ -79,7 +91,7 @@ impl Messages {
             bases: BTreeSet::new(),
             cache: BridgeCache::default(),
             recent_ids: BTreeMap::new(),
-            first_messages: FirstMessages::default(),
+            series: SeriesRouter::default(),
             valves_reviewed: Mono::ZERO,
         }
     }
@@ -97,7 +109,7 @@ impl Messages {
     /// Suspends, resumes and repeats readings as the states of their devices require.
     pub(super) async fn review(&mut self, feed: &Feed) {
         let now = feed.clocks().mono;
-        self.read_lone_series(now, feed).await;
+        self.review_series(now, feed).await;
         for message in self.presence.take_retained(now) {
             retained::send(message, feed).await;
         }
@@ -121,59 +133,31 @@ impl Messages {
 
     /// Sends the readings of a message, after recording what it says about units and availability.
     pub(super) async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) {
-        if let Some(first) = self.first_messages.take(&message.topic) {
-            let has_one_series = self.tagged_series(message).as_ref() == Some(&first.series);
-            self.read_first(first, has_one_series, feed).await;
-        }
-        self.read(message, delivery, None, feed).await;
+        self.take_at(message, delivery, feed.clocks().mono, feed).await;
     }
 
-    /// Reads the first messages of the topics on which no other series has followed.
-    async fn read_lone_series(&mut self, now: Mono, feed: &Feed) {
-        for first in self.first_messages.take_due(now) {
-            self.read_first(first, true, feed).await;
-        }
+    async fn take_at(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, arrived: Mono, feed: &Feed) {
+        self.read(message, delivery, Naming::Open { arrived }, feed).await;
+        self.read_routed(feed).await;
     }
 
-    async fn read_first(&mut self, first: FirstMessage, has_one_series: bool, feed: &Feed) {
-        let FirstMessage { message, waited, client, is_relayed, is_at_most_once, .. } = first;
-        let delivery = Delivery { waited, client: client.as_deref(), is_relayed, is_at_most_once };
-        self.read(&message, delivery, Some(has_one_series), feed).await;
+    /// Reads the messages of Telegraf that have waited long enough for another series.
+    async fn review_series(&mut self, now: Mono, feed: &Feed) {
+        self.series.review(&mut feed.tracker(), now);
+        self.read_routed(feed).await;
     }
 
-    /// See [`telegraf::tagged_series`].
-    fn tagged_series(&self, message: &IncomingMessage) -> Option<String> {
-        let json = parse(message).ok()?;
-        match self.profiles.classify(&Envelope::new(Transport::Mqtt, &message.topic), &json) {
-            (_, Content::Data(origin)) => telegraf::tagged_series(&origin, &json),
-            (_, Content::Ignored(..) | Content::Nothing) => None,
+    async fn read_routed(&mut self, feed: &Feed) {
+        while let Some(routed) = self.series.next_ready() {
+            let SeriesMessage { message, series, arrived, untagged_as, .. } = &routed;
+            self.read(message, routed.delivery(), Naming::Decided { untagged_as: untagged_as.as_deref() }, feed).await;
+            if let Some(first) = untagged_as {
+                feed.tracker().update_succession(first, |succession| succession.record(series, first, *arrived));
+            }
         }
     }
 
-    /// Holds back the first message of a topic of Telegraf.
-    fn hold_first(&mut self, message: &IncomingMessage, series: String, delivery: Delivery<'_>, arrived: Mono) {
-        let Delivery { waited, client, is_relayed, is_at_most_once } = delivery;
-        let message = message.clone();
-        let client = client.map(str::to_owned);
-        self.first_messages.hold(FirstMessage {
-            message,
-            series,
-            arrived,
-            waited,
-            client,
-            is_relayed,
-            is_at_most_once,
-        });
-    }
-
-    /// `has_one_series` is given for a first message that has waited.
-    async fn read(
-        &mut self,
-        message: &IncomingMessage,
-        delivery: Delivery<'_>,
-        has_one_series: Option<bool>,
-        feed: &Feed,
-    ) {
+    async fn read(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, naming: Naming<'_>, feed: &Feed) {
         let topic = message.topic.as_str();
         let now = feed.now();
         let base = topic.strip_suffix("/bridge/devices").or_else(|| topic.strip_suffix("/bridge/info"));
@@ -206,7 +190,7 @@ impl Messages {
         let (availability, content) = profiles.classify(&envelope, json);
         let is_about_presence = is_availability || availability.is_some();
         if let Some(availability) = availability {
-            self.on_availability(availability, message, now);
+            self.on_availability(availability, message, now, feed);
             if !self.picks.is_empty() && self.picks.iter().all(|pick| !pick.path.is_empty()) {
                 return;
             }
@@ -227,20 +211,23 @@ impl Messages {
             return feed.skip(topic, RETAINED);
         }
 
-        if self.picks.is_empty()
-            && let Some(series) = telegraf::tagged_series(&origin, json)
-        {
-            let known = has_one_series.or_else(|| feed.tracker().is_untagged(&origin, &series));
-            if known.is_none() && self.first_messages.has_room() {
-                return self.hold_first(message, series, delivery, feed.clocks().mono);
+        match naming {
+            Naming::Decided { untagged_as } => origin.untagged_as = untagged_as.map(str::to_owned),
+            Naming::Open { arrived } => {
+                if self.picks.is_empty()
+                    && self.series.take((message, json), &origin, delivery, &mut feed.tracker(), arrived)
+                {
+                    return;
+                }
             }
-            origin.has_one_series = known == Some(true);
         }
 
         let is_offline = origin.bridge.is_some() && self.presence.is_offline(&origin.device);
-        let is_after_start = !message.is_retained && self.cache.is_first_since_start(&origin, now);
+        let is_heard = origin.bridge.is_some() && bridge_cache::has_link_quality(json);
+        let lacks_link_quality = !is_heard && bridge_cache::awaits_link_quality(&origin, json, feed);
+        let is_after_start =
+            !message.is_retained && (self.cache.is_first_since_start(&origin, now) || lacks_link_quality);
         let may_be_cached = is_after_start || is_offline;
-        let is_heard = parsed.as_ref().is_ok_and(bridge_cache::has_link_quality);
         let doubt = bridge_cache::Doubt { is_after_start, is_offline, is_heard };
         let parsed = if may_be_cached { parsed.map(bridge_cache::without_nulls) } else { parsed };
         let mut decoded = match parsed {
@@ -282,6 +269,9 @@ impl Messages {
             self.presence.on_message(&decoded);
         }
         feed.send_message(decoded, now).await;
+        if is_heard {
+            bridge_cache::on_heard(&origin, feed);
+        }
     }
 
     /// Notes how long values have `waited` at the broker, and makes those uncertain for which that is too long.
@@ -363,11 +353,12 @@ impl Messages {
         }
     }
 
-    fn on_availability(&mut self, availability: Availability, message: &IncomingMessage, now: Wall) {
+    fn on_availability(&mut self, availability: Availability, message: &IncomingMessage, now: Wall, feed: &Feed) {
         let Availability { name, is_bridge, is_online } = availability;
         let except = (!message.is_retained).then(|| message.topic.clone());
         let state = if is_online { State::Online } else { State::Offline { except } };
         if is_bridge {
+            bridge_cache::on_bridge_state(&name, feed);
             if is_online && !message.is_retained {
                 self.cache.on_start(&name, now);
             }

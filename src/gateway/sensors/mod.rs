@@ -6,7 +6,6 @@
 mod exec;
 mod bridge_cache;
 mod feed;
-mod first_messages;
 mod file;
 mod held;
 mod http;
@@ -27,6 +26,7 @@ pub mod scrape;
 mod simulated;
 mod state_file;
 mod stdin;
+mod telegraf;
 mod timestamps;
 mod tracker;
 mod sysfs;

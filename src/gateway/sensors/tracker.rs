@@ -10,6 +10,7 @@
 //! Invariant: two sensors never get the same channel, unless the user has named it.
 
 mod naming;
+mod series;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use crate::formats::description::bad;
 use crate::formats::payload::{Decoded, Measured};
 use crate::sensors::held::Held;
 use crate::sensors::owners::Claims;
+use crate::sensors::telegraf::Succession;
 use crate::sensors::timestamps::Timestamps;
 use sensorctl_core::alarm::RETRY_MAX;
 use sensorctl_core::id::Channel;
@@ -32,7 +34,8 @@ use sensorctl_core::vec_map::VecSet;
 
 use naming::has_moved;
 
-/// Maximum device-named channels per source, since a broker may carry any number of topics.
+/// Maximum device-named channels per source, since a broker may carry any number of topics. Telegraf, which
+/// sends hundreds of numbers for each machine, has as many again.
 pub(super) const CHANNELS_MAX: usize = 1000;
 /// A channel that has been silent for this long, and for two of its intervals, may be evicted for a new one.
 const SILENCE_MS: i64 = 3_600_000;
@@ -63,6 +66,17 @@ pub(super) struct TrackedSensor {
     pub is_contradicted: bool,
     #[serde(skip)]
     pub is_relayed: bool,
+    /// Whether it counts towards Telegraf's limit of channels.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_telegraf: bool,
+    /// One sensor of each topic of Telegraf with channels without tags has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    succession: Option<Box<Succession>>,
+    /// Whether its device has ever sent a link quality, and whether it has since its bridge may last have started.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_link_quality: bool,
+    #[serde(skip)]
+    pub is_heard: bool,
     /// The channel that the sensor would have without a name collision.
     named: Option<Channel>,
     /// See [`Measured::key`].
@@ -184,6 +198,9 @@ impl Tracker {
     pub(super) fn restore(mut known: BTreeMap<Channel, TrackedSensor>, claims: Claims, now: Wall) -> Self {
         for (channel, known) in &mut known {
             known.times.heard = Wall::from_millis(now.as_millis().saturating_sub(1));
+            // The files of version 0.1.5 have neither flag.
+            known.is_telegraf |= known.profile.as_deref() == Some("telegraf");
+            known.has_link_quality |= known.bridge.is_some() && channel.as_str().ends_with("/linkquality");
             claims.claim(channel, known.reading_device.as_ref(), known.key.as_ref());
         }
         Self { known, claims, is_changed: false }
@@ -239,6 +256,7 @@ impl Tracker {
     pub(super) fn on_connected(&mut self, client: Option<&str>, is_resumed: bool) {
         for known in self.known.values_mut().filter(|known| known.client.as_deref() == client) {
             known.is_live = false;
+            known.is_heard = false;
             if known.on_change && !is_resumed {
                 known.may_lose_changes = true;
                 self.is_changed = true;
@@ -296,7 +314,8 @@ impl Tracker {
         let mut readings: Readings =
             values.into_iter().filter_map(|value| self.admit(value, message, unlisted, interval, now)).collect();
         if readings.len() < count {
-            let why = format!("feeds {CHANNELS_MAX} channels, and has no room for those of {}", message.device);
+            let channels = if message.is_telegraf { "channels of Telegraf" } else { "channels" };
+            let why = format!("feeds {CHANNELS_MAX} {channels}, and has no room for those of {}", message.device);
             message.refused.push(format!("{why}; select fewer, or use several sources"));
         }
 
@@ -339,7 +358,7 @@ impl Tracker {
         now: Wall,
     ) -> Option<(Channel, Reading)> {
         let channel = if message.is_picked { value.channel.clone() } else { self.channel_for(&value, message) };
-        if !self.known.contains_key(&channel) && self.make_room(now).is_none() {
+        if !self.known.contains_key(&channel) && self.make_room(message.is_telegraf, now).is_none() {
             self.claims.release(&channel);
             return None;
         }
@@ -377,6 +396,7 @@ impl Tracker {
         known.bridge.clone_from(&message.bridge);
         known.client.clone_from(&message.client);
         known.is_relayed = message.is_relayed;
+        known.is_telegraf = message.is_telegraf;
         known.sleeps = message.sleeps;
 
         if reading.value.is_none() && reading.unit.is_none() {
@@ -397,9 +417,10 @@ impl Tracker {
 
     /// Makes room for one more channel. Otherwise one-off senders, such as the tyre sensors of passing cars, would use
     /// up all channels.
-    fn make_room(&mut self, now: Wall) -> Option<()> {
-        if self.known.len() >= CHANNELS_MAX {
-            let silent = self.known.iter().filter(|(_, known)| {
+    fn make_room(&mut self, is_telegraf: bool, now: Wall) -> Option<()> {
+        let of_limit = self.known.iter().filter(|(_, known)| known.is_telegraf == is_telegraf);
+        if self.known.len() >= CHANNELS_MAX && of_limit.clone().count() >= CHANNELS_MAX {
+            let silent = of_limit.filter(|(_, known)| {
                 let limit_ms = SILENCE_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
                 now.millis_after(known.times.heard) >= limit_ms
             });

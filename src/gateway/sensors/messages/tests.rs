@@ -1,3 +1,4 @@
+mod cache;
 mod descriptions;
 mod renewal;
 mod telegraf;
@@ -29,10 +30,28 @@ struct Reader {
 
 impl Reader {
     fn new() -> Self {
-        let (out, sensed) = mpsc::channel(16);
+        let (out, sensed) = mpsc::channel(64);
         let messages = Messages::new(&["#".to_owned()], Vec::new(), Profiles::default(), Identity::worldwide("broker"));
         let feed = Feed::new("mqtt", "mqtt", Clock::default(), out);
         Self { messages, feed, sensed, delivery: Delivery::default(), is_retained: false, waited: Duration::ZERO }
+    }
+
+    /// A new reader with the stored channels of this one.
+    fn restarted(&self) -> Self {
+        self.restarted_without(&[])
+    }
+
+    /// The same, from the file of a release that lacks these fields.
+    fn restarted_without(&self, fields: &[&str]) -> Self {
+        self.feed.tracker().mark_changed();
+        let mut stored: Value = serde_json::from_slice(&self.feed.tracker().take_changed().unwrap()).unwrap();
+        for sensor in stored.as_object_mut().unwrap().values_mut() {
+            sensor.as_object_mut().unwrap().retain(|field, _| !fields.contains(&field.as_str()));
+        }
+        let reader = Self::new();
+        *reader.feed.tracker() =
+            Tracker::restore(serde_json::from_value(stored).unwrap(), Claims::default(), reader.feed.now());
+        reader
     }
 
     async fn readings(&mut self, topic: &str, payload: &str) -> Readings {

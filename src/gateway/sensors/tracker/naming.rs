@@ -12,8 +12,7 @@
 
 use super::{TrackedSensor, Tracker, is_within};
 use crate::formats::names::beside;
-use crate::formats::payload::{Decoded, Measured, telegraf};
-use crate::formats::profile::Origin;
+use crate::formats::payload::{Decoded, Measured};
 use sensorctl_core::id::Channel;
 
 impl Tracker {
@@ -22,17 +21,6 @@ impl Tracker {
         let later = self.known.range(entry.clone()..);
         let mut with_prefix = later.take_while(|(channel, _)| channel.as_str().starts_with(entry.as_str()));
         with_prefix.any(|(channel, known)| known.shape.is_empty() && is_within(channel.as_str(), entry.as_str()))
-    }
-
-    /// Whether a series of Telegraf has channels without its tags. `None` if no series of its topic has channels yet.
-    pub(crate) fn is_untagged(&self, origin: &Origin<'_>, series: &str) -> Option<bool> {
-        let is_of_topic = |known: &&TrackedSensor| {
-            known.device == origin.device && known.profile.as_ref() == Some(&origin.profile.name)
-        };
-        let mut keys = self.known.values().filter(is_of_topic).filter_map(|known| known.key.as_ref()).peekable();
-        keys.peek()?;
-        let untagged = telegraf::untagged_key(series);
-        Some(keys.any(|key| is_within(key, &untagged)))
     }
 
     /// A value's channel, with a digest added if the name belongs to another sensor.

@@ -8,21 +8,58 @@ fn json(sensor: &str, value: i32) -> String {
     format!(r#"{{"fields":{{"temp":{value}}},"name":"temp","tags":{{"host":"pi","sensor":"{sensor}"}}}}"#)
 }
 
+fn metric(host: &str, sensor: &str, value: i32, second: u64) -> Value {
+    let tags = serde_json::json!({ "host": host, "sensor": sensor });
+    serde_json::json!({ "fields": { "temp": value }, "name": "temp", "tags": tags, "timestamp": 1_700_000_000 + second })
+}
+
 impl Reader {
     /// Lets the wait for further series end, and returns the channels that then get readings.
     async fn end_wait(&mut self) -> Vec<String> {
         let later = self.now(Duration::from_secs(10)).mono;
-        self.messages.read_lone_series(later, &self.feed).await;
+        self.messages.review_series(later, &self.feed).await;
         let sent = std::iter::from_fn(|| self.sensed.try_recv().ok()).flat_map(|sensed| sensed.readings);
         sent.map(|(channel, _)| channel.to_string()).collect()
     }
 
-    /// A new reader with the stored channels of this one.
-    fn restarted(&self) -> Self {
-        self.feed.tracker().mark_changed();
-        let stored = serde_json::from_slice(&self.feed.tracker().take_changed().unwrap()).unwrap();
-        let reader = Self::new();
-        *reader.feed.tracker() = Tracker::restore(stored, Claims::default(), reader.feed.now());
+    /// Sends the series of each round, ten seconds after those of the round before. A series is `sensor=value`, or
+    /// `host:sensor=value` of another host that is five seconds late. Returns the values of each channel.
+    async fn rounds(&mut self, rounds: &[&str]) -> BTreeMap<String, Vec<i32>> {
+        let mut values: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+        for round in rounds {
+            for second in 0..10 {
+                self.waited += Duration::from_secs(1);
+                let now = Mono::ZERO + self.waited;
+                for series in round.split_whitespace().filter(|series| second == 5 * series.matches(':').count()) {
+                    let (host, series) = series.split_once(':').unwrap_or(("pi", series));
+                    let (sensor, value) = series.split_once('=').unwrap();
+                    let metric = metric(host, sensor, value.parse().unwrap(), self.waited.as_secs());
+                    let payload = metric.to_string().into();
+                    let message = IncomingMessage { topic: TOPIC.into(), payload, is_retained: false };
+                    self.messages.take_at(&message, self.delivery, now, &self.feed).await;
+                }
+                self.messages.review_series(now, &self.feed).await;
+
+                for (channel, reading) in std::iter::from_fn(|| self.sensed.try_recv().ok()).flat_map(|it| it.readings)
+                {
+                    if let Some(name) = channel.as_str()[TOPIC.len() + 1..].strip_suffix("/temp") {
+                        values.entry(name.to_owned()).or_default().push(reading.value.unwrap() as i32);
+                    }
+                }
+            }
+        }
+        values
+    }
+
+    async fn expect_rounds(&mut self, rounds: &[&str], expected: &[(&str, &[i32])]) {
+        let expected = expected.iter().map(|(name, values)| ((*name).to_owned(), values.to_vec())).collect();
+        assert_eq!(self.rounds(rounds).await, expected, "{rounds:?}");
+    }
+
+    /// A reader that knows the series `a` as the only one of its topic.
+    async fn with_one_series() -> Self {
+        let mut reader = Self::new();
+        reader.expect_rounds(&["a=1", "a=1", "a=1"], &[("fields", &[1, 1, 1])]).await;
         reader
     }
 }
@@ -53,8 +90,8 @@ async fn the_only_series_of_a_topic_keeps_its_channel_after_an_upgrade_a_restart
         assert_eq!(reader.end_wait().await, ["telegraf/pi/temp/fields/temp"]);
 
         let steps = [
-            (TOPIC, &*json("hall", 21), "telegraf/pi/temp/sensor/hall/temp 21"),
-            (TOPIC, &*json("freezer", -5), "telegraf/pi/temp/fields/temp -5"),
+            (TOPIC, &*json("hall", 21), ""),
+            (TOPIC, &*json("freezer", -5), "telegraf/pi/temp/sensor/hall/temp 21, telegraf/pi/temp/fields/temp -5"),
         ];
         reader.restarted().expect(&steps).await;
     }
@@ -80,4 +117,93 @@ async fn the_limit_on_channels_bounds_a_tag_that_keeps_changing() {
     let status = reader.feed.status();
     assert_eq!((status.channels.len(), status.ok), (CHANNELS_MAX, false));
     reader.expect(&[(TOPIC, "temp,sensor=freezer temp=-5", "telegraf/pi/temp/sensor/freezer/temp -5")]).await;
+}
+
+#[tokio::test]
+async fn the_only_series_keeps_its_channel_and_its_vote_when_its_tags_change() {
+    let mut reader = Reader::with_one_series().await;
+    let rounds = ["b=2", "c=3", "c=4", "a=5", "a=6", "a=7", "b=8", "b=9", "new:b=10", "new:b=11", "new:b=12"];
+    reader.expect_rounds(&rounds, &[("fields", &[2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12])]).await;
+    assert_eq!(reader.feed.status().channels.len(), 2, "the value and `timestamp`");
+
+    // The heir and the interval are stored.
+    reader.restarted().expect_rounds(&["new:b=13"], &[("fields", &[13])]).await;
+    reader.restarted().expect_rounds(&["d=14", "d=15"], &[("fields", &[14, 15])]).await;
+}
+
+#[tokio::test]
+async fn a_tag_that_changes_for_one_message_is_no_second_probe() {
+    let mut reader = Reader::with_one_series().await;
+    reader.expect_rounds(&["b=2", "a=3", "b=4", "a=5"], &[("fields", &[3, 5]), ("sensor/b", &[2, 4])]).await;
+    reader.expect_rounds(&["b=6", "b=7", "b=8"], &[("fields", &[6, 7, 8])]).await;
+}
+
+#[tokio::test]
+async fn a_second_probe_never_writes_into_the_channel_of_the_first() {
+    for (rounds, name) in [
+        (["a=1 b=2", "a=1 b=2", "a=1 b=2", "a=1 b=2"], "sensor/b"),
+        (["b=2 a=1", "b=2 a=1", "b=2 a=1", "b=2 a=1"], "sensor/b"),
+        (["b=2", "b=2 a=1", "b=2 a=1", "b=2 a=1"], "sensor/b"),
+        (["a=1 far:a=2", "a=1 far:a=2", "a=1 far:a=2", "a=1 far:a=2"], "host/far/sensor/a"),
+    ] {
+        let before = Reader::with_one_series().await;
+        for mut reader in [before.restarted(), before.restarted_without(&["succession"]), before] {
+            // Telegraf is restarted to add the probe.
+            let values = reader.rounds(&[&["", "", ""][..], &rounds[..]].concat()).await;
+            assert_eq!(values[name], [2; 4], "{rounds:?}");
+            assert!(values.len() == 2 && values["fields"].iter().all(|value| *value == 1), "{rounds:?}: {values:?}");
+
+            // Nor does it, or a third, after the first has died.
+            let alone = rounds[3].replace("a=1", "");
+            reader.restarted().expect_rounds(&[&*alone; 4], &[(name, &[2; 4])]).await;
+            reader.expect_rounds(&["c=3"; 3], &[("sensor/c", &[3; 3])]).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn two_new_probes_inherit_nothing_and_the_first_series_gets_its_channel_back() {
+    let both = [("sensor/b", &[2; 3][..]), ("sensor/c", &[3; 3])];
+    Reader::with_one_series().await.expect_rounds(&["b=2 c=3"; 3], &both).await;
+
+    let mut reader = Reader::with_one_series().await;
+    reader.expect_rounds(&["b=2"; 3], &[("fields", &[2; 3])]).await;
+    reader.expect_rounds(&["a=1 b=2"; 3], &[("fields", &[1; 3]), ("sensor/b", &[2; 3])]).await;
+}
+
+#[tokio::test]
+async fn after_an_upgrade_a_second_probe_keeps_its_tags_and_a_former_state_inherits() {
+    let mut before = Reader::with_one_series().await;
+    before.rounds(&["a=1 b=2"; 2]).await;
+
+    before.restarted_without(&["succession"]).expect_rounds(&["b=2"; 12], &[("sensor/b", &[2; 12])]).await;
+    let rounds = ["a=1", "a=1", "b=2", "b=3"];
+    before.restarted_without(&["succession"]).expect_rounds(&rounds, &[("fields", &[1, 1, 2, 3])]).await;
+}
+
+#[tokio::test]
+async fn a_series_keeps_its_channel_in_a_batch_with_a_new_one() {
+    let batch = |metrics: &[Value]| serde_json::json!({ "metrics": metrics }).to_string();
+    let mut reader = Reader::new();
+    reader.readings(TOPIC, &batch(&[metric("pi", "a", 1, 0)])).await;
+    let own = reader.end_wait().await.remove(0);
+
+    let readings = reader.readings(TOPIC, &batch(&[metric("pi", "b", 2, 10), metric("pi", "a", 3, 10)])).await;
+    let value = |name: &str| readings.iter().find(|(channel, _)| channel.as_str() == name).unwrap().1.value;
+    assert_eq!([value(&own), value("telegraf/pi/temp/sensor/b/temp")], [Some(3.0), Some(2.0)]);
+}
+
+#[tokio::test]
+async fn telegraf_and_other_devices_keep_each_other_out_of_no_source() {
+    let lines = Vec::from_iter((0..CHANNELS_MAX).map(|cpu| format!("cpu,cpu={cpu} idle=1"))).join("\n");
+    let mut full = Reader::new();
+    full.readings("telegraf/nas/cpu", &lines).await;
+    for mut reader in [full.restarted_without(&["is_telegraf"]), full] {
+        let steps = [("telegraf/nas/mem", "mem,a=1 free=1", ""), ("zigbee2mqtt/sink", r#"{"wet":1}"#, "sink/wet 1")];
+        reader.expect(&steps).await;
+    }
+
+    let mut reader = Reader::new();
+    reader.readings("cars", &Value::from(vec![1; CHANNELS_MAX]).to_string()).await;
+    reader.expect(&[("more", "1", ""), ("telegraf/nas/mem", "mem,a=1 free=1", "telegraf/nas/mem/a/1/free 1")]).await;
 }

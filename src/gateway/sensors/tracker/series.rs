@@ -1,0 +1,45 @@
+//! What the channels of a source say about the series of Telegraf. `sensors::telegraf` decides by it.
+
+use super::{TrackedSensor, Tracker, is_within};
+use crate::formats::payload::telegraf::untagged_series;
+use crate::formats::profile::Origin;
+use crate::sensors::telegraf::Succession;
+
+impl Tracker {
+    /// Whether any series of a topic has channels.
+    pub(crate) fn has_channels_of(&self, origin: &Origin<'_>) -> bool {
+        self.known.values().any(|known| known.is_of_topic(origin))
+    }
+
+    /// The id of the series that a topic's channels without tags were made for.
+    pub(crate) fn untagged_series(&self, origin: &Origin<'_>) -> Option<String> {
+        let of_topic = self.known.iter().filter(|(_, known)| known.is_of_topic(origin));
+        let untagged = of_topic.filter_map(|(channel, known)| Some((channel, known, known.untagged_series()?)));
+        // A later series that has no tags to name it by gets a digest instead.
+        let rank = |channel, known: &TrackedSensor| (known.succession.is_some(), known.named.as_ref() == Some(channel));
+        untagged.max_by_key(|(channel, known, _)| rank(*channel, known)).map(|(.., series)| series.to_owned())
+    }
+
+    pub(crate) fn has_tagged_channels(&self, series: &str) -> bool {
+        self.known.values().any(|known| known.key.as_ref().is_some_and(|key| is_within(key, series)))
+    }
+
+    /// Lets `update` change the state of the topic whose channels were made for the series `first`, if it has any.
+    pub(crate) fn update_succession<T>(&mut self, first: &str, update: impl FnOnce(&mut Succession) -> T) -> Option<T> {
+        let sensors = self.known.values_mut().filter(|known| known.untagged_series() == Some(first));
+        let succession = sensors.max_by_key(|known| known.succession.is_some())?.succession.get_or_insert_default();
+        let result = update(succession);
+        self.is_changed |= succession.take_changed();
+        Some(result)
+    }
+}
+
+impl TrackedSensor {
+    fn is_of_topic(&self, origin: &Origin<'_>) -> bool {
+        self.device == origin.device && self.profile.as_ref() == Some(&origin.profile.name)
+    }
+
+    fn untagged_series(&self) -> Option<&str> {
+        untagged_series(self.key.as_ref()?)
+    }
+}
