@@ -13,8 +13,6 @@
 
 use std::collections::BTreeSet;
 
-/// The last level of a base topic that needs no other evidence contains one of these.
-const BASE_NAMES: [&str; 4] = ["statestream", "homeassistant", "home_assistant", "home-assistant"];
 /// Home Assistant's domains whose states or attributes can be numbers or switches.
 const DOMAINS: &str = "air_quality alarm_control_panel automation binary_sensor button calendar camera climate counter \
     cover device_tracker event fan geo_location group humidifier input_boolean input_datetime input_number input_select \
@@ -75,9 +73,12 @@ fn is_of_influxdb(channel: &str) -> bool {
     has_tags || (names_entity && channel.len() >= SHORTENED_BYTES_MIN)
 }
 
+/// Whether the last level of a base needs no other evidence. `homeassistant` alone is also the default name of Home
+/// Assistant's machine, whose own sensors other programs report. A host name has no underscore.
 fn has_base_name(base: &str) -> bool {
     let last = base.rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
-    BASE_NAMES.iter().any(|name| last.contains(name))
+    let may_be_host = last.contains("homeassistant") || last.contains("home-assistant");
+    last.contains("statestream") || last.contains("home_assistant") || (may_be_host && last.contains("state"))
 }
 
 /// Whether an id is the entity of another channel below its base, which is itself an entity of the same device. That
@@ -109,6 +110,10 @@ mod tests {
             "db/W/domain/sensor/entity_id/plug/source/HA/value",
             &shortened,
             "my/statestream/porch",
+            "home_assistant/porch",
+            "homeassistant_states/porch",
+            "out/homeassistant/sensorctl_my_lab_freezer_temp",
+            "out/homeassistant/porch",
             "ha/sensorctl_my_lab_freezer_temp",
             "ha/porch",
             "ha/sensor/porch/interval/0",
@@ -126,6 +131,9 @@ mod tests {
             "db/dns/domain/example.org/time",
             "db/sensor.1/temp",
             "telegraf/homeassistant/system/load1",
+            "db/system/host/homeassistant/load1",
+            "glances/homeassistant.local/cpu",
+            "home-assistant-pi/temp",
         ];
 
         let channels = imported.into_iter().chain(of_devices).collect();
