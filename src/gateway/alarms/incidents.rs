@@ -2,6 +2,9 @@
 //!
 //! Sources: PagerDuty's Events API v2, "Send an Alert Event"; Alertmanager's Alerts API, version 2.
 
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
 
@@ -16,6 +19,8 @@ const SINGLE_FOR: SignedDuration = SignedDuration::from_mins(15);
 /// How far this clock may be ahead of Alertmanager's. An end that is in its future resolves nothing: it keeps the later
 /// end that it knows.
 const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_mins(5);
+/// Alarms whose labels are remembered.
+const LABELLED_MAX: usize = 100_000;
 
 /// An event for the service that has `routing_key`.
 pub(super) fn pagerduty(message: &Message, routing_key: Option<&str>) -> Value {
@@ -45,15 +50,41 @@ pub(super) fn pagerduty(message: &Message, routing_key: Option<&str>) -> Value {
 }
 
 /// The alerts for a message. A crossed limit has the label `cause`, so that it notifies although a missing value has just
-/// done so. Its end is also sent without the label, as earlier versions sent its start.
-pub(super) fn alertmanager(message: &Message) -> Vec<Value> {
+/// done so. Its end is also sent without the label, unless `alerts` rules out that such an alert fires.
+pub(super) fn alertmanager(message: &Message, alerts: &LabelledAlerts) -> Vec<Value> {
+    let is_only_labelled = alerts.record(message);
     let plain = alert(message);
+    if message.fields["limit"].is_null() {
+        return vec![plain];
+    }
+
     let mut labelled = plain.clone();
     labelled["labels"]["cause"] = "limit".into();
-    match (message.fields["limit"].is_null(), message.kind) {
-        (true, _) => vec![plain],
-        (false, Kind::Resolved) => vec![labelled, plain],
-        (false, _) => vec![labelled],
+    if message.kind == Kind::Resolved && !is_only_labelled { vec![labelled, plain] } else { vec![labelled] }
+}
+
+/// The keys of the alarms that this gateway has sent to a receiver from their first message on, and always with the
+/// label `cause`. Any other alarm may fire without it: versions up to 0.1.1 sent none.
+#[derive(Default)]
+pub(super) struct LabelledAlerts(Mutex<BTreeSet<String>>);
+
+impl LabelledAlerts {
+    /// Takes note of a message, and returns whether its alarm was among these.
+    fn record(&self, message: &Message) -> bool {
+        let mut keys = self.0.lock().expect("the lock is not poisoned");
+        if message.kind == Kind::Resolved || message.fields["limit"].is_null() {
+            return keys.remove(&message.key);
+        }
+
+        let is_first = message.kind == Kind::Firing && message.fields["message"].as_u64() <= Some(1);
+        if is_first {
+            // Keys are left over if another gateway sends the end.
+            if keys.len() >= LABELLED_MAX {
+                keys.clear();
+            }
+            keys.insert(message.key.clone());
+        }
+        keys.contains(&message.key)
     }
 }
 

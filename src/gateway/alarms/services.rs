@@ -5,7 +5,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
 
-use crate::alarms::incidents;
+use crate::alarms::incidents::{self, LabelledAlerts};
 use crate::alarms::message::{Kind, Message};
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
@@ -33,14 +33,16 @@ impl Body {
 }
 
 /// The body with these messages. `token` is for a template that names it.
-pub(super) fn body(send: &SendConfig, messages: &[&Message], token: Option<&str>) -> Body {
+pub(super) fn body(send: &SendConfig, messages: &[&Message], token: Option<&str>, alerts: &LabelledAlerts) -> Body {
     let lines: Vec<String> = messages.iter().map(|message| line(send.kind, message)).collect();
     let text = lines.join("\n");
 
     let json = match send.kind {
         Some(Service::Ntfy) => return Body { text, headers: ntfy_headers(messages) },
         Some(Service::PagerDuty) => incidents::pagerduty(messages[0], token),
-        Some(Service::Alertmanager) => messages.iter().copied().flat_map(incidents::alertmanager).collect(),
+        Some(Service::Alertmanager) => {
+            messages.iter().flat_map(|message| incidents::alertmanager(message, alerts)).collect()
+        }
         Some(Service::Slack) => json!({ "text": text, "mrkdwn": false, "unfurl_links": false }),
         Some(Service::Discord) => {
             json!({ "content": text, "allowed_mentions": { "parse": [] }, "flags": SUPPRESS_EMBEDS })

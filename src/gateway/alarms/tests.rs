@@ -233,6 +233,32 @@ async fn an_alert_for_alertmanager_ends_only_when_it_is_resolved() {
 }
 
 #[tokio::test]
+async fn an_all_clear_ends_each_alert_that_may_fire_in_alertmanager_and_no_other() {
+    let mut repeated = notification(1, "warm");
+    repeated.alarm.news = 2;
+    let mut without_limit = repeated.clone();
+    without_limit.alarm.sight.limit = None;
+
+    for (earlier, expected) in [
+        (vec![notification(1, "warm"), repeated.clone()], json!(["limit"])),
+        (vec![notification(1, "warm"), without_limit], json!(["limit", null])),
+        // Another gateway or an older version has sent the start.
+        (vec![repeated], json!(["limit", null])),
+    ] {
+        let (url, requests) = mock(ok).await;
+        let receiver: SendConfig = toml::from_str(&format!("kind = 'alertmanager'\nwebhook = '{url}'")).unwrap();
+        let client = web::WebClient::default();
+        for notification in earlier.into_iter().chain([resolved(notification(1, "warm"))]) {
+            let message = Message::of(&notification, &notifier("").context(&receiver), None);
+            assert!(client.post(&receiver, &[&message]).await.is_ok());
+        }
+
+        let ends: Vec<Value> = serde_json::from_str(&requests.lock().unwrap().last().unwrap().body).unwrap();
+        assert_eq!(Value::from_iter(ends.iter().map(|alert| alert["labels"]["cause"].clone())), expected);
+    }
+}
+
+#[tokio::test]
 async fn the_end_of_an_alarm_has_its_own_body_or_is_left_out() {
     assert_eq!(firing_and_resolved("body = '1'\nbody_resolved = '2'").await.1, [1, 2]);
     assert_eq!(firing_and_resolved("body = '1'\nsend_resolved = false").await.1, [1]);

@@ -9,6 +9,7 @@ use reqwest::{Client, Method, Response, StatusCode, Url};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
+use crate::alarms::incidents::LabelledAlerts;
 use crate::alarms::message::{Message, one_line};
 use crate::alarms::{Refusal, services};
 use crate::config::SendConfig;
@@ -29,9 +30,13 @@ const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(10);
 /// Shorter parts of a URL are not treated as secrets.
 const SECRET_BYTES_MIN: usize = 6;
 
-/// A receiver's HTTP client, and whether it uses TLS. Built lazily, since few gateways ever send a request.
+/// Makes the requests to one receiver.
 #[derive(Default)]
-pub(super) struct WebClient(Mutex<Option<(bool, Client)>>);
+pub(super) struct WebClient {
+    /// The HTTP client, and whether it uses TLS. Built lazily, since few gateways ever send a request.
+    client: Mutex<Option<(bool, Client)>>,
+    alerts: LabelledAlerts,
+}
 
 impl WebClient {
     /// Posts messages.
@@ -52,7 +57,7 @@ impl WebClient {
 
         let method = if messages.is_some() { Method::POST } else { Method::GET };
         let mut request = self.client(send, &url).await?.request(method, url);
-        if let Some(body) = messages.map(|messages| services::body(send, messages, token.as_deref())) {
+        if let Some(body) = messages.map(|messages| services::body(send, messages, token.as_deref(), &self.alerts)) {
             request = request.body(body.text);
             for (name, value) in body.headers {
                 request = request.header(name, value);
@@ -77,7 +82,7 @@ impl WebClient {
     }
 
     async fn client(&self, send: &SendConfig, url: &Url) -> Result<Client, RequestError> {
-        let mut current = self.0.lock().await;
+        let mut current = self.client.lock().await;
         let is_secure = url.scheme() == "https";
         if let Some((_, client)) = current.as_ref().filter(|(was_secure, _)| *was_secure == is_secure) {
             return Ok(client.clone());
