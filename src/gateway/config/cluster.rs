@@ -144,11 +144,11 @@ impl ClusterConfig {
     fn check(&self, at: &Locator<'_>, has_file: bool, missing: MissingSecret) -> Result<Vec<String>, ConfigError> {
         let mut warnings = at.hidden();
         let mut reported = BTreeSet::new();
-        let common = Self { nodes: Vec::new(), ..self.clone() };
+        let mut alone = self.clone();
 
         // Validate each node alone first, so that its errors are not also reported for nodes that refer to it.
         for (i, node) in self.nodes.iter().enumerate() {
-            let alone = Self { nodes: vec![ClusterNode { voter: true, ..node.clone() }], ..common.clone() };
+            alone.nodes = vec![ClusterNode { voter: true, ..node.clone() }];
             let note = format!(": node {}", node.id);
             let own =
                 alone.check_node(0, at.under(roots(i), note.clone()), has_file.then_some(&self.folder), missing)?;

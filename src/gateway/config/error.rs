@@ -10,6 +10,8 @@ use crate::config::token::masked;
 
 /// Maximum characters per finding, since it may quote a value of any length.
 const FINDING_MAX: usize = 500;
+/// Maximum findings that are listed. A wrong file has one for each line.
+pub(super) const FINDINGS_MAX: usize = 100;
 
 /// What is wrong with a configuration; nothing was started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,8 +34,17 @@ impl ConfigError {
     }
 
     pub(super) fn of(findings: impl IntoIterator<Item = String>) -> Self {
-        Self { findings: findings.into_iter().map(shortened).collect() }
+        Self { findings: bounded(findings).into_iter().map(shortened).collect() }
     }
+}
+
+/// The first findings, and a last line if there are more.
+fn bounded(findings: impl IntoIterator<Item = String>) -> Vec<String> {
+    let mut findings: Vec<String> = findings.into_iter().take(FINDINGS_MAX + 1).collect();
+    if let Some(surplus) = findings.get_mut(FINDINGS_MAX) {
+        *surplus = format!("there is more; only {FINDINGS_MAX} findings are listed");
+    }
+    findings
 }
 
 impl fmt::Display for ConfigError {

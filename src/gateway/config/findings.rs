@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::config::error::ConfigError;
+use crate::config::error::{ConfigError, FINDINGS_MAX};
 use crate::config::locator::Locator;
 
 /// What the checks of a file have found. A path has table names, keys and list indexes: `["send", "0", "webhook"]`.
@@ -41,7 +41,9 @@ impl<'a> Findings<'a> {
 
     /// Adds an error. `why` follows the name of the setting.
     pub(super) fn add(&mut self, path: &[&str], why: impl Display) {
-        self.errors.push(format!("{}: {} {why}", self.at.place(path), self.name(path)));
+        if self.errors.len() <= FINDINGS_MAX {
+            self.errors.push(format!("{}: {} {why}", self.at.place(path), self.name(path)));
+        }
     }
 
     /// Adds a warning. `why` follows the name of the setting.

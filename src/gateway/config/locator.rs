@@ -72,7 +72,10 @@ impl<'a> Locator<'a> {
         if !self.note.is_empty() || !(self.text.contains('\\') || text::hidden(self.text).is_some()) {
             return found;
         }
-        if let Some(document) = self.document.get_or_init(|| document(self.text)) {
+        // A document that is parsed only for this is not kept, since the caller may parse the file again.
+        let temporary = OnceCell::new();
+        let parsed = self.document.get().unwrap_or_else(|| temporary.get_or_init(|| document(self.text)));
+        if let Some(document) = parsed {
             texts(document, &mut |text, at| {
                 let name = text::hidden(text);
                 let masked_text = masked(text);

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
-use crate::config::error::{ConfigError, typed, words};
+use crate::config::error::{ConfigError, FINDINGS_MAX, typed, words};
 use crate::config::findings::Findings;
 use crate::config::locator::{Locator, SettingPath};
 use crate::config::sources::SourceConfig;
@@ -36,13 +36,15 @@ impl<'a> SettingsFile<'a> {
 
     /// Its settings, and the collector for the checks that follow.
     pub(super) fn parse<T: DeserializeOwned>(&self) -> Result<(T, Findings<'_>), ConfigError> {
-        let at = self.locator();
-        Ok((parse(&self.text, &at)?, Findings::new(at)))
+        let settings = parse(&self.text, &self.locator())?;
+        Ok((settings, Findings::new(self.locator())))
     }
 
     /// Like `parse` into a table, which this does not copy: it may have megabytes.
     pub(super) fn table(&self) -> Result<(Table, Findings<'_>), ConfigError> {
-        self.text.parse().map_or_else(|_| self.parse(), |table| Ok((table, Findings::new(self.locator()))))
+        // The search for invisible characters parses the file too, and is over before the table exists.
+        let findings = Findings::new(self.locator());
+        self.text.parse().map_or_else(|_| self.parse(), |table| Ok((table, findings)))
     }
 
     pub(super) fn locator(&self) -> Locator<'_> {
@@ -67,9 +69,9 @@ impl<'a> SettingsFile<'a> {
 /// Reads TOML as `T`; `at` finds the lines of its settings.
 pub(super) fn parse<T: DeserializeOwned>(toml: &str, at: &Locator<'_>) -> Result<T, ConfigError> {
     let findings = match toml.parse::<Table>() {
-        Ok(file) => match typed(file.clone()) {
+        Ok(file) => match typed(file) {
             Ok(read) => return Ok(read),
-            Err(first) => mistakes::<T>(&file, at, first),
+            Err(first) => mistakes::<T>(toml, at, first),
         },
         Err(error) => broken_lines::<T>(toml, at, &error),
     };
@@ -81,20 +83,10 @@ fn is_missing(why: &str) -> bool {
     why.starts_with("missing field")
 }
 
-/// All deserialization errors in a file, in line order. `first` is the error that stopped deserialization.
-fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (SettingPath, String)) -> Vec<String> {
-    let mut found = source_mistakes(file);
-    let mut check = |path: &SettingPath, lone: Table| {
-        let why = typed::<T>(lone).err().map(|(_, why)| why);
-        // Other required settings are omitted on purpose.
-        let why = why.filter(|why| !is_missing(why));
-        let is_wrong = why.is_some();
-        found.extend(why.map(|why| (path.clone(), why)));
-        is_wrong
-    };
-    for (key, value) in file.iter().filter(|(key, _)| *key != "sources") {
-        check_alone(&mut vec![key.clone()], value, &|inner| Table::from_iter([(key.clone(), inner)]), &mut check);
-    }
+/// The deserialization errors in valid TOML, in line order. `first` is the error that stopped deserialization.
+fn mistakes<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, first: (SettingPath, String)) -> Vec<String> {
+    // A parsed file takes up to a hundred times the memory of its text, so only one copy exists at a time.
+    let mut found = mistakes_by_setting::<T>(&toml.parse().unwrap_or_default());
     if found.is_empty() {
         found.push(first);
     }
@@ -106,6 +98,27 @@ fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (Setting
         .collect();
     findings.dedup();
     findings
+}
+
+/// The path and the error of each setting that fails to deserialize, until there are more than are listed.
+fn mistakes_by_setting<T: DeserializeOwned>(file: &Table) -> Vec<(SettingPath, String)> {
+    let mut found = source_mistakes(file);
+    let mut check = |path: &SettingPath, lone: Table| {
+        if found.len() > FINDINGS_MAX {
+            return true;
+        }
+
+        let why = typed::<T>(lone).err().map(|(_, why)| why);
+        // Other required settings are omitted on purpose.
+        let why = why.filter(|why| !is_missing(why));
+        let is_wrong = why.is_some();
+        found.extend(why.map(|why| (path.clone(), why)));
+        is_wrong
+    };
+    for (key, value) in file.iter().filter(|(key, _)| *key != "sources") {
+        check_alone(&mut vec![key.clone()], value, &|inner| Table::from_iter([(key.clone(), inner)]), &mut check);
+    }
+    found
 }
 
 /// The message for a list of tables that was written as one table, such as `[sources]`.
@@ -179,8 +192,8 @@ fn broken_lines<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, error: &toml:
     }
 
     let Ok(file) = rest.parse::<Table>() else { return findings };
-    if let Some(first) = typed::<T>(file.clone()).err().filter(|(_, why)| !is_missing(why)) {
-        findings.extend(mistakes::<T>(&file, &at.of_text(&rest), first));
+    if let Some(first) = typed::<T>(file).err().filter(|(_, why)| !is_missing(why)) {
+        findings.extend(mistakes::<T>(&rest, &at.of_text(&rest), first));
     }
     findings
 }
@@ -207,7 +220,7 @@ fn source_mistakes(file: &Table) -> Vec<(SettingPath, String)> {
         let sources = list.as_array().into_iter().flatten().enumerate();
         sources.map(move |(i, source)| ([path.clone(), vec![i.to_string()]].concat(), source))
     });
-    sources.flat_map(|(path, source)| errors_of(path, source)).collect()
+    sources.flat_map(|(path, source)| errors_of(path, source)).take(FINDINGS_MAX + 1).collect()
 }
 
 fn errors_of(path: SettingPath, source: &Value) -> Vec<(SettingPath, String)> {
@@ -226,6 +239,9 @@ fn errors_of(path: SettingPath, source: &Value) -> Vec<(SettingPath, String)> {
             let alone = Table::from_iter([("kind".to_owned(), kind.clone()), (key.clone(), value.clone())]);
             if let Some(why) = read(alone.into()) {
                 found.push(([&path[..], std::slice::from_ref(key)].concat(), why));
+            }
+            if found.len() > FINDINGS_MAX {
+                break;
             }
         }
     }

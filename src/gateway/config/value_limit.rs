@@ -7,6 +7,8 @@ use crate::config::error::ConfigError;
 
 /// Maximum values, tables and lists of a file.
 const VALUES_MAX: usize = 250_000;
+/// A table takes the most memory. Valid files have at most one for every two values, but each dot of a key makes one.
+const TABLES_MAX: usize = VALUES_MAX / 2;
 /// The parser also stores blanks, comments and line ends. So many tokens count as one value.
 const TOKENS_PER_VALUE: usize = 8;
 
@@ -17,15 +19,26 @@ pub(super) fn check(text: &str, file: &str) -> Result<(), ConfigError> {
     }
     let hint = "is this the right file? Similar rules can be combined with `*` or `{room}`";
     Err(ConfigError::new(format!(
-        "{file}: it has more than {VALUES_MAX} values, the most that a file may have; {hint}"
+        "{file}: it has more than {VALUES_MAX} values or {TABLES_MAX} tables, the most that a file may have; {hint}"
     )))
 }
 
 pub(super) fn is_exceeded(text: &str) -> bool {
     let mut values = 0;
+    // Lists count as tables, since they end as headers do.
+    let mut tables = 0;
+    let mut previous = TokenKind::Newline;
     // A dot in a key makes a table, and one in a number does not.
     let mut dots = 0;
     for (tokens, token) in Source::new(text).lex().enumerate() {
+        tables += match token.kind() {
+            TokenKind::Equals => dots,
+            TokenKind::LeftCurlyBracket => 1,
+            TokenKind::RightSquareBracket if previous != TokenKind::RightSquareBracket => 1 + dots,
+            _ => 0,
+        };
+        previous = token.kind();
+
         match token.kind() {
             TokenKind::Dot => dots += 1,
             TokenKind::Equals | TokenKind::RightSquareBracket => values += 1 + std::mem::take(&mut dots),
@@ -36,7 +49,7 @@ pub(super) fn is_exceeded(text: &str) -> bool {
             TokenKind::Newline => dots = 0,
             _ => {}
         }
-        if values.max(tokens / TOKENS_PER_VALUE) > VALUES_MAX {
+        if values.max(tokens / TOKENS_PER_VALUE) > VALUES_MAX || tables > TABLES_MAX {
             return true;
         }
     }
@@ -46,14 +59,31 @@ pub(super) fn is_exceeded(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::rules;
+    use crate::config::{NodeConfig, Overrides, rules};
 
     #[test]
     fn too_many_values_are_refused_in_any_form() {
         let list = format!("a = [{}]", "1,".repeat(VALUES_MAX));
         assert!(rules::parse(&list, "rules.toml").unwrap_err().to_string().contains("more than 250000 values"));
         assert!(is_exceeded(&"a.b.c.d.e = 1\n".repeat(VALUES_MAX / 4)));
+        assert!(is_exceeded(&"a.b.c.d.e = 1\n".repeat(TABLES_MAX / 4 + 1)));
         assert!(is_exceeded(&"\n".repeat(VALUES_MAX * TOKENS_PER_VALUE + 8)));
+    }
+
+    #[test]
+    fn a_file_full_of_mistakes_gets_a_bounded_list() {
+        let many = |line: fn(usize) -> String| String::from_iter((0..300).map(line));
+        let node = |text: &str| NodeConfig::parse(text, "f", &Overrides::default()).unwrap_err();
+        for error in [
+            node(&many(|i| format!("[t{i}]\n"))),
+            node(&many(|_| "[[sources]]\nkind = 'none'\n".to_owned())),
+            node(&format!("[[sources]]\nkind = 'file'\n{}", many(|i| format!("k{i} = 1\n")))),
+            rules::parse(&many(|i| format!("[[alarm]]\nname = 'a{i}'\n")), "f").unwrap_err(),
+        ] {
+            let text = error.to_string();
+            assert!(text.lines().count() == 101 && text.ends_with("only 100 findings are listed"), "{text}");
+        }
+        assert_eq!(node("[a]\n[b]\n[c]").to_string().lines().count(), 3);
     }
 
     #[test]
@@ -66,5 +96,6 @@ mod tests {
             shared_sigma = 0.2\nrange = [2.0, 8.0]\ndate = '2026-01-31'\norigin = 'ice bath'\n\n";
         let gateway = room.repeat(5) + &record.repeat(10);
         assert!(!is_exceeded(&gateway.repeat(2 * 500)));
+        assert!(!is_exceeded(&"[[fusion.sensor]]\nsensors='a'\n".repeat(VALUES_MAX / 4)));
     }
 }
