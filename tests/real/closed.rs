@@ -77,16 +77,29 @@ pub(crate) fn texts_in(dir: &Path, found: &mut String) {
 #[test]
 fn a_machine_joins_with_the_printed_command_and_is_refused_after_removal() {
     let (first, second, third) = (Machine::new(), Machine::new(), Machine::new());
-    let printed = first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
+    let first_port = port();
+    let printed = first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &first_port]);
     let line = line(&printed);
     let mut join: Vec<&str> = line.iter().map(String::as_str).collect();
+    join.push("--port");
+
+    // A busy port enrols nobody, and leaves the token unused.
+    let refused = second.fails(&[&join[..], &[first_port.as_str()]].concat());
+    assert!(refused.contains("is in use"), "{refused}");
+    assert_eq!(first.json(&["status"])["nodes"].as_array().map(Vec::len), Some(1));
+
     let own = port();
-    join.extend(["--port", &own]);
-    let joined = second.ok(&join);
+    let joined = second.ok(&[&join[..], &[own.as_str()]].concat());
     assert!(joined.starts_with("gw-2 has joined greenhouse, with 1 other"), "{joined}");
     until("both hold both", || first.known_origins() == ["gw-1", "gw-2"] && second.known_origins() == ["gw-1", "gw-2"]);
 
-    let refused = third.fails(&join);
+    // The same holds for the port of a member on the same machine.
+    let another = first.ok(&["token", "gateway"]);
+    let refused = second.fails(&["join", another.trim().rsplit(' ').next().unwrap(), "--name", "twin", "--port", &own]);
+    assert!(refused.contains("is in use"), "{refused}");
+    assert_eq!(first.json(&["status"])["nodes"].as_array().map(Vec::len), Some(2));
+
+    let refused = third.fails(&[&join[..], &[port().as_str()]].concat());
     assert!(refused.contains("gw-2 used this token at"), "{refused}");
     let cut = third.fails(&["join", &line[1][..line[1].len() - 3]]);
     assert!(cut.contains("this token is incomplete: copy the whole line"), "{cut}");

@@ -1,6 +1,6 @@
 //! `sensorctl join`: brings this machine into a closed cluster.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use clap::Args;
@@ -15,7 +15,7 @@ use crate::poll;
 use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::membership::host::Host;
-use crate::verbs::membership::{Gateway, print_location, rejoin, staging_dir};
+use crate::verbs::membership::{Gateway, free_ports_for, print_location, rejoin, staging_dir};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
@@ -31,6 +31,8 @@ use std::path::{Path, PathBuf};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the new gateway may take to see that its former name is gone.
 const FORGET_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a running gateway of this machine may take to show that it is still a member.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct JoinArgs {
@@ -168,16 +170,43 @@ async fn request_admission(
         let (welcome, _, from) = transport::join(token, name, args.region.clone(), identity).await?;
         Ok((welcome, from.ip()))
     };
-    if args.name.is_none() {
-        for node in known.iter().flat_map(|cluster| replaceable(cluster, args)) {
-            match ask(node.id.parse().ok()).await {
-                // It is still a member, or the token is for another name. The token is unused.
-                Err(JoinError::NotAdmitted(NotAdmitted::NameTaken(_) | NotAdmitted::Other(_))) => {}
-                answer => return answer.map_err(|error| refused(&error)),
+    let is_own_name = |name: &NodeId| known.as_ref().is_some_and(|cluster| cluster.node(name.as_str()).is_ok());
+    let mut may_replace = args.name.as_ref().is_some_and(is_own_name);
+    if let Some(cluster) = &known {
+        for node in replaceable(cluster, args) {
+            // The token is unused after either refusal.
+            if args.name.is_none() {
+                match ask(node.id.parse().ok()).await {
+                    // It is still a member.
+                    Err(JoinError::NotAdmitted(NotAdmitted::NameTaken(_))) => continue,
+                    // The token is for another name.
+                    Err(JoinError::NotAdmitted(NotAdmitted::Other(_))) => {}
+                    answer => return answer.map_err(|error| refused(&error)),
+                }
             }
+            may_replace = may_replace || args.port.is_none() || !is_connected(cluster, node).await;
         }
     }
+
+    // A gateway that is admitted and cannot start would leave the cluster unhealthy.
+    if !may_replace {
+        check_ports(cx, args, known.as_ref())?;
+    }
     ask(args.name.clone()).await.map_err(|error| refused(&error))
+}
+
+/// Whether a gateway of this machine runs and has a link to another, which a removed one has not.
+async fn is_connected(cluster: &LocalCluster, node: &LocalNode) -> bool {
+    let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
+    let sees_other =
+        |status: &Status| status.nodes.iter().any(|other| other.id != node.id && other.liveness == "alive");
+    process::runs(node) && until(&client, MEMBER_TIMEOUT, sees_other).await.is_ok()
+}
+
+/// Fails if a further gateway on this machine would find no free ports.
+fn check_ports(cx: &Context, args: &JoinArgs, known: Option<&LocalCluster>) -> Result<(), CliError> {
+    let ip = args.address.as_ref().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), Host::listens_on);
+    free_ports_for(cx, known.map(|cluster| cluster.name.as_str()), ip, args.port).map(drop)
 }
 
 /// This machine's part of a cluster. Fails if it has another cluster of that name.

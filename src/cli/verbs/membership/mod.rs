@@ -57,11 +57,7 @@ impl Gateway {
         // A second gateway on one machine belongs to the same local cluster.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
 
-        // A stopped gateway keeps its ports, unless the user gives them to one of another cluster.
-        let reserved = cx.home.reserved_ports();
-        let (listen, api) = free_ports(host.listens_on(), port, |candidate| {
-            reserved.get(&candidate).is_some_and(|cluster| port.is_none() || cluster == name)
-        })?;
+        let (listen, api) = free_ports_for(cx, Some(name), host.listens_on(), port)?;
 
         let mut config = match &known {
             Some(cluster) => files::config_of(cluster)?,
@@ -162,6 +158,20 @@ fn require_new(cx: &Context, name: &str) -> Result<(), CliError> {
     Err(CliError::failed(format!("this machine already has a gateway of {name}")).hint(format!(
         "`sensorctl cluster start --name {name} --detach` starts it, `sensorctl cluster destroy --name {name}` deletes it"
     )))
+}
+
+/// The ports of a new gateway of `cluster`. A stopped gateway keeps its own, unless the user gives them to one of another
+/// cluster.
+fn free_ports_for(
+    cx: &Context,
+    cluster: Option<&str>,
+    ip: IpAddr,
+    wanted: Option<u16>,
+) -> Result<(u16, u16), CliError> {
+    let reserved = cx.home.reserved_ports();
+    free_ports(ip, wanted, |port| {
+        reserved.get(&port).is_some_and(|owner| wanted.is_none() || Some(owner.as_str()) == cluster)
+    })
 }
 
 /// The first free pair of ports: for gateways, and for clients.
