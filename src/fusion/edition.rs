@@ -47,6 +47,17 @@ impl Edition {
     pub(super) const GROSS_ERRORS: Self = Self(6);
     /// The first in which an estimate says whether its sensors state their uncertainties.
     pub(super) const STATED_SIGMAS: Self = Self(6);
+    /// The newest that version 0.1.5 can recompute.
+    #[doc(hidden)]
+    pub const SIXTH: Self = Self(6);
+    /// The first in which groups without calibration records are tested for gross errors, and a group can have several.
+    pub(super) const UNCALIBRATED_GROSS_ERRORS: Self = Self(7);
+    /// The first in which the upper end of the scale hides no gross error of a calibrated sensor.
+    pub(super) const CLIPPED_ERRORS: Self = Self(7);
+    /// The first in which neither a record's scatter nor age excuses a contradiction among two or three sensors.
+    pub(super) const UNEXCUSED_CONTRADICTIONS: Self = Self(7);
+    /// The first in which the scatter of a record without a shared sigma is no stated uncertainty.
+    pub(super) const PEER_RECORDS: Self = Self(7);
     /// The edition of new ledgers.
-    pub const NEWEST: Self = Self(6);
+    pub const NEWEST: Self = Self(7);
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::circle::Cut;
 use crate::edition::Edition;
 use crate::grid::Cell;
-use crate::gross_error;
+use crate::gross_error::{self, GrossErrors};
 use crate::interval;
 use crate::interval::{Interval, faults_tolerated};
 use crate::kind::Kind;
@@ -127,7 +127,7 @@ pub struct Estimate {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<Rejected>,
-    /// Whether each sensor in a mean has a sigma of its own, stated or from a calibration record.
+    /// Whether each sensor in a mean has a sigma of its own, stated or from a calibration against a reference.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stated_sigmas: bool,
@@ -259,11 +259,12 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
     };
 
     if terms.edition >= Edition::MAJORITY && matches!(estimate.kind, Kind::Amount | Kind::Direction) {
-        estimate.require_majority(sorted, terms, at);
+        estimate.require_majority(sorted, &parts, terms, at);
     }
     if terms.edition >= Edition::STATED_SIGMAS && estimate.used > 1 {
         let mut averaged = parts.iter().filter(|part| part.sigma.is_some() && part.reason.is_none()).peekable();
-        estimate.stated_sigmas = averaged.peek().is_some() && averaged.all(|part| part.member.sigma.is_some());
+        estimate.stated_sigmas =
+            averaged.peek().is_some() && averaged.all(|part| part.member.states_accuracy(terms.edition));
     }
     estimate.sort_rejected();
     (estimate, parts)
@@ -338,16 +339,16 @@ fn weighted_average<'a>(
     let priors = priors(&fresh, terms, at);
     let sigmas = small::sigma_range(&priors, terms, estimate.subject.unit.as_deref());
     let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
-    let agreement = if let Some(index) = gross_error::find(&fresh, terms, estimate.subject.unit.as_deref()) {
-        Agreement::Outlier(index)
-    } else if has_small_rules {
-        small::compare(&priors, terms, estimate.subject.unit.as_deref())
-    } else {
-        Agreement::Usual
+    let (agreement, excluded) = match gross_error::find(&fresh, terms, estimate.subject.unit.as_deref()) {
+        GrossErrors::One(index) => (Agreement::Outlier(index), Vec::new()),
+        GrossErrors::Within(excluded) if has_small_rules => {
+            (small::compare(&priors, terms, estimate.subject.unit.as_deref()), excluded)
+        }
+        GrossErrors::Within(excluded) => (Agreement::Usual, excluded),
     };
 
     let mut budget = budget(fresh.len() as u64, terms);
-    let Some((weighted, mut location)) = weigh_and_locate(&priors, agreement, budget, sigmas) else {
+    let Some((weighted, mut location)) = weigh_and_locate(&priors, agreement, &excluded, budget, sigmas) else {
         if has_small_rules && let [(member, value)] = voters {
             let sigma = member.shared_sigma.filter(|sigma| *sigma > 0.0 || terms.edition < Edition::QUANTITY_LIMITS);
             estimate.take(*value, sigma, &member.sensor, 1);
@@ -403,21 +404,22 @@ fn shared_sigma(parts: &[Part<'_>]) -> Option<f64> {
     (total > 0.0).then(|| known.map(|(weight, shared)| weight / total * shared).sum())
 }
 
-/// Assigns each value an uncertainty and computes the robust location. A known outlier is excluded from both.
+/// Assigns each value an uncertainty and computes the robust location. Known outliers have no part in either.
 fn weigh_and_locate(
     priors: &[Prior],
     agreement: Agreement,
+    excluded: &[usize],
     budget: u64,
     sigmas: Option<[f64; 2]>,
 ) -> Option<(WeightedValues, Location)> {
     let Agreement::Outlier(outlier) = agreement else {
-        let weighted = small::weigh_within(priors, sigmas);
+        let weighted = small::weigh_within(priors, excluded, sigmas);
         return locate(&weighted, budget).map(|location| (weighted, location));
     };
 
     let mut others = priors.to_vec();
     let far = others.remove(outlier);
-    let mut weighted = small::weigh_within(&others, sigmas);
+    let mut weighted = small::weigh_within(&others, &[], sigmas);
     let mut location = locate(&weighted, budget.saturating_sub(1))?;
 
     let sigma = far.sigma.unwrap_or(weighted.data[0].sigma.max(weighted.data[1].sigma));
@@ -635,15 +637,22 @@ impl Estimate {
         }
     }
 
-    /// Makes the estimate inconsistent unless most sensors confirm its value.
-    fn require_majority(&mut self, sorted: &Sorted<'_>, terms: &Terms, at: Wall) {
+    /// Makes the estimate inconsistent unless most sensors confirm its value. Sensors that contradict each other do not
+    /// confirm the value between them.
+    fn require_majority(&mut self, sorted: &Sorted<'_>, parts: &[Part<'_>], terms: &Terms, at: Wall) {
         let (Status::Ok, Some(value), 2..) = (self.status, self.value, self.n) else { return };
         let turn = self.turn(terms);
-        let Some(range) = majority::dissent(value, sorted, self.subject.unit.as_deref(), turn, terms, at) else {
-            return;
-        };
+        let unit = self.subject.unit.as_deref();
+        let vote = majority::vote(value, sorted, unit, turn, terms, at);
 
-        self.set_inconsistent(range);
+        let voters = parts.iter().filter_map(|part| Some((part, value + part.off?)));
+        let used = voters.clone().filter(|(part, _)| part.reason.is_none());
+        let used: Vec<(&Member, f64)> = used.map(|(part, own)| (part.member, own)).collect();
+        if vote.is_confirmed && !gross_error::is_contradiction(&used, voters.count(), terms, unit) {
+            return;
+        }
+
+        self.set_inconsistent(vote.range);
         if let Some(turn) = turn {
             self.clamp_to_turn(turn / 2.0);
         }

@@ -67,7 +67,7 @@ pub(super) fn locate(weighted: &WeightedValues, tolerated: u64) -> Option<Locati
             let (gate, scale) = gate(&retained, robust::number(all))?;
             (weighted.part.clone(), gate, scale)
         }
-        None => reject_outliers(all)?,
+        None => reject_outliers(all, weighted.part.clone())?,
     };
     let mut rest = retained_data(all, &part);
     let used = robust::number(&rest);
@@ -121,10 +121,9 @@ pub(super) fn locate(weighted: &WeightedValues, tolerated: u64) -> Option<Locati
     Some(Location { sigma: variance.sqrt().min(claimed / 2.0), inflation: chi2.sqrt().max(1.0), ..found })
 }
 
-/// Removes outliers until none is left. Returns the inclusion flags, the last gate, and the scatter relative to the
+/// Removes outliers from `part` until none is left. Returns the inclusion flags, the last gate, and the scatter relative to the
 /// stated uncertainties.
-fn reject_outliers(all: &[Datum]) -> Option<(Vec<bool>, Gate, f64)> {
-    let mut part = vec![true; all.len()];
+fn reject_outliers(all: &[Datum], mut part: Vec<bool>) -> Option<(Vec<bool>, Gate, f64)> {
     loop {
         let rest = retained_data(all, &part);
         let (gate, scale) = gate(&rest, robust::number(all))?;

@@ -13,16 +13,23 @@ use crate::small::{Limit, known_sigma};
 use crate::uncertainty::priors;
 use sensorctl_values::time::Wall;
 
-/// The range that the sensors claim, unless more than half of them lie within the quantity's limit of `value`. For
-/// angles, `turn` is a full turn.
-pub(super) fn dissent(
+/// What the sensors say about a value.
+pub(super) struct Vote {
+    /// Whether more than half of them lie within the quantity's limit of it.
+    pub is_confirmed: bool,
+    /// The range that they claim.
+    pub range: Interval,
+}
+
+/// Compares the sensors with `value`. For angles, `turn` is a full turn.
+pub(super) fn vote(
     value: f64,
     sorted: &Sorted<'_>,
     unit: Option<&str>,
     turn: Option<f64>,
     terms: &Terms,
     at: Wall,
-) -> Option<Interval> {
+) -> Vote {
     let members = counted(sorted);
     let values: Vec<(&Member, f64)> = members.iter().filter_map(|member| Some((member, member.value?))).collect();
     let limit = Limit::of(terms, unit);
@@ -40,7 +47,7 @@ pub(super) fn dissent(
         }
         range = Interval::new(range.lo.min(own - reach), range.hi.max(own + reach));
     }
-    (2 * confirming <= values.len()).then_some(range)
+    Vote { is_confirmed: 2 * confirming > values.len(), range }
 }
 
 /// The fresh sensors with a possible value, each device once; only the references if one of them is unmarked. They

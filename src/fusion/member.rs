@@ -68,6 +68,10 @@ pub struct Member {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gain: Option<f64>,
+    /// How much higher its corrected value would be if the scale had no upper end.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clipped: Option<f64>,
 }
 
 fn is_zero(value: &f64) -> bool {
@@ -91,12 +95,19 @@ impl Member {
             ttl_ms: None,
             stated_sigma: None,
             gain: None,
+            clipped: None,
         }
     }
 
     /// The sigma that it has without a calibration record.
     pub(super) fn own_sigma(&self) -> Option<f64> {
         self.stated_sigma.or(self.sigma).filter(|sigma| *sigma > 0.0)
+    }
+
+    /// Whether its sigma tells its accuracy. A record without a shared sigma tells only how well it agrees with its peers.
+    pub(super) fn states_accuracy(&self, edition: Edition) -> bool {
+        let is_fitted_to_peers = self.stated_sigma.is_some() && self.shared_sigma.is_none();
+        self.sigma.is_some() && !(is_fitted_to_peers && edition >= Edition::PEER_RECORDS)
     }
 
     /// The member with at least its uncalibrated uncertainty. Calibration is done side by side, and ignores differences
@@ -131,7 +142,7 @@ impl Member {
 
     /// Whether its numbers are small enough to compute with.
     pub(super) fn is_computable(&self) -> bool {
-        let numbers = [self.value, self.sigma, Some(self.spread), self.shared_sigma, self.stated_sigma];
+        let numbers = [self.value, self.sigma, Some(self.spread), self.shared_sigma, self.stated_sigma, self.clipped];
         numbers.into_iter().flatten().all(|number| number.abs() <= NUMBER_MAX)
     }
 
@@ -145,6 +156,7 @@ impl Member {
             value: self.value.map(|value| conversion.value(value)).filter(|value| value.is_finite()),
             sigma: self.sigma.map(|sigma| conversion.sigma(sigma)),
             stated_sigma: self.stated_sigma.map(|sigma| conversion.sigma(sigma)),
+            clipped: self.clipped.map(|clipped| conversion.sigma(clipped)),
             spread: conversion.sigma(self.spread),
             shared_sigma: self.shared_sigma.map(|sigma| conversion.sigma(sigma)),
             step: self.step.map(|step| conversion.sigma(step)),

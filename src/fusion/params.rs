@@ -76,6 +76,13 @@ impl FusionParams {
         self.edition >= Edition::SHARED_AGE && self.walk == DEFAULT_WALK && !self.is_default_walk_set
     }
 
+    /// These parameters as version 0.1.5 has them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_sixth_edition(self) -> Self {
+        Self { edition: self.edition.min(Edition::SIXTH), ..self }
+    }
+
     /// These parameters as versions 0.1.2 to 0.1.4 have them.
     #[doc(hidden)]
     #[must_use]

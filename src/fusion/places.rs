@@ -168,6 +168,7 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
         sigma: reading.sigma.filter(is_stated).or_else(|| known?.sigma.filter(is_stated)),
         stated_sigma: None,
         gain: None,
+        clipped: None,
         spread: known.and_then(|rule| rule.spread).unwrap_or(0.0),
         step: reading.step.filter(|step| is_later_edition && is_stated(step)),
         device: if is_later_edition { reading.device.clone() } else { None },

@@ -1,7 +1,7 @@
 //! Groups of two and three sensors of which some state no uncertainty.
 //!
 //! Scatter cannot be estimated from so few values: an outlier inflates it and masks itself. They are compared with a
-//! fixed limit for the quantity instead. The numbers here belong to editions 3 to 6, and checkpoints are verified with
+//! fixed limit for the quantity instead. The numbers here belong to editions 3 to 7, and checkpoints are verified with
 //! them.
 
 use crate::edition::Edition;
@@ -185,10 +185,10 @@ pub(super) fn sigma_range(values: &[Prior], terms: &Terms, unit: Option<&str>) -
 
 /// Assigns an uncertainty within a [`sigma_range`] to sensors that state none. For a pair, the uncertainty that their
 /// difference implies is allowed even above that range.
-pub(super) fn weigh_within(priors: &[Prior], range: Option<[f64; 2]>) -> WeightedValues {
-    let Some([least, greatest]) = range else { return weigh(priors) };
+pub(super) fn weigh_within(priors: &[Prior], excluded: &[usize], range: Option<[f64; 2]>) -> WeightedValues {
+    let Some([least, greatest]) = range else { return weigh(priors, excluded) };
     let priors: Vec<Prior> = priors.iter().map(|prior| Prior { least: prior.least.max(least), ..*prior }).collect();
-    let mut weighted = weigh(&priors);
+    let mut weighted = weigh(&priors, excluded);
     if let [a, b] = priors[..]
         && a.sigma.or(b.sigma).is_none()
     {

@@ -26,7 +26,7 @@ pub(super) struct Prior {
 pub(super) struct WeightedValues {
     /// The same values, in the same order.
     pub data: Vec<Datum>,
-    /// Whether each value is near enough to the others. Decided here if no sensor states an uncertainty.
+    /// Whether each value is near enough to the others. Final if no sensor states an uncertainty.
     pub part: Vec<bool>,
     /// If no sensor states one: the small-sample correction factor included in all uncertainties.
     pub student: Option<f64>,
@@ -34,7 +34,7 @@ pub(super) struct WeightedValues {
 
 /// The fresh members with their uncertainties.
 pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<(&'a Member, Datum)> {
-    let weighted = weigh(&priors(fresh, terms, at));
+    let weighted = weigh(&priors(fresh, terms, at), &[]);
     fresh.iter().map(|(member, _)| *member).zip(weighted.data).collect()
 }
 
@@ -70,11 +70,12 @@ pub(super) fn priors(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<P
 }
 
 /// Assigns each value an uncertainty. Those without one get the group's scatter, but at least the median of the stated
-/// ones.
-pub(super) fn weigh(priors: &[Prior]) -> WeightedValues {
+/// ones. The values with the `excluded` indexes are known to be outliers.
+pub(super) fn weigh(priors: &[Prior], excluded: &[usize]) -> WeightedValues {
+    let eligible: Vec<bool> = (0..priors.len()).map(|index| !excluded.contains(&index)).collect();
     let mut stated: Vec<(f64, u64)> = priors.iter().filter_map(|prior| Some((prior.sigma?, 1))).collect();
     let unstated = priors.len() - stated.len();
-    let (scatter, student, near) = if unstated == 0 { (0.0, 1.0, Vec::new()) } else { scatter(priors) };
+    let (scatter, student, near) = if unstated == 0 { (0.0, 1.0, Vec::new()) } else { scatter(priors, &eligible) };
     let typical = robust::median(&mut stated).unwrap_or(0.0);
     let mut sizes: Vec<(f64, u64)> = priors.iter().map(|prior| (prior.value.abs(), 1)).collect();
     let size = robust::median(&mut sizes).unwrap_or(0.0);
@@ -89,16 +90,16 @@ pub(super) fn weigh(priors: &[Prior]) -> WeightedValues {
     let is_none_stated = unstated == priors.len() && unstated > 0;
     WeightedValues {
         data: weighted.collect(),
-        part: if is_none_stated { near } else { vec![true; priors.len()] },
+        part: if is_none_stated { near } else { eligible },
         student: is_none_stated.then_some(student),
     }
 }
 
 /// The standard deviation of the inliers, Student's factor for their number, and the inlier flags.
 ///
-/// Inliers lie within a multiple of the narrowest range that holds all but the tolerated number; a step is added to
-/// that range, since equal readings may hide that much difference.
-fn scatter(priors: &[Prior]) -> (f64, f64, Vec<bool>) {
+/// Inliers are `eligible`, and lie within a multiple of the narrowest range that holds all but the tolerated number; a
+/// step is added to that range, since equal readings may hide that much difference.
+fn scatter(priors: &[Prior], eligible: &[bool]) -> (f64, f64, Vec<bool>) {
     let n = priors.len();
     let mut values: Vec<f64> = priors.iter().map(|priors| priors.value).collect();
     values.sort_unstable_by(f64::total_cmp);
@@ -109,7 +110,8 @@ fn scatter(priors: &[Prior]) -> (f64, f64, Vec<bool>) {
     let mut least: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.sigma.unwrap_or(priors.least), 1)).collect();
     let step = 3f64.sqrt() * robust::median(&mut least).unwrap_or(0.0);
     let reach = healthy_range_factor(n) * (narrowest + step);
-    let near: Vec<bool> = priors.iter().map(|priors| (priors.value - middle).abs() <= reach).collect();
+    let is_inlier = |(prior, is_eligible): (&Prior, &bool)| *is_eligible && (prior.value - middle).abs() <= reach;
+    let near: Vec<bool> = priors.iter().zip(eligible).map(is_inlier).collect();
 
     let retained = priors.iter().zip(&near).filter(|(_, near)| **near).map(|(prior, _)| prior.value);
     let count = retained.clone().count();
@@ -197,15 +199,15 @@ mod tests {
     /// Three values that scatter by 1 are no proof that they scatter by 1: their factor is 4.53 / 2.
     #[test]
     fn few_values_without_sigma_get_students_factor() {
-        let weighted = weigh(&silent(&[20.0, 21.0, 22.0], 0.0));
+        let weighted = weigh(&silent(&[20.0, 21.0, 22.0], 0.0), &[]);
         assert!((weighted.data[0].sigma - CUT_OFF * 4.527 / 2.0).abs() < 1e-9, "{weighted:?}");
         assert_eq!(weighted.student, Some(4.527 / 2.0));
-        assert_eq!(weigh(&silent(&[20.0, 20.0, 20.0], 0.1)).data[0].sigma, 0.1);
+        assert_eq!(weigh(&silent(&[20.0, 20.0, 20.0], 0.1), &[]).data[0].sigma, 0.1);
     }
 
     #[test]
     fn an_outlier_does_not_raise_the_scatter_of_peers_without_sigma() {
-        let weighted = weigh(&silent(&[20.0, 20.1, 19.9, 20.05, 31.0], 0.0));
+        let weighted = weigh(&silent(&[20.0, 20.1, 19.9, 20.05, 31.0], 0.0), &[]);
         assert_eq!(weighted.part, [true, true, true, true, false]);
         assert!(weighted.data[0].sigma < 0.2, "{weighted:?}");
     }
@@ -215,7 +217,7 @@ mod tests {
         let mut said = silent(&[20.0, 20.0, 20.0, 20.0], 0.0);
         said[0].sigma = Some(0.5);
         said[1].sigma = Some(0.3);
-        let weighted = weigh(&said);
+        let weighted = weigh(&said, &[]);
         assert_eq!(weighted.data.iter().map(|d| d.sigma).collect::<Vec<_>>(), [0.5, 0.3, 0.4, 0.4]);
         assert_eq!((weighted.part, weighted.student), (vec![true; 4], None));
     }

@@ -63,16 +63,21 @@ pub(super) fn would_drop_metered(topology: Topology<'_>, candidate: &NodeId) -> 
 /// and calibrated values with the rules of each checkpoint, and would skip them otherwise. A gateway that has left counts
 /// until its entry expires: it may only be restarting.
 ///
-/// Needed for every version up to 0.1.4.
+/// Needed for every version up to 0.1.5.
 pub(super) fn in_common_edition(replication: &Replication, rules: Arc<Rules>) -> Arc<Rules> {
     let all_support = |feature| replication.local_members().all(|(_, info)| info.supports(feature));
-    if all_support(Feature::SixthEdition) {
+    if all_support(Feature::SeventhEdition) {
         return rules;
     }
 
     let params = rules.to_params();
-    let params =
-        if all_support(Feature::FifthEdition) { params.in_fifth_edition() } else { params.in_fourth_edition() };
+    let params = if all_support(Feature::SixthEdition) {
+        params.in_sixth_edition()
+    } else if all_support(Feature::FifthEdition) {
+        params.in_fifth_edition()
+    } else {
+        params.in_fourth_edition()
+    };
     Rules::new(params).map_or(rules, Arc::new)
 }
 

@@ -2,14 +2,14 @@
 //!
 //! A record is a set of keys of a sensor's rule, so documents carry it and readings stay raw. [`fit`] makes records.
 //!
-//! Invariant: nothing here changes a record. The numbers here belong to editions 3 to 6, and checkpoints are verified with them.
+//! Invariant: nothing here changes a record. The numbers here belong to editions 3 to 7, and checkpoints are verified with them.
 
 pub mod date;
 pub mod fit;
 mod regression;
 
 use crate::edition::Edition;
-use crate::partial::Member;
+use crate::partial::{Member, NUMBER_MAX};
 use crate::units::Conversion;
 
 /// A sensor's correction, in its own unit.
@@ -76,8 +76,10 @@ impl Record {
         let keeps_gain = keeps_stated && edition >= Edition::GROSS_ERRORS && self.gain.abs() < 1.0;
         let scale = |sigma: f64| self.gain.abs() * sigma;
         let at_value = |sigma: f64| member.value.map_or(sigma, |raw| self.sigma_at(sigma, raw, edition));
+        let clipped = member.value.zip(value).map(|(raw, value)| (self.correct(raw) - value).min(NUMBER_MAX));
         Member {
             value,
+            clipped: clipped.filter(|clipped| *clipped > 0.0 && edition >= Edition::CLIPPED_ERRORS),
             stated_sigma: keeps_stated.then(|| member.sigma.map_or(0.0, scale).min(f64::MAX)),
             gain: keeps_gain.then_some(self.gain.abs()),
             sigma: self.scatter.map(at_value).or(member.sigma.map(scale)).map(|sigma| sigma.min(f64::MAX)),

@@ -1,4 +1,5 @@
 mod calibrated;
+mod gross_errors;
 mod majority;
 
 use proptest::prelude::*;

@@ -14,7 +14,7 @@
 use crate::data::system::NodeInfo;
 
 /// The protocol level of this version.
-pub(crate) const LEVEL: u32 = 5;
+pub(crate) const LEVEL: u32 = 6;
 
 /// A part of the protocol that some released version lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +49,8 @@ pub enum Feature {
     SixthEdition,
     /// Knows the border links of regions that joined later, and the way between two of those (B6).
     JoinedBorders,
+    /// Recomputes estimates of edition 7.
+    SeventhEdition,
 }
 
 impl NodeInfo {
@@ -65,6 +67,7 @@ impl NodeInfo {
             Feature::FilteredUplinks => (3, false),
             Feature::Borders => (4, false),
             Feature::Succession | Feature::SixthEdition | Feature::JoinedBorders => (5, false),
+            Feature::SeventhEdition => (6, false),
         };
         self.level >= level || is_announced
     }

@@ -44,8 +44,10 @@ fn checkpoints_have_the_edition_that_all_gateways_of_the_region_know() {
     };
     let mut world = World::new(&["gw-1"]);
     world.run_until(SECONDS(120), |w| edition(w) == Some(Edition::NEWEST));
-    world.tamper = Box::new(|_, _, message| Some(as_released("gw-3", at_level(4, "gw-2", message))));
-    for (node, seed, common) in [("gw-2", 2, Edition::FIFTH), ("gw-3", 3, Edition::FOURTH)] {
+    world.tamper =
+        Box::new(|_, _, message| Some(as_released("gw-4", at_level(4, "gw-3", at_level(5, "gw-2", message)))));
+    for (node, seed, common) in [("gw-2", 2, Edition::SIXTH), ("gw-3", 3, Edition::FIFTH), ("gw-4", 4, Edition::FOURTH)]
+    {
         world.start_with(node, Params { bootstrap: vec!["gw-1".into()], ..params_of(node, "main") }, seed);
         world.run_until(SECONDS(120), |w| edition(w) == Some(common));
     }

@@ -1,6 +1,7 @@
 //! Edition 6: a calibration record hides no gross error.
 
 use super::*;
+use crate::calibration::Record;
 
 /// Sensors without a sigma of their own, whose records have this scatter.
 fn calibrated(scatter: f64, values: &[f64]) -> Vec<Member> {
@@ -51,6 +52,23 @@ fn a_small_gain_hides_no_error_and_a_tiny_one_invents_none() {
 }
 
 #[test]
+fn the_end_of_the_scale_hides_no_error_and_fog_invents_none() {
+    let record = Record { offset: 15.0, gain: 1.0, scatter: Some(3.0), shared_sigma: None, range: None };
+    let hygrometers = |edition, raw: &[f64]| {
+        let corrected = |(i, raw): (usize, &f64)| {
+            let member = Member { sigma: None, ..member(i, *raw) };
+            record.apply(member, Some(record.correct(*raw).min(100.0)), edition)
+        };
+        let found = fused(edition, "%", raw.iter().enumerate().map(corrected).collect());
+        (found.status, found.used)
+    };
+    let one_broken = [75.0, 76.0, 77.0, 100.0];
+    assert_eq!(hygrometers(Edition::SIXTH, &one_broken), (Status::Ok, 4));
+    assert_eq!(hygrometers(Edition::NEWEST, &one_broken), (Status::Ok, 3));
+    assert_eq!(hygrometers(Edition::NEWEST, &[84.0, 88.0, 93.0, 100.0]), (Status::Ok, 4));
+}
+
+#[test]
 fn sensors_that_were_moved_apart_all_count() {
     let warm_corner = [19.0, 20.0, 21.0, 24.3];
     for values in
@@ -69,5 +87,20 @@ fn sensors_that_were_moved_apart_all_count() {
 #[test]
 fn an_estimate_says_whether_its_sensors_have_sigmas() {
     assert!(fuse(&[4.0, 4.1]).stated_sigmas && !fuse_unstated(&[4.0, 4.1]).stated_sigmas);
-    assert!(fused(Edition::NEWEST, "°C", calibrated(0.02, &[2.8, 3.6, 4.4, 5.2])).stated_sigmas);
+    assert!(fused(Edition::SIXTH, "°C", calibrated(0.02, &[2.8, 3.6, 4.4, 5.2])).stated_sigmas);
+}
+
+#[test]
+fn only_records_against_a_reference_state_an_accuracy() {
+    let mut rng = Rng::new(4);
+    for count in (2..=9).cycle().take(80) {
+        let values = Vec::from_iter((0..count).map(|_| 4.0 + 0.2 * rng.unit()));
+        let stated_sigma = rng.pick(&[Some(0.0), Some(0.3)]).copied().flatten();
+        let stated = |shared_sigma| {
+            let members = calibrated(0.1, &values).into_iter();
+            let members = members.map(|member| Member { stated_sigma, shared_sigma, ..member });
+            fused(Edition::NEWEST, "°C", members.collect()).stated_sigmas
+        };
+        assert_eq!([None, Some(0.2)].map(stated), [false, true], "{values:?}");
+    }
 }

@@ -158,7 +158,7 @@ pub struct EstimateRow {
     /// Sensors whose values count although they are outliers, or marked as `drift`, `spike` or `noise`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<RejectedRow>,
-    /// True if each sensor in a mean has a sigma of its own, stated or from a calibration record.
+    /// True if each sensor in a mean has a sigma of its own, stated or from a calibration against a reference.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stated_sigmas: bool,

@@ -2,7 +2,7 @@
 //! `fusion.md` are printed by `SENSORCTL_DATA=FOLDER cargo test -p sensorctl-lab side_by_side -- --ignored --nocapture`.
 //!
 //! Each table goes row by row through the functions that a gateway calls. Only what follows its first two days is scored.
-//! With `EDITION=4` or `5`, the estimates are those of that edition.
+//! With `EDITION=4`, `5` or `6`, the estimates are those of that edition.
 
 mod gross_faults;
 
@@ -232,7 +232,7 @@ fn opt_in_two_far_off_of_four_or_five_do_not_give_a_wrong_value_that_is_ok() {
     let wrong = outcomes.iter().zip(["without records", "calibrated"]).map(|(outcomes, name)| {
         let wrong = percent(outcomes.iter().map(|(_, is_wrong)| *is_wrong));
         println!(
-            "two far off, {name}: {wrong:.1}% wrong and ok, {:.0}% withheld",
+            "two far off, {name}: {wrong:.2}% wrong and ok, {:.0}% withheld",
             percent(outcomes.iter().map(|(is_withheld, _)| *is_withheld))
         );
         wrong
@@ -326,6 +326,7 @@ impl Recording {
         let edition = match std::env::var("EDITION").as_deref() {
             Ok("4") => Edition::FOURTH,
             Ok("5") => Edition::FIFTH,
+            Ok("6") => Edition::SIXTH,
             _ => Edition::NEWEST,
         };
         let mut groups = self.groups(edition, rules, sigma);
