@@ -213,6 +213,14 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
 
     // New records replace those of the same date, and each run is one change.
     c.ok(&args(&["hall", "--from", "2026-01-02"]));
+    post(&c, &all(20.0));
+    let notes = || c.fails(0, &["--node", "gw-1", "fuse", "--room", "hall"]);
+    c.until("the records against the peers apply", || {
+        let report = c.json(&["--node", "gw-1", "fuse", "--room", "hall", "--explain"]);
+        let parts = &estimate_of(&report, "heat", "hall")?["contributions"];
+        ((parts[0]["value"].as_f64()? - parts[2]["value"].as_f64()?).abs() < 0.1).then_some(())
+    });
+    assert!(notes().contains("lacks any error that they share"), "{}", notes());
     c.ok(&[&against[..], &["--from", "2026-01-02"]].concat());
     let agreed = c.json(&["--node", "gw-3", "rules"]);
     assert_eq!(
@@ -225,11 +233,38 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
     let agreed = c.json(&["--node", "gw-1", "fuse", "--at", &index]);
     let hall = estimate_of(&agreed, "heat", "hall").unwrap();
     assert!((number(&hall["value"]) - 20.0).abs() < 0.01 && hall["shared_sigma"].is_number(), "{hall}");
+    assert!(!notes().contains("lacks any error"), "{}", notes());
     assert_eq!(c.json(&["checkpoint", "verify"])["ok"], true);
     assert_eq!(c.json(&["--node", "gw-1", "get", "hall/a/heat"])["readings"][0]["value"], 22.0, "it stays raw");
     let output = c.ok(&["--node", "gw-1", "sensors"]);
     assert!(output.contains("gw-1:hall/a/heat is calibrated: gain 1, offset -2 °C ("), "{output}");
     assert!(output.contains("reference gw-1:lab/heat)") && !output.contains("NO LONGER"), "{output}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_room_that_is_good_only_by_a_lost_gateway_rings_and_fuse_says_so() {
+    let c = with(&format!("{HALL}[[defaults.alarm]]\nname = \"too warm\"\ngroup = \"hall\"\nabove = 5.0\n"));
+    let put = |node: &str, channel: &str, value: &str| {
+        c.ok(&["--node", node, "put", channel, value, "--unit", "°C", "--ack", "checkpoint"]);
+    };
+    put("gw-3", "hall/b/heat", "3.0");
+    put("gw-3", "hall/c/heat", "3.1");
+    c.ok(&["cluster", "kill", "gw-3"]);
+    c.until("the others have a leader", || {
+        let written = c.run(&["--node", "gw-1", "put", "hall/a/heat", "12", "--unit", "°C", "--ack", "checkpoint"]);
+        written.status.success().then_some(())
+    });
+
+    c.until("the room rings", || {
+        let alarm = &c.json(&["--node", "gw-1", "alarms"])["alarms"][0];
+        (alarm["state"] == "ringing" && alarm["cause"] == "cannot-tell").then_some(())
+    });
+    let output = c.fails(0, &["--node", "gw-1", "fuse", "--room", "hall"]);
+    assert!(
+        output.contains("\"too warm\" cannot tell: ") && output.contains("(gw-3); without them: 12 °C"),
+        "{output}"
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use crate::data::alarm::absence::Absences;
 use crate::data::alarm::evaluation::{ARCHIVE_AGE, Findings, Scene, add_expired, evaluate_with_units, excursions};
 use crate::data::alarm::queued;
 use crate::data::alarm::rule::Checked;
@@ -85,6 +86,8 @@ pub struct Sights {
     pub changes: Vec<(Key, Entry)>,
     /// Readings that have expired from the replica.
     pub expired: Vec<(Key, Entry)>,
+    /// The gateways whose values have stopped coming.
+    pub(crate) absences: Absences,
 }
 
 /// What the rules of alarms have found.
@@ -217,6 +220,7 @@ impl Sights {
 
         let mut rules = self.rules.to_vec();
         let mut found = evaluate_with_units(&mut rules, &scene);
+        self.absences.qualify(&rules, &scene, &mut found);
         if !self.expired.is_empty() {
             let still_read: VecSet<_> = readings.iter().filter_map(|(_, reading)| reading.device.as_ref()).collect();
             let mut expired = recent_readings(&self.expired);

@@ -2,6 +2,7 @@
 
 mod diagnosis;
 pub mod history;
+mod offline;
 pub(super) mod subject;
 
 use std::io::{Write as _, stdout};
@@ -90,9 +91,8 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
         print_exceptions(checkpoint);
     }
 
-    if !estimates.unreachable.is_empty() && cx.format != Format::Json {
-        let gateways = first_few(&estimates.unreachable, LISTED_MAX);
-        output::print_note(&format!("sensors of offline gateways are missing, or have old values: {gateways}"));
+    if cx.format != Format::Json {
+        offline::print_notes(&client, &estimates).await;
     }
     if !estimates.silent.is_empty() {
         let regions = estimates.silent.join(", ");
@@ -220,7 +220,7 @@ fn lacks_shared_error(row: &EstimateRow) -> bool {
     is_mean && row.shared_sigma.is_none() && !row.reference
 }
 
-/// Whether its uncertainty rests on no calibration and no stated accuracy. That of a derived value is its inputs'.
+/// Whether its uncertainty rests on no reference and no stated accuracy. That of a derived value is its inputs'.
 fn rests_on_agreement(row: &EstimateRow) -> bool {
     lacks_shared_error(row) && !row.stated_sigmas && row.derived.is_none()
 }

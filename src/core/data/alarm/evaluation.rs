@@ -89,6 +89,8 @@ pub struct Finding {
     pub(crate) worst_excess: Option<f64>,
     /// Whether it is about a group whose sensors all show 0 or 1, without a unit.
     pub(crate) has_only_switches: bool,
+    /// Whether it is about a group whose value means the same with fewer sensors, unlike a sum, a count or an extreme.
+    pub(crate) is_of_mean: bool,
     /// Whether it rests on a bridge's cache, or on values that were queued for longer than their `ttl`. It resolves no
     /// alarm then.
     pub(crate) may_be_outdated: bool,
@@ -114,6 +116,7 @@ impl Finding {
             failed_member: None,
             worst_excess: None,
             has_only_switches: false,
+            is_of_mean: false,
             may_be_outdated: false,
             has_finder: false,
         }
@@ -190,7 +193,11 @@ fn add_worst(found: &mut Findings, subject: (usize, About), finding: Finding) {
 
 /// Adds the findings about groups. Returns those that count only if their subject has no other: a failed sensor
 /// reports no unit, so it is grouped apart from the others.
-fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>, found: &mut Findings) -> Vec<((usize, About), Finding)> {
+pub(super) fn evaluate_groups(
+    rules: &[Checked],
+    scene: &Scene<'_>,
+    found: &mut Findings,
+) -> Vec<((usize, About), Finding)> {
     let groups = scene.groups();
     let newest = newest_readings(&groups);
     let has_queued = scene.readings.iter().any(|(_, reading)| reading.queued_s.is_some() || reading.may_be_cached());
@@ -232,6 +239,7 @@ fn evaluate_groups(rules: &[Checked], scene: &Scene<'_>, found: &mut Findings) -
             let mut finding = of_group(rule, &estimate, || &parts).measured_at(time, is_partial);
             finding.is_partial = is_partial;
             finding.has_only_switches = has_only_switches;
+            finding.is_of_mean = is_of_mean(&estimate);
             finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
 
             if estimate.status != Status::Ok {
@@ -313,6 +321,12 @@ fn is_contradiction(estimate: &Estimate) -> bool {
     let is_out_of_range =
         estimate.rejected.iter().any(|rejected| Rejection::parse(&rejected.reason) == Rejection::Range);
     estimate.status == Status::Inconsistent && !(is_extreme && is_out_of_range)
+}
+
+/// Whether an estimate is a mean, or is derived from a fixed set of them.
+fn is_of_mean(estimate: &Estimate) -> bool {
+    matches!(estimate.kind, Kind::Amount | Kind::Direction)
+        && !matches!(estimate.derived, Some(Operation::Sum | Operation::Minimum | Operation::Maximum))
 }
 
 /// The sensors of a group, sorted by their values.

@@ -17,6 +17,7 @@
 //! - `limit_units`: the unit in which a limit counts.
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
 //! - `gap`: why a value is missing, and how long it may be.
+//! - `absence`: the last values of gateways that are lost.
 //! - `flapping`: holds back the messages about a value that crosses its limit again and again.
 //! - `problems`: which problems of an unhealthy gateway were sent.
 //! - `queued`: values that have waited at a broker.
@@ -39,6 +40,7 @@ pub mod carried;
 mod limit_units;
 mod contradiction;
 pub(crate) mod gap;
+pub(crate) mod absence;
 pub(crate) mod flapping;
 pub(crate) mod problems;
 pub(crate) mod queued;

@@ -184,6 +184,11 @@ impl Replica {
         items.filter(|(key, entry)| !self.hides(*key, entry))
     }
 
+    /// The origins that have entries, in order.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = &NodeId> {
+        self.by_origin.iter().map(|(origin, _)| origin)
+    }
+
     /// Entries of one origin in channel order, except forgotten ones.
     pub fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (KeyRef<'_>, &Entry)> {
         self.stored_of(origin).filter(|(key, entry)| !self.hides(*key, entry))

@@ -1,5 +1,6 @@
 //! Alarms through outages, restarts and expiry: none is missed, and none is cleared without evidence.
 
+mod absence;
 mod delivery;
 mod flapping;
 mod grace;

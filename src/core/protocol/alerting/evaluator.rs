@@ -244,6 +244,7 @@ impl Evaluator {
             expired: readings.expired[evaluated..].iter().filter(|expired| is_local(expired)).cloned().collect(),
             gateways: self.presence.lost_gateways(),
             regions: self.presence.lost_regions(),
+            absences: self.presence.absences(),
             rules: rules.into(),
             before,
             entries,

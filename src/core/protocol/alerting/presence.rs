@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
+use crate::data::alarm::absence::Absences;
 use crate::data::alarm::evaluation::{Finding, Findings, Verdict};
 use crate::data::alarm::gap;
 use crate::data::alarm::notification::ReceiverStates;
@@ -79,6 +80,8 @@ pub(super) struct Presence {
     newest_remote_loss: Option<Wall>,
     /// The alarms that other regions fire, and that this one must not begin too.
     other_reporters: OtherReporters,
+    /// The gateways whose values have stopped coming, if a rule has a limit for groups.
+    absences: Absences,
     timers: BTreeMap<Timer, Mono>,
 }
 
@@ -91,6 +94,7 @@ enum Timer {
     LastHad(NodeId, ProblemId),
     Watched(NodeId, Wall),
     Missing(NodeId),
+    Absent(NodeId),
     Unheard(NodeId),
     Healthy(NodeId, Wall),
     Failing(NodeId),
@@ -112,7 +116,9 @@ impl Presence {
     ) {
         let timers = std::mem::take(self).timers;
         let members = std::mem::take(&mut alarms.members);
-        if !rules.iter().any(Checked::watches_gateways) {
+        let watches_gateways = rules.iter().any(Checked::watches_gateways);
+        let limits_groups = rules.iter().any(|rule| rule.watches_groups() && rule.has_limit());
+        if !watches_gateways && !limits_groups {
             return;
         }
 
@@ -120,8 +126,14 @@ impl Presence {
         let lost_since = lost.map(|alarm| (alarm.about.clone(), alarm.since)).collect();
         let peers = inputs.cluster.peers();
         let mut survey = Survey { now, inputs, peers, lost_since, timers, facts, result: self };
-        let regions = inputs.cluster.regions(now.wall);
+        if limits_groups {
+            survey.absences(alarms);
+        }
+        if !watches_gateways {
+            return;
+        }
 
+        let regions = inputs.cluster.regions(now.wall);
         if rules.iter().any(|rule| rule.rule().gateway.is_some()) {
             alarms.members = survey.local_gateways(members, &regions);
         }
@@ -146,6 +158,10 @@ impl Presence {
 
     pub(crate) fn lost_gateways(&self) -> BTreeMap<NodeId, bool> {
         self.gateways.iter().map(|(node, (status, _))| (node.clone(), *status == Status::Lost)).collect()
+    }
+
+    pub(super) fn absences(&self) -> Absences {
+        self.absences.clone()
     }
 
     pub(crate) fn lost_regions(&self) -> BTreeMap<RegionId, bool> {
@@ -270,6 +286,33 @@ impl Survey<'_> {
 
         members.retain(|node| !inputs.cluster.is_remote(node));
         members
+    }
+
+    /// Surveys the gateways of this region that have readings.
+    fn absences(&mut self, alarms: &Alarms) {
+        let inputs = self.inputs;
+        let of_groups = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
+        let undecided: Vec<&Alarm> = of_groups
+            .filter(|alarm| alarm.sight.cause == Some(Cause::CannotTell) || alarm.sight.is_outdated())
+            .collect();
+        let mut absences =
+            Absences { undecided: undecided.iter().map(|alarm| alarm.about.clone()).collect(), ..Absences::default() };
+
+        let has_readings = |node: &NodeId| inputs.replica.of_origin(node).any(|(key, _)| !key.channel.is_system());
+        for node in inputs.replica.origins().filter(|node| !inputs.cluster.is_remote(node) && has_readings(node)) {
+            // After a power cut, nobody may have suspected a gateway that has stayed off.
+            let status = self.gateway(node, Some(inputs.started), None);
+            if status != Status::Present {
+                absences.missing.insert(node.clone());
+                if self.has_lasted(Timer::Absent(node.clone()), CONNECT_WITHIN) && status == Status::Lost {
+                    absences.lost.insert(node.clone());
+                }
+            } else if let Some(started) = inputs.info(node).map(|info| info.start.wall()) {
+                let earlier = undecided.iter().map(|alarm| alarm.since).filter(|since| *since < started);
+                absences.restarted.extend(earlier.max().map(|since| (node.clone(), since)));
+            }
+        }
+        self.result.absences = absences;
     }
 
     /// Whether a gateway has shown after this time that it runs.

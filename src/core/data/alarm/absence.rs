@@ -1,0 +1,135 @@
+//! The last values of absent gateways count in their groups until their `ttl`, and may outvote the live sensors.
+//!
+//! Estimates cannot use liveness, since anyone must be able to recompute them. So the rules are evaluated again here,
+//! without those values.
+//!
+//! Invariant: only a live sensor beyond a limit begins an alarm, and the values of absent gateways end none that lacks a
+//! value.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
+use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate_groups};
+use crate::data::alarm::rule::Checked;
+use crate::data::state::entry::Key;
+use crate::id::NodeId;
+use crate::reading::Reading;
+use crate::time::Wall;
+use crate::vec_map::VecSet;
+
+/// Maximum number of gateways that a detail names.
+const NAMED_MAX: usize = 3;
+
+/// The gateways of a region whose values have stopped coming, or may have.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Absences {
+    /// Those that have been lost for too long for a restart.
+    pub lost: BTreeSet<NodeId>,
+    /// All that are not known to run.
+    pub missing: BTreeSet<NodeId>,
+    /// Those that have restarted during an alarm without a value, each with the start of that alarm. Their readings from
+    /// before it are no news.
+    pub restarted: BTreeMap<NodeId, Wall>,
+    /// The groups that have such an alarm.
+    pub undecided: BTreeSet<About>,
+}
+
+impl Absences {
+    /// Corrects the findings about groups that are within their limits only by the values of absent gateways.
+    pub(crate) fn qualify(&self, rules: &[Checked], scene: &Scene<'_>, found: &mut Findings) {
+        if !self.lost.is_empty() {
+            let is_lost = |key: &Key, _: &Reading| self.lost.contains(&key.origin);
+            for (subject, live) in without(is_lost, rules, scene).into_iter().flatten() {
+                if let Some(finding) = found.get_mut(&subject)
+                    && is_good_mean(&rules[subject.0], finding)
+                    && has_excursion(&live)
+                {
+                    *finding = self.cannot_tell(live);
+                }
+            }
+        }
+
+        // A new evaluator does not yet know which gateways are lost, and one that has returned has only its old values.
+        let is_doubtful = |key: &Key, reading: &Reading| {
+            self.missing.contains(&key.origin)
+                || self.restarted.get(&key.origin).is_some_and(|since| reading.time < *since)
+        };
+        if !self.undecided.is_empty()
+            && let Some(live) = without(is_doubtful, rules, scene)
+        {
+            for (subject, finding) in found.iter_mut().filter(|((_, about), _)| self.undecided.contains(about)) {
+                let lacks_support = live.get(subject).is_none_or(|live| live.verdict == Verdict::Wrong);
+                if lacks_support && is_good_mean(&rules[subject.0], finding) {
+                    finding.verdict = Verdict::Unknown;
+                }
+            }
+        }
+    }
+
+    /// The finding about a group whose `live` sensors show an excursion. They may be the broken ones, so it has no value.
+    fn cannot_tell(&self, live: Finding) -> Finding {
+        let shown = match live.sight.value {
+            Some(value) => {
+                let rounded = format!("{value:.3e}").parse().unwrap_or(value);
+                format!("{rounded} {}", live.sight.unit.as_deref().unwrap_or_default())
+            }
+            None => live.sight.detail.as_deref().unwrap_or_default().to_owned(),
+        };
+        let lost: Vec<&str> = self.lost.iter().take(NAMED_MAX).map(NodeId::as_str).collect();
+        let more = if self.lost.len() > NAMED_MAX { ", …" } else { "" };
+        let detail = format!(
+            "within the limit only by the last values of lost gateways ({}{more}); without them: {}",
+            lost.join(", "),
+            shown.trim_end()
+        );
+
+        let sight = Observation {
+            cause: Some(Cause::CannotTell),
+            unit: live.sight.unit.clone(),
+            detail: Some(detail.chars().take(DETAIL_CHARS_MAX).collect::<String>().into()),
+            ..Observation::default()
+        };
+        Finding { sight, worst_excess: live.worst_excess.or(live.sight.excess()), ..live }
+    }
+}
+
+/// The findings about groups without the current readings that `is_absent` selects. `None` if it selects none.
+fn without(is_absent: impl Fn(&Key, &Reading) -> bool, rules: &[Checked], scene: &Scene<'_>) -> Option<Findings> {
+    let is_live = |key: &Key, reading: &Reading| {
+        !is_absent(key, reading) && reading.usable_value().is_some() && scene.is_current(key, reading)
+    };
+    let with_device = scene.readings.iter().filter_map(|(key, reading)| Some((key, reading, reading.device.as_ref()?)));
+    let live_devices: VecSet<_> =
+        with_device.filter(|(key, reading, _)| is_live(key, reading)).map(|(_, _, device)| device).collect();
+
+    // If a device has a live reader, its newest value counts, whichever gateway has read that.
+    let is_left_out = |(key, reading): &(Key, Reading)| {
+        is_absent(key, reading)
+            && scene.is_current(key, reading)
+            && reading.device.as_ref().is_none_or(|device| !live_devices.contains(device))
+    };
+    if !scene.readings.iter().any(is_left_out) {
+        return None;
+    }
+
+    let readings: Vec<(Key, Reading)> = scene.readings.iter().filter(|sensor| !is_left_out(sensor)).cloned().collect();
+    let mut found = Findings::new();
+    evaluate_groups(rules, &Scene { readings: &readings, ..scene.clone() }, &mut found);
+    Some(found)
+}
+
+/// Whether a finding has a value within the rule's limits, of sensors that can outvote each other.
+fn is_good_mean(rule: &Checked, finding: &Finding) -> bool {
+    rule.has_limit() && finding.is_of_mean && matches!(finding.verdict, Verdict::Right | Verdict::Between)
+}
+
+/// Whether a group's value is beyond a limit, or else that of a sensor which no majority outvotes.
+fn has_excursion(finding: &Finding) -> bool {
+    // Without a contradiction, a missing value has no grace only if a doubted reading is beyond the limit.
+    let has_doubted_excursion =
+        finding.sight.cause == Some(Cause::CannotTell) && finding.contradiction.is_none() && finding.grace.is_zero();
+    finding.sight.is_beyond_limit() || finding.worst_excess.is_some() || has_doubted_excursion
+}
+
+#[cfg(test)]
+mod tests;

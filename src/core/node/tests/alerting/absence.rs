@@ -1,0 +1,102 @@
+//! A room with one probe at `gw-1` and two at `gw-3`, whose values last for two hours.
+
+use super::*;
+use crate::data::fusion::params::GroupRule;
+
+const CANNOT_TELL: (Option<Cause>, Option<Ending>) = (Some(Cause::CannotTell), None);
+
+fn store(regions: &[(&str, &[&str])]) -> Fleet {
+    let rule = Rule { group: Some("store".into()), ..warm_room() };
+    let mut fleet = Fleet::with(regions, rule, |params| {
+        let store = GroupRule { name: "store".into(), channels: vec!["*/temp".into()], ..GroupRule::default() };
+        let fusion = FusionParams { ttl_ms: 7_200_000, groups: vec![store], ..FusionParams::default() };
+        params.fusion = Rules::new(fusion).unwrap();
+        params.retain = SECONDS(24 * 3600);
+    });
+    report(&mut fleet, "gw-1", &[3.0]);
+    report(&mut fleet, "gw-3", &[3.1, 3.2]);
+    assert_eq!(fleet.causes(2), []);
+    fleet
+}
+
+fn report(fleet: &mut Fleet, node: &str, values: &[f64]) {
+    for (index, value) in values.iter().enumerate() {
+        let reading = Reading { unit: Some("°C".into()), ..Reading::new(*value, fleet.world.now.wall) };
+        fleet.put_reading(node, &format!("{node}-{index}/temp"), reading);
+    }
+}
+
+/// The store after `gw-3` has died, and the alarm for its warm live probe has rung.
+fn ringing(regions: &[(&str, &[&str])]) -> Fleet {
+    let mut fleet = store(regions);
+    fleet.world.kill("gw-3");
+    report(&mut fleet, "gw-1", &[12.0]);
+    assert_eq!(fleet.causes(40), []);
+    assert_eq!(fleet.causes(20), [CANNOT_TELL]);
+    fleet
+}
+
+#[test]
+fn a_lost_gateway_hides_no_excursion_and_the_live_probe_ends_the_alarm() {
+    let mut fleet = ringing(FLAT);
+    report(&mut fleet, "gw-1", &[3.0]);
+    assert_eq!(fleet.states(3), [State::Over]);
+    assert_eq!(fleet.states(50), [], "a lost gateway alone rings no room");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_site_rings_for_its_lost_gateway() {
+    ringing(&[("hub", &["hub-1"]), ("shop", &THREE)]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_gateway_without_a_majority_rings_for_the_lost_ones() {
+    let mut fleet = store(FLAT);
+    fleet.lose_majority();
+    report(&mut fleet, "gw-1", &[12.0]);
+    assert_eq!(fleet.causes(60), [CANNOT_TELL]);
+}
+
+#[test]
+#[ignore = "long"]
+fn neither_a_restart_nor_rare_reports_ring_for_an_outvoted_probe() {
+    let mut fleet = store(FLAT);
+    report(&mut fleet, "gw-1", &[12.0]);
+    assert_eq!(fleet.causes(600), []);
+
+    for node in THREE {
+        fleet.world.kill(node);
+        assert_eq!(fleet.causes(35), [], "{node}");
+        fleet.restart(node);
+        assert_eq!(fleet.causes(60), [], "{node}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn only_new_values_end_the_alarm() {
+    let mut fleet = ringing(FLAT);
+    for node in ["gw-1", "gw-2", "gw-3"] {
+        fleet.restart(node);
+        assert!(!fleet.states(70).contains(&State::Over), "{node}");
+    }
+
+    report(&mut fleet, "gw-3", &[3.1, 3.2]);
+    assert_eq!(fleet.states(3), [State::Over]);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_gateway_that_does_not_return_after_a_power_cut_is_lost() {
+    let mut fleet = store(FLAT);
+    fleet.world.pass(SECONDS(70));
+    fleet.power_cut(0);
+    fleet.restart("gw-1");
+    fleet.restart("gw-2");
+    assert_eq!(fleet.causes(10), []);
+
+    report(&mut fleet, "gw-1", &[12.0]);
+    assert_eq!(fleet.causes(60), [CANNOT_TELL]);
+}
