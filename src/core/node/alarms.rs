@@ -301,26 +301,35 @@ impl Cluster for ClusterState<'_> {
         if self.topology.replication.is_remote(node) {
             return true;
         }
-        let Some(top) = self.topology.top() else { return false };
+        if self.topology.top().is_none() {
+            return false;
+        }
         // What others say about a gateway gives it a liveness even after its `@node` has expired.
         let is_known = self.topology.replica().member(node).is_some() || self.topology.is_running(node);
         if *node == self.topology.me.node || is_known {
             return false;
         }
 
-        // The `@node` of a dead gateway expires before its readings do.
-        let mut listed = top.newest().header().all_regions();
-        let voting =
-            listed.find(|(_, voters)| voters.iter().any(|voter| voter.node == *node)).map(|(region, _)| region);
-        let roster = self.topology.access.roster();
-        let region = voting
-            .or_else(|| roster.keys_of(node).find_map(|key| roster.gateway(&key)?.region.as_ref()))
-            .cloned()
-            .or_else(|| self.topology.restored_region_of(node));
-        match region {
+        match self.region_of(node) {
             Some(region) => region != self.topology.params.region,
             None => self.topology.committed_alarms().is_some_and(|alarms| alarms.departed.contains_key(node)),
         }
+    }
+
+    fn region_of(&self, node: &NodeId) -> Option<RegionId> {
+        if let Some(info) = self.topology.replica().member(node) {
+            return Some(info.region.clone());
+        }
+
+        // The `@node` of a dead gateway expires before its readings and its alarms do.
+        let mut listed = self.topology.top().into_iter().flat_map(|top| top.newest().header().all_regions());
+        let voting =
+            listed.find(|(_, voters)| voters.iter().any(|voter| voter.node == *node)).map(|(region, _)| region);
+        let roster = self.topology.access.roster();
+        voting
+            .or_else(|| roster.keys_of(node).find_map(|key| roster.gateway(&key)?.region.as_ref()))
+            .cloned()
+            .or_else(|| self.topology.restored_region_of(node))
     }
 
     fn is_restored_here(&self, node: &NodeId) -> bool {

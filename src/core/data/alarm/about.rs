@@ -44,6 +44,10 @@ impl About {
         Some(Key::new(NodeId::new(node).ok()?, Channel::new(channel).ok()?))
     }
 
+    pub(crate) fn gateway_id(&self) -> Option<NodeId> {
+        NodeId::new(self.gateway.as_deref()?).ok()
+    }
+
     /// The subject prefixed with the alarm's region: `hamburg cold-store temp`. For a monitored region, only its name.
     pub fn within(&self, region: &str) -> String {
         match self.other_region {

@@ -2,12 +2,16 @@
 //!
 //! An alarm that still fires when its silence ends is sent then.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use crate::data::alarm::about::About;
 use crate::data::alarm::rule::{NAME_BYTES_MAX, RuleError};
 use crate::data::alarm::state::{Alarm, Alarms};
-use crate::id::RegionId;
-use crate::spelling::written;
+use crate::data::state::entry::Key;
+use crate::id::{NodeId, RegionId};
+use crate::spelling::{spelled, written};
 use crate::time::Wall;
 
 /// One silence.
@@ -21,7 +25,7 @@ pub struct Silence {
     /// Restricts the silence to this group, sensor, gateway or lost region, as a glob.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub about: Option<String>,
-    /// Restricts the silence to this region.
+    /// Restricts the silence to the alarms of this region, and those of others about it and its gateways.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<RegionId>,
     pub from: Wall,
@@ -30,6 +34,25 @@ pub struct Silence {
     pub comment: String,
     /// Who has asked for it.
     pub by: String,
+}
+
+/// What the name of a subject does not say.
+pub(crate) trait Subjects {
+    fn region_of(&self, gateway: &NodeId) -> Option<RegionId>;
+    /// The device behind a channel, if several gateways may read it.
+    fn device_of(&self, sensor: &Key) -> Option<Arc<str>>;
+}
+
+/// For tests in which names say everything.
+#[cfg(test)]
+impl Subjects for () {
+    fn region_of(&self, _: &NodeId) -> Option<RegionId> {
+        None
+    }
+
+    fn device_of(&self, _: &Key) -> Option<Arc<str>> {
+        None
+    }
 }
 
 impl Silence {
@@ -57,20 +80,39 @@ impl Silence {
     }
 
     /// Whether it holds back an alarm of a region at this time.
-    pub(crate) fn applies(&self, alarm: &Alarm, region: &RegionId, at: Wall) -> bool {
-        self.region.as_ref().is_none_or(|only| only == region)
-            && (self.from..self.until).contains(&at)
-            && self.covers(alarm)
+    pub(crate) fn applies(&self, alarm: &Alarm, region: &RegionId, subjects: &impl Subjects, at: Wall) -> bool {
+        (self.from..self.until).contains(&at)
+            && self.names(&alarm.rule)
+            && self.covers_region(&alarm.about, region, subjects)
+            && self.covers_subject(&alarm.about, subjects)
     }
 
-    fn covers(&self, alarm: &Alarm) -> bool {
-        let about = &alarm.about;
-        let channel = about.sensor.as_deref().and_then(|sensor| Some(sensor.split_once(':')?.1));
-        let subjects = [&about.group, &about.sensor, &about.gateway, &about.other_region].map(Option::as_deref);
-        let mut names = subjects.iter().chain([&channel]).flatten();
-        self.names(&alarm.rule)
-            && self.about.as_ref().is_none_or(|wanted| names.any(|name| fits(wanted, &written(name))))
+    /// A region that is switched off is reported by another one, so the subject's region counts too.
+    fn covers_region(&self, about: &About, reporter: &RegionId, subjects: &impl Subjects) -> bool {
+        let Some(wanted) = &self.region else { return true };
+        wanted == reporter
+            || about.other_region.as_deref() == Some(wanted.as_str())
+            || about.gateway_id().and_then(|gateway| subjects.region_of(&gateway)).as_ref() == Some(wanted)
     }
+
+    fn covers_subject(&self, about: &About, subjects: &impl Subjects) -> bool {
+        let Some(wanted) = &self.about else { return true };
+        let channel = about.sensor.as_deref().and_then(|sensor| Some(sensor.split_once(':')?.1));
+        let names = [&about.group, &about.sensor, &about.gateway, &about.other_region].map(Option::as_deref);
+        names.iter().chain([&channel]).flatten().any(|name| fits(wanted, &written(name)))
+            || is_other_reader(wanted, about, subjects)
+    }
+}
+
+/// Whether `wanted` is the name that another gateway has for the sensor of an alarm. A glob is no such name: one for
+/// the sensors of a gateway under maintenance must not hide what the other readers report.
+fn is_other_reader(wanted: &str, about: &About, subjects: &impl Subjects) -> bool {
+    let wanted = About { sensor: Some(spelled(wanted).into_owned()), ..About::default() };
+    let Some((wanted, sensor)) = wanted.sensor_key().zip(about.sensor_key()) else { return false };
+
+    // Sites that are built alike have devices with the same names.
+    subjects.device_of(&wanted).is_some_and(|device| subjects.device_of(&sensor) == Some(device))
+        && subjects.region_of(&wanted.origin) == subjects.region_of(&sensor.origin)
 }
 
 /// Whether `text` equals `wanted`, or matches it as a glob in which `*` also matches `/`.
@@ -80,9 +122,9 @@ fn fits(wanted: &str, text: &str) -> bool {
 
 impl Alarms {
     /// Marks the alarms of a region that these silences cover now.
-    pub(crate) fn silence(&mut self, silences: &[Silence], region: &RegionId, now: Wall) {
+    pub(crate) fn silence(&mut self, silences: &[Silence], region: &RegionId, subjects: &impl Subjects, now: Wall) {
         for alarm in self.alarms.iter_mut().filter(|alarm| alarm.is_on()) {
-            alarm.silenced = silences.iter().any(|silence| silence.applies(alarm, region, now));
+            alarm.silenced = silences.iter().any(|silence| silence.applies(alarm, region, subjects, now));
         }
     }
 }

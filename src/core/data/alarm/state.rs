@@ -221,7 +221,7 @@ pub enum Ending {
     RuleRemoved,
     /// Its subject was removed, or was acknowledged as missing.
     Gone,
-    /// Its subject has an alarm with another cause, or under another reader's name.
+    /// Its subject has an alarm with another cause, under another reader's name, or in its own region.
     Replaced,
     /// The violation was found afterwards, in readings that arrived late. It says nothing about the current state.
     Past,

@@ -16,6 +16,7 @@ mod queued;
 mod readers;
 mod readings;
 mod restarts;
+mod silences;
 
 use super::top::region;
 use super::world::losing_entries;

@@ -410,6 +410,16 @@ fn ending(alarm: &Alarm, rule: &Checked, inputs: &Inputs<'_>, presence: &Presenc
         return Some(Ending::Gone);
     }
 
+    // The gateway's own region knows only of alarms that were sent, and begins its own. Both would be sent when the
+    // silence ends.
+    if alarm.silenced
+        && alarm.told.is_empty()
+        && !rule.is_regional
+        && presence.is_left_to_its_region(inputs, &alarm.about)
+    {
+        return Some(Ending::Replaced);
+    }
+
     // A subject that a rule names explicitly stays missing until the rule changes.
     let names_region = rule.rule().region.is_some() && rule.rule().region == alarm.about.other_region;
     if names_region || rule.one().as_ref() == Some(&alarm.about) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::data::alarm::notification::AlarmConfig;
 use crate::data::alarm::rule::Checked;
+use crate::data::alarm::silence::Subjects;
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::fusion::params::Rules;
 use crate::data::ledger::rules::RuleSet;
@@ -57,6 +58,8 @@ pub(crate) trait Cluster {
     fn liveness(&self, node: &NodeId) -> Option<Liveness>;
     /// Whether a gateway is known to be of another region.
     fn is_remote(&self, node: &NodeId) -> bool;
+    /// The region of a gateway, also after its entries have expired.
+    fn region_of(&self, node: &NodeId) -> Option<RegionId>;
     /// Whether a gateway is known only by its readings in the backup from which this region was restored.
     fn is_restored_here(&self, node: &NodeId) -> bool;
     /// The epoch of a region by the newest global document.
@@ -154,7 +157,7 @@ impl Inputs<'_> {
             return;
         }
 
-        alarms.silence(&self.rule_set.silences, region, now);
+        alarms.silence(&self.rule_set.silences, region, self, now);
         if self.roster.is_region_closed(region) {
             for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on()) {
                 alarm.silenced = true;
@@ -195,5 +198,15 @@ impl Inputs<'_> {
             let is_empty = config.rules.is_empty() && config.sends.is_empty();
             !is_empty && (self.entry(node, system::ALARMS).is_some() || !self.is_removed(node))
         });
+    }
+}
+
+impl Subjects for Inputs<'_> {
+    fn region_of(&self, gateway: &NodeId) -> Option<RegionId> {
+        self.cluster.region_of(gateway)
+    }
+
+    fn device_of(&self, sensor: &Key) -> Option<Arc<str>> {
+        self.replica.get(sensor)?.value.reading()?.device
     }
 }

@@ -266,7 +266,7 @@ impl<'a> Intake<'a> {
     fn is_silenced(&self, alarm: &Alarm, at: Wall) -> bool {
         let region = &self.inputs.params.region;
         self.inputs.roster.is_region_closed(region)
-            || self.inputs.rule_set.silences.iter().any(|silence| silence.applies(alarm, region, at))
+            || self.inputs.rule_set.silences.iter().any(|silence| silence.applies(alarm, region, self.inputs, at))
     }
 }
 

@@ -141,7 +141,7 @@ impl Presence {
             let active = alarms.alarms.iter().filter(|alarm| alarm.is_on());
             let unhealthy = active.filter(|alarm| alarm.sight.cause == Some(Cause::Unhealthy));
             let since: VecMap<_, _> =
-                unhealthy.filter_map(|alarm| Some((gateway_of(&alarm.about)?, alarm.since))).collect();
+                unhealthy.filter_map(|alarm| Some((alarm.about.gateway_id()?, alarm.since))).collect();
             for node in &alarms.members {
                 survey.health(node, since.get(node).copied());
             }
@@ -175,7 +175,7 @@ impl Presence {
         for ((index, about), finding) in found.iter_mut().filter(|((index, _), _)| rules[*index].watches_gateways()) {
             let rule = &rules[*index];
             if rule.rule().when == Some(When::Unhealthy) {
-                *finding = gateway_of(about).and_then(|node| self.health.get(&node)).unwrap_or(&unknown).clone();
+                *finding = about.gateway_id().and_then(|node| self.health.get(&node)).unwrap_or(&unknown).clone();
                 continue;
             }
 
@@ -213,23 +213,30 @@ impl Presence {
     /// Whether a subject is a gateway or region that is no longer expected.
     pub(super) fn is_removed(&self, inputs: &Inputs<'_>, about: &About) -> bool {
         (about.other_region.is_some() && self.status_of(about).is_none())
-            || gateway_of(about).is_some_and(|node| inputs.is_removed(&node))
+            || about.gateway_id().is_some_and(|node| inputs.is_removed(&node))
+    }
+
+    /// Whether a subject is a lost gateway of another region that has a majority, and so reports the loss itself.
+    pub(super) fn is_left_to_its_region(&self, inputs: &Inputs<'_>, about: &About) -> bool {
+        if self.status_of(about) != Some((Status::Lost, Reporter::Nobody)) {
+            return false;
+        }
+
+        let Some(region) = about.gateway_id().and_then(|node| inputs.cluster.region_of(&node)) else { return false };
+        region != inputs.params.region
+            && self.regions.get(&region).is_some_and(|(status, _)| *status == Status::Present)
     }
 
     fn status_of(&self, about: &About) -> Option<(Status, Reporter)> {
         match &about.other_region {
             Some(region) => self.regions.get(&RegionId::new(region).ok()?).copied(),
-            None => self.gateways.get(&gateway_of(about)?).copied(),
+            None => self.gateways.get(&about.gateway_id()?).copied(),
         }
     }
 }
 
-fn gateway_of(about: &About) -> Option<NodeId> {
-    NodeId::new(about.gateway.as_deref()?).ok()
-}
-
 fn is_remote(inputs: &Inputs<'_>, about: &About) -> bool {
-    about.other_region.is_some() || gateway_of(about).is_some_and(|node| inputs.cluster.is_remote(&node))
+    about.other_region.is_some() || about.gateway_id().is_some_and(|node| inputs.cluster.is_remote(&node))
 }
 
 struct Survey<'a> {
@@ -259,7 +266,7 @@ impl Survey<'_> {
     ) -> BTreeSet<NodeId> {
         let inputs = self.inputs;
         let home = &inputs.params.region;
-        for node in self.lost_since.keys().filter_map(gateway_of) {
+        for node in self.lost_since.keys().filter_map(About::gateway_id) {
             // After its entry expires, the alarm tracks the gateway until its absence is acknowledged.
             if inputs.info(&node).is_some() {
                 members.insert(node);

@@ -281,7 +281,7 @@ fn a_silence_holds_back_messages_and_what_outlasts_it_is_sent() {
     let silences = [Silence { alarm: "*".into(), about, from: at(0), until: at(5), ..Silence::default() }];
     let mut go = |minute, verdict| {
         alarms.advance(&checked(rule.clone()), found(verdict, Some(9.0)), at(minute));
-        alarms.silence(&silences, &RegionId::new("main").unwrap(), at(minute));
+        alarms.silence(&silences, &RegionId::new("main").unwrap(), &(), at(minute));
         alarms.address(&there);
         deliver(&mut alarms).len()
     };
@@ -296,7 +296,7 @@ fn an_alarm_that_was_due_before_a_silence_is_sent_with_its_end() {
     let silences = [Silence { alarm: "*".into(), from: at(1), until: at(5), ..Silence::default() }];
     for (minute, verdict) in [(0, Verdict::Wrong), (1, Verdict::Wrong), (2, Verdict::Right)] {
         alarms.advance(&checked(rule.clone()), found(verdict, Some(9.0)), at(minute));
-        alarms.silence(&silences, &RegionId::new("main").unwrap(), at(minute));
+        alarms.silence(&silences, &RegionId::new("main").unwrap(), &(), at(minute));
         alarms.address(&there);
     }
     for state in [State::Ringing, State::Over] {

@@ -42,7 +42,7 @@ impl Table {
         let before = Before::new(&self.alarms, &rules, &found);
         self.alarms.advance(&rules, found, now);
         self.alarms.hold_flapping(&rules, &before, now);
-        self.alarms.silence(&self.silences, region, now);
+        self.alarms.silence(&self.silences, region, &(), now);
 
         let mut sent = Vec::new();
         loop {

@@ -1,0 +1,130 @@
+//! A silence covers its subjects whoever reports them, and nothing else.
+
+use super::readers::{READERS, led_by_first, of_probe, report};
+use super::*;
+use crate::data::alarm::silence::Silence;
+use crate::data::ledger::rules::RuleSet;
+
+impl Fleet {
+    /// Silences all rules from now on.
+    fn silence(&mut self, home: Option<&str>, about: Option<&str>, seconds: u64) {
+        let from = self.world.now.wall;
+        let mut set = RuleSet::default().next(Vec::new(), from, String::new(), String::new());
+        set.silences.push(Silence {
+            alarm: "*".into(),
+            about: about.map(str::to_owned),
+            region: home.map(region),
+            from,
+            until: from + SECONDS(seconds),
+            ..Silence::default()
+        });
+        self.world.insist("gw-1", &Command::ApplyRules { set: set.into() });
+        self.world.pass(SECONDS(5));
+    }
+
+    /// Like `states`, with the subjects, in alphabetical order.
+    fn subjects(&mut self, seconds: u64) -> Vec<String> {
+        self.world.pass(SECONDS(seconds));
+        let told = self.world.told.drain(..);
+        let mut all: Vec<_> = told.map(|(_, it)| format!("{} {:?}", it.alarm.about, it.alarm.state)).collect();
+        all.sort();
+        all
+    }
+}
+
+/// A fleet that watches its gateways and regions.
+fn watched(regions: &[(&str, &[&str])]) -> Fleet {
+    Fleet::with(regions, gateways(When::Lost), |params| {
+        if params.node.as_str() == "gw-1" {
+            let [_, regions] = lost_rules();
+            params.alarms.rules.push(Rule { name: "region".into(), ..regions });
+        }
+    })
+}
+
+#[test]
+fn a_silenced_site_that_is_switched_off_is_reported_when_its_silence_ends_and_another_site_at_once() {
+    let mut fleet = watched(SITES);
+    fleet.silence(Some("shop"), None, 150);
+    fleet.world.kill("shop-1");
+    fleet.world.kill("yard-1");
+    // The entries that say where a gateway belongs expire meanwhile.
+    assert_eq!(fleet.subjects(130), ["yard Ringing", "yard-1 Ringing"]);
+    assert_eq!(fleet.subjects(30), ["shop Ringing", "shop-1 Ringing"]);
+}
+
+#[test]
+fn the_silence_of_a_site_hides_nothing_that_the_hub_reports_about_itself() {
+    let mut fleet = watched(&[("hub", &THREE), ("shop", &["shop-1"])]);
+    fleet.silence(Some("shop"), None, 600);
+    fleet.world.kill("shop-1");
+    fleet.world.kill("gw-3");
+    assert_eq!(fleet.subjects(30), ["gw-3 Ringing"]);
+}
+
+#[test]
+fn the_silence_of_the_hub_covers_its_reports_about_sites() {
+    let mut fleet = watched(&SITES[..2]);
+    fleet.silence(Some("hub"), None, 50);
+    fleet.world.kill("shop-1");
+    assert_eq!(fleet.subjects(35), [""; 0]);
+    assert_eq!(fleet.subjects(20), ["shop Ringing", "shop-1 Ringing"]);
+}
+
+#[test]
+fn a_gateway_that_stays_off_after_the_maintenance_of_its_site_is_reported_once() {
+    let mut fleet = watched(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2", "shop-3"])]);
+    fleet.silence(Some("shop"), None, 90);
+    fleet.world.kill("shop-2");
+    fleet.world.kill("shop-3");
+    assert_eq!(fleet.subjects(30), [""; 0]);
+    fleet.restart("shop-2");
+    assert_eq!(fleet.subjects(45), [""; 0]);
+    assert_eq!(fleet.subjects(30), ["shop-3 Ringing"]);
+}
+
+#[test]
+fn the_silence_of_a_sensor_covers_its_other_reader_and_a_glob_for_one_gateway_does_not() {
+    for (about, expected) in [("gw-2:temp", &[][..]), ("gw-2:*", &["gw-3:temp Ringing"])] {
+        let mut fleet = led_by_first(warm());
+        report(&mut fleet, &READERS, 1.0);
+        fleet.silence(Some("main"), Some(about), 600);
+        fleet.world.kill("gw-2");
+        report(&mut fleet, &["gw-3"], 9.0);
+        assert_eq!(fleet.subjects(20), expected, "{about}");
+    }
+}
+
+#[test]
+fn the_silence_of_a_sensor_covers_an_excursion_that_its_other_reader_has_found_between_two_evaluations() {
+    let mut fleet = led_by_first(warm());
+    report(&mut fleet, &READERS, 1.0);
+    fleet.silence(None, Some("gw-2:temp"), 600);
+    report(&mut fleet, &["gw-3"], 9.0);
+    report(&mut fleet, &["gw-3"], 1.5);
+    assert_eq!(fleet.subjects(20), [""; 0]);
+}
+
+#[test]
+fn the_silence_of_a_sensor_does_not_cover_another_with_the_same_channel() {
+    for devices in [[None, None], [Some("probe"), Some("other probe")]] {
+        let mut fleet = led_by_first(warm());
+        fleet.silence(Some("main"), Some("gw-2:temp"), 600);
+        for (node, device) in READERS.into_iter().zip(devices) {
+            let reading = Reading { device: device.map(Into::into), ..Reading::new(9.0, fleet.world.now.wall) };
+            fleet.put_reading(node, "temp", reading);
+        }
+        assert_eq!(fleet.subjects(10), ["gw-3:temp Ringing"], "{devices:?}");
+    }
+}
+
+#[test]
+fn the_silence_of_a_sensor_does_not_cover_a_device_with_the_same_name_in_another_region() {
+    let mut fleet = Fleet::retaining(&SITES[..2], warm());
+    fleet.silence(None, Some("shop-1:temp"), 600);
+    for node in ["shop-1", "gw-1"] {
+        fleet.put_reading(node, "temp", of_probe(9.0, fleet.world.now.wall));
+        fleet.world.pass(SECONDS(5));
+    }
+    assert_eq!(fleet.subjects(5), ["gw-1:temp Ringing"]);
+}
