@@ -179,6 +179,9 @@ impl Flapping {
         }
         first.held = first.unsent().map(|(to, _)| to.clone()).collect();
 
+        // The held alarms are dropped when they end, so `first` keeps an acknowledgement that was given during the hold.
+        first.seen = first.seen.or(later.iter().find_map(|alarm| alarm.seen));
+
         self.count_rung(later, before, now);
         let urgent = later.iter().position(|alarm| self.is_urgent(alarm, first, rule, before, now));
         let (unsent, released) = later.split_at_mut(urgent.unwrap_or(later.len()));
@@ -194,7 +197,9 @@ impl Flapping {
             return;
         }
 
+        // Receivers that have answered their last message get the whole `escalate_after` for the next one.
         let rung = self.take_rung();
+        let unanswered = if first.seen.is_some() { Duration::ZERO } else { rung };
         let has_held = !first.held.is_empty();
         first.hovers = false;
         first.held.clear();
@@ -208,7 +213,7 @@ impl Flapping {
             }
             if has_held && alarm.is_firing() {
                 let delay = rule.and_then(|rule| rule.escalate_after_ms).map(Duration::from_millis);
-                alarm.escalates = delay.map(|delay| now + delay.saturating_sub(rung));
+                alarm.escalates = delay.map(|delay| now + delay.saturating_sub(unanswered));
             }
             self.release(alarm, before);
         }

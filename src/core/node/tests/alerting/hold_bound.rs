@@ -150,6 +150,44 @@ fn held_time_counts_towards_an_escalation_that_is_due_after_the_hold() {
 }
 
 #[test]
+fn an_acknowledgement_before_or_during_a_hold_gives_the_whole_time_to_answer_the_alarm_that_ends_it() {
+    for is_during_hold in [false, true] {
+        let mut table = Table::new(escalating(10));
+        for (index, value) in [7.0, 3.0].repeat(5).into_iter().enumerate() {
+            table.play(value, 1);
+            // The fourth alarm is the last one that is sent, and the fifth is held.
+            if index == if is_during_hold { 8 } else { 6 } {
+                assert!(table.alarms.acknowledge(4, None, table.now));
+            }
+        }
+        assert_eq!([table.play(8.0, 6), table.play(4.9, 2)].concat(), []);
+
+        let sent = (0..5 * 60 / STEP_S).map(|_| table.step(&[8.0])).find(|sent| !sent.is_empty()).unwrap();
+        assert_eq!(["duty", "boss"].map(|receiver| rings_at(&sent, receiver)), [Some(1), None]);
+        assert_eq!(table.play(8.0, 9), []);
+        assert_eq!(rings_at(&table.play(8.0, 1), "boss"), Some(0));
+    }
+}
+
+#[test]
+fn a_cycling_value_escalates_only_once_its_messages_go_unanswered() {
+    let mut table = Table::new(escalating(15));
+    let mut escalates = |is_answered: bool| {
+        let mut has_escalated = false;
+        for step in 0..100 * 60 / STEP_S {
+            let sent = table.step(&[if step * STEP_S % 600 < 420 { 5.3 } else { 4.7 }]);
+            has_escalated |= rings_at(&sent, "boss").is_some();
+            if is_answered && rings_at(&sent, "duty").is_some() {
+                assert!(table.alarms.acknowledge(table.alarms.last, None, table.now));
+            }
+        }
+        has_escalated
+    };
+    assert!(!escalates(true));
+    assert!(escalates(false));
+}
+
+#[test]
 fn acknowledged_and_silenced_alarms_do_not_shorten_a_hold() {
     let mut table = Table::flapping(escalating(5));
     for _ in 0..4 {
