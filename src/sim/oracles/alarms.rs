@@ -35,6 +35,8 @@ pub struct Alarms {
     /// The deliveries that wait behind the held end of an earlier alarm, in the newest document with their alarm, and
     /// the number of that earlier one.
     held: BTreeMap<(Number, String), u64>,
+    /// The newest document in which each alarm is acknowledged.
+    acknowledged: BTreeMap<Number, Index>,
     /// Who has sent each message first.
     sent: BTreeMap<(Number, String, u64), Process>,
     /// Pairs of an alarm and a receiver that was notified of it.
@@ -72,6 +74,10 @@ impl Alarms {
             }
 
             self.since.insert(number.clone(), alarm.since);
+            if alarm.seen.is_some() {
+                let newest = self.acknowledged.entry(number.clone()).or_insert(index);
+                *newest = index.max(*newest);
+            }
             for (to, delivery) in &alarm.told {
                 let done = self.done.entry((number.clone(), to.clone())).or_insert((index, delivery.news));
                 let is_forgotten = index > done.0 && delivery.news < done.1;
@@ -162,13 +168,20 @@ impl Alarms {
         self.held.get(due).is_some_and(|earlier| self.is_known(&((region.clone(), *earlier), to.clone())))
     }
 
+    /// Whether a later document has the alarm as acknowledged, and no longer lists this receiver.
+    fn is_withdrawn(&self, due: &(Number, String)) -> bool {
+        let (listed, news) = self.done[due];
+        news == 0 && self.acknowledged.get(&due.0).is_some_and(|acknowledged| listed < *acknowledged)
+    }
+
     fn is_known(&self, due: &(Number, String)) -> bool {
         self.told.contains(due) || (self.done.contains_key(due) && (self.is_resumed(due) || self.is_summarized(due)))
     }
 
     /// A receiver that was never notified of an alarm, although a committed document requires it.
     pub fn untold(&self) -> Option<String> {
-        let (number, to) = self.done.keys().find(|due| !self.is_known(due) && !self.is_held(due))?;
+        let (number, to) =
+            self.done.keys().find(|due| !self.is_known(due) && !self.is_held(due) && !self.is_withdrawn(due))?;
         Some(format!("{to} was never notified of alarm {number:?}"))
     }
 
@@ -261,6 +274,19 @@ mod tests {
                 alarms.told.insert(((RegionId::new("main").unwrap(), 7), "duty".into()));
             }
             assert_eq!(alarms.untold().is_none(), is_known && is_held);
+        }
+    }
+
+    #[test]
+    fn only_an_acknowledgement_withdraws_a_message() {
+        for (is_acknowledged, is_listed) in [(true, false), (true, true), (false, false)] {
+            let mut later = Alarm { seen: is_acknowledged.then(Wall::default), ..alarm("warm", 0) };
+            later.told.retain(|_, _| is_listed);
+
+            let mut alarms = Alarms::default();
+            assert_eq!(alarms.committed(&saying(1, alarm("warm", 0))), Ok(()));
+            assert_eq!(alarms.committed(&saying(2, later)), Ok(()));
+            assert_eq!(alarms.untold().is_none(), is_acknowledged && !is_listed);
         }
     }
 

@@ -16,6 +16,14 @@ pub(crate) const HANDOVER: Duration = Duration::from_secs(10);
 impl Alarms {
     /// Merges `theirs`. Returns the alarm if this table lacked it, and it fires now under the next number.
     pub(crate) fn merge(&mut self, theirs: Alarm, now: Wall) -> Option<&mut Alarm> {
+        // An acknowledgement of an alarm that has ended meanwhile says nothing about the next one.
+        if theirs.told.is_empty()
+            && let Some(ended) = self.alarms.iter_mut().find(|ours| !ours.is_on() && theirs.acknowledges(ours, now))
+        {
+            ended.take_acknowledgement(&theirs);
+            return None;
+        }
+
         let active = self.alarms.iter().position(|ours| ours.is_on() && ours.has_subject_of(&theirs));
         let firing = active.filter(|index| self.alarms[*index].is_firing());
         let is_end_delivered = !theirs.told.is_empty() && theirs.unsent().next().is_none();
@@ -45,6 +53,9 @@ impl Alarms {
                 let news = their.news.min(ours.news.saturating_sub(1));
                 let delivery = ours.told.entry(receiver).or_insert(Delivery { news, ..their });
                 delivery.at = delivery.at.or(their.at);
+            }
+            if ours.seen.is_some() {
+                ours.drop_repetitions();
             }
             return None;
         }
@@ -122,7 +133,26 @@ impl Alarm {
             Some((theirs, ours)) => theirs == ours,
             None => self.seen.is_some_and(|seen| ours.since <= seen) || now < ours.since + HANDOVER,
         };
-        is_same && self.sight.cause == ours.sight.cause && self.has_problems_of(ours)
+        is_same && self.has_cause_of(ours) && self.has_problems_of(ours)
+    }
+
+    /// Whether this is an acknowledged copy of `ours`, which has had no further excursion or problem since.
+    pub(crate) fn acknowledges(&self, ours: &Self, now: Wall) -> bool {
+        let is_copy = self.has_subject_of(ours) && self.rang == ours.rang;
+        self.is_firing() && self.seen.is_some() && is_copy && self.continues_as(ours, now)
+    }
+
+    /// Takes the acknowledgement of `theirs`, unless this alarm has that or a later one.
+    fn take_acknowledgement(&mut self, theirs: &Self) {
+        if self.seen > theirs.seen {
+            return;
+        }
+
+        if self.seen < theirs.seen && self.rang == theirs.rang {
+            self.drop_repetitions();
+        }
+        self.seen = theirs.seen;
+        self.seen_by.clone_from(&theirs.seen_by);
     }
 
     /// Whether this ended alarm will close `theirs` at its receivers. An end that they already have may have come first,
@@ -140,10 +170,7 @@ impl Alarm {
     /// Both sides fire. With `follows_end`, this table is yet to send the end of an earlier alarm about the subject.
     fn unite(&mut self, theirs: Self, follows_end: bool, now: Wall) {
         if theirs.seen.is_some() && theirs.continues_as(self, now) {
-            self.seen = self.seen.max(theirs.seen);
-            if self.seen == theirs.seen {
-                self.seen_by.clone_from(&theirs.seen_by);
-            }
+            self.take_acknowledgement(&theirs);
         } else if is_later(theirs.rang, self.rang)
             && self.seen.take_if(|seen| is_later(theirs.rang, Some(*seen))).is_some()
         {

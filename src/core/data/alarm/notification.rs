@@ -182,15 +182,29 @@ impl Receipt {
 
     /// Returns true if the receipt is new to the alarm.
     fn apply(&self, alarm: &mut Alarm) -> bool {
-        if self.is_of(alarm)
-            && let Some(delivery) = alarm.told.get_mut(&self.to)
-            && delivery.news < self.news
-        {
-            let by = delivery.by.take();
-            *delivery = Delivery { by, news: self.news, at: Some(self.at), failed: self.failed.clone(), due: None };
-            return true;
+        if !self.is_of(alarm) || !self.is_new_to(alarm) {
+            return false;
         }
-        false
+
+        let delivery =
+            Delivery { news: self.news, at: Some(self.at), failed: self.failed.clone(), ..Delivery::default() };
+        match alarm.told.get_mut(&self.to) {
+            Some(due) => *due = Delivery { by: due.by.take(), ..delivery },
+            None => {
+                alarm.told.insert(self.to.clone(), delivery);
+                alarm.drop_repetitions();
+            }
+        }
+        true
+    }
+
+    /// Whether its alarm has yet to record it.
+    pub(crate) fn is_new_to(&self, alarm: &Alarm) -> bool {
+        match alarm.told.get(&self.to) {
+            Some(delivery) => delivery.news < self.news,
+            // An acknowledgement has withdrawn an escalation that was under way. Its receiver is owed the end.
+            None => alarm.seen.is_some(),
+        }
     }
 }
 

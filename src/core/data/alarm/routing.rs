@@ -55,6 +55,11 @@ impl Alarms {
                 if update_escalation(alarm, rule, now) {
                     senders.add_receivers(alarm, &rule.escalate, &is_due);
                 }
+                if alarm.seen.is_some() {
+                    // An escalation that was not sent in time is withdrawn, so its receivers get no end either.
+                    let is_escalation = |name: &String| rule.escalate.contains(name) && !first.contains(name);
+                    alarm.told.retain(|name, delivery| delivery.is_known() || !is_escalation(name));
+                }
             }
 
             senders.assign(alarm, now);

@@ -406,6 +406,26 @@ impl Alarm {
         !self.told.is_empty() && self.told.values().all(|delivery| delivery.news >= needed)
     }
 
+    /// Drops the repetitions that are due to receivers which have the alarm, since it is acknowledged.
+    pub(crate) fn drop_repetitions(&mut self) {
+        let is_on = self.is_on();
+        let last_firing = self.news.saturating_sub(u64::from(!is_on));
+
+        // The message about a further excursion, or about the loss of the value, is no repetition.
+        let resumed = is_later(Some(self.since), self.rang).then_some(self.since);
+        let lost = if self.has_reported_gap { self.unsure.map(|(_, since)| since) } else { None };
+        let changed = resumed.max(lost);
+
+        for delivery in self.told.values_mut().filter(|delivery| delivery.news < last_firing) {
+            // A receiver that another table has notified may have got the end of an earlier alarm since.
+            let has_alarm = if is_on { delivery.news > 0 } else { delivery.is_known() };
+            if has_alarm && !is_later(changed, delivery.at) {
+                *delivery =
+                    Delivery { by: delivery.by.take(), news: last_firing, at: delivery.at, ..Delivery::default() };
+            }
+        }
+    }
+
     pub(crate) fn notify(&mut self, now: Wall) {
         self.news += 1;
         self.news_at = Some(now);
@@ -439,6 +459,10 @@ impl Alarms {
         if alarm.seen.is_none() || alarm.missing.is_some() {
             alarm.seen = Some(now);
             alarm.seen_by = by;
+            // What is due about an unhealthy gateway may be a further problem.
+            if alarm.sight.cause != Some(Cause::Unhealthy) {
+                alarm.drop_repetitions();
+            }
         }
         true
     }

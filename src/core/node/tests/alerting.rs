@@ -1,6 +1,7 @@
 //! Alarms through outages, restarts and expiry: none is missed, and none is cleared without evidence.
 
 mod absence;
+mod acknowledged;
 mod delivery;
 mod flapping;
 mod grace;

@@ -1,13 +1,15 @@
 //! Sends the notifications that are assigned to this gateway, publishes receipts for them, and passes on those that are
 //! assigned to gateways of other regions (W4, W5).
 //!
-//! Invariant: a notification is due until there is a receipt, however old it is.
+//! Invariant: a notification is due until there is a receipt or an acknowledgement, however old it is.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::data::alarm::incident::Incident;
 use crate::data::alarm::notification::{DELEGATED_MAX, Delegations, Notification, Receipt, Receipts};
-use crate::data::alarm::state::Ending;
+use crate::data::alarm::state::{Alarms, Ending};
 use crate::data::state::entry::Value;
 use crate::data::system;
 use crate::data::system::LeaderClaim;
@@ -15,9 +17,10 @@ use crate::id::{Index, NodeId, RegionId};
 use crate::interface::cx::Cx;
 use crate::interface::effect::Effect;
 use crate::protocol::alerting::branch::Branch;
+use crate::protocol::alerting::incidents::Incidents;
 use crate::protocol::alerting::receivers::Receivers;
 use crate::protocol::alerting::{Fact, Inputs, Leadership};
-use crate::time::{Mono, Now};
+use crate::time::{Mono, Now, Wall};
 use crate::vec_map::{VecMap, VecSet};
 
 /// A receipt for another region is remembered this long after that region's last request, since its next leader may ask
@@ -92,6 +95,7 @@ impl Dispatcher {
         cx: &mut Cx<'_>,
         inputs: &Inputs<'_>,
         branch: Option<&Branch>,
+        incidents: &Incidents,
         of_lost_regions: Vec<Notification>,
         facts: &mut Vec<Fact>,
     ) {
@@ -119,8 +123,12 @@ impl Dispatcher {
         own.extend(requested_of_us(inputs).into_iter().chain(of_lost_regions));
         self.update_receipts(cx.now.mono, inputs, &own);
         self.publish_receipts(inputs, facts);
-        self.has_undelivered_request = self.fails_for_lost_region(inputs, &own);
         self.find_requested_after_hours(&own);
+
+        // These get no receipt. Their region withdraws them when it merges the acknowledgement, or asks again.
+        let acknowledgements = LazyCell::new(|| incidents.unmerged_acknowledgements(inputs));
+        own.retain(|notification| !is_acknowledged_since(inputs, notification, &acknowledgements, cx.now.wall));
+        self.has_undelivered_request = self.fails_for_lost_region(inputs, &own);
 
         for notification in own {
             if !is_starting || notification.region.is_none() {
@@ -236,10 +244,7 @@ impl Dispatcher {
             let is_unrecorded = match (&id.region, id.is_unconfirmed) {
                 (Some(_), _) => due.contains(id),
                 (None, true) => return due.contains(id),
-                (None, false) => {
-                    let delivery = alarms.get(&Some(id.number)).and_then(|alarm| alarm.told.get(&id.receiver));
-                    delivery.is_some_and(|delivery| delivery.news < stored.receipt.news)
-                }
+                (None, false) => alarms.get(&Some(id.number)).is_some_and(|alarm| stored.receipt.is_new_to(alarm)),
             };
             if is_unrecorded {
                 self.unrecorded.insert(id.clone());
@@ -284,6 +289,22 @@ impl Dispatcher {
 /// Whether a notification is about a firing alarm of another region.
 fn is_firing_request(notification: &Notification) -> bool {
     notification.region.is_some() && notification.alarm.is_on()
+}
+
+/// Whether a notification is about a firing alarm, and does not know of an acknowledgement that is still valid.
+fn is_acknowledged_since(inputs: &Inputs<'_>, notification: &Notification, given: &[Incident], now: Wall) -> bool {
+    let alarm = &notification.alarm;
+    let region = notification.region.as_ref().unwrap_or(&inputs.params.region);
+    let of_alarm = given.iter().filter(|given| given.region == *region && given.alarm.acknowledges(alarm, now));
+    let Some(seen) = of_alarm.filter_map(|given| given.alarm.seen).max() else { return false };
+    if !alarm.is_firing() || alarm.seen >= Some(seen) {
+        return false;
+    }
+
+    let mut table = Alarms { alarms: vec![alarm.clone()], ..Alarms::default() };
+    inputs.add_rules(&mut table, region);
+    let valid_ms = table.rules_by_name().get(alarm.rule.as_str()).and_then(|rule| rule.seen_for_ms);
+    valid_ms.is_none_or(|valid_ms| now < seen + Duration::from_millis(valid_ms))
 }
 
 /// The notifications of this region that this gateway sends, and those that it requests of other regions.
@@ -355,7 +376,8 @@ fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, fac
 
     // Do not republish over a metered uplink if only the measured values have changed.
     if let Some(before) = inputs.replica.system::<Delegations>(inputs.me()) {
-        let identity = |one: &Notification| (DeliveryId::of(one), one.by.clone(), one.alarm.rang, one.alarm.news);
+        let identity =
+            |one: &Notification| (DeliveryId::of(one), one.by.clone(), one.alarm.rang, one.alarm.news, one.alarm.seen);
         if before.unconfirmed.iter().map(identity).eq(request.unconfirmed.iter().map(identity)) {
             request.unconfirmed = before.unconfirmed;
         }

@@ -188,7 +188,7 @@ impl Incidents {
     /// Gives a request to each incident that documents lack, and drops those that are merged and closed.
     fn update_requests(&mut self, now: Now, inputs: &Inputs<'_>) {
         let mut epochs = BTreeMap::new();
-        let merged = LazyCell::new(|| last_merged(inputs));
+        let merged = LazyCell::new(|| last_merged(inputs, inputs.me()));
 
         self.all.retain(|key, incident| {
             let (region, ..) = key;
@@ -235,10 +235,15 @@ impl Incidents {
         for incident in
             self.all.values_mut().filter(|incident| incident.is_open() && incident.region != inputs.params.region)
         {
-            if let Some(firing) = firing.get(&incident.region) {
+            if let Some((written, firing)) = firing.get(&incident.region) {
                 let is_acknowledged = firing.get(&(incident.alarm.handle() as u32)).copied();
                 let has_ended = is_acknowledged.is_none();
-                let seen = (is_acknowledged == Some(true)).then(|| incident.alarm.seen.unwrap_or(now.wall));
+                let seen = if is_acknowledged == Some(true) {
+                    incident.alarm.seen.or(Some(now.wall))
+                } else {
+                    // A report from before the acknowledgement, such as that of a former leader, does not take it back.
+                    incident.alarm.seen.filter(|seen| written < seen)
+                };
                 self.has_changed |= incident.has_ended != has_ended || incident.alarm.seen != seen;
                 incident.has_ended = has_ended;
                 incident.alarm.seen = seen;
@@ -304,6 +309,20 @@ impl Incidents {
         all
     }
 
+    /// The acknowledgements that gateways list, and that the documents of their regions lack.
+    pub(super) fn unmerged_acknowledgements(&self, inputs: &Inputs<'_>) -> Vec<Incident> {
+        let mut listed = self.of_all_gateways(inputs);
+        listed.retain(|(_, incident)| incident.receiver.is_empty() && incident.alarm.seen.is_some());
+
+        // A dead gateway goes on listing what has been merged.
+        let mut merged = BTreeMap::new();
+        listed.retain(|(writer, incident)| {
+            let by_region = merged.entry(*writer).or_insert_with(|| last_merged(inputs, writer));
+            incident.request > by_region.get(&incident.region).copied()
+        });
+        listed.into_iter().map(|(_, incident)| incident).collect()
+    }
+
     fn store(&mut self, facts: &mut Vec<Fact>) {
         self.has_changed = false;
         let mut newest: Vec<&Incident> = self.all.values().collect();
@@ -338,23 +357,25 @@ fn key_of(incident: &Incident) -> IncidentKey {
     (region.clone(), alarm.rule.clone(), alarm.about.clone(), receiver.clone(), fired)
 }
 
-/// The last request of this gateway that a committed document of each region has.
-fn last_merged(inputs: &Inputs<'_>) -> BTreeMap<RegionId, u64> {
+/// The last request of a gateway that a committed document of each region has.
+fn last_merged(inputs: &Inputs<'_>, writer: &NodeId) -> BTreeMap<RegionId, u64> {
     let reports = inputs.reports_with("resumed");
     let mut merged: Vec<_> = reports
-        .filter_map(|(node, _, report)| Some((*report.resumed.get(inputs.me())?, inputs.info(node)?.region.clone())))
+        .filter_map(|(node, _, report)| Some((*report.resumed.get(writer)?, inputs.info(node)?.region.clone())))
         .collect();
     merged.sort();
     merged.into_iter().map(|(id, region)| (region, id)).collect()
 }
 
-/// For the regions that report it, whether each firing alarm is acknowledged, by its handle. The newest report counts,
-/// and that of a live gateway before any other.
-fn firing_by_region(inputs: &Inputs<'_>) -> BTreeMap<RegionId, BTreeMap<u32, bool>> {
+/// For the regions that report it, the time of the report, and whether each firing alarm is acknowledged, by its handle.
+/// The newest report counts, and that of a live gateway before any other.
+fn firing_by_region(inputs: &Inputs<'_>) -> BTreeMap<RegionId, (Wall, BTreeMap<u32, bool>)> {
     let mut reports: Vec<_> = inputs.reports_with("firing").collect();
     reports.sort_by_key(|(node, written, _)| (inputs.is_alive(node), *written));
     reports
         .into_iter()
-        .filter_map(|(node, _, report)| Some((inputs.info(node)?.region.clone(), report.firing?.into_iter().collect())))
+        .filter_map(|(node, written, report)| {
+            Some((inputs.info(node)?.region.clone(), (written, report.firing?.into_iter().collect())))
+        })
         .collect()
 }

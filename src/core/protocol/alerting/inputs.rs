@@ -21,6 +21,7 @@ use crate::interface::params::Params;
 use crate::interface::view::Liveness;
 use crate::protocol::alerting::Fact;
 use crate::time::{Mono, Wall};
+use crate::vec_map::VecSet;
 
 /// The node at one moment.
 pub(crate) struct Inputs<'a> {
@@ -143,6 +144,13 @@ impl Inputs<'_> {
         let mut senders: Vec<NodeId> = living.map(|(node, _)| node.clone()).collect();
         senders.sort_by_key(|node| self.cluster.is_remote(node));
         senders
+    }
+
+    /// Gives a table that was made of another evaluator's alarms the rules of those, and the receivers.
+    pub(super) fn add_rules(&self, table: &mut Alarms, region: &RegionId) {
+        let names: VecSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
+        table.agreed = self.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
+        table.said.clone_from(&self.committed.said);
     }
 
     /// Applies the silences to the alarms of a region, and names the receivers that `is_due` accepts and their senders.

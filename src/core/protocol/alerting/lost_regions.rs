@@ -14,15 +14,12 @@ use crate::data::alarm::state::{Alarms, HANDLE_BIT, repeat};
 use crate::id::{NodeId, RegionId};
 use crate::protocol::alerting::Inputs;
 use crate::time::Wall;
-use crate::vec_map::VecSet;
 
 /// The table of each lost region. An alarm that was never agreed has its handle for a number.
 pub(super) fn tables(inputs: &Inputs<'_>, listed: &[(&NodeId, Incident)], now: Wall) -> BTreeMap<RegionId, Alarms> {
     let mut tables = collect_alarms(inputs, listed);
     for (region, table) in &mut tables {
-        let names: VecSet<&str> = table.alarms.iter().map(|alarm| alarm.rule.as_str()).collect();
-        table.agreed = inputs.rule_set.checked_alarms(region, |name| names.contains(name)).unwrap_or_default();
-        table.said.clone_from(&inputs.committed.said);
+        inputs.add_rules(table, region);
 
         let others = inputs.reports_with("omitted_incidents").filter(|(node, ..)| *node != inputs.me());
         table.omitted = others.map(|(.., report)| report.omitted_incidents).fold(0, u64::saturating_add);
@@ -77,6 +74,9 @@ fn acknowledge_and_repeat(table: &mut Alarms, region: &RegionId, listed: &[(&Nod
             alarm.seen.take_if(|seen| *seen + Duration::from_millis(valid_ms) <= last_message);
         }
         repeat(alarm, rule, now);
+        if alarm.seen.is_some() {
+            alarm.drop_repetitions();
+        }
     }
 }
 

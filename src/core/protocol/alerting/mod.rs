@@ -192,6 +192,7 @@ impl Alerting {
             cx,
             inputs,
             self.evaluator.branch.as_ref(),
+            &self.incidents,
             lost_regions::due(inputs, &lost),
             &mut self.facts,
         );

@@ -18,7 +18,7 @@ fn site_with_an_alarm() -> Fleet {
 
 impl Fleet {
     /// Like `states`, with the receivers, in alphabetical order.
-    fn received(&mut self, seconds: u64) -> Vec<String> {
+    pub(super) fn received(&mut self, seconds: u64) -> Vec<String> {
         self.world.pass(SECONDS(seconds));
         let mut all: Vec<_> =
             self.world.told.drain(..).map(|(_, it)| format!("{} {:?}", it.to, it.alarm.state)).collect();
