@@ -115,6 +115,31 @@ fn a_number_without_a_region_silences_the_alarm_of_the_own_region_and_no_other()
 }
 
 #[test]
+fn adopted_units_of_all_regions_are_shown_and_a_silence_from_a_past_time_of_day_names_the_next_day() {
+    let c = three_regions(1, "[[defaults.alarm]]\nname = \"too warm\"\nsensor = \"cold/temp\"\nabove = 50.0\n");
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+    let notes = |args: &[&str]| {
+        let output = c.run(args);
+        output.status.success().then(|| String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+
+    for (node, unit) in [("gw-1", "°C"), ("gw-2", "°F")] {
+        c.ok(&["put", "cold/temp", "6.5", "--unit", unit, "--node", node]);
+    }
+    c.until("both units are shown", || {
+        let notes = notes(&["rules", "show", "--node", "gw-1"])?;
+        (notes.contains("adopted °C in eu") && notes.contains("adopted °F in us")).then_some(())
+    });
+
+    let past = &jiff::Zoned::now() - jiff::SignedDuration::from_mins(5);
+    let from = past.strftime("%H:%M").to_string();
+    let answer =
+        c.until("the silence is accepted", || notes(&["alarms", "silence", "*", "--from", &from, "--for", "1m"]));
+    let next = past.date().tomorrow().unwrap();
+    assert!(answer.contains(&format!("from {next}T{from}")), "{answer}");
+}
+
+#[test]
 fn an_alarm_is_notified_without_a_majority_and_again_once_committed() {
     let (url, received) = webhook();
     let c = watched(&url);

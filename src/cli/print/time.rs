@@ -1,6 +1,7 @@
 //! Displays times in the local zone with its UTC offset, or in UTC with `--utc`. Machine-readable output is always UTC.
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
@@ -109,6 +110,18 @@ pub fn moment(text: &str) -> Result<Timestamp, ParseTimeError> {
     moment_at(text, &Timestamp::now().to_zoned(zone().clone())).ok_or_else(|| ParseTimeError { text: text.to_owned() })
 }
 
+/// Parses the start of a period that is yet to end. A time of day is today's, unless the period would be over by now.
+/// `None` if the text is no time.
+pub(crate) fn start_of_period(text: &str, length: Duration) -> Option<Timestamp> {
+    start_of_period_at(text, length, &Timestamp::now().to_zoned(zone().clone()))
+}
+
+fn start_of_period_at(text: &str, length: Duration, now: &Zoned) -> Option<Timestamp> {
+    let start = moment_at(text, now)?;
+    let is_over = start.checked_add(length).is_ok_and(|end| end <= now.timestamp());
+    if is_over && time_of_day(text).is_some() { moment_at(text, &now.tomorrow().ok()?) } else { Some(start) }
+}
+
 /// A requested time, and the time zone in which it was given.
 #[derive(Clone, Copy)]
 pub struct Since {
@@ -176,10 +189,7 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
     let at = |time: DateTime| time.to_zoned(now.time_zone().clone()).ok().map(|time| time.timestamp());
 
     // Before durations, which `17:55:00` would parse as too.
-    if text.contains(':')
-        && !text.contains('-')
-        && let Ok(time) = text.parse::<Time>()
-    {
+    if let Some(time) = time_of_day(text) {
         return at(today.to_datetime(time));
     }
 
@@ -200,12 +210,21 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
 
     match text {
         "now" => return Some(now.timestamp()),
-        "today" | "midnight" => return at(today.at(0, 0, 0, 0)),
+        "today" => return at(today.at(0, 0, 0, 0)),
         "yesterday" => return at(today.yesterday().ok()?.at(0, 0, 0, 0)),
-        "noon" => return at(today.at(12, 0, 0, 0)),
         _ => {}
     }
     text.parse().ok().or_else(|| at(text.parse().ok()?))
+}
+
+/// Parses a time without a date.
+fn time_of_day(text: &str) -> Option<Time> {
+    match text {
+        "midnight" => Some(Time::midnight()),
+        "noon" => Some(jiff::civil::time(12, 0, 0, 0)),
+        _ if text.contains(':') && !text.contains('-') => text.parse().ok(),
+        _ => None,
+    }
 }
 
 fn format_time(text: &str, zone: &TimeZone, format: &str) -> String {
@@ -227,6 +246,23 @@ mod tests {
         let now: Zoned = "2026-03-31T12:00+02:00[+02:00]".parse().unwrap();
         let read = |text| moment_at(text, &now).unwrap().to_string();
         assert_eq!(["09:30:15", "09:30"].map(read), ["2026-03-31T07:30:15Z", "2026-03-31T07:30:00Z"]);
+    }
+
+    #[test]
+    fn a_period_from_a_time_of_day_begins_today_unless_it_would_be_over() {
+        // The clocks go forward in the next night.
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let now = jiff::civil::date(2026, 3, 28).at(15, 0, 0, 0).to_zoned(zone).unwrap();
+        for (text, hours, expected) in [
+            ("22:00", 1, "2026-03-28T21:00:00Z"),
+            ("14:00", 2, "2026-03-28T13:00:00Z"),
+            ("14:00", 1, "2026-03-29T12:00:00Z"),
+            ("midnight", 1, "2026-03-28T23:00:00Z"),
+            ("2026-03-28T04:00", 1, "2026-03-28T03:00:00Z"),
+        ] {
+            let start = start_of_period_at(text, Duration::from_secs(hours * 3600), &now);
+            assert_eq!(start.unwrap().to_string(), expected, "{text} for {hours} h");
+        }
     }
 
     #[test]

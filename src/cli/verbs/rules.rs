@@ -2,6 +2,7 @@
 
 mod compat;
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use sensorctl_gateway::api::effective_rules::{EffectiveRule, Watched};
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::request::Call;
 use sensorctl_gateway::api::rules::{
-    AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
+    AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RuleDifference, RulesApplied,
 };
 use sensorctl_gateway::config::rules::{self, saved};
 use sensorctl_gateway::text::{and_more, first_few};
@@ -147,7 +148,7 @@ async fn get_agreed(client: &Client, call: &Call<AgreedRules>) -> Result<AgreedR
 
 async fn show(cx: &Context) -> Result<(), CliError> {
     let client = cx.client()?;
-    let mut agreed = agreed(&client).await?;
+    let mut agreed = get_agreed(&client, &endpoints::RULES.with("units", true)).await?;
     if agreed.history.is_empty() {
         refuse_lost_store(&client).await?;
     }
@@ -168,7 +169,23 @@ async fn show(cx: &Context) -> Result<(), CliError> {
     if !agreed.behind.is_empty() {
         print_note(&format!("not in use yet on {}", agreed.behind.join(", ")));
     }
+    print_adopted_units(&agreed.units);
     Ok(())
+}
+
+/// Prints one line for each alarm and its units. They are notes, so that the output stays the file that was applied.
+fn print_adopted_units(adopted: &[AdoptedUnits]) {
+    const NAMED_MAX: usize = 6;
+    let mut regions = BTreeMap::<_, Vec<String>>::new();
+    for AdoptedUnits { alarm, region, units } in adopted {
+        regions.entry((alarm, units)).or_default().push(region.clone());
+    }
+
+    for ((alarm, units), regions) in regions {
+        let units = units.join(" and ");
+        let regions = first_few(&regions, NAMED_MAX);
+        print_note(&format!("the alarm {alarm:?} has no `unit`, and has adopted {units} in {regions}"));
+    }
 }
 
 async fn history(cx: &Context) -> Result<(), CliError> {

@@ -154,7 +154,8 @@ endpoints! {
     ALARMS: GET "/v1/alarms", READER => AlarmList as "sensorctl/alarms/v1";
     /// when the alarms in use, or those of `{"text": TOML}`, would have rung between `since` and `until`; changes nothing
     TRY_ALARMS: POST "/v1/alarms/try", READER, BacktestRequest => BacktestReport as "sensorctl/alarms-try/v1";
-    /// the agreed rules as TOML (not with `brief=true`), their last changes, and the gateways that are behind
+    /// the agreed rules as TOML (not with `brief=true`), their last changes, and the gateways that are behind.
+    /// `units=true` adds the units that alarms have adopted in other regions
     RULES: GET "/v1/rules", READER => AgreedRules as "sensorctl/rules/v1";
     /// the alarms and groups in effect, agreed or from files, and the state of each receiver. `watches=true` adds what
     /// each alarm watches

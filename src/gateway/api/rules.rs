@@ -24,6 +24,20 @@ pub struct AgreedRules {
     /// Whether this gateway takes `mode` in `PUT /v1/rules`. An older version does not.
     #[serde(default)]
     pub has_modes: bool,
+    /// The units that alarms without `unit` have adopted in this gateway's region. With `units=true`, in all regions
+    /// that answer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub units: Vec<AdoptedUnits>,
+}
+
+/// The units in which the limits of an alarm without `unit` count in one region.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct AdoptedUnits {
+    /// The name of the alarm.
+    pub alarm: String,
+    pub region: String,
+    /// One for each kind of quantity that the alarm has seen.
+    pub units: Vec<String>,
 }
 
 /// One change of the agreed rules.
@@ -122,7 +136,7 @@ pub struct NewSilence {
     /// Only alarms about this group, sensor, gateway or lost region, as a glob.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub about: Option<String>,
-    /// Only alarms of this region.
+    /// Only alarms of this region, and about it or its gateways.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     /// When it begins, in RFC 3339; now if absent.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clap::Args;
-use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::context::Context;
@@ -27,13 +26,13 @@ pub(super) struct SilenceArgs {
     /// How long the silence lasts
     #[arg(long = "for", value_name = "DURATION")]
     duration: Span,
-    /// When it begins: 14:30, or 2026-01-31T14:30 [default: now]
-    #[arg(long, value_name = "TIME", value_parser = start)]
-    from: Option<Timestamp>,
+    /// When it begins: 14:30 (tomorrow if it would be over today), or 2026-01-31T14:30 [default: now]
+    #[arg(long, value_name = "TIME", value_parser = check_start)]
+    from: Option<String>,
     /// Only alarms about this group, sensor or gateway; `*` stands for any text
     #[arg(long, value_name = "PATTERN")]
     about: Option<String>,
-    /// Only alarms of this region
+    /// Only alarms of this region, and about it or its gateways
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
     /// The reason, shown in the list
@@ -48,16 +47,19 @@ pub(super) struct UnsilenceArgs {
     id: String,
 }
 
-/// Parses the start time. Elsewhere a duration means a time in the past, which makes no sense for a silence.
-fn start(text: &str) -> Result<Timestamp, String> {
+/// Checks the start time. Elsewhere a duration means a time in the past, which makes no sense for a silence.
+fn check_start(text: &str) -> Result<String, String> {
     let is_duration = text.parse::<Span>().is_ok() || text.parse::<jiff::Span>().is_ok();
-    let time = if is_duration { None } else { time::moment(text).ok() };
-    time.ok_or_else(|| format!("{text:?} is not a time; write 14:30, 2026-01-31 or 2026-01-31T14:30"))
+    if is_duration || time::moment(text).is_err() {
+        return Err(format!("{text:?} is not a time; write 14:30, 2026-01-31 or 2026-01-31T14:30"));
+    }
+    Ok(text.to_owned())
 }
 
 pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
     let SilenceArgs { alarm, duration, from, about, region, comment } = args;
-    let from = from.map(|from| from.to_string());
+    let from = from.and_then(|text| time::start_of_period(&text, duration.0)).map(|from| from.to_string());
+    let start = from.as_ref().map(|from| format!(" from {}", time::second(from))).unwrap_or_default();
     let for_ms = u64::try_from(duration.0.as_millis()).unwrap_or(u64::MAX);
     let client = cx.client()?;
     let about = match about {
@@ -76,7 +78,7 @@ pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliErro
     };
 
     let id = applied.number;
-    report(cx, &applied, &format!("silence {id} lasts {duration}; `sensorctl alarms unsilence {id}` ends it"))
+    report(cx, &applied, &format!("silence {id} lasts {duration}{start}; `sensorctl alarms unsilence {id}` ends it"))
 }
 
 /// What `--about` stands for. Wildcards, and the names of gateways and regions, stay as they are.

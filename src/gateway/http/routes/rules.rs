@@ -1,5 +1,7 @@
 //! `/v1/rules`: shows, replaces, edits and takes back the agreed rules.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;
@@ -8,12 +10,13 @@ use serde_json::{Map, Value};
 
 use crate::api::endpoints;
 use crate::api::rfc3339;
-use crate::api::rules::{AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
+use crate::api::rules::{AdoptedUnits, AgreedRules, EditRule, ReplaceMode, ReplaceRules, RuleChange, RulesApplied};
 use crate::config::did_you_mean;
 use crate::config::rules::{self, RulesFile, saved};
 use crate::http::auth::access::Caller;
 use crate::http::error::Failure;
 use crate::http::extract::{JsonBody, Query};
+use crate::http::remote::regions;
 use crate::http::routes::alarm_subjects::Subjects;
 use crate::http::routes::compat;
 use crate::http::routes::rule_changes::{ActorQuery, Change};
@@ -31,12 +34,17 @@ use sensorctl_runtime::task;
 
 /// Maximum further rules per `PATCH`. Each is compared with all agreed rules.
 const EDITS_MAX: usize = 1000;
+/// The rules are shown without the units of a region that has not answered after this time.
+const UNITS_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ShowQuery {
     /// Leave `text` empty.
     #[serde(default)]
     brief: bool,
+    /// Also ask the other regions for the units that their alarms have adopted.
+    #[serde(default)]
+    units: bool,
 }
 
 pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>) -> Result<Json<AgreedRules>, Failure> {
@@ -58,7 +66,24 @@ pub(super) async fn show(State(api): State<Api>, Query(query): Query<ShowQuery>)
         history: history.collect(),
         offline: offline.map(|member| member.node.to_string()).collect(),
         behind: Reports::of(&view).behind().into_iter().map(ToString::to_string).collect(),
+        units: adopted_units(&api, query.units).await?,
     }))
+}
+
+/// Each region adopts units by its own sensors, and keeps them with its alarms.
+async fn adopted_units(api: &Api, of_all_regions: bool) -> Result<Vec<AdoptedUnits>, Failure> {
+    let own = api.node.inspect(|node, _| node.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default()).await?;
+    let region = api.node.params().region.to_string();
+    let mut all: Vec<_> =
+        own.into_iter().map(|(alarm, units)| AdoptedUnits { alarm, region: region.clone(), units }).collect();
+
+    if of_all_regions {
+        let others = regions::others(api).await?;
+        let survey =
+            regions::ask(api, others, regions::PRESENT, UNITS_TIMEOUT, |_| endpoints::RULES.with("brief", true)).await;
+        all.extend(survey.answers.into_iter().flat_map(|(_, _, theirs)| theirs.units));
+    }
+    Ok(all)
 }
 
 pub(super) async fn replace(
