@@ -100,6 +100,20 @@ fn a_restart_neither_sends_nor_loses_what_is_held() {
 }
 
 #[test]
+#[ignore = "long"]
+fn an_all_clear_after_a_reboot_waits_only_if_it_is_the_fourth() {
+    for (earlier, at_once, later) in [(2, &[Over][..], &[][..]), (3, &[], &[Over])] {
+        let mut fleet = Fleet::retaining(&SITES[..2], warm());
+        let values = [[6.0, 4.0].repeat(earlier), vec![6.0]].concat();
+        assert_eq!(play(&mut fleet, "shop-1", &values, 6).len(), values.len());
+
+        fleet.restart("shop-1");
+        assert_eq!(play(&mut fleet, "shop-1", &[4.0], 60), at_once);
+        assert_eq!(play(&mut fleet, "shop-1", &[4.0; 15], 60), later);
+    }
+}
+
+#[test]
 fn another_cause_is_sent() {
     assert_eq!(flapping(SINGLE, "gw-1", warm()).causes(400).last(), Some(&(Some(Cause::CannotTell), None)));
 

@@ -70,6 +70,35 @@ fn an_excursion_in_lines_that_were_read_but_not_checked_is_notified() {
     }
 }
 
+/// The exception is one of those in `conditions.md`.
+#[test]
+#[ignore = "long"]
+fn an_excursion_while_cut_off_is_sent_unless_a_crash_has_lost_the_end_of_the_one_before() {
+    for (is_end_on_disk, expected) in [(true, &BOTH[..]), (false, &[])] {
+        let mut fleet = super::readers::led_by_first(warm());
+        fleet.put("gw-3", 9.0);
+        assert_eq!(fleet.states(5), [State::Ringing]);
+        let stored = fleet.world.disks["gw-3"].len();
+        fleet.put("gw-3", 1.0);
+        if is_end_on_disk {
+            fleet.world.pass(SECONDS(3));
+        } else {
+            fleet.world.disks.get_mut("gw-3").unwrap().truncate(stored);
+        }
+        fleet.world.kill("gw-3");
+        assert_eq!(fleet.states(10), [State::Over]);
+
+        fleet.world.tamper = Box::new(|from, to, message| (from != "gw-3" && to != "gw-3").then_some(message));
+        fleet.restart("gw-3");
+        for value in [9.0, 1.0] {
+            fleet.world.pass(SECONDS(3));
+            fleet.put("gw-3", value);
+        }
+        fleet.world.tamper = Box::new(|_, _, message| Some(message));
+        assert_eq!(fleet.states(60), expected, "{is_end_on_disk}");
+    }
+}
+
 #[test]
 fn a_pending_excursion_waits_for_the_readings_of_the_downtime() {
     for (upload, expected) in [(Some(1.0), &[][..]), (Some(9.0), &[State::Ringing]), (None, &[State::Ringing])] {
