@@ -50,6 +50,31 @@ fn a_partition_is_silent_outlasts_a_restart_and_heals() {
 }
 
 #[test]
+fn a_forgotten_partition_is_named_first_and_nobody_behind_it_is_given_up() {
+    let c = Cluster::start();
+    c.ok(&["cluster", "partition", "gw-2"]);
+    assert!(c.fails(0, &["cluster", "partition", "gw-1"]).contains("the partition that cut gw-2 off has ended"));
+    assert!(c.fails(3, &["status"]).starts_with("a partition cuts gw-1 off"), "before any gateway has noticed");
+    for gateway in ["gw-1", "gw-2", "gw-3"] {
+        c.ok(&["cluster", "kill", gateway]);
+    }
+
+    assert!(c.fails(3, &["cluster", "start", "--detach"]).contains("not healthy: a partition cuts gw-1 off"));
+    c.until("gw-1 misses the others", || c.fails(3, &["status"]).contains("no reachable majority").then_some(()));
+    for command in [&["status"][..], &["cluster", "status"], &["doctor"]] {
+        let report = c.fails(3, command);
+        assert!(report.lines().take(2).any(|line| line.contains("a partition cuts gw-1 off")), "{report}");
+        assert!(["remove", "recover", "restore"].iter().all(|advice| !report.contains(advice)), "{report}");
+    }
+
+    // Without a partition, gateways that are gone get their advice.
+    c.ok(&["cluster", "heal"]);
+    c.ok(&["cluster", "kill", "gw-2"]);
+    c.ok(&["cluster", "kill", "gw-3"]);
+    c.until("recovery is advised", || c.fails(3, &["status"]).contains("cluster recover").then_some(()));
+}
+
+#[test]
 fn a_follower_of_the_top_level_leader_knows_that_its_region_is_cut_off() {
     let c = three_regions(2, "").started();
     c.ok(&["leader", "move", "gw-1"]);

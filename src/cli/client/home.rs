@@ -113,6 +113,11 @@ impl Home {
         self.0.join("clusters").join(name)
     }
 
+    /// The file that exists while the cluster called `name` is partitioned.
+    pub(crate) fn partition_file(&self, name: &str) -> PathBuf {
+        self.cluster_dir(name).join("partition.json")
+    }
+
     /// The folder with the records of imports.
     pub(crate) fn imports_dir(&self) -> PathBuf {
         self.0.join("imports")
@@ -250,7 +255,7 @@ impl LocalCluster {
     /// Gives the gateways of a trial cluster the file by which they can be partitioned.
     pub(crate) fn with_partition_file(mut self, home: &Home) -> Self {
         if !self.is_part_of_fleet() {
-            let file = std::path::absolute(home.cluster_dir(&self.name).join("partition.json")).ok();
+            let file = std::path::absolute(home.partition_file(&self.name)).ok();
             for node in &mut self.nodes {
                 node.partition_file.clone_from(&file);
             }

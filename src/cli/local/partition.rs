@@ -2,10 +2,19 @@
 
 use std::path::Path;
 
-use crate::client::home::{LocalCluster, LocalNode, read_json, write_json};
+use crate::client::Client;
+use crate::client::home::{Home, LocalCluster, LocalNode, read_json, write_json};
 use crate::error::CliError;
 use crate::local::process;
+use crate::print::order::natural;
+use sensorctl_gateway::api::model::Status;
+use sensorctl_gateway::text::first_few;
 use sensorctl_runtime::transport::partition::{Partition, TAKES_EFFECT_WITHIN};
+
+/// The first words of the sentence on a partition.
+const SENTENCE_START: &str = "a partition cuts ";
+/// Maximum names in that sentence.
+const NAMES_LISTED: usize = 12;
 
 /// Cuts these gateways off, in place of any earlier partition. Returns when that is in force.
 ///
@@ -55,10 +64,69 @@ pub fn heal(cluster: &LocalCluster) -> Result<bool, CliError> {
     }
 }
 
+/// The names of the gateways that a partition cuts off, if one is in force.
+pub(crate) fn cut_off(cluster: &LocalCluster) -> Option<String> {
+    let partition: Partition = read_json(cluster.partition_file()?).ok()??;
+    let mut names = Vec::from_iter(&partition.gateways);
+    names.sort_by(|a, b| natural(a, b));
+    (!names.is_empty()).then(|| first_few(names, NAMES_LISTED))
+}
+
 /// A sentence on the partition that is in force, if there is one.
 pub(crate) fn describe(cluster: &LocalCluster) -> Option<String> {
+    // All gateways of one side may have been removed since.
     let partition: Partition = read_json(cluster.partition_file()?).ok()??;
-    let cut_off = cluster.nodes.iter().map(|node| node.id.as_str()).filter(|name| partition.gateways.contains(*name));
-    let names = Vec::from_iter(cut_off).join(", ");
-    Some(format!("a partition cuts {names} off from the others; `sensorctl cluster heal` ends it"))
+    let count = cluster.nodes.iter().filter(|node| partition.gateways.contains(&node.id)).count();
+    if count == 0 || count == cluster.nodes.len() {
+        return None;
+    }
+    Some(format!("{SENTENCE_START}{} off from the others; `sensorctl cluster heal` ends it", cut_off(cluster)?))
+}
+
+/// Like [`describe`], for the cluster of a client.
+pub(crate) fn describe_for(client: &Client) -> Option<String> {
+    let home = Home::find().ok()?;
+    let name = client.target.cluster.as_ref()?;
+    // Commands poll the status, and the description of a large cluster takes long to read.
+    if !home.partition_file(name).exists() {
+        return None;
+    }
+    describe(&home.cluster(name).ok()?)
+}
+
+/// Makes a partition the first reason of a status. Gateways do not know that it is deliberate, and advise giving up
+/// those behind it, so that advice is removed.
+pub(crate) fn explain(status: &mut Status, sentence: String) {
+    for reason in &mut status.reasons {
+        reason.truncate(without_last_resort(reason).len());
+    }
+    status.reasons.insert(0, sentence);
+}
+
+/// The sentence that [`explain`] has added to this status.
+pub(crate) fn named_in(status: &Status) -> Option<&String> {
+    status.reasons.first().filter(|reason| reason.starts_with(SENTENCE_START))
+}
+
+/// A reason without its last clause, if that is about gateways that are lost for good.
+fn without_last_resort(reason: &str) -> &str {
+    let Some((condition, _)) = reason.split_once(" for good: ") else { return reason };
+    let start = condition.rfind("; if ").max(condition.rfind(". If "));
+    start.map_or(reason, |start| &reason[..start])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_advice_to_give_gateways_up_is_removed() {
+        let reasons = [
+            "gw-2 has not been seen; if it is gone for good: `sensorctl remove gw-2`",
+            "no majority. If they are down, start them. If those are lost for good: recover; or restore",
+            "source a fails; if it is unplugged, plug it in",
+        ];
+        let expected = ["gw-2 has not been seen", "no majority. If they are down, start them", reasons[2]];
+        assert_eq!(reasons.map(without_last_resort), expected);
+    }
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
+use crate::local::partition;
 use crate::open_files;
 use crate::print::hints::in_context;
 use crate::print::output::{Column, size, text, until_full};
@@ -66,7 +67,9 @@ const COLUMNS: &[Column<Finding>] = &[
 ];
 
 pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
-    let mut findings = vec![open_files(), home(cx)];
+    let partition = cx.client().ok().as_ref().and_then(partition::describe_for);
+    let mut findings = Vec::from_iter(partition.map(|sentence| Finding::new("partition", false, sentence)));
+    findings.extend([open_files(), home(cx)]);
     match cluster(cx).await {
         Ok(found) => findings.extend(found),
         Err(error) => findings.push(Finding::new("cluster", false, error.message)),
@@ -81,10 +84,12 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
 async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
     let client = cx.client()?;
     let status = status::ask(&client).await?;
-    let health = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
-    let mut findings = vec![clocks(&status), versions(&status), Finding::new("cluster", status.healthy, health)];
+    let mut findings = vec![clocks(&status), versions(&status), health(&status)];
 
-    if let Ok(estimates) = client.get(&endpoints::FUSE, TIMEOUT).await {
+    // Estimates would wait for the regions behind a partition.
+    if partition::named_in(&status).is_none()
+        && let Ok(estimates) = client.get(&endpoints::FUSE, TIMEOUT).await
+    {
         findings.push(sensors(&status, &estimates));
     }
 
@@ -102,6 +107,17 @@ async fn cluster(cx: &Context) -> Result<Vec<Finding>, CliError> {
     findings.extend(missing_sites(&client, &status).await);
     findings.extend(access(&client, &status).await);
     Ok(findings)
+}
+
+fn health(status: &Status) -> Finding {
+    // A partition has a finding of its own.
+    let reasons = &status.reasons[usize::from(partition::named_in(status).is_some())..];
+    let what = match reasons {
+        [] if status.healthy => "healthy".to_owned(),
+        [] => "the gateways have not noticed the partition yet".to_owned(),
+        _ => reasons.join("; "),
+    };
+    Finding::new("cluster", status.healthy, what)
 }
 
 fn clocks(status: &Status) -> Finding {

@@ -36,7 +36,13 @@ pub(super) async fn partition(cx: &Context, args: PartitionArgs) -> Result<(), C
             .hint(format!("`sensorctl cluster start --name {name}` starts it")));
     }
 
+    let before = partition::cut_off(&cluster);
     partition::cut(&cluster, &side).await?;
+    if let Some(names) = before
+        && partition::cut_off(&cluster).as_ref() != Some(&names)
+    {
+        print_note(&format!("the partition that cut {names} off has ended; a cluster has one at a time"));
+    }
     print_note(&partition::describe(&cluster).unwrap_or_default());
     Ok(())
 }

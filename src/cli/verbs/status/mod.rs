@@ -15,7 +15,6 @@ use crate::error::{CliError, Kind};
 use crate::local::partition;
 use crate::poll;
 use crate::print::output::print_note;
-use crate::print::{hints, wrap};
 use crate::values::seconds;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::{NodeStatus, Status};
@@ -56,7 +55,6 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     if !args.watch {
         let status = ask_in_full(&client).await?;
         print(cx.format, &status)?;
-        mention_partition(cx, &client)?;
         return if status.healthy { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) };
     }
 
@@ -75,23 +73,8 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
             Ok(status) => print(cx.format, &status)?,
             Err(error) => print_note(&error.message),
         }
-        mention_partition(cx, &client)?;
         std::io::stdout().flush()?;
     }
-}
-
-/// Gateways do not know that a partition is deliberate, so this command says it.
-fn mention_partition(cx: &Context, client: &Client) -> Result<(), CliError> {
-    let cluster = client.target.cluster.as_ref().and_then(|name| cx.home.cluster(name).ok());
-    let Some(sentence) = cluster.as_ref().and_then(partition::describe) else { return Ok(()) };
-
-    let sentence = hints::in_context(&sentence);
-    if cx.format.is_for_people() {
-        writeln!(std::io::stdout(), "{}", wrap::for_stream(&std::io::stdout(), &sentence))?;
-    } else {
-        print_note(&sentence);
-    }
-    Ok(())
 }
 
 /// Fetches one node's view of the cluster, merged with each node's own report.
@@ -162,6 +145,9 @@ async fn ask_at(client: &Client, call: &Call<Status>) -> Result<Status, CliError
 
     clear_stale_leader(&mut status);
     status.reasons.dedup();
+    if let Some(sentence) = partition::describe_for(client) {
+        partition::explain(&mut status, sentence);
+    }
     status.healthy = status.reasons.is_empty();
     Ok(status)
 }

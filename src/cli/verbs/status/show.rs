@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 
 use crate::error::CliError;
+use crate::local::partition;
 use crate::print::hints::in_context;
 use crate::print::order::natural;
 use crate::print::output::{Column, Format, duration_ms, number, or_dash, printable, size, text, until_full, wide};
@@ -57,6 +58,11 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     }
 
     let mut out = anstream::stdout().lock();
+    // A partition explains the tables too.
+    if let Some(sentence) = partition::named_in(status) {
+        writeln!(out, "{}\n", wrap::for_stream(&std::io::stdout(), &printable(&in_context(sentence))))?;
+    }
+
     let wide = format == Format::Wide;
     let gateways = if fleet::is_large(status) && !wide {
         fleet::regions(status) + "\n"

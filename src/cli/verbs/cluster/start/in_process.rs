@@ -7,6 +7,7 @@ use crate::error::{CliError, Kind, chain};
 use crate::local::partition;
 use crate::local::process::process_ref;
 use crate::open_files;
+use crate::print::output::print_notes;
 use crate::print::progress::{Progress, bar};
 use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
@@ -43,6 +44,8 @@ pub(super) async fn run(
 
     let is_crowded = cluster.nodes.len() > CROWD;
     if is_crowded {
+        // So many gateways start in groups that wait for each other, which takes minutes across a partition.
+        print_notes(partition::describe(cluster));
         eprintln!(
             "{} gateways share this machine's disk, so they do not sync their writes: a power failure can lose \
              the last writes",

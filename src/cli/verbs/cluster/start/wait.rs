@@ -7,9 +7,11 @@ use tokio::time::Instant;
 
 use crate::client::home::LocalCluster;
 use crate::error::CliError;
+use crate::local::partition;
 use crate::poll::until_every;
 use crate::print::progress::{Progress, bar};
 use crate::verbs::status;
+use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::model::Status;
 
 /// How long a cluster may take to become healthy, and how much longer for each gateway.
@@ -17,6 +19,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT_PER_GATEWAY: Duration = Duration::from_millis(200);
 /// How long to wait on trouble that is no part of a start: a failing source, or a fleet whose other machines are down.
 const TROUBLE_WAIT: Duration = Duration::from_secs(10);
+/// How long a gateway may take to answer one poll.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Poll interval, and its increment per gateway. Each poll asks all gateways, which need the processor for their start.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_PER_GATEWAY: Duration = Duration::from_millis(1);
@@ -46,6 +50,13 @@ pub(super) async fn settled(
             progress.show(&format!("{} starting gateways", bar(0, 1)));
             return None;
         };
+
+        // No wait ends a partition, and the other reasons follow from it or from the start.
+        if partition::named_in(&status).is_some() {
+            status.reasons.truncate(1);
+            let is_overdue = started_at.get_or_insert_with(Instant::now).elapsed() >= TROUBLE_WAIT;
+            return (is_overdue || all_answer(cluster).await).then_some(Ok(status));
+        }
 
         let alive = alive_in(&status);
         let committed = status.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.index >= 1);
@@ -87,6 +98,13 @@ pub(super) async fn settled(
         let why = format!("no gateway of cluster {} answers after {} s", cluster.name, timeout.as_secs());
         Err(CliError::unreachable(why).hint(format!("logs are in {}", logs.display())))
     })
+}
+
+async fn all_answer(cluster: &LocalCluster) -> bool {
+    let client = cluster.client(&cluster.nodes);
+    let call = endpoints::NODE;
+    let answers = cluster.nodes.iter().map(|node| client.get_from(&node.api, &call, ANSWER_TIMEOUT));
+    futures_util::future::try_join_all(answers).await.is_ok()
 }
 
 /// Number of live gateways. For other regions a gateway may know only the count that their leader reports.
