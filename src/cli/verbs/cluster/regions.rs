@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::client::retry::is_transient;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::local::process;
+use crate::local::{partition, process};
 use crate::poll::until_every;
+use crate::print::output::{print_note, print_notes};
 use crate::verbs::cluster::{ClusterName, nodes, remove};
 use crate::verbs::status;
 use sensorctl_core::id::RegionId;
@@ -24,6 +26,8 @@ use sensorctl_gateway::api::model::Status;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);
 /// Timeout for all gateways to learn of new nodes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the top level may lack its majority before a removal is given up. Gateways may just be starting.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between attempts of a command during a leader change.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -178,6 +182,10 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
     let call = endpoints::REMOVE_REGION.at(region);
     let mut last = "no answer".to_owned();
     let attempt = async || {
+        // A request that waits for the majority would take effect long after this command has failed.
+        if client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await.is_ok_and(|it| lack_of_majority(&it).is_some()) {
+            return None;
+        }
         let error = match client.try_command(&call, COMMIT_TIMEOUT).await {
             Ok(_) => return Some(Ok(())),
             Err(error) => error,
@@ -199,6 +207,33 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
             format!("the removal of region {region} is not confirmed after {} s: {last}", COMMIT_TIMEOUT.as_secs());
         Err(CliError::failed(why).hint("it may still take effect; run the same command again to finish it"))
     })
+}
+
+/// Returns, with the cause, once the top level has lacked its majority for [`MAJORITY_TIMEOUT`].
+async fn lasting_loss_of_majority(client: &Client) -> String {
+    let mut lost_since = None;
+    loop {
+        let status = client.get(&endpoints::STATUS, COMMIT_TIMEOUT).await;
+        match (status.ok().as_ref().and_then(lack_of_majority), lost_since) {
+            (None, _) => lost_since = None,
+            (Some(why), None) => {
+                print_notes(partition::describe_for(client));
+                print_note(&format!("waiting: {why}"));
+                lost_since = Some(Instant::now());
+            }
+            (Some(why), Some(since)) if since.elapsed() >= MAJORITY_TIMEOUT => return why,
+            (Some(_), Some(_)) => {}
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Why the top level can agree on nothing, if half or more of the voting regions lack their majority.
+fn lack_of_majority(status: &Status) -> Option<String> {
+    let voting = || status.regions.iter().filter(|region| !region.non_voting);
+    let lost: Vec<&str> = voting().filter(|it| 2 * it.voters_alive <= it.voters).map(|it| it.id.as_str()).collect();
+    let is_lacking = status.mode == "hierarchical" && status.leader.is_none() && 2 * lost.len() >= voting().count();
+    is_lacking.then(|| format!("the top level has no majority, since too few voters answer in {}", lost.join(", ")))
 }
 
 /// A region's gateways, including unresponsive ones. The queried gateway comes last, since it can reach no peer once
@@ -227,7 +262,13 @@ pub(super) async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), C
     }
 
     let gateways = gateways_of(&client, region).await?;
-    remove_with_retries(&client, region).await?;
+    tokio::select! {
+        removed = remove_with_retries(&client, region) => removed?,
+        why = lasting_loss_of_majority(&client) => {
+            return Err(CliError::failed(format!("the removal of region {region} is not confirmed: {why}"))
+                .hint("`sensorctl status` says how to bring them back; then run the same command again"));
+        }
+    }
 
     if is_remote {
         for gateway in &gateways {
