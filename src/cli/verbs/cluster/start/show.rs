@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{duration_ms, print_note};
 use crate::print::progress::Progress;
+use crate::print::wrap;
 use crate::signals::terminated;
 use crate::verbs::status;
 use sensorctl_gateway::api::model::Status;
@@ -20,7 +21,7 @@ const LISTED: usize = 10;
 
 /// Prints where the gateways are, and commands to try next.
 pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result<(), CliError> {
-    let mut out = anstream::stdout().lock();
+    let mut lines = Vec::new();
     let leader = status.leader.as_deref().unwrap_or("nobody");
     let regions = match status.mode.as_str() {
         "hierarchical" if status.regions.len() > 1 => format!(" in {} regions", status.regions.len()),
@@ -29,26 +30,26 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
     let name = &cluster.name;
     let count = cluster.nodes.len();
     let gateways = counted(count.max(status.nodes.iter().filter(|node| node.is_alive()).count()) as u64, "gateway");
-    writeln!(out, "cluster \x1b[1m{name}\x1b[0m is healthy: {gateways}{regions}, \x1b[1m{leader}\x1b[0m leads")?;
+    lines.push(format!("cluster \x1b[1m{name}\x1b[0m is healthy: {gateways}{regions}, \x1b[1m{leader}\x1b[0m leads"));
 
     for node in cluster.nodes.iter().take(LISTED) {
-        writeln!(out, "  {:<8} http://{}", node.id, node.api)?;
+        lines.push(format!("  {:<8} http://{}", node.id, node.api));
     }
     if count > LISTED {
-        writeln!(out, "  … and {} more", count - LISTED)?;
+        lines.push(format!("  … and {} more", count - LISTED));
     }
     if is_demo {
-        writeln!(
-            out,
+        lines.push(
             "all sensors are simulated: one thermometer drifts away, and the cold room's alarm rings and clears"
-        )?;
+                .to_owned(),
+        );
     }
     if let Some(first) = cluster.nodes.first() {
-        writeln!(out, "the web page is at \x1b[1mhttp://{}/\x1b[0m", first.api)?;
-        writeln!(out, "each gateway has a configuration file, such as {}", first.config_file().display())?;
+        lines.push(format!("the web page is at \x1b[1mhttp://{}/\x1b[0m", first.api));
+        lines.push(format!("each gateway has a configuration file, such as {}", first.config_file().display()));
     }
 
-    writeln!(out, "try these in another terminal:")?;
+    lines.push("try these in another terminal:".to_owned());
     // Use the name as invoked: a program started by cargo is not on the PATH.
     let mut program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
     if cx.selected_name()?.as_ref() != Some(name) || cx.context_option().is_some() {
@@ -62,12 +63,12 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
     } else {
         (kill.as_str(), "kill the leader: another takes over")
     };
-    let fuse = ("fuse", "one estimate from each group of sensors");
+    let fuse = ("fuse", "an estimate for each sensor group");
     let next = if is_demo {
         vec![fuse, ("plot greenhouse --since 24h", "a day of readings"), ("alarms", "the ringing alarms"), last]
     } else {
         vec![
-            ("status", "all gateways, and whether anything is wrong"),
+            ("status", "the gateways, and what is wrong"),
             ("get", "the latest readings"),
             fuse,
             ("put lobby/temp 21.5 --unit °C", "write a reading"),
@@ -75,11 +76,21 @@ pub(super) fn welcome(cx: &Context, cluster: &LocalCluster, status: &Status, is_
         ]
     };
 
-    let width = next.iter().map(|(verb, _)| verb.chars().count()).max().unwrap_or(0);
-    for (verb, about) in next {
-        writeln!(out, "  {program} {verb:<width$}  {about}")?;
+    lines.extend(suggestions(&program, &next, wrap::width().unwrap_or(usize::MAX)));
+    Ok(writeln!(anstream::stdout(), "{}", wrap::for_stream(&std::io::stdout(), &lines.join("\n")))?)
+}
+
+/// Commands with what they do: beside them if all fit the terminal, and otherwise below them.
+fn suggestions(program: &str, verbs: &[(&str, &str)], terminal_width: usize) -> Vec<String> {
+    let width = verbs.iter().map(|(verb, _)| verb.chars().count()).max().unwrap_or(0);
+    let beside: Vec<String> =
+        verbs.iter().map(|(verb, about)| format!("  {program} {verb:<width$}  {about}")).collect();
+    if beside.iter().all(|line| wrap::columns(line) <= terminal_width) {
+        return beside;
     }
-    Ok(())
+
+    let below = |about| wrap::hanging("      ", about, terminal_width);
+    verbs.iter().flat_map(|(verb, about)| [format!("  {program} {verb}"), below(about)]).collect()
 }
 
 /// Shows a status line until the program is terminated.
@@ -124,4 +135,17 @@ fn live_line(status: &Status) -> String {
         |checkpoint| format!("checkpoint {} ({} ago)", checkpoint.index, duration_ms(checkpoint.age_ms)),
     );
     format!("{health} | {leader} | {checkpoint}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suggestion_that_is_too_wide_has_its_explanation_below_the_command() {
+        let verbs = [("status", "the gateways"), ("get", "the latest readings")];
+
+        assert_eq!(suggestions("s", &verbs, 31), ["  s status  the gateways", "  s get     the latest readings"]);
+        assert_eq!(suggestions("s", &verbs, 30)[2..], ["  s get", "      the latest readings"]);
+    }
 }
