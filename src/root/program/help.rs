@@ -62,6 +62,8 @@ pub(super) fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
         let known = match name.as_str() {
             "demo" => vec!["cluster start --demo".to_owned()],
             "query" => ["get", "fuse"].map(str::to_owned).into(),
+            "members" | "member" | "nodes" | "gateways" => vec!["status".to_owned()],
+            "convergence" => ["bench convergence", "wait converged"].map(str::to_owned).into(),
             "version" => vec!["--version".to_owned()],
             "ls" | "list" => ["get", "sensors", "cluster list"].map(str::to_owned).into(),
             _ => known.iter().map(|verb| format!("cluster {}", verb.get_name())).collect(),
@@ -69,6 +71,18 @@ pub(super) fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
         if !known.is_empty() {
             error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(known));
         }
+    }
+    error
+}
+
+/// Adds to "unexpected argument" of `cluster start` the options that choose between a flat cluster and regions.
+pub(super) fn with_cluster_shapes(mut error: clap::Error) -> clap::Error {
+    let is_shape = |option: &str| ["--hierarch", "--mode", "--topology"].iter().any(|start| option.starts_with(start));
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    if is_shape(&context(ContextKind::InvalidArg)) && context(ContextKind::Usage).contains("cluster start") {
+        let tip = "'--regions 3' starts a hierarchical cluster, and '--flat' a flat one";
+        error.remove(ContextKind::SuggestedArg);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
     error
 }
@@ -107,5 +121,17 @@ mod tests {
         assert!(message_for("start").contains("'cluster start'"), "{}", message_for("start"));
         assert!(message_for("logs").contains("'cluster logs'"));
         assert!(message_for("statu").contains("'status'"));
+        assert!(message_for("members").contains("'status'"));
+        assert!(message_for("convergence").contains("'bench convergence'"));
+    }
+
+    #[test]
+    fn the_shape_of_a_cluster_gets_a_tip_only_at_its_start() {
+        let has_tip = |line: &str| {
+            let error = Cli::try_parse_from(line.split(' ')).map(|_| ()).unwrap_err();
+            with_cluster_shapes(error).to_string().contains("'--regions 3'")
+        };
+        assert!(has_tip("s cluster start --hierarchical") && has_tip("s cluster start --mode flat"));
+        assert!(!has_tip("s status --mode flat") && !has_tip("s cluster start --detatch"));
     }
 }
