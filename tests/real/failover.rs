@@ -32,7 +32,7 @@ fn a_read_goes_to_the_successor_of_a_hung_leader_and_a_change_says_that_it_may_h
     assert_eq!(c.json(&["alarms", "--node", "gw-2"])["silences"].as_array().map_or(0, Vec::len), 0, "not repeated");
 
     let refusal = c.fails(4, &["leader", "move", "gw-1", "--node", "gw-2"]);
-    assert!(refusal.contains("it is offline"), "{refusal}");
+    assert!(refusal.contains("it is dead or unreachable"), "{refusal}");
     assert!(c.fails(1, &["leader", "move", "gw-9", "--node", "gw-2"]).contains("no node named gw-9"));
     assert!(c.fails(1, &["leader", "move", "gw-2", "--group", "top", "--node", "gw-2"]).contains("flat"));
 }

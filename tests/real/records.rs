@@ -308,11 +308,11 @@ fn fuse_names_a_gateway_only_while_it_is_offline() {
     c.ok(&["put", "own/level", "1", "--node", "gw-1"]);
     c.ok(&["put", "far/level", "1", "--node", "gw-3", "--ack", "checkpoint"]);
     let fuse = |quantity| c.fails(0, &["fuse", quantity, "--node", "gw-1"]);
-    assert!(!fuse("far/level").contains("offline"));
+    assert!(!fuse("far/level").contains("unreachable"));
 
     c.ok(&["cluster", "kill", "gw-3"]);
 
-    c.until("its estimate says so", || fuse("far/level").contains("offline: gw-3").then_some(()));
+    c.until("its estimate says so", || fuse("far/level").contains("unreachable: gw-3").then_some(()));
     let other = c.json(&["fuse", "own/level", "--node", "gw-1"]);
     assert_eq!((&other["unreachable"], &other["estimates"][0]["unreachable"]), (&json!(["gw-3"]), &Value::Null));
 }

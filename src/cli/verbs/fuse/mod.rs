@@ -324,7 +324,7 @@ pub fn notes(row: &EstimateRow) -> String {
 
     // The sensors that are missing or doubtful.
     if !row.unreachable.is_empty() {
-        notes.push(format!("offline: {}", first_few(&row.unreachable, LISTED_MAX)));
+        notes.push(format!("unreachable: {}", first_few(&row.unreachable, LISTED_MAX)));
     }
     if !row.rejected.is_empty() || row.unnamed > 0 {
         let listed = row.rejected.iter().take(LISTED_MAX);

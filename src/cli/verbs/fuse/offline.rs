@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) async fn print_notes(client: &Client, estimates: &Estimates) {
     if !estimates.unreachable.is_empty() {
         let gateways = first_few(&estimates.unreachable, LISTED_MAX);
-        print_note(&format!("sensors of offline gateways are missing, or have old values: {gateways}"));
+        print_note(&format!("sensors of unreachable gateways are missing, or have old values: {gateways}"));
     }
 
     let rows = estimates.estimates.iter();

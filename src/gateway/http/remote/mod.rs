@@ -87,7 +87,7 @@ impl From<SendError> for Failure {
 
 impl SendError {
     fn offline(node: &NodeId) -> Self {
-        Self::Offline(RemoteError::new(node, "it is offline"))
+        Self::Offline(RemoteError::new(node, "it is dead or unreachable"))
     }
 
     fn unanswered(node: &NodeId, request: &Request, why: impl std::fmt::Display) -> Self {
