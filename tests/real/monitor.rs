@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::harness::Cluster;
+use crate::hung::Hung;
 use crate::poll::continuously_until;
 use crate::restarts::Running;
 
@@ -57,9 +58,7 @@ fn one_gateway_is_shown_in_both_directions_and_routine_is_summed_up_unless_it_is
     };
 
     c.until("heartbeats go in both directions", || {
-        let mut rows = rows_of(&["--type", "heartbeat*"]);
-        // Notes have no recipient.
-        rows.retain(|row| row[1].starts_with("gw-"));
+        let rows = rows_of(&["--type", "heartbeat*"]);
         assert!(
             rows.iter().all(|row| row[..2].contains(&"gw-2".into()) && row[2].starts_with("HEARTBEAT")),
             "{rows:?}"
@@ -74,4 +73,56 @@ fn one_gateway_is_shown_in_both_directions_and_routine_is_summed_up_unless_it_is
 
     c.ok(&["cluster", "restart", "gw-3", "--set", "log.level=trace"]);
     c.until("the log describes messages", || c.log("gw-3").contains(r#"type="HEARTBEAT" about="term "#).then_some(()));
+}
+
+#[test]
+fn a_cut_its_healing_and_the_messages_that_it_holds_back_are_shown() {
+    let c = Cluster::start();
+    let mut updates = Running::start(&c, &["monitor", "--type", "SENSOR_UPDATE"]);
+    let mut door = Running::start(&c, &["monitor", "door"]);
+    // The monitor may attach to gw-2 after the first value has come.
+    c.until("the sensor is followed", || {
+        let value = if c.json(&["get", "door"])["readings"][0]["value"] == 0.0 { "0.5" } else { "0" };
+        c.ok(&["put", "door", value, "--node", "gw-1", "--ack", "peers=2"]);
+        door.lines_so_far().iter().any(|line| line.contains("gw-2: gw-1:door")).then_some(())
+    });
+    c.ok(&["put", "door", "1", "--node", "gw-1", "--ack", "peers=2"]);
+    door.lines_until("gw-2: gw-1:door = 1 replaces");
+
+    c.ok(&["cluster", "partition", "gw-1"]);
+    let before = updates.lines_until("a partition cuts gw-1 off");
+    assert!(before.iter().all(|line| !line.contains("held back")), "{before:#?}");
+    updates.lines_until("held back");
+    c.until("gw-1 is lost", || (c.status_of("gw-2")?["nodes"][0]["liveness"] == "dead").then_some(()));
+    c.ok(&["put", "door", "3", "--node", "gw-1"]);
+    c.ok(&["cluster", "heal"]);
+
+    // Notes on suspicions and elections are of no selected type.
+    let mut during = updates.lines_until("the partition has healed");
+    during.pop();
+    for line in &during {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        assert!(words[3] == "SENSOR_UPDATE" && (words[1..3].contains(&"gw-1") || !line.contains("held")), "{line}");
+    }
+
+    door.lines_until("the partition has healed");
+    let after = door.lines_until("gw-2: gw-1:door = 3 replaces door = 1");
+    assert!(after.iter().all(|line| line.contains("gw-1:door = ") && !line.contains("held")), "{after:#?}");
+    assert!(after.iter().any(|line| line.contains("_UPDATE") && line.ends_with("door = 3")), "{after:#?}");
+}
+
+#[test]
+fn a_gateway_that_hangs_is_named_and_one_that_is_added_is_covered() {
+    let c = Cluster::start();
+    let hung = Hung::new(&c, "gw-1");
+    let mut monitor = Running::start(&c, &["monitor", "-o", "ndjson"]);
+    c.until("gw-1 is named", || monitor.stderr().contains("gw-1 does not answer").then_some(()));
+    drop(hung);
+    c.until("gw-1 is back", || monitor.stderr().contains("gw-1 answers again").then_some(()));
+
+    c.ok(&["cluster", "add-node"]);
+
+    let message: Value = serde_json::from_str(&monitor.lines_until(r#""from":"gw-4""#).pop().unwrap()).unwrap();
+    let fields: BTreeSet<&str> = message.as_object().unwrap().keys().map(String::as_str).collect();
+    assert_eq!(fields, ["schema", "time", "from", "to", "type", "carries", "about", "routine", "monotonic_us"].into());
 }

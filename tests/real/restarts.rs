@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,14 +24,14 @@ const PACE: Duration = Duration::from_millis(20);
 pub(crate) struct Running {
     child: Child,
     lines: Receiver<String>,
-    errors: fs::File,
+    errors: tempfile::NamedTempFile,
 }
 
 impl Running {
     pub(crate) fn start(c: &Cluster, args: &[&str]) -> Self {
-        let errors = tempfile::tempfile().unwrap();
+        let errors = tempfile::NamedTempFile::new().unwrap();
         let mut command = c.command(args);
-        command.stdout(Stdio::piped()).stderr(errors.try_clone().unwrap());
+        command.stdout(Stdio::piped()).stderr(errors.reopen().unwrap());
         let mut child = command.spawn().unwrap();
         let (out, lines) = channel();
         let printed = BufReader::new(child.stdout.take().unwrap());
@@ -40,15 +40,31 @@ impl Running {
     }
 
     pub(crate) fn next(&mut self) -> Value {
-        let line = self.lines.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("no line: {}", self.stderr()));
+        let line = self.next_line();
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
     }
 
-    fn stderr(&mut self) -> String {
-        let mut output = String::new();
-        self.errors.seek(SeekFrom::Start(0)).unwrap();
-        self.errors.read_to_string(&mut output).unwrap();
-        output
+    pub(crate) fn next_line(&mut self) -> String {
+        self.lines.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("no line: {}", self.stderr()))
+    }
+
+    /// The lines that have been printed and not read yet.
+    pub(crate) fn lines_so_far(&mut self) -> Vec<String> {
+        self.lines.try_iter().collect()
+    }
+
+    /// The next lines, up to and including the first that has this text.
+    pub(crate) fn lines_until(&mut self, text: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        continuously_until(text, String::new, || {
+            lines.push(self.next_line());
+            lines.last()?.contains(text).then_some(())
+        });
+        lines
+    }
+
+    pub(crate) fn stderr(&self) -> String {
+        fs::read_to_string(self.errors.path()).unwrap()
     }
 }
 

@@ -10,6 +10,7 @@ use crate::alarms::webhook;
 use crate::closed::Machine;
 use crate::harness::{Cluster, signal};
 use crate::readme::{README, output_of, prints_the_lines_of, wording};
+use crate::restarts::Running;
 
 const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
 const WATCH_IT_WORK: &str = include_str!("../../src/docs/watch.md");
@@ -60,6 +61,7 @@ fn the_page_on_watching_the_protocol_works_as_printed() {
     let _ports = DEFAULT_PORTS.lock();
     let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
 
+    let mut door = None;
     for line in WATCH_IT_WORK.lines().filter_map(|line| line.strip_prefix("sensorctl ")) {
         let (command, remark) = line.split_once('#').unwrap_or((line, ""));
         let arguments: Vec<&str> = command.split_whitespace().collect();
@@ -72,10 +74,21 @@ fn the_page_on_watching_the_protocol_works_as_printed() {
         }
 
         if command.starts_with("cluster start") {
-            for monitor in ["monitor", "monitor --type SENSOR_UPDATE", "monitor --type 'ELECTION_*'"] {
+            for monitor in ["monitor", "monitor --type 'ELECTION_*'"] {
                 let words = quoted(WATCH_IT_WORK, monitor).into_iter().map(|word| word.trim_matches('\''));
                 c.ok(&words.chain(["--for", "1s"]).collect::<Vec<_>>());
             }
+        }
+        if command.starts_with("cluster start --flat") {
+            door = Some(Running::start(&c, &quoted(WATCH_IT_WORK, "monitor door")));
+        }
+        if command.starts_with("cluster heal")
+            && let Some(mut monitor) = door.take()
+        {
+            let replacement = "gw-2: gw-1:door = 3 replaces door = 1";
+            assert!(WATCH_IT_WORK.contains(replacement));
+            monitor.lines_until("the partition has healed");
+            monitor.lines_until(replacement);
         }
     }
 }

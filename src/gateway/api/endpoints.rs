@@ -123,7 +123,7 @@ endpoints! {
     WATCH: GET "/v1/watch", READER => Raw;
     /// server-sent events: `message` for each message that this gateway sends or receives, `note` for its elections and
     /// commits, and `missed` with the number of events that the client was too slow for. `received=false` leaves out what
-    /// it receives
+    /// it receives. With `pattern`, only the messages that carry a matching sensor, and a `note` for each new value
     MONITOR: GET "/v1/monitor", ADMIN => Raw;
     /// estimates from the latest readings, or from a checkpoint's
     FUSE: GET "/v1/fuse", READER => Estimates as "sensorctl/fuse/v1";

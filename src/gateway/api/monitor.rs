@@ -21,6 +21,9 @@ pub struct MessageRow {
     pub about: String,
     /// True for what a healthy cluster sends all the time.
     pub routine: bool,
+    /// True if the partition of a trial cluster holds it back. It arrives after the healing, or never.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
     /// The time in microseconds on the machine's monotonic clock, which orders the events of gateways on one machine.
     pub monotonic_us: u64,
 }

@@ -10,10 +10,12 @@ use tracing::{Level, Span, trace};
 
 use crate::clock::machine_micros;
 use crate::telemetry::messages::{self, Description};
+use crate::transport::partition;
 use sensorctl_core::id::{GroupId, LinkId, NodeId};
 use sensorctl_core::message::query::Ask;
 use sensorctl_core::message::{Message, QueryMessage, SessionMessage};
 use sensorctl_core::notice::Notice;
+use sensorctl_core::state::entry::KeyedEntry;
 
 /// A monitor that falls this many records behind loses the oldest.
 const RECORDS_MAX: usize = 4096;
@@ -37,6 +39,10 @@ pub enum Observed {
         peer: NodeId,
         kind: &'static str,
         description: Description,
+        /// The readings that it carries.
+        readings: Vec<KeyedEntry>,
+        /// True if the partition of a trial cluster keeps it from its recipient.
+        is_held: bool,
     },
     /// What the messages have achieved at this node.
     Note(String),
@@ -52,6 +58,7 @@ pub enum Direction {
 pub type Records = broadcast::Receiver<Arc<Record>>;
 
 pub(super) struct Monitors {
+    node: NodeId,
     span: Span,
     /// `None` while there is no monitor.
     sender: Option<broadcast::Sender<Arc<Record>>>,
@@ -64,8 +71,8 @@ pub(super) struct Monitors {
 }
 
 impl Monitors {
-    pub(super) fn new(span: Span) -> Self {
-        Self { span, sender: None, peers: BTreeMap::new(), own_queries: VecDeque::new(), led: Vec::new() }
+    pub(super) fn new(node: NodeId, span: Span) -> Self {
+        Self { node, span, sender: None, peers: BTreeMap::new(), own_queries: VecDeque::new(), led: Vec::new() }
     }
 
     pub(super) fn subscribe(&mut self) -> Records {
@@ -119,7 +126,12 @@ impl Monitors {
             Direction::Sent => trace!(%peer, r#type = kind, carries, about = text, "sent"),
             Direction::Received => trace!(%peer, r#type = kind, carries, about = text, "received"),
         });
-        self.publish(Observed::Message { direction, peer, kind, description });
+
+        if self.sender.is_some() {
+            let readings = messages::readings(message);
+            let is_held = direction == Direction::Sent && partition::separates(self.node.as_str(), peer.as_str());
+            self.publish(Observed::Message { direction, peer, kind, description, readings, is_held });
+        }
     }
 
     fn publish(&mut self, event: Observed) {
@@ -157,7 +169,7 @@ mod tests {
     const LINK: LinkId = LinkId(1);
 
     fn linked() -> Monitors {
-        let mut monitors = Monitors::new(Span::none());
+        let mut monitors = Monitors::new(NodeId::new("gw-1").unwrap(), Span::none());
         monitors.peers.insert(LINK, NodeId::new("gw-2").unwrap());
         monitors
     }

@@ -80,7 +80,7 @@ impl Executor {
         });
 
         Self {
-            monitors: Monitors::new(shared.span.clone()),
+            monitors: Monitors::new(shared.name.clone(), shared.span.clone()),
             shared,
             watchers,
             node,

@@ -2,16 +2,19 @@
 //!
 //! Invariant: a description has no key, token or body of a query, and no text that a peer has chosen freely.
 
-use sensorctl_core::id::{GroupId, Term};
+use sensorctl_core::id::{Channel, GroupId, Term};
 use sensorctl_core::message::agreement::Refusal;
 use sensorctl_core::message::content::Content;
 use sensorctl_core::message::query::{Ask, Outcome};
 use sensorctl_core::message::relay::Carried;
 use sensorctl_core::message::{
-    AgreementMessage, ContentMessage, GossipMessage, Message, QueryMessage, RelayMessage, SessionMessage,
+    AgreementMessage, ContentMessage, GossipMessage, Message, QueryMessage, RelayMessage, SessionMessage, UplinkMessage,
 };
 use sensorctl_core::notice::Notice;
-use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::state::entry::{KeyedEntry, Value};
+
+/// A larger batch of an uplink is not searched for readings.
+const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// What matters about a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,6 +54,30 @@ pub(crate) fn describe(message: &Message) -> Description {
     }
 }
 
+/// The readings that a message carries, by push or by repair.
+pub(crate) fn readings(message: &Message) -> Vec<KeyedEntry> {
+    let entries = match message {
+        Message::Gossip(GossipMessage::SensorUpdate(update)) => &update.entries,
+        Message::Gossip(GossipMessage::StateUpdate(update)) => &update.entries,
+        Message::Uplink(UplinkMessage::UplinkBatch(batch)) => {
+            return batch.messages(BATCH_BYTES_MAX).unwrap_or_default().iter().flat_map(readings).collect();
+        }
+        _ => return Vec::new(),
+    };
+    entries.iter().filter(|entry| !entry.channel.is_system()).cloned().collect()
+}
+
+/// A channel with its value, such as `door = 1`. The values of the system's channels are left out.
+#[doc(hidden)]
+pub fn describe_reading(channel: &Channel, value: &Value) -> String {
+    let name = channel.written().escape_debug().to_string();
+    let reading = if channel.is_system() { None } else { value.reading() };
+    match reading.and_then(|reading| reading.value) {
+        Some(value) => format!("{name} = {value}"),
+        None => name,
+    }
+}
+
 /// A note on what the messages have achieved at a gateway, if the notice is one that a monitor shows.
 pub(crate) fn note(notice: &Notice) -> Option<String> {
     Some(match notice {
@@ -80,16 +107,10 @@ fn describe_gossip(message: &GossipMessage) -> Description {
     }
 }
 
-/// Names a single entry, and counts several. The values of the system's channels are left out.
+/// Names a single entry, and counts several.
 fn describe_entries(entries: &[KeyedEntry]) -> String {
     let [entry] = entries else { return format!("{} entries", entries.len()) };
-    let name = format!("{}:{}", entry.origin, entry.channel.written().escape_debug());
-
-    let reading = if entry.channel.is_system() { None } else { entry.value.reading() };
-    match reading.and_then(|reading| reading.value) {
-        Some(value) => format!("{name} = {value}"),
-        None => name,
-    }
+    format!("{}:{}", entry.origin, describe_reading(&entry.channel, &entry.value))
 }
 
 fn describe_agreement(message: &AgreementMessage) -> Description {

@@ -59,7 +59,7 @@ pub fn obey(file: PathBuf) {
 }
 
 /// Whether a partition separates the gateway `me` from the one with this name or address.
-pub(super) fn separates(me: &str, peer: &str) -> bool {
+pub(crate) fn separates(me: &str, peer: &str) -> bool {
     SWITCH.get().is_some_and(|switch| switch.separates(me, peer))
 }
 

@@ -3,7 +3,11 @@
 //! A label is longer than the space between two lanes of a narrow terminal, so labels have a column of their own.
 
 use crate::print::output::printable;
+use crate::print::wrap::wrap_lines;
+use sensorctl_gateway::api::monitor::MessageRow;
 
+/// The head of an arrow whose message a partition holds back.
+pub(super) const HELD: char = '✗';
 const LANES_MAX: usize = 7;
 /// The width of the time, with the space after it.
 const TIME_WIDTH: usize = 14;
@@ -39,18 +43,19 @@ impl Diagram {
     }
 
     /// The line of a message; `None` if one of its ends has no lane.
-    pub(super) fn arrow(&mut self, clock: &str, from: &str, to: &str, label: &str) -> Option<String> {
-        let (start, end) = (self.column_of(from)?, self.column_of(to)?);
+    pub(super) fn arrow(&mut self, clock: &str, message: &MessageRow, label: &str) -> Option<String> {
+        let (start, end) = (self.column_of(&message.from)?, self.column_of(&message.to)?);
         let mut cells = self.lanes();
 
-        cells[start.min(end)..start.max(end)].fill('─');
+        let (shaft, right, left) = if message.held { ('╌', HELD, HELD) } else { ('─', '▶', '◀') };
+        cells[start.min(end)..start.max(end)].fill(shaft);
         if start < end {
             cells[start] = '├';
-            cells[end - 1] = '▶';
+            cells[end - 1] = right;
         } else {
             cells[start] = '┤';
             cells[end] = '│';
-            cells[end + 1] = '◀';
+            cells[end + 1] = left;
         }
         Some(self.line(clock, &cells, label))
     }
@@ -60,6 +65,14 @@ impl Diagram {
         let mut cells = self.lanes();
         cells[self.column_of(gateway)?] = '●';
         Some(self.line(clock, &cells, &format!("{gateway}: {text}")))
+    }
+
+    /// A line across all lanes, for what concerns the whole cluster.
+    pub(super) fn rule(&mut self, clock: &str, text: &str) -> String {
+        let mut cells: Vec<char> = self.lanes().iter().map(|cell| if *cell == '│' { '╪' } else { '═' }).collect();
+        cells.pop();
+        cells.push(' ');
+        self.line(clock, &cells, text)
     }
 
     fn column_of(&self, gateway: &str) -> Option<usize> {
@@ -72,11 +85,12 @@ impl Diagram {
         columns.map(|column| if column % self.lane_width == 0 { '│' } else { ' ' }).collect()
     }
 
-    /// Puts a line together. Some lines are preceded by the heading.
+    /// Puts a line together. A long label continues below, and some lines are preceded by the heading.
     fn line(&mut self, clock: &str, cells: &[char], label: &str) -> String {
-        let drawing = format!("{clock:TIME_WIDTH$}{} ", String::from_iter(cells));
-        let room = self.width.saturating_sub(drawing.chars().count());
-        let line = drawing + &shortened(&printable(label.trim_end()), room);
+        let drawing = |clock: &str, cells: &[char]| format!("{clock:TIME_WIDTH$}{} ", String::from_iter(cells));
+        let room = self.width.saturating_sub(TIME_WIDTH + cells.len() + 1);
+        let below = format!("\n{}", drawing("", &self.lanes()));
+        let line = drawing(clock, cells) + &wrap_lines(&printable(label.trim_end()), room).join(&below);
 
         self.lines += 1;
         if self.lines % HEADING_EVERY == 1 { format!("{}\n{line}", self.heading()) } else { line }
@@ -89,15 +103,6 @@ impl Diagram {
     }
 }
 
-/// Drops whole words from the end of a label that is too long, so that no number is cut.
-pub(super) fn shortened(label: &str, room: usize) -> String {
-    if label.chars().count() <= room {
-        return label.to_owned();
-    }
-    let start: String = label.chars().take(room.saturating_sub(1)).collect();
-    format!("{} …", start.rsplit_once(' ').map_or("", |(words, _)| words))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,14 +111,20 @@ mod tests {
         Diagram::fitting((1..=count).map(|number| format!("gw-{number}")).collect(), width)
     }
 
+    fn message(from: &str, to: &str) -> MessageRow {
+        MessageRow { from: from.into(), to: to.into(), ..MessageRow::default() }
+    }
+
     #[test]
     fn arrows_run_from_the_sender_to_the_recipient() {
         let mut diagram = of(3, 80).unwrap();
 
         let lines = [
-            diagram.arrow("12:00:00.000", "gw-3", "gw-1", "ELECTION_REQUEST term 2"),
-            diagram.arrow("12:00:00.001", "gw-2", "gw-3", "ELECTION_VOTE yes, term 2"),
+            diagram.arrow("12:00:00.000", &message("gw-3", "gw-1"), "ELECTION_REQUEST term 2"),
+            diagram.arrow("12:00:00.001", &message("gw-2", "gw-3"), "ELECTION_VOTE yes, term 2"),
             diagram.note("12:00:00.002", "gw-3", "leads in term 2"),
+            Some(diagram.rule("12:00:00.003", "a partition")),
+            diagram.arrow("12:00:00.004", &MessageRow { held: true, ..message("gw-1", "gw-2") }, "HEARTBEAT"),
         ];
 
         let expected = [
@@ -121,19 +132,21 @@ mod tests {
             "12:00:00.000  │◀────────────────────┤  ELECTION_REQUEST term 2",
             "12:00:00.001  │          ├─────────▶│  ELECTION_VOTE yes, term 2",
             "12:00:00.002  │          │          ●  gw-3: leads in term 2",
+            "12:00:00.003  ╪══════════╪══════════╪  a partition",
+            "12:00:00.004  ├╌╌╌╌╌╌╌╌╌✗│          │  HEARTBEAT",
         ];
         assert_eq!(lines.map(Option::unwrap).join("\n"), expected.join("\n"));
-        assert_eq!(diagram.arrow("", "gw-1", "gw-4", ""), None);
+        assert_eq!(diagram.arrow("", &message("gw-1", "gw-4"), ""), None);
     }
 
     #[test]
     fn up_to_seven_gateways_fit_eighty_columns_whatever_the_label() {
         for count in 2..=7 {
             let label = format!("SENSOR_UPDATE \u{1b}[2J {}", "123456 ".repeat(20));
-            let drawn = of(count, 80).unwrap().arrow("12:00:00.000", "gw-1", "gw-2", &label).unwrap();
+            let drawn = of(count, 80).unwrap().arrow("12:00:00.000", &message("gw-1", "gw-2"), &label).unwrap();
 
             assert!(drawn.lines().all(|line| line.chars().count() <= 80 && !line.contains('\u{1b}')), "{drawn}");
-            assert!(drawn.ends_with("123456 …"), "{drawn}");
+            assert_eq!(drawn.matches("123456").count(), 20, "{drawn}");
         }
         assert!(of(1, 80).is_none() && of(8, 200).is_none() && of(3, 40).is_none());
     }

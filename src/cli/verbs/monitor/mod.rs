@@ -1,5 +1,6 @@
 //! `sensorctl monitor`: the messages between gateways, as they are sent.
 
+mod cuts;
 mod diagram;
 mod sources;
 mod summary;
@@ -16,12 +17,13 @@ use crate::error::CliError;
 use crate::print::output::{Format, json_line, print_note, printable};
 use crate::print::{flat, time, wrap};
 use sensorctl_core::message::Message;
-use sensorctl_core::pattern::Pattern;
+use sensorctl_core::pattern::{Pattern, PatternError};
 use sensorctl_gateway::api::monitor::MessageRow;
 use sensorctl_gateway::config::Span;
 use sensorctl_gateway::text::counted;
 
-use diagram::Diagram;
+use cuts::Cut;
+use diagram::{Diagram, HELD};
 use sources::{Item, Sources};
 use summary::Summary;
 
@@ -31,14 +33,17 @@ const SORT_INTERVAL: Duration = Duration::from_millis(150);
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
 /// Events that wait to be shown. If they are more, the gateways drop further ones and say how many.
 const QUEUE: usize = 8192;
-const CSV_FIELDS: [&str; 7] = ["time", "from", "to", "type", "carries", "about", "routine"];
+const CSV_FIELDS: [&str; 8] = ["time", "from", "to", "type", "carries", "about", "routine", "held"];
 
 #[derive(Args)]
 #[command(
-    after_help = "It covers all gateways of a local cluster, and otherwise the one that it asks. On a terminal it \
-    draws a sequence diagram of up to seven gateways. It needs the admin role."
+    after_help = "It covers all gateways of a local cluster, with its partitions, and otherwise the one that it \
+    asks. On a terminal it draws a sequence diagram of up to seven gateways. It needs the admin role."
 )]
 pub struct MonitorArgs {
+    /// Follow these sensors, such as door or 'gw-1:lobby/*': show the messages that carry them, and each new value
+    #[arg(value_parser = checked_pattern)]
+    pattern: Option<String>,
     /// Show all messages of these types, and no others; * stands for any text, as in 'ELECTION_*'
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',', value_parser = types_matching)]
     types: Vec<Types>,
@@ -54,6 +59,10 @@ pub struct MonitorArgs {
 #[derive(Clone)]
 struct Types(Vec<&'static str>);
 
+fn checked_pattern(text: &str) -> Result<String, PatternError> {
+    Pattern::parse(text).map(|_| text.to_owned())
+}
+
 fn types_matching(text: &str) -> Result<Types, String> {
     let pattern = Pattern::parse(&text.to_uppercase()).map_err(|error| error.to_string())?;
     let matching: Vec<&str> =
@@ -66,7 +75,7 @@ fn types_matching(text: &str) -> Result<Types, String> {
 
 pub(super) async fn run(cx: &Context, args: MonitorArgs) -> Result<(), CliError> {
     let (sender, mut items) = mpsc::channel(QUEUE);
-    let sources = Sources::open(cx, sender).await?;
+    let sources = Sources::open(cx, args.pattern.as_deref(), sender).await?;
     let mut screen = Screen::new(cx.format, &args, sources.gateways.clone());
     screen.begin()?;
 
@@ -109,19 +118,26 @@ struct Screen {
     diagram: Option<Diagram>,
     /// The width of the columns with names in the table.
     name_width: usize,
-    /// The width to which lines are shortened; `None` if they are printed whole.
+    /// The width at which lines are wrapped; `None` if they are printed whole.
     width: Option<usize>,
 }
 
 impl Screen {
     fn new(format: Format, args: &MonitorArgs, gateways: Vec<String>) -> Self {
         let types: Vec<&str> = args.types.iter().flat_map(|types| types.0.clone()).collect();
-        let is_folded = format.is_for_people() && !args.all && types.is_empty();
-        let name_width = gateways.iter().map(|name| name.chars().count()).fold("FROM".len(), usize::max);
+        let is_folded = format.is_for_people() && !args.all && types.is_empty() && args.pattern.is_none();
         let width = if format == Format::Table { wrap::width() } else { None };
 
-        let diagram = width.and_then(|width| Diagram::fitting(gateways, width));
-        Self { format, types, summary: is_folded.then(Summary::default), diagram, name_width, width }
+        let summary = is_folded.then(Summary::default);
+        let mut screen = Self { format, types, summary, diagram: None, name_width: 0, width };
+        screen.lay_out(gateways);
+        screen
+    }
+
+    /// Makes room for these gateways.
+    fn lay_out(&mut self, gateways: Vec<String>) {
+        self.name_width = gateways.iter().map(|name| name.chars().count()).fold("FROM".len(), usize::max);
+        self.diagram = self.width.and_then(|width| Diagram::fitting(gateways, width));
     }
 
     fn begin(&mut self) -> Result<(), CliError> {
@@ -137,13 +153,17 @@ impl Screen {
     fn show(&mut self, item: Item) -> Result<(), CliError> {
         match item {
             Item::Message(row) => self.show_message(&row),
-            Item::Note(note) if self.format.is_for_people() => {
+            Item::Note(note) if self.format.is_for_people() && self.types.is_empty() => {
                 let clock = clock(&note.time);
                 let drawn = self.diagram.as_mut().and_then(|diagram| diagram.note(&clock, &note.gateway, &note.text));
-                let listed = || printable(&format!("{clock}  {}: {}", note.gateway, note.text));
-                print(&drawn.unwrap_or_else(listed))
+                print(&drawn.unwrap_or_else(|| self.after(&clock, &format!("{}: {}", note.gateway, note.text))))
             }
             Item::Note(_) => Ok(()),
+            Item::Cut(cut) => self.show_cut(&cut),
+            Item::Gateways(gateways) => {
+                self.lay_out(gateways);
+                Ok(())
+            }
             Item::Missed { gateway, count } => {
                 print_note(&format!("{} of {gateway} came too fast to be shown", counted(count, "message")));
                 Ok(())
@@ -154,6 +174,20 @@ impl Screen {
             }
             Item::Failed(error) => Err(error),
         }
+    }
+
+    fn show_cut(&mut self, cut: &Cut) -> Result<(), CliError> {
+        if !self.format.is_for_people() {
+            print_note(&cut.text());
+            return Ok(());
+        }
+
+        // No summary counts messages from both before and after the line.
+        self.sum_up()?;
+        let clock = clock(&cut.time);
+        let Some(diagram) = &mut self.diagram else { return print(&self.after(&clock, &cut.text())) };
+        let legend = if cut.cut_off.is_some() { format!("; {HELD} is held back") } else { String::new() };
+        print(&diagram.rule(&clock, &(cut.text() + &legend)))
     }
 
     fn show_message(&mut self, row: &MessageRow) -> Result<(), CliError> {
@@ -173,28 +207,32 @@ impl Screen {
             Format::Csv => print(flat::csv_row(&CSV_FIELDS, row).trim_end()),
             Format::Table | Format::Wide => {
                 let clock = clock(&row.time);
-                let kinds = [row.kind.as_str(), row.carries.as_deref().unwrap_or_default()].join(" ");
-                let label = format!("{} {}", kinds.trim(), row.about);
+                let about = format!("{} {}", row.carries.as_deref().unwrap_or_default(), row.about);
+                let about = about.trim();
+                let label = format!("{} {about}", row.kind);
+                if let Some(drawn) = self.diagram.as_mut().and_then(|diagram| diagram.arrow(&clock, row, &label)) {
+                    return print(&drawn);
+                }
 
-                let drawn = self.diagram.as_mut().and_then(|diagram| diagram.arrow(&clock, &row.from, &row.to, &label));
-                print(&drawn.unwrap_or_else(|| self.table_row(&clock, &row.from, &row.to, kinds.trim(), &row.about)))
+                let held = if row.held { " (held back)" } else { "" };
+                print(&self.table_row(&clock, &row.from, &row.to, &row.kind, format!("{about}{held}").trim_start()))
             }
         }
     }
 
     fn sum_up(&mut self) -> Result<(), CliError> {
         let Some((time, text)) = self.summary.as_mut().and_then(Summary::take) else { return Ok(()) };
-        let clock = clock(&time);
-
-        let indent = clock.len() + 2;
-        let lines = wrap::wrap_lines(&text, wrap::width().unwrap_or(usize::MAX).saturating_sub(indent));
-        print(&format!("{clock}  {}", lines.join(&format!("\n{:indent$}", ""))))
+        print(&self.after(&clock(&time), &text))
     }
 
     fn table_row(&self, clock: &str, from: &str, to: &str, kind: &str, about: &str) -> String {
         let width = self.name_width;
-        let row = printable(format!("{clock:12}  {from:width$}  {to:width$}  {kind:18}  {about}").trim_end());
-        diagram::shortened(&row, self.width.unwrap_or(usize::MAX))
+        self.after(&format!("{clock:12}  {from:width$}  {to:width$}  {kind:18}"), about).trim_end().to_owned()
+    }
+
+    /// A text after the columns that begin its line. It continues below itself if it is too long.
+    fn after(&self, columns: &str, text: &str) -> String {
+        wrap::hanging(&printable(&format!("{columns}  ")), &printable(text), self.width.unwrap_or(usize::MAX))
     }
 }
 
@@ -220,9 +258,22 @@ mod tests {
 
     #[test]
     fn a_row_of_the_table_moves_no_cursor() {
-        let args = MonitorArgs { types: Vec::new(), all: true, duration: None };
+        let args = MonitorArgs { pattern: None, types: Vec::new(), all: true, duration: None };
         let screen = Screen::new(Format::Wide, &args, Vec::new());
 
         assert!(!screen.table_row("", "\u{1b}[2J", "\u{9b}", "\r", "\n").contains(char::is_control));
+    }
+
+    #[test]
+    fn a_long_row_keeps_its_columns_and_its_words() {
+        let args = MonitorArgs { pattern: None, types: Vec::new(), all: true, duration: None };
+        let screen = Screen { width: Some(80), ..Screen::new(Format::Table, &args, Vec::new()) };
+
+        let about = "ELECTION_VOTE pre-vote yes, top term 2 (3 voters)";
+        let expected = [
+            "12:00:00.000  gw-1  gw-4  RELAY_ANSWER        ELECTION_VOTE pre-vote yes, top",
+            "                                              term 2 (3 voters)",
+        ];
+        assert_eq!(screen.table_row("12:00:00.000", "gw-1", "gw-4", "RELAY_ANSWER", about), expected.join("\n"));
     }
 }

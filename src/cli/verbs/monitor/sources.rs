@@ -1,5 +1,6 @@
 //! Follows the events of the monitored gateways, also across their restarts.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -7,20 +8,32 @@ use tokio::task::JoinSet;
 
 use crate::client::Client;
 use crate::client::event_stream::{EventStream, name_and_data};
+use crate::client::home::{Home, LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::order::natural;
+use crate::verbs::monitor::cuts::{Cut, follow_partition};
+use crate::verbs::selection;
 use sensorctl_gateway::api::endpoints;
 use sensorctl_gateway::api::monitor::{MessageRow, NoteRow};
 use sensorctl_gateway::api::request::{Call, Raw};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// A gateway that takes longer to answer is named as silent.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for an open stream, on which a gateway sends something every 5 seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(8);
+/// How often the list of a trial cluster's gateways is read.
+const MEMBERS_INTERVAL: Duration = Duration::from_millis(250);
 /// Short, so that a gateway's first messages after a restart are seen.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) enum Item {
     Message(MessageRow),
     Note(NoteRow),
+    Cut(Cut),
+    /// The cluster's gateways from now on, in the order of their lanes.
+    Gateways(Vec<String>),
     /// The gateway has dropped events, since this command was too slow.
     Missed {
         gateway: String,
@@ -37,7 +50,8 @@ impl Item {
         match self {
             Self::Message(message) => Some(message.monotonic_us),
             Self::Note(note) => Some(note.monotonic_us),
-            Self::Missed { .. } | Self::Connection(_) | Self::Failed(_) => None,
+            Self::Cut(cut) => Some(cut.monotonic_us),
+            Self::Gateways(_) | Self::Missed { .. } | Self::Connection(_) | Self::Failed(_) => None,
         }
     }
 }
@@ -50,41 +64,97 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Follows all gateways of a local cluster, or else the one that the options select.
+    /// Follows all gateways of a local cluster, or else the one that the options select. With a pattern, they report
+    /// only on those sensors.
     ///
     /// # Errors
     /// If no gateway answers, or the role is missing.
-    pub(super) async fn open(cx: &Context, items: mpsc::Sender<Item>) -> Result<Self, CliError> {
-        let client = cx.client()?;
+    pub(super) async fn open(cx: &Context, pattern: Option<&str>, items: mpsc::Sender<Item>) -> Result<Self, CliError> {
+        let client = cx.client()?.quickest_first().await;
         let status = client.get(&endpoints::STATUS, TIMEOUT).await?;
-        let mut gateways: Vec<String> = status.nodes.iter().map(|node| node.id.clone()).collect();
+        let pattern = match pattern {
+            Some(text) => Some(resolve(&client, text).await),
+            None => None,
+        };
+        let call = endpoints::MONITOR.with_some("pattern", pattern);
 
         let local = client.target.cluster.as_ref().map(|name| cx.home.cluster(name)).transpose()?;
-        let sources = match local.filter(|cluster| cx.node.is_none() && !cluster.is_part_of_fleet()) {
-            // Each message is reported by its sender alone, and so appears once.
+        let trial = local.filter(|cluster| !cluster.is_part_of_fleet());
+        let mut tasks = JoinSet::new();
+        if let Some(cluster) = &trial {
+            tasks.spawn(follow_partition(cluster.clone(), items.clone()));
+        }
+
+        let gateways = match trial.filter(|_| cx.node.is_none()) {
             Some(cluster) => {
-                let call = endpoints::MONITOR.with("received", false);
-                let source = |gateway: &str, api: &str| Source {
-                    gateway: gateway.to_owned(),
-                    client: client.at(api),
-                    call: call.clone(),
-                };
-                gateways = cluster.nodes.iter().map(|node| node.id.clone()).collect();
-                cluster.nodes.iter().map(|node| source(&node.id, &node.api)).collect()
+                let gateways = lanes(cluster.nodes.iter().map(|node| &node.id));
+                // Each message is reported by its sender alone, and so appears once.
+                tasks.spawn(follow_all(cx.home.clone(), cluster, client, call.with("received", false), items));
+                gateways
             }
             None => {
                 let (client, _) = client.pinned().await?;
                 let gateway = client.get(&endpoints::NODE, TIMEOUT).await?.id;
-                vec![Source { gateway, client, call: endpoints::MONITOR }]
+                tasks.spawn(Source { gateway, client, call }.follow(items));
+                lanes(status.nodes.iter().map(|node| &node.id))
             }
         };
-        gateways.sort_by(|a, b| natural(a, b));
-
-        let mut tasks = JoinSet::new();
-        for source in sources {
-            tasks.spawn(source.follow(items.clone()));
-        }
         Ok(Self { gateways, _tasks: tasks })
+    }
+}
+
+/// The pattern that a room or a word stands for. It is taken literally if a region that would know does not answer.
+async fn resolve(client: &Client, text: &str) -> String {
+    match tokio::time::timeout(ANSWER_TIMEOUT, selection::resolve(client, text, None)).await {
+        Ok(Ok(selection)) => selection.pattern,
+        Ok(Err(_)) | Err(_) => text.to_owned(),
+    }
+}
+
+fn lanes<'a>(gateways: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let mut gateways: Vec<String> = gateways.cloned().collect();
+    gateways.sort_by(|a, b| natural(a, b));
+    gateways
+}
+
+/// Follows each gateway of a trial cluster for as long as it belongs to it.
+async fn follow_all(home: Home, mut cluster: LocalCluster, client: Client, call: Call<Raw>, items: mpsc::Sender<Item>) {
+    let mut tasks = JoinSet::new();
+    let mut follow = |node: &LocalNode| {
+        let source = Source { gateway: node.id.clone(), client: client.at(&node.api), call: call.clone() };
+        tasks.spawn(source.follow(items.clone()))
+    };
+    // A cluster that starts again may get other ports.
+    let key = |node: &LocalNode| (node.id.clone(), node.api.clone());
+    let mut followed: BTreeMap<_, _> = cluster.nodes.iter().map(|node| (key(node), follow(node))).collect();
+
+    loop {
+        tokio::time::sleep(MEMBERS_INTERVAL).await;
+        let Ok(current) = home.cluster(&cluster.name) else { continue };
+        let listed: BTreeSet<_> = current.nodes.iter().map(key).collect();
+        if listed.iter().eq(followed.keys()) {
+            continue;
+        }
+
+        let mut notes = Vec::new();
+        for ((gateway, _), task) in followed.extract_if(.., |known, _| !listed.contains(known)) {
+            task.abort();
+            if current.node(&gateway).is_err() {
+                notes.push(format!("{gateway} was removed"));
+            }
+        }
+        for node in &current.nodes {
+            followed.entry(key(node)).or_insert_with(|| follow(node));
+            if cluster.node(&node.id).is_err() {
+                notes.push(format!("{} was added: its messages are shown from now on", node.id));
+            }
+        }
+
+        cluster = current;
+        let gateways = Item::Gateways(lanes(cluster.nodes.iter().map(|node| &node.id)));
+        for item in notes.into_iter().map(Item::Connection).chain([gateways]) {
+            let _ = items.send(item).await;
+        }
     }
 }
 
@@ -100,17 +170,20 @@ impl Source {
         let gateway = &self.gateway;
         let mut is_missing = false;
         loop {
-            let error = match EventStream::open(&self.client, &self.call).await {
-                Ok(stream) => {
+            // A gateway that hangs accepts the connection, and never answers.
+            let opened = tokio::time::timeout(ANSWER_TIMEOUT, EventStream::open(&self.client, &self.call)).await;
+            let ended = match opened {
+                Ok(Ok(stream)) => {
                     if std::mem::take(&mut is_missing) {
                         let _ = items.send(Item::Connection(format!("{gateway} answers again"))).await;
                     }
                     self.pass_on(stream, &items).await
                 }
-                Err(error) => error,
+                Ok(Err(error)) => Some(error),
+                Err(_) => None,
             };
 
-            if error.kind != Kind::Unreachable {
+            if let Some(error) = ended.filter(|error| error.kind != Kind::Unreachable) {
                 let _ = items.send(Item::Failed(self.refusal(error))).await;
                 return;
             }
@@ -122,13 +195,13 @@ impl Source {
         }
     }
 
-    /// Returns why the stream has ended.
-    async fn pass_on(&self, mut stream: EventStream, items: &mpsc::Sender<Item>) -> CliError {
+    /// Returns why the stream has ended; `None` if the gateway has fallen silent.
+    async fn pass_on(&self, mut stream: EventStream, items: &mpsc::Sender<Item>) -> Option<CliError> {
         loop {
-            match stream.next().await.map(|event| self.parse(&event)) {
+            match tokio::time::timeout(SILENCE_MAX, stream.next()).await.ok()?.map(|event| self.parse(&event)) {
                 Ok(Some(item)) => drop(items.send(item).await),
                 Ok(None) => {}
-                Err(error) => return error,
+                Err(error) => return Some(error),
             }
         }
     }
@@ -144,7 +217,11 @@ impl Source {
 
     fn refusal(&self, error: CliError) -> CliError {
         let message = format!("{} cannot be monitored: {}", self.gateway, error.message);
-        let needs = "it needs version 0.1.5 or later, and the admin role";
+        // Earlier versions refuse a parameter that they lack.
+        let needs = match error.kind {
+            Kind::Usage => "an older gateway cannot follow a sensor: upgrade it, or leave out the pattern",
+            _ => "it needs version 0.1.5 or later, and the admin role",
+        };
         let hint = error.hint.map_or(needs.to_owned(), |hint| format!("{needs}; {hint}"));
         CliError::new(error.kind, message).hint(hint)
     }

@@ -12,6 +12,8 @@ const NAMED_MAX: usize = 4;
 #[derive(Default)]
 pub(super) struct Summary {
     counts: BTreeMap<String, u64>,
+    /// How many of them a partition has held back.
+    held: u64,
     /// The time of the newest message.
     time: String,
 }
@@ -19,12 +21,13 @@ pub(super) struct Summary {
 impl Summary {
     pub(super) fn count(&mut self, message: &MessageRow) {
         *self.counts.entry(message.kind.clone()).or_default() += 1;
+        self.held += u64::from(message.held);
         self.time.clone_from(&message.time);
     }
 
     /// The time and the text of the summary of all messages since the last call; `None` if there were none.
     pub(super) fn take(&mut self) -> Option<(String, String)> {
-        let Self { counts, time } = std::mem::take(self);
+        let Self { counts, held, time } = std::mem::take(self);
         let mut counts = Vec::from_iter(counts);
         counts.sort_by_key(|(_, count)| Reverse(*count));
 
@@ -34,7 +37,8 @@ impl Summary {
         if others > 0 {
             parts.push(format!("{others} more"));
         }
-        (!parts.is_empty()).then(|| (time, printable(&format!("routine: {}", parts.join(", ")))))
+        let held = if held > 0 { format!("; {held} held back") } else { String::new() };
+        (!parts.is_empty()).then(|| (time, printable(&format!("routine: {}{held}", parts.join(", ")))))
     }
 }
 
@@ -46,10 +50,10 @@ mod tests {
     fn every_message_is_counted_in_exactly_one_summary() {
         let mut summary = Summary::default();
         for kind in ["B", "A", "B", "C", "D", "E", "F"] {
-            summary.count(&MessageRow { kind: kind.into(), ..MessageRow::default() });
+            summary.count(&MessageRow { kind: kind.into(), held: kind == "B", ..MessageRow::default() });
         }
 
-        assert_eq!(summary.take().unwrap().1, "routine: 2 B, 1 A, 1 C, 1 D, 2 more");
+        assert_eq!(summary.take().unwrap().1, "routine: 2 B, 1 A, 1 C, 1 D, 2 more; 2 held back");
         assert_eq!(summary.take(), None);
     }
 }

@@ -29,6 +29,7 @@ mod leader;
 mod login;
 mod metrics;
 mod monitor;
+mod monitor_sensors;
 mod outputs;
 mod overview;
 mod probes;

@@ -14,11 +14,13 @@ use crate::api::monitor::{MessageRow, NoteRow};
 use crate::api::rfc3339;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
+use crate::http::routes::monitor_sensors::FollowedSensors;
+use crate::http::routes::readings::parse_pattern;
 use crate::http::routes::watch::{KEEP_ALIVE, Live, SILENCE_MAX};
 use crate::http::state::Api;
 use sensorctl_runtime::clock::machine_micros;
-use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::runner::monitor::{Direction, Observed, Record, Records};
+use sensorctl_runtime::runner::{Missed, NodeHandle};
 
 /// Events that are waiting are sent together, up to about this size.
 const BYTES_AT_ONCE: usize = 32 * 1024;
@@ -28,11 +30,17 @@ const BYTES_AT_ONCE: usize = 32 * 1024;
 pub(super) struct MonitorQuery {
     /// False leaves out the messages that the gateway receives.
     received: Option<bool>,
+    /// Only the messages that carry a matching sensor, and the changes of its value.
+    pattern: Option<String>,
 }
 
 pub(super) async fn monitor(State(api): State<Api>, Query(query): Query<MonitorQuery>) -> Result<Live, Failure> {
+    let sensors = match &query.pattern {
+        Some(pattern) => Some(FollowedSensors::new(&api.node, parse_pattern(Some(pattern))?).await?),
+        None => None,
+    };
     let records = api.node.monitor().await?;
-    let monitor = Monitor { node: api.node.clone(), records, shows_received: query.received != Some(false) };
+    let monitor = Monitor { node: api.node.clone(), records, sensors, shows_received: query.received != Some(false) };
 
     let events = stream::unfold(monitor, |mut monitor| async move {
         let events = monitor.next_events().await?;
@@ -44,55 +52,81 @@ pub(super) async fn monitor(State(api): State<Api>, Query(query): Query<MonitorQ
 struct Monitor {
     node: NodeHandle,
     records: Records,
+    /// `None` if all messages are shown.
+    sensors: Option<FollowedSensors>,
     shows_received: bool,
 }
 
 impl Monitor {
     /// Waits for an event, and returns it with those that follow at once. `None` when the node has stopped.
     async fn next_events(&mut self) -> Option<Vec<u8>> {
-        let deadline = tokio::time::Instant::now() + SILENCE_MAX;
+        let mut silence = std::pin::pin!(tokio::time::sleep(SILENCE_MAX));
         let mut events = Vec::new();
 
         while events.is_empty() || (!self.records.is_empty() && events.len() < BYTES_AT_ONCE) {
-            match tokio::time::timeout_at(deadline, self.records.recv()).await {
-                Ok(Ok(record)) => self.append_record(&mut events, &record),
-                Ok(Err(RecvError::Lagged(count))) => append(&mut events, "missed", &count),
-                Ok(Err(RecvError::Closed)) => return None,
-                Err(_) => events.extend_from_slice(KEEP_ALIVE),
+            let change = async {
+                match &mut self.sensors {
+                    Some(sensors) => sensors.next_change().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                record = self.records.recv() => match record {
+                    Ok(record) => self.append_record(&mut events, &record),
+                    Err(RecvError::Lagged(count)) => append(&mut events, "missed", &count),
+                    Err(RecvError::Closed) => return None,
+                },
+                change = change => match change {
+                    Ok(text) => self.append_note(&mut events, text, machine_micros()),
+                    Err(Missed(count)) => append(&mut events, "missed", &count),
+                },
+                () = &mut silence, if events.is_empty() => events.extend_from_slice(KEEP_ALIVE),
             }
         }
         Some(events)
     }
 
     fn append_record(&self, events: &mut Vec<u8>, record: &Record) {
-        let me = self.node.params().node.to_string();
-        let monotonic_us = record.at_us;
-        let age = Duration::from_micros(machine_micros().saturating_sub(monotonic_us));
-        let time = rfc3339(self.node.clock().now().wall - age);
-
         match &record.event {
-            Observed::Note(text) => {
-                append(events, "note", &NoteRow { time, gateway: me, text: text.clone(), monotonic_us })
-            }
+            Observed::Note(_) if self.sensors.is_some() => {}
+            Observed::Note(text) => self.append_note(events, text.clone(), record.at_us),
             Observed::Message { direction: Direction::Received, .. } if !self.shows_received => {}
-            Observed::Message { direction, peer, kind, description } => {
+            Observed::Message { direction, peer, kind, description, readings, is_held } => {
+                let about = match &self.sensors {
+                    Some(sensors) => sensors.describe(readings),
+                    None => Some(description.text.clone()),
+                };
+                let Some(about) = about else { return };
+
+                let me = self.node.params().node.to_string();
                 let (from, to) = match direction {
                     Direction::Sent => (me, peer.to_string()),
                     Direction::Received => (peer.to_string(), me),
                 };
                 let row = MessageRow {
-                    time,
+                    time: self.time_of(record.at_us),
                     from,
                     to,
                     kind: (*kind).to_owned(),
                     carries: description.carries.map(str::to_owned),
-                    about: description.text.clone(),
+                    about,
                     routine: description.is_routine,
-                    monotonic_us,
+                    held: *is_held,
+                    monotonic_us: record.at_us,
                 };
                 append(events, "message", &row);
             }
         }
+    }
+
+    fn append_note(&self, events: &mut Vec<u8>, text: String, monotonic_us: u64) {
+        let gateway = self.node.params().node.to_string();
+        append(events, "note", &NoteRow { time: self.time_of(monotonic_us), gateway, text, monotonic_us });
+    }
+
+    fn time_of(&self, monotonic_us: u64) -> String {
+        let age = Duration::from_micros(machine_micros().saturating_sub(monotonic_us));
+        rfc3339(self.node.clock().now().wall - age)
     }
 }
 
