@@ -16,7 +16,7 @@ use tracing::{info, warn};
 use crate::alarms::{Names, Notifier};
 use crate::config::NodeConfig;
 use crate::events;
-use crate::events::Events;
+use crate::events::{Events, LastRun};
 use crate::fusion::Fuser;
 use crate::http::auth::host_names;
 use crate::http::auth::origin::OriginCheck;
@@ -174,6 +174,7 @@ impl Gateway {
         let interval = config.params.store_interval.max(config.params.history.keep_interval);
         // Do this before opening the store, whose modification time shows since when the sources have not been read.
         let positions = config.data_dir.as_deref().map(|dir| Positions::open(dir, interval)).unwrap_or_default();
+        let last_run = config.data_dir.as_deref().map(LastRun::read).unwrap_or_default();
 
         let mut opened = match &config.data_dir {
             Some(dir) => Storage::open_to(dir, depth)?,
@@ -194,7 +195,6 @@ impl Gateway {
         let listener = Listener { tcp: Some(tcp), memory };
 
         let set_aside = opened.set_aside.clone();
-        let last_run = opened.recovered.clock_mark.wall();
         if let Some((path, why)) = &set_aside {
             warn!(path = %path.display(), err = %why, "the store was corrupt and has been set aside");
         }
@@ -268,7 +268,7 @@ impl Gateway {
             Health::new(node.clone(), sources_status.clone(), intake.clone(), problems.clone(), node.storage().loss());
 
         let events = Events::open(config.data_dir.as_deref());
-        events.note_downtime(&node.params().node, &node.params().region, last_run, node.clock().now().wall);
+        events.note_start(&node.params().node, &node.params().region, last_run, node.clock().now().wall);
         task::spawn(store_loss::watch(node.clone(), problems, receivers, events.clone()));
 
         let shutdown =

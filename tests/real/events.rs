@@ -55,6 +55,8 @@ fn what_happened_while_a_gateway_was_stopped_is_listed_there_once() {
     let mut terms: Vec<u64> = of_kind(&list, "leader").iter().map(|event| event["term"].as_u64().unwrap()).collect();
     terms.sort_unstable();
     assert!(!terms.is_empty() && terms.windows(2).all(|pair| pair[0] < pair[1]), "{list}");
+    let crashes = of_kind(&list, "gateway_off");
+    assert!(crashes.len() == 1 && crashes[0]["gateway"] == "gw-1" && crashes[0]["level"] == "bad", "{list}");
 
     // Without a majority, the list is still given.
     let _hung = ["gw-2", "gw-3"].map(|gateway| Hung::new(&c, gateway));
@@ -82,4 +84,64 @@ fn the_alarm_of_another_region_is_listed_and_watched_but_not_replicated() {
 
     c.ok(&["cluster", "kill", "gw-2"]);
     assert!(c.fails(0, &["events"]).contains("us; alarms and other events there may be missing"));
+}
+
+#[test]
+fn every_election_is_listed_and_a_short_crash_before_the_one_that_it_has_caused() {
+    let c = Cluster::start();
+    let mut terms = Vec::new();
+    for gateway in ["gw-2", "gw-3", "gw-1", "gw-2"] {
+        c.until("the leader moves", || c.run(&["leader", "move", gateway]).status.success().then_some(()));
+        terms.push(c.status_of(gateway).unwrap()["term"].clone());
+    }
+    c.ok(&["cluster", "kill", "gw-2"]);
+    let term = c.until("another gateway leads", || {
+        let status = c.status_of("gw-1")?;
+        (status["leader"].is_string() && status["leader"] != "gw-2").then(|| status["term"].clone())
+    });
+    c.ok(&["cluster", "restart", "gw-2"]);
+
+    let list = complete_with(&c, "gateway_off");
+    let events = list["events"].as_array().unwrap();
+    let election = |term: &Value| events.iter().position(|event| event["term"] == *term);
+    assert!(terms.iter().all(|term| election(term).is_some()), "{terms:?}: {list}");
+    let crash = events.iter().position(|event| event["kind"] == "gateway_off" && event["level"] == "bad");
+    assert!(election(&terms[3]) < crash && crash < election(&term), "{list}");
+    assert!(of_kind(&list, "gateway_started")[0]["duration_ms"].is_u64(), "{list}");
+}
+
+#[test]
+#[ignore = "long"]
+fn every_gateway_names_the_region_that_was_cut_off_and_later_its_removal() {
+    let c = three_regions(2, "").started();
+    let outages_at = |gateway: &str| -> Vec<String> {
+        let list = c.json(&["events", "--node", gateway]);
+        let events = ["region_lost", "region_back"].into_iter().flat_map(|kind| of_kind(&list, kind));
+        events.map(|event| format!("{} {}", event["text"].as_str().unwrap(), event["time"])).collect()
+    };
+
+    c.ok(&["cluster", "partition", "eu"]);
+    c.until("both sides have noticed", || {
+        (outages_at("gw-1").len() == 2 && outages_at("gw-3").len() == 1).then_some(())
+    });
+    assert!(c.fails(0, &["events", "--node", "gw-1"]).contains("no answer from ap, us"));
+    c.until("eu has no top-level leader", || c.status_of("gw-1")?["leader"].is_null().then_some(()));
+    let refusal = c.fails(1, &["cluster", "remove-region", "ap"]);
+    assert!(refusal.find("a partition cuts").unwrap() < refusal.find("has no majority").unwrap(), "{refusal}");
+    c.ok(&["cluster", "heal"]);
+
+    let outages = c.until("all list the same", || {
+        let lists = ["gw-1", "gw-2", "gw-3", "gw-6"].map(outages_at);
+        let has_end = lists[0].iter().any(|text| text.contains("is back"));
+        (has_end && lists.iter().all(|list| *list == lists[0])).then(|| lists[0].clone())
+    });
+    let [lost, back] = &outages[..] else { panic!("{outages:?}") };
+    assert!(lost.starts_with("eu cannot be reached \"") && back.starts_with("eu is back after "), "{outages:?}");
+
+    c.ok(&["cluster", "remove-region", "ap"]);
+    let removals = c.until("the removal is listed", || {
+        Some(of_kind(&c.json(&["events"]), "region_removed")).filter(|removals| !removals.is_empty())
+    });
+    assert!(removals.len() == 1 && removals[0]["region"] == "ap", "{removals:?}");
+    assert!(!outages_at("gw-1").iter().any(|text| text.starts_with("us ")), "the cut has kept its side");
 }

@@ -17,7 +17,7 @@ pub(crate) const REGION: &str = "\
     lag_ms,label,non_voting,closed,\
     copy_at_hub,uplink_bytes_per_day,uplink_counted_ms,uplink_gateway,uplink_hub";
 pub(crate) const CHECKPOINT: &str = "group,index,hash,parent,taken_at,proposer,readings,body_held";
-pub(crate) const EVENT: &str = "id,time,level,kind,region,room,gateway,channel,text,alarm";
+pub(crate) const EVENT: &str = "id,time,level,kind,region,room,gateway,channel,text,alarm,quantity,recorded_by,term";
 pub(crate) const WATCHED_READING: &str = "time,node,region,channel,value,unit,sigma,quality,note,stamp,age_ms";
 pub(crate) const WATCHED_ESTIMATE: &str = "\
     quantity,group,region,value,unit,sigma,interval,n,used,rejected,stale,tolerates,status,smoothed_value,\

@@ -37,6 +37,9 @@ pub struct Event {
     /// The term of an election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
+    /// For the end of an outage: how long that has lasted, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duration_ms: Option<u64>,
     /// With `cluster=true`: the gateway that has recorded it, if the one that answers has not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recorded_by: Option<String>,
@@ -53,6 +56,12 @@ impl Event {
     /// Whether it follows from the roster, which all gateways have.
     pub(crate) fn is_from_roster(&self) -> bool {
         ["token_made", "token_removed", "gateway_joined", "gateway_removed", "admin"].contains(&self.kind.as_str())
+    }
+
+    /// Whether it begins or ends the loss of a gateway or a region.
+    pub(crate) fn is_about_loss(&self) -> bool {
+        let kinds = ["gateway_lost", "gateway_back", "region_lost", "region_back", "region_removed", "unlisted"];
+        kinds.contains(&self.kind.as_str()) && self.room.is_none() && self.alarm.is_none()
     }
 
     /// Whether it is of a kind that a gateway records about itself, and that no other one may have.

@@ -10,6 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::events::Event;
+use crate::history::parse_time;
+use crate::text::duration;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::Mono;
 
@@ -173,6 +175,37 @@ pub fn standing<'a>(events: impl Iterator<Item = &'a Event>) -> Vec<&'a Event> {
         active.retain(|started| !is_ended(started) || key(end, started) != key(end, event));
     }
     active
+}
+
+/// The start of the outage that an event ends, among the events before it, which come oldest first.
+pub(super) fn start_of_outage<'a>(
+    end: &Event,
+    before: impl DoubleEndedIterator<Item = &'a Event>,
+) -> Option<&'a Event> {
+    if !["region_back", "gateway_back", "gateway_started", "leader_back", "saved"].contains(&end.kind.as_str()) {
+        return None;
+    }
+
+    let is_related = |event: &&Event| {
+        (&event.gateway, &event.region, &event.room) == (&end.gateway, &end.region, &end.room)
+            && end_of(&event.kind).is_some_and(|kind| kind == end.kind || kind == UNLISTED)
+    };
+    before.rev().find(is_related).filter(|last| last.kind != end.kind && last.kind != UNLISTED)
+}
+
+/// Gives the end of an outage the time since its start, in place of any that it has.
+pub(super) fn set_duration(end: &mut Event, start: &Event) {
+    let Some((from, to)) = parse_time(&start.time).zip(parse_time(&end.time)) else { return };
+    // The clock may have been set back.
+    let Ok(lasted_ms) = u64::try_from(to.millis_after(from)) else { return };
+
+    // The end of a run without a stop is dated at its last write.
+    let bound = if start.kind == "gateway_off" { "at most " } else { "" };
+    let words = |ms| format!(" after {bound}{}", duration(Duration::from_millis(ms)));
+    match end.duration_ms.replace(lasted_ms) {
+        Some(before_ms) => end.text = end.text.replacen(&words(before_ms), &words(lasted_ms), 1),
+        None => end.text += &words(lasted_ms),
+    }
 }
 
 /// The event of an orderly stop, as the gateway and its peers record it.

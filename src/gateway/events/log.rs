@@ -13,7 +13,7 @@ use tracing::warn;
 use crate::api::events::Event;
 use sensorctl_runtime::file;
 
-const FILE: &str = "events.jsonl";
+pub(super) const FILE: &str = "events.jsonl";
 /// Events that are kept.
 pub(super) const EVENTS_MAX: usize = 5000;
 /// The file is compacted once it has this many excess lines.
@@ -45,6 +45,10 @@ impl Log {
             Err(error) => warn!(path = %path.display(), err = %error, "events are not persisted"),
         }
         log
+    }
+
+    pub(super) fn dir(&self) -> Option<&Path> {
+        self.file.as_ref().and_then(|(path, _)| path.parent())
     }
 
     pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::api::events::Event;
 use crate::events::audit::without_actor;
-use crate::events::conditions::end_of;
+use crate::events::conditions::{end_of, set_duration, start_of_outage};
 use crate::history::parse_time;
 use sensorctl_core::time::Wall;
 
@@ -61,6 +61,14 @@ pub(crate) fn merge(own: &str, lists: &[(String, Vec<Event>)]) -> Vec<Event> {
         if first.term.is_none() && event.term.is_some() {
             first.term = event.term;
             first.text.clone_from(&event.text);
+        }
+    }
+
+    // The gateway that has recorded an end first may have seen only a part of the outage.
+    for position in 0..merged.len() {
+        let (before, rest) = merged.split_at_mut(position);
+        if let Some(start) = start_of_outage(&rest[0], before.iter()) {
+            set_duration(&mut rest[0], start);
         }
     }
     merged
@@ -165,7 +173,7 @@ fn topic(event: &Event) -> Topic {
         // A gateway names the region in an alarm's id only once it knows of several.
         let (home, number) = alarm.rsplit_once(':').unwrap_or((region.as_deref().unwrap_or_default(), alarm));
         (format!("{kind} {home}:{number}"), [None, room.clone(), gateway.clone(), channel.clone()])
-    } else if is_election(event) {
+    } else if is_election(event) || kind == "region_removed" {
         (kind.clone(), [region.clone(), None, None, None])
     } else if let Some(end) = end_of(kind) {
         (end.to_owned(), [region, room, gateway, channel].map(Clone::clone))
@@ -203,7 +211,19 @@ mod tests {
     }
 
     fn texts(of_a: &[&str], of_b: &[&str]) -> Vec<String> {
-        merged_at_a(of_a, of_b).into_iter().map(|event| event.text).collect()
+        merged_at_a(of_a, of_b).into_iter().map(|event| event.text.split(" after").next().unwrap().into()).collect()
+    }
+
+    #[test]
+    fn the_end_of_an_outage_has_the_time_since_its_earliest_start() {
+        let mut late = event("50 gateway_back c");
+        set_duration(&mut late, &event("40 gateway_lost c"));
+        let lists = [("a".to_owned(), vec![event("10 gateway_lost c")]), ("b".to_owned(), vec![late])];
+
+        let end = merge("a", &lists).pop().unwrap();
+        assert_eq!((end.text.as_str(), end.duration_ms), ("50 gateway_back c after 40 s", Some(40_000)));
+        let without_start = merged_at_a(&["10 gateway_lost d", "20 gateway_back c"], &[]);
+        assert_eq!(without_start[1].duration_ms, None);
     }
 
     #[test]

@@ -5,19 +5,21 @@
 
 mod audit;
 mod conditions;
+mod downtime;
 mod elections;
+mod liveness;
 mod log;
 mod merge;
+mod outages;
 mod recovery;
 mod alarms;
 mod watch;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use crate::api::events::Event;
 use crate::api::rfc3339;
-use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::Wall;
 
 use log::Log;
@@ -25,9 +27,11 @@ use log::Log;
 pub(crate) use alarms::ringing;
 pub(crate) use audit::{Audit, token_name, token_role};
 pub use conditions::standing;
+pub(crate) use downtime::LastRun;
 #[doc(hidden)]
 pub use merge::Occurrences;
 pub(crate) use merge::merge;
+pub(crate) use outages::{Witness, attribute};
 pub use watch::watch;
 
 /// The events that a gateway has noted. Cheap to clone.
@@ -40,32 +44,21 @@ impl Events {
         Self(Arc::new(Mutex::new(dir.map(Log::open).unwrap_or_default())))
     }
 
-    /// Notes an event, and gives it its number and time. Writes a line to a file.
+    /// Notes an event, and gives it its number and time. The end of an outage gets its duration. Writes a line to a
+    /// file.
     pub fn note(&self, event: Event, now: Wall) -> u64 {
         tracing::debug!(kind = event.kind, "{}", event.text);
-        self.0.lock().expect("the lock is not poisoned").add(Event { time: rfc3339(now), ..event })
+        let mut event = Event { time: rfc3339(now), ..event };
+        let mut log = self.0.lock().expect("the lock is not poisoned");
+        if let Some(start) = conditions::start_of_outage(&event, log.events()) {
+            conditions::set_duration(&mut event, start);
+        }
+        log.add(event)
     }
 
-    /// Notes that this gateway stops in good order.
-    pub(crate) fn note_stop(&self, node: &NodeId, region: &RegionId, now: Wall) {
-        self.note(conditions::stopped(node, region), now);
-    }
-
-    /// Notes that this gateway was off. It has not run after `last_run`, its stored clock watermark, which is up to a
-    /// minute late.
-    pub(crate) fn note_downtime(&self, node: &NodeId, region: &RegionId, last_run: Wall, now: Wall) {
-        let stop = conditions::stopped(node, region);
-        let own = self.list(|event| event.gateway == stop.gateway);
-        let was_stopped = standing(own.iter()).iter().any(|event| event.kind == stop.kind);
-        if last_run == Wall::default() && !was_stopped {
-            return;
-        }
-
-        if !was_stopped && last_run < now {
-            let text = format!("{node} is not running, and records no events");
-            self.note(Event { kind: "gateway_off".into(), text, ..stop.clone() }, last_run);
-        }
-        self.note(Event { kind: "gateway_started".into(), text: format!("{node} has started"), ..stop }, now);
+    /// The data directory; `None` if the events stay in memory.
+    fn dir(&self) -> Option<PathBuf> {
+        self.0.lock().expect("the lock is not poisoned").dir().map(Path::to_owned)
     }
 
     /// The events that match `wanted`, oldest first.

@@ -1,4 +1,5 @@
-//! Polls the node and its estimates every few seconds, and logs conditions that begin and end.
+//! Polls the node and its estimates every few seconds, and logs conditions that begin and end. Elections are logged at
+//! once, since several may fall between two polls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use crate::api::events::Event;
 use crate::events::alarms::AlarmEvents;
 use crate::events::conditions::{Condition, Debouncer, stopped};
 use crate::events::elections::Elections;
+use crate::events::liveness::LivenessChanges;
 use crate::events::recovery::{Evidence, Membership, room_name};
 use crate::events::{Audit, Events};
 use crate::fusion::{EstimateView, Fuser};
@@ -23,8 +25,9 @@ use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::rejection::Rejection;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
+use sensorctl_core::notice::Notice;
 use sensorctl_core::spelling::written;
-use sensorctl_core::time::Now;
+use sensorctl_core::time::{Now, Wall};
 use sensorctl_core::vec_map::VecSet;
 use sensorctl_core::view::{Liveness, View};
 use sensorctl_runtime::runner::NodeHandle;
@@ -46,6 +49,7 @@ const SILENT_TOGETHER: usize = 4;
 
 /// Notes what happens until the node stops.
 pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
+    let mut notices = node.notices(is_of_leader_or_liveness).await;
     let before = events.list(|_| true);
     let mut detector = Debouncer::after(before.iter());
     let mut alarm_events = AlarmEvents::after(before.iter());
@@ -54,15 +58,28 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let Ok(started) = node.inspect(|_: &Node, now| now.wall).await else { return };
     let mut elections = Elections::after(&before, started);
     let mut silent_together = BTreeMap::new();
+    let mut liveness = LivenessChanges::default();
+    let mut regions = BTreeSet::new();
     drop(before);
 
     // Otherwise a cluster that is healthy would have no leader in its events until the second poll.
     let _ = tokio::time::timeout(INTERVAL, await_leader(&node)).await;
+    let Ok(view) = node.view().await else { return };
+    elections.learn_labels(&view);
+    drop(view);
 
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            notice = notices.recv() => {
+                let Some(notice) = notice else { return };
+                on_notices(&node, &events, &mut elections, &mut liveness, vec![notice]).await;
+                continue;
+            }
+            _ = ticks.tick() => {}
+        }
+
         let inspected = node.inspect(|node: &Node, now| {
             let agreed = node.group().and_then(|group| group.committed());
             let alarms = agreed.map(|document| document.header().alarms.as_deref().cloned());
@@ -73,9 +90,15 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
                 node.newest_rules().clone(),
                 node.alarm_rules(),
                 Membership::of(node.roster()),
+                agreed_regions(node),
             )
         });
-        let Ok((view, now, alarms, rule_set, alarm_rules, membership)) = inspected.await else { return };
+        let Ok((view, now, alarms, rule_set, alarm_rules, membership, agreed)) = inspected.await else { return };
+
+        // The notices that have led to this view come first: they have the exact times.
+        elections.learn_labels(&view);
+        let received = std::iter::from_fn(|| notices.try_recv().ok()).collect();
+        on_notices(&node, &events, &mut elections, &mut liveness, received).await;
         let rules = node.rules().get();
 
         let audit = audit.clone();
@@ -91,6 +114,11 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
 
         let mut changed = elections.update(&view);
         changed.extend(of_deletions(&node));
+        if let Some(agreed) = agreed {
+            let removed = regions.difference(&agreed);
+            changed.extend(removed.map(|id| event("info", "region_removed", id, format!("region {id} was removed"))));
+            regions = agreed;
+        }
         if let Some(alarms) = alarms {
             let region = node.params().region.as_str();
             let prefix = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
@@ -103,12 +131,47 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         }
         changed.extend(detector.evaluate(now.mono, active, |start| evidence.outcome_of(start)));
 
+        liveness.forget_old(now.wall);
         for event in changed {
-            // Now and then the file of events is written anew and synced.
-            let events = events.clone();
-            offload(async move { events.note(event, now.wall) }).await;
+            let time = liveness.time_of(&event, &view).unwrap_or(now.wall);
+            note(&events, event, time).await;
         }
     }
+}
+
+fn is_of_leader_or_liveness(notice: &Notice) -> bool {
+    matches!(
+        notice,
+        Notice::BecameLeader { .. } | Notice::BecameFollower { .. } | Notice::Died { .. } | Notice::Alive { .. }
+    )
+}
+
+async fn on_notices(
+    node: &NodeHandle,
+    events: &Events,
+    elections: &mut Elections,
+    liveness: &mut LivenessChanges,
+    notices: Vec<(Notice, Wall)>,
+) {
+    for (notice, time) in notices {
+        liveness.on_notice(&notice, time);
+        if let Some(event) = elections.on_notice(&node.params().node, &notice) {
+            note(events, event, time).await;
+        }
+    }
+}
+
+async fn note(events: &Events, event: Event, time: Wall) {
+    // Now and then the file of events is written anew and synced.
+    let events = events.clone();
+    offload(async move { events.note(event, time) }).await;
+}
+
+/// The regions of the newest committed global checkpoint. `None` for the founding document, which a gateway that joins
+/// holds first, and which lists the regions that have been removed since.
+fn agreed_regions(node: &Node) -> Option<BTreeSet<RegionId>> {
+    let header = node.top()?.committed()?.header();
+    (header.index.get() > 0).then(|| header.all_regions().map(|(region, _)| region.clone()).collect())
 }
 
 /// Returns once the node knows the leader of its region, or has stopped.

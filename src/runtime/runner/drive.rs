@@ -191,6 +191,7 @@ impl Driver {
             Input::Ask { command, answer } => Event::Asked { request: executor.on_ask(answer), command },
             Input::Inspect(inspect) => return inspect(&self.node, self.node.believed(self.clock.now())),
             Input::Monitor(answer) => return drop(answer.send(executor.monitors.subscribe())),
+            Input::Subscribe(subscriber) => return executor.subscribers.push(subscriber),
             Input::Notice(notice) => return executor.log(&notice),
             Input::RollupNeeded => return self.node.request_rollup(),
             Input::ClockSynchronized => {

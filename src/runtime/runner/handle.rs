@@ -11,17 +11,18 @@ use crate::clock::Clock;
 use crate::history::History;
 use crate::runner::monitor::Records;
 use crate::runner::queries::Queries;
-use crate::runner::{Changes, Dials, Driver, Input, LiveRules, Watchers, submit};
+use crate::runner::{Changes, Dials, Driver, Input, LiveRules, NoticeSubscriber, Watchers, submit};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
 use sensorctl_core::event::{Command, Event, Reply};
 use sensorctl_core::id::Channel;
 use sensorctl_core::node::Node;
+use sensorctl_core::notice::Notice;
 use sensorctl_core::params::Params;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system::OutputProgress;
-use sensorctl_core::time::Now;
+use sensorctl_core::time::{Now, Wall};
 use sensorctl_core::view::View;
 
 /// Why a request got no reply.
@@ -142,6 +143,15 @@ impl NodeHandle {
         let (answer, answered) = oneshot::channel();
         self.inputs.send(Input::Monitor(answer)).await.map_err(|_| AskError::Stopped)?;
         answered.await.map_err(|_| AskError::Stopped)
+    }
+
+    /// Subscribes to the notices that `wants` accepts, with their times. None is dropped, so the caller has to keep
+    /// receiving. The channel closes when the node stops.
+    #[doc(hidden)]
+    pub async fn notices(&self, wants: fn(&Notice) -> bool) -> mpsc::UnboundedReceiver<(Notice, Wall)> {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let _ = self.inputs.send(Input::Subscribe(NoticeSubscriber { wants, sender })).await;
+        receiver
     }
 
     /// Starts a graceful leave; the node's task ends soon after.

@@ -45,6 +45,7 @@ use sensorctl_core::params::Params;
 use sensorctl_core::roster::{Newcomer, NotAdmitted, Welcome};
 use sensorctl_core::system::Addr;
 use sensorctl_core::time::Now;
+use sensorctl_core::time::Wall;
 use sensorctl_core::view::Activity;
 
 pub use crate::live_rules::LiveRules;
@@ -118,9 +119,16 @@ enum Input {
     Inspect(Inspector),
     Monitor(oneshot::Sender<monitor::Records>),
     Notice(Notice),
+    Subscribe(NoticeSubscriber),
     RollupNeeded,
     ClockSynchronized,
     Stop,
+}
+
+/// Gets the notices that it wants, each with its time.
+struct NoticeSubscriber {
+    wants: fn(&Notice) -> bool,
+    sender: mpsc::UnboundedSender<(Notice, Wall)>,
 }
 
 /// What links, dials and the writer of one node share.

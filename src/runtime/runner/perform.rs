@@ -10,7 +10,7 @@ use tracing::error;
 
 use crate::runner::keep::HistoryWorker;
 use crate::runner::monitor::{Direction, Monitors};
-use crate::runner::{Change, Input, Links, Observer, Shared, Watchers};
+use crate::runner::{Change, Input, Links, NoticeSubscriber, Observer, Shared, Watchers};
 use crate::storage::{Storage, Writer};
 use crate::telemetry::{Metrics, log_notice};
 use crate::transport::LinkHandle;
@@ -57,6 +57,7 @@ pub(super) struct Executor {
     next_request: u64,
     observer: Option<Observer>,
     pub(super) monitors: Monitors,
+    pub(super) subscribers: Vec<NoticeSubscriber>,
     /// The time of the first step. An entry from before it has not been under way since it was written.
     started: Option<Wall>,
 }
@@ -81,6 +82,7 @@ impl Executor {
 
         Self {
             monitors: Monitors::new(shared.name.clone(), shared.span.clone()),
+            subscribers: Vec::new(),
             shared,
             watchers,
             node,
@@ -205,6 +207,8 @@ impl Executor {
                 Effect::Notice(notice) => {
                     self.notify_observer(Activity::Notice(&notice));
                     self.monitors.on_notice(&notice);
+                    self.subscribers
+                        .retain(|it| !(it.wants)(&notice) || it.sender.send((notice.clone(), wall)).is_ok());
                     self.log(&notice);
                 }
                 Effect::Stop { why } => return Some(why),

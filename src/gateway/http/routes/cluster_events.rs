@@ -5,6 +5,7 @@
 //!
 //! Invariant: every list that is not merged is named in the answer.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -14,7 +15,7 @@ use serde::Deserialize;
 
 use crate::api::events::{Event, EventList};
 use crate::api::{endpoints, rfc3339};
-use crate::events::merge;
+use crate::events::{Witness, attribute, merge};
 use crate::history::parse_time;
 use crate::http::error::Failure;
 use crate::http::remote;
@@ -23,6 +24,7 @@ use crate::offload::offload;
 use crate::status::members;
 use crate::text::first_few;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::node::Node;
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, MemberView, View};
 
@@ -62,17 +64,44 @@ impl Filter {
 #[schemars(inline)]
 pub(super) enum Part {
     Region,
+    /// `Region`, and the losses that it has seen in other regions.
+    Witness,
     Gateway,
 }
 
+/// The gateway whose list is divided into parts.
+pub(super) struct Recorder<'a> {
+    pub gateway: &'a NodeId,
+    pub region: &'a RegionId,
+    pub sites: &'a Sites,
+}
+
+/// The regions without a vote.
+#[derive(Default)]
+pub(super) struct Sites(BTreeSet<String>);
+
+impl Sites {
+    pub(super) fn known_to(node: &Node) -> Self {
+        let sites = node.top().into_iter().flat_map(|top| top.newest().header().metered.keys());
+        Self(sites.map(ToString::to_string).collect())
+    }
+
+    fn has(&self, region: &str) -> bool {
+        self.0.contains(region)
+    }
+}
+
 impl Part {
-    /// Whether it has this event of a gateway's list. A region that is cut off takes all others for lost, so what it
-    /// says of them is left out.
-    pub(super) fn has(self, event: &Event, gateway: &NodeId, region: &RegionId) -> bool {
+    /// Whether it has this event of a gateway's list.
+    pub(super) fn has(self, event: &Event, recorder: &Recorder<'_>) -> bool {
+        let Recorder { gateway, region, sites } = recorder;
+        let subject = event.region.as_deref().unwrap_or(region.as_str());
         match self {
-            Self::Region => {
-                let is_of_region = event.region.as_deref().is_none_or(|subject| subject == region.as_str());
-                (is_of_region || event.alarm.is_some()) && !event.is_from_roster()
+            Self::Region => (subject == region.as_str() || event.alarm.is_some()) && !event.is_from_roster(),
+            Self::Witness => {
+                // A site hears of the other sites only from the hub, which reports them itself.
+                let is_hearsay = sites.has(region.as_str()) && sites.has(subject);
+                Self::Region.has(event, recorder) || (event.is_about_loss() && !is_hearsay)
             }
             Self::Gateway => event.is_first_hand() && event.gateway.as_deref() == Some(gateway.as_str()),
         }
@@ -81,23 +110,33 @@ impl Part {
     fn as_str(self) -> &'static str {
         match self {
             Self::Region => "region",
+            Self::Witness => "witness",
             Self::Gateway => "gateway",
         }
     }
 }
 
-/// A gateway to ask, for its whole list or a part.
+/// A gateway, and the part that it reports for the whole cluster.
 #[derive(Clone, Debug)]
 struct Source {
     gateway: NodeId,
     region: RegionId,
-    part: Option<Part>,
+    part: Part,
+}
+
+impl Source {
+    fn has(&self, event: &Event, sites: &Sites) -> bool {
+        self.part.has(event, &Recorder { gateway: &self.gateway, region: &self.region, sites })
+    }
 }
 
 /// Whom to ask, and whom not.
 #[derive(Default)]
 struct Plan {
     sources: Vec<Source>,
+    /// True if the other gateways take this one for a witness.
+    is_witness: bool,
+    is_home_metered: bool,
     metered: Vec<String>,
     /// Regions of which no gateway is known here.
     unknown: Vec<String>,
@@ -108,32 +147,68 @@ struct Plan {
 /// Merges the events of the other gateways into this one's answer.
 pub(super) async fn add_others(api: &Api, own: EventList, filter: &Filter) -> Result<EventList, Failure> {
     let params = api.node.params();
-    let (view, absent) = api.node.inspect(|node, now| (members::view(node, now), node.absent_regions())).await?;
-    let outposts: Vec<NodeId> = api.keyring.roster().outposts().cloned().collect();
+    let known = api.node.inspect(|node, now| (members::view(node, now), node.absent_regions(), Sites::known_to(node)));
+    let (view, absent, sites) = known.await?;
+    let roster = api.keyring.roster();
+    let outposts: Vec<NodeId> = roster.outposts().cloned().collect();
     let mut plan = Plan::new(&view, &params.node, &params.region, &outposts);
     plan.unknown.extend(absent.keys().map(RegionId::to_string));
 
+    let sites = &sites;
     let requests = stream::iter(plan.sources.clone()).map(|source: Source| async move {
-        let events = ask(api, &source, filter).await?;
-        Some((source.gateway.to_string(), events))
+        let events = ask(api, &source, filter, sites).await?;
+        Some((source, events))
     });
     let answers = requests.buffer_unordered(AT_ONCE).take_until(tokio::time::sleep(TIMEOUT));
-    let mut lists: Vec<(String, Vec<Event>)> = answers.collect::<Vec<_>>().await.into_iter().flatten().collect();
+    let mut lists: Vec<(Source, Vec<Event>)> = answers.collect::<Vec<_>>().await.into_iter().flatten().collect();
 
-    let has_answered = |source: &Source| lists.iter().any(|(gateway, _)| gateway == source.gateway.as_str());
-    let (silent, notes) = plan.gaps(&params.region, has_answered);
+    let answered: BTreeSet<&NodeId> = lists.iter().map(|(source, _)| &source.gateway).collect();
+    let (silent, notes) = plan.gaps(&params.region, |source| answered.contains(&source.gateway));
+
+    // All gateways list the same outages if each takes them from the same witnesses. While some are missing, this one
+    // adds all that it has seen.
+    let is_whole = silent.is_empty() && !plan.is_home_metered;
+    let part = if plan.is_witness || !is_whole { Part::Witness } else { Part::Gateway };
+    let me = Source { gateway: params.node.clone(), region: params.region.clone(), part };
+    lists.push((me, own.events));
+    if is_whole {
+        for (source, events) in &mut lists {
+            events.retain(|event| !is_outage(event) || source.has(event, sites));
+        }
+    }
+
+    let mut witnesses = Vec::new();
+    let mut others = Vec::new();
+    for (Source { gateway, region, part }, events) in lists {
+        if part == Part::Witness {
+            let joined = roster.keys_of(&gateway).filter_map(|key| Some(roster.line(&key)?.at)).min();
+            let is_at_site = sites.has(region.as_str());
+            let region = region.to_string();
+            witnesses.push(Witness { gateway: gateway.to_string(), region, is_at_site, joined, events });
+        } else {
+            others.push((gateway.to_string(), events));
+        }
+    }
 
     let answered_by = own.answered_by.clone();
-    lists.push((own.answered_by.clone(), own.events));
-    let merged = offload(async move { merge(&answered_by, &lists) }).await;
-    let events = merged.into_iter().rev().take(filter.limit).map(with_point_of_view).collect();
+    let merged = offload(async move {
+        attribute(&mut witnesses);
+        others.extend(witnesses.into_iter().map(|witness| (witness.gateway, witness.events)));
+        merge(&answered_by, &others)
+    });
+    let events = merged.await.into_iter().rev().take(filter.limit).collect();
     Ok(EventList { events, silent, metered: plan.metered, notes, ..own })
+}
+
+/// Whether an event depends on whom its gateway could reach.
+fn is_outage(event: &Event) -> bool {
+    event.is_about_loss() || ["no_leader", "leader_back", "not_saved", "saved"].contains(&event.kind.as_str())
 }
 
 impl Plan {
     fn new(view: &View, me: &NodeId, home: &RegionId, outposts: &[NodeId]) -> Self {
-        let mut plan = Self::default();
         let is_home_metered = view.regions.iter().any(|region| region.id == *home && region.pays_for_traffic());
+        let mut plan = Self { is_home_metered, ..Self::default() };
 
         for region in &view.regions {
             let is_home = region.id == *home;
@@ -143,7 +218,7 @@ impl Plan {
             }
 
             let mut members: Vec<&MemberView> =
-                view.members.iter().filter(|member| member.region == region.id && member.node != *me).collect();
+                view.members.iter().filter(|member| member.region == region.id).collect();
             members.sort_by_key(|member| (member.liveness != Liveness::Alive, !member.voter));
             let observers = members.iter().filter(|member| !member.voter).count() as u64;
             if members.is_empty() && !is_home {
@@ -152,18 +227,20 @@ impl Plan {
                 plan.partly_known.push(region.id.to_string());
             }
 
-            // The peers of the own region have seen what this gateway would have, had it been running.
-            let of_witness = if is_home { None } else { Some(Part::Region) };
             for (rank, member) in members.into_iter().enumerate() {
                 // An outpost may be stolen, and so speaks only for itself.
                 let is_witness = rank < WITNESSES && !outposts.contains(&member.node);
-                let part = if is_witness { of_witness } else { Some(Part::Gateway) };
+                if member.node == *me {
+                    plan.is_witness = is_witness;
+                    continue;
+                }
+                let part = if is_witness { Part::Witness } else { Part::Gateway };
                 plan.sources.push(Source { gateway: member.node.clone(), region: region.id.clone(), part });
             }
         }
 
         // Witnesses go first, in case the time runs out.
-        plan.sources.sort_by_key(|source| source.part == Some(Part::Gateway));
+        plan.sources.sort_by_key(|source| source.part == Part::Gateway);
         plan
     }
 
@@ -172,8 +249,7 @@ impl Plan {
         let (answered, silent): (Vec<&Source>, Vec<&Source>) =
             self.sources.iter().partition(|source| has_answered(source));
         let is_covered = |region: &RegionId| {
-            region == home
-                || answered.iter().any(|source| source.region == *region && source.part == Some(Part::Region))
+            region == home || answered.iter().any(|source| source.region == *region && source.part == Part::Witness)
         };
         let (of_covered, of_lost): (Vec<&Source>, Vec<&Source>) =
             silent.iter().partition(|source| is_covered(&source.region));
@@ -199,7 +275,10 @@ impl Plan {
 }
 
 /// The events of one gateway; `None` if it does not answer.
-async fn ask(api: &Api, source: &Source, filter: &Filter) -> Option<Vec<Event>> {
+async fn ask(api: &Api, source: &Source, filter: &Filter, sites: &Sites) -> Option<Vec<Event>> {
+    // The peers of the own region have seen what this gateway would have, had it been running.
+    let is_whole_list = source.part == Part::Witness && source.region == api.node.params().region;
+
     let period = endpoints::EVENTS
         .with_some("from", filter.from.map(rfc3339))
         .with_some("to", filter.to.map(rfc3339))
@@ -209,7 +288,7 @@ async fn ask(api: &Api, source: &Source, filter: &Filter) -> Option<Vec<Event>> 
         .with_some("room", filter.room.as_ref())
         .with_some("channel", filter.channel.as_ref())
         .with_some("access", (!filter.has_access).then_some(false))
-        .with_some("part", source.part.map(Part::as_str));
+        .with_some("part", (!is_whole_list).then(|| source.part.as_str()));
 
     let mut answer = remote::bytes(api, &source.gateway, &filtered, TIMEOUT).await;
     // Earlier versions refuse the filters that they lack.
@@ -219,21 +298,8 @@ async fn ask(api: &Api, source: &Source, filter: &Filter) -> Option<Vec<Event>> 
 
     let bytes = answer.ok()?;
     let mut events = offload(async move { serde_json::from_slice::<EventList>(&bytes) }).await.ok()?.events;
-    events.retain(|event| {
-        filter.selects(event) && source.part.is_none_or(|part| part.has(event, &source.gateway, &source.region))
-    });
+    events.retain(|event| filter.selects(event) && (is_whole_list || source.has(event, sites)));
     Some(events)
-}
-
-/// Says who has seen an outage, or its end, that this gateway has not. It may have been the observer that was cut off.
-fn with_point_of_view(mut event: Event) -> Event {
-    let outages = ["gateway_lost", "region_lost", "no_leader", "not_saved"];
-    let ends = ["gateway_back", "region_back", "leader_back"];
-    let is_outage = outages.iter().chain(&ends).any(|kind| *kind == event.kind);
-    if is_outage && let Some(observer) = &event.recorded_by {
-        event.text += &format!(" (seen by {observer})");
-    }
-    event
 }
 
 #[cfg(test)]
@@ -277,14 +343,27 @@ mod tests {
     async fn of_500_gateways_only_a_few_send_more_than_their_own_records() {
         let plan = plan_at(&view_with(&[("main", 249), ("us", 250)]).await, "gw-1", "main");
         let count = |part| plan.sources.iter().filter(|source| source.part == part).count();
-        assert_eq!([None, Some(Part::Region), Some(Part::Gateway)].map(count), [5, 5, 489]);
+        assert_eq!([Part::Witness, Part::Gateway].map(count), [9, 490]);
+    }
+
+    #[tokio::test]
+    async fn every_gateway_chooses_the_same_witnesses() {
+        let view = view_with(&[("main", 8), ("us", 8)]).await;
+        let witnesses_at = |gateway: &str, region: &str| {
+            let plan = plan_at(&view, gateway, region);
+            let asked = plan.sources.iter().filter(|it| it.part == Part::Witness).map(|it| it.gateway.to_string());
+            asked.chain(plan.is_witness.then(|| gateway.to_owned())).collect::<BTreeSet<_>>()
+        };
+        for (gateway, region) in [("main-8", "main"), ("us-1", "us"), ("us-7", "us")] {
+            assert_eq!(witnesses_at(gateway, region), witnesses_at("gw-1", "main"), "{gateway}");
+        }
     }
 
     #[tokio::test]
     async fn an_outpost_reports_only_about_itself() {
         let plan = plan_at(&view_with(&[("yard", 2)]).await, "gw-1", "main");
         let parts: Vec<_> = plan.sources.iter().map(|source| (source.gateway.as_str(), source.part)).collect();
-        assert_eq!(parts, [("yard-2", Some(Part::Region)), ("yard-1", Some(Part::Gateway))]);
+        assert_eq!(parts, [("yard-2", Part::Witness), ("yard-1", Part::Gateway)]);
     }
 
     #[tokio::test]
@@ -299,13 +378,16 @@ mod tests {
     }
 
     #[test]
-    fn a_region_reports_its_alarms_but_not_what_it_believes_of_others() {
-        let has = |kind: &str, region: &str, alarm: Option<&str>| {
+    fn a_witness_reports_its_alarms_and_the_losses_that_it_sees_itself() {
+        let sites = Sites(["shop", "yard"].map(str::to_owned).into());
+        let has = |home: &str, kind: &str, region: &str, alarm: Option<&str>| {
             let alarm = alarm.map(str::to_owned);
             let event = Event { kind: kind.into(), region: Some(region.into()), alarm, ..Event::default() };
-            Part::Region.has(&event, &"us-1".parse().unwrap(), &"us".parse().unwrap())
+            let source = Source { gateway: "gw".parse().unwrap(), region: home.parse().unwrap(), part: Part::Witness };
+            source.has(&event, &sites)
         };
-        assert!(has("gateway_lost", "us", None) && has("alarm_rings", "eu", Some("us:1")));
-        assert!(!has("region_lost", "eu", None));
+        assert!(has("us", "alarm_rings", "eu", Some("us:1")) && !has("us", "leader", "eu", None));
+        assert!(has("us", "region_lost", "shop", None) && has("shop", "region_lost", "us", None));
+        assert!(has("shop", "gateway_lost", "shop", None) && !has("shop", "gateway_lost", "yard", None));
     }
 }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::api::events::EventList;
 use crate::http::error::Failure;
 use crate::http::extract::Query;
-use crate::http::routes::cluster_events::{self, Filter, Part};
+use crate::http::routes::cluster_events::{self, Filter, Part, Recorder, Sites};
 use crate::http::routes::history::time;
 use crate::http::state::Api;
 
@@ -33,7 +33,8 @@ pub(super) struct EventsQuery {
     /// Merge the lists of all gateways.
     #[serde(default)]
     cluster: bool,
-    /// For a gateway that merges: only what this one adds about its `region`, or about the `gateway` itself.
+    /// For a gateway that merges: only what this one adds about the `gateway` itself, about its `region`, or as a
+    /// `witness` also about the losses of other regions.
     part: Option<Part>,
 }
 
@@ -53,9 +54,12 @@ pub(super) async fn events(
         limit: query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX),
     };
     let params = api.node.params();
-    let is_selected = |event: &_| {
-        filter.selects(event) && query.part.is_none_or(|part| part.has(event, &params.node, &params.region))
+    let sites = match query.part {
+        Some(Part::Witness) => api.node.inspect(|node, _| Sites::known_to(node)).await?,
+        _ => Sites::default(),
     };
+    let recorder = Recorder { gateway: &params.node, region: &params.region, sites: &sites };
+    let is_selected = |event: &_| filter.selects(event) && query.part.is_none_or(|part| part.has(event, &recorder));
 
     let events = match query.since {
         None => api.events.newest(filter.limit, is_selected),

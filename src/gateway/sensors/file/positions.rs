@@ -220,7 +220,7 @@ fn written(line: &Line) -> Vec<u8> {
 }
 
 /// When the gateway last wrote into its store or its history, which it does at least once a minute.
-fn last_written(dir: &Path) -> Option<SystemTime> {
+pub(crate) fn last_written(dir: &Path) -> Option<SystemTime> {
     let all = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().collect::<Vec<_>>();
     let store = all(dir).into_iter().filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"store"));
     let written = store.chain(all(&dir.join("history")));

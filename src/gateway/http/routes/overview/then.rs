@@ -137,7 +137,7 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
 mod tests {
     use super::*;
     use crate::api::rfc3339;
-    use crate::events::Events;
+    use crate::events::{Events, LastRun};
     use sensorctl_core::view::MemberView;
 
     fn at(second: u64) -> Wall {
@@ -175,12 +175,11 @@ mod tests {
         }
         let me = NodeId::new("gw-1").unwrap();
         let region = "main".parse().unwrap();
-        log.note_downtime(&me, &region, at(30), at(40));
-        // A first start, and one within a minute of the last run.
-        log.note_downtime(&me, &region, Wall::default(), at(50));
-        log.note_downtime(&me, &region, at(65), at(60));
+        let until = |second| LastRun { last_write: Some(at(second)), is_unfinished: true };
+        log.note_start(&me, &region, until(30), at(40));
+        log.note_start(&me, &region, LastRun::default(), at(50));
         log.note_stop(&me, &region, at(80));
-        log.note_downtime(&me, &region, at(85), at(90));
+        log.note_start(&me, &region, until(85), at(90));
         assert_eq!(log.list(|event| event.kind == "gateway_off").len(), 1, "an orderly stop is no outage besides");
         let count_at = |second| problems(&log.list(|event| event.time <= rfc3339(at(second)))).len();
         assert_eq!([5, 12, 17, 25, 35, 45, 55, 70, 82, 95].map(count_at), [0, 1, 1, 0, 1, 0, 0, 0, 1, 0]);
