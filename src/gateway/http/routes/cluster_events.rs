@@ -64,7 +64,7 @@ impl Filter {
 #[schemars(inline)]
 pub(super) enum Part {
     Region,
-    /// `Region`, and the losses that it has seen in other regions.
+    // `Region`, and the losses that it has seen in other regions. A doc comment would make the schema a `oneOf`.
     Witness,
     Gateway,
 }
