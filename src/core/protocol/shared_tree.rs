@@ -27,7 +27,7 @@ const RATES: RangeInclusive<u64> = 5..=2000;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Overload begins when the root's lag, accumulated each second, reaches this.
 const LATENESS_MAX: Duration = Duration::from_millis(200);
-/// Any lag counts as this much, because the pauses of P15 keep the measured lag small by delaying readings.
+/// Any lag counts as this much, because the pauses of push keep the measured lag small by delaying readings.
 const LAG_PENALTY: Duration = Duration::from_millis(100);
 /// More copies per reading than this mean that trees are still forming. That phase usually ends by itself, and the
 /// shared tree would prolong it.

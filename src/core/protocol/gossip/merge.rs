@@ -179,7 +179,8 @@ impl Gossip {
         arrival.begins_tree = self.routes.enter_here(home) && arrival.lag(now) < self.params.gossip.settle_after;
     }
 
-    /// Adds the origin of an old entry to `settled`. If a repair has brought the entry, push has missed it (P9).
+    /// Adds the origin of an old entry to `settled`. If a repair has brought the entry, push has missed it, and the
+    /// origin's tree is mended.
     fn note_if_missed(&mut self, now: Now, arrival: &Arrival, key: &Key, settled: &mut BTreeSet<NodeId>) {
         // A fast sensor's entry is always young, but the one that it replaces may have been here for too long (R12).
         let is_old = arrival.stamp.wall() < now.wall - self.params.gossip.settle_after;
@@ -190,12 +191,15 @@ impl Gossip {
         }
 
         let is_first = settled.insert(key.origin.clone());
+        // An entry that should have come on the shared tree says nothing about its origin's own tree.
         let suits_shared_tree = arrival.is_reading || is_batch(&key.channel);
         let has_own_tree = !suits_shared_tree || !self.push.uses_shared_tree(now.mono);
         if arrival.mechanism != Mechanism::Repair || !has_own_tree {
             return;
         }
 
+        // One entry for each origin is enough, except in a search: only an entry written after the search began shows
+        // that it has failed, and that may not be the first.
         if is_first || self.push.is_looking_for(&key.origin) {
             self.push.on_missed(now.mono, arrival.link, &key.origin, arrival.lag(now));
         }
@@ -258,8 +262,16 @@ impl Gossip {
         }
     }
 
-    /// True for what a healed partition brings: the old entries of the other side, and the refutations of its gateways
-    /// (P22). No tree for them is left here, so push would bring each gateway a copy on every link.
+    /// True for an entry that a healed partition brings. It is not pushed; instead a repair begins with each neighbour
+    /// in turn (P22).
+    ///
+    /// The other side's origins have no trees here any more, so push would flood their entries. If that side has 10,000
+    /// channels, a gateway with six links would get up to 60,000 entries. A repair sends only what is missing.
+    ///
+    /// This applies to an origin without a parent that counts as dead, or did within the last 5 s, and to two kinds of
+    /// its entries: those older than `settle_after` that have bypassed their tree, and the refutation by which it
+    /// returns. Old entries of other origins are pushed, since withholding them would delay an overloaded cluster
+    /// further.
     fn is_left_to_repair(&self, now: Now, arrival: &Arrival, meaning: &SystemValue) -> bool {
         let origin = &arrival.origin;
         let is_old = matches!(arrival.tree, Tree::Overtaken) && arrival.lag(now) >= self.params.gossip.settle_after;
@@ -270,6 +282,7 @@ impl Gossip {
         }
 
         let is_from_repair = arrival.mechanism == Mechanism::Repair;
+        // The shared tree needs no tree of the origin, and carries each entry once (P17, P20).
         let has_shared_tree = self.push.uses_shared_tree(now.mono) || self.push.marks_foreign(is_from_repair);
         !has_shared_tree && self.push.has_lost_tree(now.mono, origin)
     }
@@ -282,13 +295,15 @@ impl Gossip {
         }
     }
 
-    /// True if a new entry travels on with the mark of P14. A reading on its tree may also begin a retest (P21).
+    /// True if a new entry travels on with the mark `repaired` (P14). A reading on its tree may also begin a retest.
     fn should_mark_repaired(&mut self, now: Mono, arrival: &Arrival, key: &Key) -> bool {
+        // The tree of this region begins here, so there is none that the entry could have bypassed.
         if arrival.mechanism == Mechanism::Uplink || arrival.begins_tree {
             return false;
         }
         let is_on_its_tree = matches!(arrival.tree, Tree::OfOrigin)
             && (arrival.is_own || self.push.is_parent(arrival.link, &key.origin));
+        // The mark keeps receivers from choosing us as their parent for an entry that reached us by chance.
         if !is_on_its_tree {
             return true;
         }
@@ -323,6 +338,7 @@ impl Arrival {
 
 /// Offers an entry to the replica, unless it should have stayed in its sender's region (S5).
 fn admit(replica: &mut Replica, keyed: KeyedEntry, arrival: &Arrival, now: Now) -> Outcome {
+    // Our own entries are exempt: we take back what we lost in a crash from whoever has it (S4).
     if arrival.is_from_other_region && !arrival.is_own && keyed.scope == Scope::Region {
         return Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign };
     }

@@ -47,6 +47,7 @@ impl Gossip {
 
     /// A link to another region is up while ours is metered. It becomes the uplink or is closed.
     pub(super) fn on_hub_up(&mut self, cx: &mut Cx<'_>, replica: &Replica, peer: Peer) {
+        // A site pays for each link, so it keeps only one, which it has dialed itself (M3).
         if peer.dialed.is_none() || !self.overlay.lacks_uplink() {
             return self.decline(cx, peer.link);
         }
@@ -71,11 +72,13 @@ impl Gossip {
     /// A peer of another region makes its link an uplink, asks for entries on one, or closes it.
     pub(crate) fn on_uplink_sync(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, sync: UplinkSync) {
         let Some(peer) = self.peers.get(&link).filter(|peer| peer.region != self.params.region) else { return };
+        // A request without a filter is how the peer declines the link (see `decline`).
         let Some(peer_fingerprints) = sync.held else { return self.overlay.part(cx, link) };
 
         if !self.uplinks.has(link) {
             self.uplinks.open(link, peer.region.clone(), false, sync.prompt);
             self.overlay.on_uplink(link);
+            // The link began as an ordinary one. From now on the uplink does the work of push and repair.
             self.repair.on_link_down(cx, link);
             self.push.on_link_down(cx.now.mono, link);
         }

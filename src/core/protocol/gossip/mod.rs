@@ -112,6 +112,7 @@ impl Gossip {
         if !self.overlay.on_link_up(cx, &peer) {
             return;
         }
+        // A metered region pays for its traffic, so neither push nor repair runs on its link to another region.
         if foreign && self.overlay.is_metered() {
             return self.on_hub_up(cx, replica, peer);
         }
@@ -246,6 +247,7 @@ impl Gossip {
             // Every neighbour is asked to confirm, also on a spare link (P13).
             let is_spare = |link| !confirm && self.routes.is_spare(Some(&self.params.region), link);
             let offer = Offer::Own { confirm };
+            // The shared tree reaches only some neighbours directly, and collects entries. A waiting writer avoids it.
             if !confirm
                 && policy(&key.channel).suits_shared_tree
                 && let Some(entry) = replica.held(key)
@@ -315,6 +317,7 @@ impl Gossip {
 
     /// A peer wants these origins from us.
     fn on_graft(&mut self, now: Mono, link: LinkId, graft: &Graft) {
+        // A peer that asks for our own entries on a temporary link wants to keep that link.
         if graft.origins.contains(&self.params.node) && self.overlay.is_temporary(link) {
             self.overlay.on_permanent(link);
             self.push.on_permanent(link);

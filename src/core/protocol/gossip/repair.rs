@@ -242,6 +242,7 @@ impl Repair {
             outbound: Backlog::default(),
         };
         self.partners.insert(peer.link, partner);
+        // If both ends opened one, the same differences would be sent twice.
         if peer.dialed.is_some() {
             self.start_with(cx, replica, peer.link);
         }
@@ -267,6 +268,7 @@ impl Repair {
     /// Opens an exchange with the peer on `link` that covers young entries as well, as soon as no other is under way.
     pub(super) fn start_with(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         if self.partners.keys().any(|link| self.is_busy(cx.now.mono, *link)) {
+            // Several peers at once would each send us the same missing entries.
             self.awaiting_first.insert(link);
         } else {
             self.open(cx, replica, link, true);
@@ -338,6 +340,7 @@ impl Repair {
             return cx.send(link, GossipMessage::StateUpdate(done));
         }
 
+        // We hold nothing, so there is nothing to compare: an empty filter asks for everything.
         if summary.0 == 0 {
             partner.filling = Some(cx.now.mono);
             let rest = Rest { filter: Vec::new(), salt: 0, both: false };
@@ -385,6 +388,7 @@ impl Repair {
 
         // Too few symbols to decode the difference: estimate how many it takes.
         let guess = sketch::distance(&ours, &run.all_counts()).saturating_mul(GUESS_MARGIN.0) / GUESS_MARGIN.1;
+        // If a requested number was too small already, it is at least doubled, so that few round trips follow.
         let symbols_wanted =
             sketch::symbols_for(guess).max(if open.requested == 0 { 0 } else { run.symbols.len() * 2 });
         let filter_bytes = (theirs.count + replica.summary_of(partner.share).0).saturating_mul(FILTER_BYTES);
@@ -538,6 +542,7 @@ impl Repair {
         let Some(answer) = partner.answers.front_mut() else { return };
 
         let (entries, more) = answer.take(replica);
+        // A peer that lacks an old reading may hold a newer one, which push fails to bring us (see `stale`).
         if partner.share == Share::All {
             let settled_by = cx.now.wall - self.params.gossip.settle_after;
             let due = cx.now.mono + self.params.gossip.settle_after + self.delay;
@@ -555,6 +560,7 @@ impl Repair {
             return;
         }
 
+        // The peer has all of ours. Now we ask for its entries, unless another peer is sending the same ones.
         let done = partner.answers.pop_front().map(|answer| answer.remaining);
         if let Some(Remaining::Rest { both: Some(request), .. }) = done
             && !self.is_filled_by_another(cx.now.mono, link)
@@ -614,12 +620,15 @@ impl Repair {
         }
 
         let interval = self.params.gossip.repair_interval + self.delay;
+        // At random, so that gateways that started together do not all repair at the same moment.
         self.due = now + cx.rng.between(interval / 2, interval * 3 / 2);
 
+        // While a peer fills our replica, another repair would ask for the same entries again.
         if self.partners.keys().any(|link| self.is_filled(now, *link)) {
             return false;
         }
 
+        // These go first, and despite a backlog: push passes on nothing from repairs to a link that was never compared.
         if let Some(link) = self.awaiting_first.pop_first() {
             self.open(cx, replica, link, true);
             self.schedule_first_repair(cx);
@@ -639,6 +648,7 @@ impl Repair {
             }
             self.open(cx, replica, *link, false);
         } else if !links.is_empty() {
+            // A round without an exchange does not count, unless there is no link at all: then only a dial can help.
             return false;
         }
 
@@ -806,6 +816,7 @@ impl Params {
 
     fn rest(&self, cx: &mut Cx<'_>, replica: &Replica, share: Share, both: bool) -> Rest {
         let count = replica.summary_of(share).0 as usize;
+        // A new salt gives each filter other false positives, so the next repair finds what this one misses.
         let salt = cx.rng.bits() >> 12;
         let stored = replica.fingerprints(share).map(|(fingerprint, ..)| fingerprint);
         let filter = Filter::of(count, self.frame_bytes_max / 4, salt, stored);

@@ -239,6 +239,7 @@ impl Uplinks {
     /// Notes a new global entry for the links that carry it. `is_near` if its origin is of our region.
     #[inline(never)]
     pub(super) fn offer(&mut self, replica: &Replica, key: &Key, is_near: bool, from: Option<LinkId>, confirm: bool) {
+        // A hub sends a site only the few system channels that it needs, since the site pays for every byte.
         if !policy(&key.channel).reaches_sites && !self.0.values().next().is_some_and(|first| first.is_own) {
             return;
         }
@@ -270,6 +271,9 @@ impl Uplinks {
                 continue;
             }
 
+            // Most entries wait for the next batch. The hub sends at once only what the site must act on: alarm
+            // messages and their receipts, a change at the top, a suspicion of the site, which it must refute in time,
+            // and the end of a suspicion, without which it would declare a living gateway dead (M5).
             let is_urgent = match name {
                 _ if uplink.is_own => confirm || !policy(&key.channel).may_wait,
                 system::TELL => true,
@@ -335,12 +339,14 @@ impl Uplinks {
             let mut messages: Vec<Message> = update.into_iter().chain(uplink.messages.drain(..)).collect();
 
             let is_drained = uplink.keys.is_empty();
+            // While keys still wait, the sums would differ and cause a needless exchange of filters.
             if is_drained && !uplink.is_own && uplink.digest_due <= now {
                 uplink.digest_due = now + DIGEST_INTERVAL;
                 let entries = Some(digest(replica, &uplink.site));
                 messages.push(UplinkMessage::UplinkDigest(UplinkDigest { entries, history: None }).into());
             }
             if is_drained {
+                // The site sets the pace. The hub waits for its poll, or for something urgent.
                 uplink.due = if uplink.is_own { now + BATCH_INTERVAL } else { Mono::NEVER };
             }
 

@@ -157,6 +157,7 @@ impl Overlay {
 
         let near = self.missing_near(now);
         let mut far = self.remote_links_wanted().saturating_sub(self.count(true).0);
+        // Back off only while some link to another region works. Without one we are cut off, and keep dialing.
         if far > 0 && self.far_retry.due > now && self.links.iter().any(|(_, n)| n.foreign && !n.uplink) {
             far = 0;
             self.wait_for(self.far_retry.due);
@@ -193,6 +194,7 @@ impl Overlay {
         if missing > 0 || all >= degree {
             return missing;
         }
+        // We have dialed our half, but too few have dialed us. They may yet, so we add only one in each round.
         self.wait_for(self.settle_due.max(now + super::SETTLE));
         usize::from(self.settle_due <= now)
     }
@@ -273,6 +275,7 @@ impl Overlay {
         if self.swap_due <= cx.now.mono {
             self.postpone_swap(cx);
             let picks: Vec<LinkId> = self.free(false).filter(|(_, n)| n.ours).map(|(link, _)| link).collect();
+            // A full mesh has nobody to swap in, and a node with too few neighbours needs them all.
             let spare = !self.is_small() && self.count(false).0 >= self.params.gossip.overlay_degree;
             let near = self.members.near().len();
             let is_its_turn = near <= SWAPPING || cx.rng.below(near) < SWAPPING;

@@ -120,6 +120,8 @@ impl Overlay {
         let most = self.params.gossip.redial_max;
 
         let Some(hubs) = &mut self.hubs else { return };
+        // Only a link that has lasted resets the backoff. Otherwise a hub that accepts and closes at once would be
+        // redialed in a tight loop, at the site's cost.
         if is_lasting {
             hubs.retry = Retry::default();
         }

@@ -240,6 +240,7 @@ impl Overlay {
         let Some(gone) = self.links.remove(link) else { return true };
         let parted = gone.requested_at > now || gone.is_closing;
 
+        // A broken link to another region is replaced at once, whatever backoff earlier dials have caused.
         if gone.foreign && !parted {
             self.far_retry = Retry::default();
         } else if gone.foreign && gone.ours && now.since(gone.up) < SETTLE {
@@ -300,8 +301,10 @@ impl Overlay {
         self.pick_due = self.pick_due.max(cx.now.mono + wait);
         self.due = Mono::ZERO;
 
+        // A failure at an address that the member has left says nothing about the member.
         let node = node.filter(|node| self.members.get(node).is_some_and(|known| known.addr == *addr));
         if node.as_ref().and_then(|node| self.members.get(node)).is_some_and(|member| member.foreign) {
+            // That region may only dial out, so the links that we have could be hard to replace.
             self.remote_hold_until = cx.now.mono + degree::REMOTE_HOLD;
             self.far_retry.back_off(cx.now.mono, cx.rng, self.params.gossip.redial_min, degree::FAR_RETRY_MAX);
         }
@@ -334,6 +337,7 @@ impl Overlay {
     fn record_addr(&mut self, node: &NodeId, addr: &Addr, foreign: bool) {
         self.unmentioned.on_mentioned(node);
         self.last_seen.on_moved(node, addr);
+        // The backoff was for the former address.
         if self.members.record_addr(node, addr, foreign) {
             self.retries.remove(node);
             self.due = Mono::ZERO;
@@ -344,6 +348,7 @@ impl Overlay {
     pub(super) fn on_life(&mut self, node: &NodeId, liveness: Life) {
         let Some(known) = self.members.get(node) else { return };
         let membership = match liveness {
+            // A site is never dialed, so it is in no pool from which members are drawn (M3).
             _ if known.foreign && known.metered => Membership::Nowhere,
             Life::Alive if known.foreign => Membership::Far,
             Life::Alive => Membership::Near,

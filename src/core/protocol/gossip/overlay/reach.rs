@@ -97,6 +97,7 @@ impl Overlay {
         }
 
         match contact.node.as_ref().and_then(|node| self.members.get(node)) {
+            // A site is never dialed: it pays for its traffic, and dials its hub itself (M3).
             Some(known) if known.foreign && known.metered => false,
             known if self.is_metered() && known.is_none_or(|known| known.foreign) => {
                 // A link to another site or to an outpost would be closed at once, and could displace the link to a hub.
@@ -106,6 +107,7 @@ impl Overlay {
                 });
                 self.lacks_uplink() && is_usable
             }
+            // The voters keep the links to other regions, so an observer dials there only if it is alone.
             Some(known) if known.foreign && self.relies_on_voters => self.links.is_empty(),
             // Behind NAT these addresses are the only way to the other regions, once the voters that had links are gone.
             Some(known) if known.foreign && !self.founding && !has_remote_link => true,
@@ -143,6 +145,7 @@ impl Overlay {
 
         self.poll_due = Mono::NEVER;
         let deaths = std::mem::take(&mut self.deaths);
+        // One death leaves a member its other neighbours, and in a full mesh everybody watches everybody.
         if deaths < DEATH_BURST || self.is_small() {
             return;
         }
@@ -188,6 +191,7 @@ impl Overlay {
             return;
         }
         if self.dead_due <= now {
+            // Only voters keep links to other regions, so an observer skips a dead member there.
             let node = self.members.draw_dead(cx.rng);
             if let Some(node) = node
                 && (self.votes || self.members.get(&node).is_some_and(|known| !known.foreign))

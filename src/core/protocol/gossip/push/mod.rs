@@ -1,5 +1,5 @@
-//! Push: sends new entries to neighbours at once, so that each node gets each entry once (rules P1 to P22 of the
-//! protocol page).
+//! Push: sends new entries to neighbours at once, so that each node gets each entry once (the P rules of the
+//! protocol page; those that only tune push are stated at their functions).
 //!
 //! The entries of each origin flow along a tree of links. A node has one *parent* for each origin: the link that first
 //! brought something of it, or the origin's own link if there is one. If another link brings a copy, the node answers
@@ -52,7 +52,7 @@ const PRUNE_DELAY_FACTOR: u32 = 5;
 /// If a peer still sends a pruned origin after this time, it has lost the PRUNE, for instance because it forgot the
 /// origin. It is sent again.
 const PRUNE_RETRY: Duration = Duration::from_secs(5);
-/// After an origin has returned from being dead, its tree may still be found and lost again for this long (P22).
+/// After an origin has returned from being dead, its tree may still be found and lost again for this long.
 const HEALING_TIME: Duration = Duration::from_secs(5);
 /// A lagging node pauses after sending entries, for this multiple of its lag.
 const PAUSE_FACTOR: u32 = 8;
@@ -99,7 +99,8 @@ pub(super) struct Push {
 struct Origin {
     node: NodeId,
     parent: Option<LinkId>,
-    /// Until when P22 applies to it: while it counts as dead, and for [`HEALING_TIME`] afterwards.
+    /// Until when a missing parent is put down to a partition: while the origin counts as dead, and for
+    /// [`HEALING_TIME`] afterwards.
     healing_until: Mono,
     /// The link that delivered the newest entry before the parent did. Links that were faster for older entries do not
     /// count, since they may be downstream of us by now.
@@ -124,7 +125,8 @@ struct Origin {
 pub(super) enum Offer {
     /// They are our own. With `confirm`, each neighbour is to confirm that it holds them.
     Own { confirm: bool },
-    /// A neighbour sent them. With `repaired`, they have left their tree on the way (P14).
+    /// A neighbour sent them. With `repaired`, a repair or a link other than a parent carried them part of the way
+    /// (P14).
     From { link: LinkId, repaired: bool },
 }
 
@@ -197,7 +199,10 @@ impl Push {
     }
 
     /// A link is ready for use. It begins pruned for every origin that has a parent, except the peer's own (P11).
-    /// Otherwise each new link would bring copies of everything at once. It is tested later (P21).
+    ///
+    /// Otherwise each new link would bring copies of everything: among 200 gateways that write, the next entry of
+    /// nearly all 200, each to be answered by a PRUNE. The peer's own entries are wanted, since no path is shorter than
+    /// the direct one. Whether the link is faster for other origins is found out later, by [`Push::retest_links`].
     pub(super) fn on_link_up(&mut self, now: Mono, link: LinkId, node: &NodeId, foreign: bool) {
         let numbered = (0..).zip(&self.origins);
         let unwanted = numbered.filter(|(_, origin)| origin.parent.is_some() && origin.node != *node);
@@ -217,6 +222,8 @@ impl Push {
         let Some((own, number, push_link)) = self.ends(link) else { return };
         push_link.temporary = true;
         push_link.pruned.set(own);
+        // A PRUNE of the peer's own entries is what tells it that the link is temporary. The peer that has told us so
+        // stops sending them without a PRUNE from us.
         if by_us {
             push_link.send_prune(number)
         } else {
@@ -275,17 +282,20 @@ impl Push {
         let number = self.record_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
         if origin.parent == Some(link) {
+            // The parent was first, so it works and no other link is faster.
             origin.faster_link = None;
             origin.missed_at = Mono::NEVER;
         }
 
         if origin.parent.is_none() || (origin.faster_link == Some(link) && origin.parent != Some(link)) {
-            // This link delivered first twice in a row, with nothing from the parent in between.
+            // Either there is no parent, or this link delivered first twice in a row with nothing from the parent in
+            // between. The parent may be broken then, so its copy is not waited for.
             self.adopt(link, number);
         } else if origin.parent != Some(link)
             && !self.prefer_origin(link, number)
             && self.push_links.get(&link).is_some_and(|push_link| !push_link.temporary)
         {
+            // Only a candidate so far: it replaces the parent when the parent's copy arrives (`on_duplicate`).
             self.origins[number as usize].faster_link = Some(link);
         }
     }
@@ -295,6 +305,7 @@ impl Push {
         let number = self.number(origin);
         let origin = &mut self.origins[number as usize];
         let is_new_uplink = origin.uplink.replace(uplink) != Some(uplink);
+        // Neighbours pruned us while the origin reached them another way. That way may be gone now.
         if origin.parent.take().is_some() || is_new_uplink {
             for push_link in self.push_links.values_mut() {
                 push_link.pruned.clear(number);
@@ -314,8 +325,9 @@ impl Push {
         *until = if is_dead { Mono::NEVER } else { (*until).min(now + HEALING_TIME) };
     }
 
-    /// True if `origin` has recently counted as dead, and has no parent here (P22). A parent that is missing for another
-    /// reason, as in a cluster that starts or is overloaded, is found through the entries that are pushed.
+    /// True if `origin` has recently counted as dead, and has no parent here, as after a partition. A parent that is
+    /// missing for another reason, as in a cluster that starts or is overloaded, is found through the entries that are
+    /// pushed.
     pub(crate) fn has_lost_tree(&self, now: Mono, origin: &NodeId) -> bool {
         let known = self.known(origin).map(|number| &self.origins[number as usize]);
         known.is_some_and(|known| now < known.healing_until && known.parent.is_none())
@@ -332,6 +344,7 @@ impl Push {
         let number = self.record_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
         let parent = origin.parent;
+        // Even a copy shows that the parent still delivers. From the faster link, it shows that it is not always faster.
         if parent == Some(link) {
             origin.missed_at = Mono::NEVER;
         } else if origin.faster_link == Some(link) {
@@ -359,6 +372,7 @@ impl Push {
         }
 
         debug_assert_ne!(self.origins[number as usize].parent, Some(link), "a parent is never pruned");
+        // Copies that were under way when the PRUNE left must not each cause another one.
         if let Some(push_link) = self.push_links.get_mut(&link)
             && (!push_link.prune_sent.has(number) || push_link.prune_sent_at + PRUNE_RETRY <= now)
         {
@@ -443,7 +457,8 @@ impl Push {
         self.known(origin).is_none_or(|number| self.origins[number as usize].start < start)
     }
 
-    /// Records an origin's start time. After a restart its tree is relearned (P10).
+    /// Records an origin's start time. A restarted origin has new links, so the old tree may no longer lead to it: the
+    /// parent and all prunes are dropped, and its next entries build a new tree (P10).
     pub(crate) fn on_start(&mut self, origin: &NodeId, start: Hlc) {
         let number = self.number(origin);
         let known = std::mem::replace(&mut self.origins[number as usize].start, start);
@@ -465,6 +480,7 @@ impl Push {
 
         if let (Some(wanted), Some(push_link)) = (&prune.all_but, self.push_links.get_mut(&link)) {
             let peer = push_link.node.clone();
+            // `all_but` never covers the two ends: only a PRUNE by name stops our own entries (`on_temporary`).
             let wanted: VecSet<&NodeId> = wanted.iter().chain([&self.params.node, &peer]).collect();
             for (number, origin) in (0..).zip(&self.origins) {
                 let is_enrolled = self.numbers.has(&origin.node, number);
@@ -496,6 +512,7 @@ impl Push {
         gone.missed_at = Mono::NEVER;
         gone.requested.clear();
 
+        // The number will be given to another origin, which must inherit nothing.
         self.last_number = u32::MAX;
         self.shared.on_forgotten(number);
         for push_link in self.push_links.values_mut() {
@@ -515,16 +532,19 @@ impl Push {
         };
         // An entry that bypassed the tree will reach the parent anyway (P14).
         let parent = if mark == Travel::Overtaking { self.origins[number as usize].parent } else { None };
-        // A refutation must arrive in time (L3), so system channels skip the pause (P15).
+        // Own entries and system entries end an overload pause: a late refutation would get a living gateway declared
+        // dead (L3).
         let is_urgent = from.is_none() || has_priority(&key.channel);
 
         for (link, push_link) in &mut self.push_links {
             if Some(*link) == from {
+                // The sender has this entry, and an outbox would send it the same one back.
                 push_link.outbox.remove(key);
                 continue;
             }
 
-            // Every neighbour is asked to confirm, whether it has pruned the origin or not (P13).
+            // A writer that waits for peers asks every neighbour to confirm, also one that has pruned it: any of them
+            // may be the one that answers (P13).
             let is_unwanted = push_link.pruned.has(number) || parent == Some(*link);
             let is_wanted = mark == Travel::ToConfirm || !is_unwanted;
             let is_in_scope = scope.is_global() || !push_link.foreign;
@@ -535,6 +555,7 @@ impl Push {
             let was_empty = push_link.outbox.is_empty();
             push_link.outbox.add(key, mark);
             if was_empty {
+                // Only the first entry starts the link's pause. Otherwise a steady stream would extend it for ever.
                 push_link.paused_until = self.paused_until;
             }
 
@@ -550,8 +571,15 @@ impl Push {
         }
     }
 
-    /// Records the node's scheduling lag. A message costs several times as much as an entry, so a lagging node sends
-    /// fewer (P15).
+    /// Sets the pause of an overloaded node (P15).
+    ///
+    /// A node is *overloaded* if its timers fire more than 20 ms late on average; `by` is the excess. It then pauses
+    /// its links after each message, for [`PAUSE_FACTOR`] times `by` and up to 250 ms. A local entry, a system entry or
+    /// 16 waiting entries end a link's pause (see [`Push::offer`]).
+    ///
+    /// A message costs several times what an entry does, so a node that sent each entry alone would fall further
+    /// behind. With timers 45 ms late the pause is 200 ms, and a link that carries 50 entries a second sends 5 messages
+    /// instead of 50.
     pub(super) fn on_behind(&mut self, by: Duration) {
         self.pause = by.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
     }
@@ -564,7 +592,15 @@ impl Push {
         }
     }
 
-    /// Sends what is due: at once on an idle link, every `push_delay` on a busy one, and one message at a time (P12).
+    /// Sends what is due on each link, one message at a time (P12).
+    ///
+    /// A message has the newest value of each waiting channel in turn, up to `flush_bytes`. An outbox holds channels
+    /// and not values: if a sensor writes 1,000 times while a neighbour is stalled, one key waits and one value is
+    /// sent. A queue of values would grow for as long as the stall lasts.
+    ///
+    /// An idle link sends at once, so that a single reading waits at no hop. A busy one sends every `push_delay`: at 2
+    /// ms, 5,000 entries a second take 500 messages instead of 5,000. A node with at most [`FEW_LINKS`] links that is
+    /// not overloaded may send bursts of [`BURST`] messages within its region.
     pub(super) fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
         let now = cx.now.mono;
         self.follow_shared_tree(now);
@@ -595,6 +631,7 @@ impl Push {
                     let burst = if may_burst && !push_link.foreign { BURST } else { 1 };
                     push_link.sending = true;
                     push_link.pace(now, params.push_delay, burst);
+                    // A running pause is not extended, so that all links end theirs together.
                     if self.paused_until <= now {
                         self.paused_until = now + self.pause;
                     }

@@ -118,6 +118,7 @@ impl Queue {
             None => self.next.entry(key.clone()).or_insert_with(new),
         };
 
+        // A writer still waits for the confirmation, so a later value must not remove the request.
         if *waiting != Travel::ToConfirm {
             *waiting = mark;
         }

@@ -42,7 +42,7 @@ pub(super) struct PushLink {
     /// When that PRUNE was decided on, and whether it is still to be sent.
     prune_all_at: Option<Mono>,
     prune_all_due: bool,
-    /// Origins for which the link may be faster than the parent, although it is pruned (P21).
+    /// Origins for which the link may be faster than the parent, although it is pruned. They wait for a retest.
     pub untested: Bits,
     /// Origins for the next GRAFT and for the next PRUNE.
     pub grafts: BTreeSet<u32>,
@@ -52,7 +52,7 @@ pub(super) struct PushLink {
     /// True while a message with entries is on its way to the network.
     pub sending: bool,
     pub next_flush: Mono,
-    /// Entries of others are collected until then, since the node is behind (P15).
+    /// Entries of others are collected until then, so that an overloaded node sends fewer messages.
     pub paused_until: Mono,
     /// False if the link was not part of the shared tree at the last check (P19).
     pub is_shared: bool,

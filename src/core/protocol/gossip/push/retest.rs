@@ -1,9 +1,9 @@
-//! Retests: a pruned link gets another chance to prove faster than the parent (P21).
+//! Retests: a pruned link gets another chance to prove faster than the parent. [`Push::retest_links`] says when.
 //!
 //! A tree is the fastest one only when it is learned. Later, links come and go, and a node that loses its parent takes
 //! the best that it can get. Without retests, trees would only get deeper.
 //!
-//! A retest is a GRAFT while the parent stays. The next entry then comes twice, and P2 and P4 prune the slower link.
+//! A retest is a GRAFT while the parent stays. The next entry then comes twice, and the slower link is pruned.
 
 use std::time::Duration;
 
@@ -60,10 +60,20 @@ impl Push {
         }
     }
 
-    /// A reading of `origin` came from its parent: grafts the links that wait for a retest, if it is time.
+    /// A reading of `origin` came from its parent: grafts the pruned links within the region that wait for a retest, if
+    /// it is time (P21).
     ///
-    /// Returns true if the reading is to get the mark of P14, which tells the nodes behind us that their path has
-    /// changed.
+    /// Without retests a detour would stay for ever. Say that readings of A reach us through B, and B restarts. C
+    /// becomes the parent, four hops from A. B returns two hops from A, but its new link begins pruned, so no entry
+    /// would ever show that it is faster.
+    ///
+    /// A new link is retested after a minute. All links are when the path from the origin changes: the parent is new,
+    /// or delivers a reading marked `repaired`. Each retest costs a copy, so an origin is retested at most every fourth
+    /// reading, counting only readings at least 5 s apart, and never under overload. After a start, retests begin
+    /// origin by origin in the second minute.
+    ///
+    /// Returns true, once, after we have lost the parent. The reading then gets the mark `repaired`, which tells the
+    /// nodes behind us that their path has changed.
     pub(crate) fn retest_links(&mut self, now: Mono, origin: &NodeId) -> bool {
         let number = self.number(origin);
         let is_behind = !self.pause.is_zero();
@@ -72,7 +82,7 @@ impl Push {
         if !retest.count_reading(now) || is_behind {
             return false;
         }
-        // No other link can replace the origin's own (P3).
+        // No path is shorter than the origin's own link, so there is nothing to test (P3).
         if parent.and_then(|link| self.push_links.get(&link)).is_some_and(|push_link| push_link.node == *origin) {
             return false;
         }

@@ -1,5 +1,5 @@
 //! The search for a parent: a node that has lost its parent for an origin asks a few neighbours for it (GRAFT), and
-//! others if those do not help (P6 to P9).
+//! others if those do not help (P6 to P8). It also searches when a repair shows that push misses entries (P9).
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::protocol::gossip::push::{Origin, Push};
 use crate::time::Mono;
 
 /// Number of neighbours that get a GRAFT when a parent is lost. They are chosen among those that do not depend on us
-/// for the origin.
+/// for the origin. Asking all would bring the next entries of hundreds of origins over every link.
 pub(super) const GRAFT_FANOUT: usize = 3;
 /// An entry that seems older than this may come from an origin whose clock is behind.
 const PLAUSIBLE_LAG_MAX: Duration = Duration::from_secs(4);
@@ -70,6 +70,7 @@ impl Push {
         let requested: Vec<LinkId> =
             independent.iter().cycle().skip(number as usize % independent.len()).take(GRAFT_FANOUT).copied().collect();
         self.with_push_links(|link, push_link| {
+            // Links to other regions are always asked: they are few, and the origin may be on their side.
             if requested.contains(&link) || (push_link.foreign && !push_link.temporary) {
                 push_link.revoke_prune(number);
             }
@@ -138,13 +139,19 @@ impl Push {
 
     /// A repair on `link` brought an entry of `origin` that push should have brought, `lag` after it was written (P9).
     ///
-    /// If push lag is low, the tree does not reach us, so all neighbours are grafted. If it is high, the tree may still
-    /// work: only `link` is grafted, and the others if the parent stays silent.
+    /// Normally the tree does not reach us, so the origin is grafted on all links. Otherwise each of its later readings
+    /// would wait for a repair too: a second or more, where push takes milliseconds.
+    ///
+    /// But if push is late everywhere, by more than a quarter of `settle_after`, the tree may still work. If push takes
+    /// 1.5 s and `settle_after` is 1 s, repairs overtake it for most origins. Grafting them all would bring a copy on
+    /// every link, and make push later still. So only `link` is grafted, and the others if the parent stays silent (see
+    /// [`Push::check_parents`]).
     pub(crate) fn on_missed(&mut self, now: Mono, link: LinkId, origin: &NodeId, lag: Duration) {
         let number = self.number(origin);
         let is_quick = self.lag.is_quick();
         let origin = &mut self.origins[number as usize];
         if !origin.requested.is_empty() {
+            // A search is under way. It has failed only if the entry was written after its GRAFTs.
             if origin.was_asked_before(now, lag) {
                 self.graft_all(number, None);
             }

@@ -106,6 +106,7 @@ impl SharedTree {
             self.cautious_until = now + CAUTIOUS_FOR;
         }
 
+        // The parent has collected these entries already. Waiting again would add a pause at every hop.
         if is_from_parent {
             self.send_at = now;
         } else if self.send_at < now {
@@ -254,6 +255,7 @@ impl Push {
             if push_link.outbox.is_empty() {
                 continue;
             }
+            // Entries go towards the root at once, since the root collects them anyway.
             let may_wait = parent != Some(*link) && !push_link.is_border && push_link.outbox.len() < ENTRIES_ENOUGH;
             let send_at = if push_link.foreign { now + ROOT_PAUSE } else { send_at };
             let until = if may_wait { send_at } else { Mono::ZERO };
