@@ -34,6 +34,30 @@ pub trait Names {
     fn document(&self, hash: &Hash) -> u32;
 }
 
+/// Stands for a value that is `None`.
+const ABSENT: u64 = 0;
+
+// Tags of messages. Without them, two kinds with equal fields would look like the same state.
+const HEARTBEAT: u64 = 1;
+const HEARTBEAT_ACK: u64 = 2;
+const PRE_VOTE_REQUEST: u64 = 3;
+const VOTE_REQUEST: u64 = 4;
+const PRE_VOTE: u64 = 5;
+const VOTE: u64 = 6;
+const PROPOSE: u64 = 7;
+const PROPOSE_ACK: u64 = 8;
+
+// Tags of the actions that wait for a write, other than messages.
+const OWN_VOTE: u64 = 20;
+const OWN_ACK: u64 = 21;
+const COMMITTED: u64 = 22;
+
+// Tags of roles. A leader's two flags are added to its tag, so it takes the numbers from 3 to 6.
+const FOLLOWER: u64 = 0;
+const PRE_CANDIDATE: u64 = 1;
+const CANDIDATE: u64 = 2;
+const LEADER: u64 = 3;
+
 /// Encodes states and messages.
 pub struct Encoder<'a, N> {
     names: &'a N,
@@ -55,7 +79,7 @@ impl<'a, N: Names> Encoder<'a, N> {
     }
 
     fn node(&mut self, node: Option<&NodeId>) {
-        self.tokens.push(node.map_or(Token::Number(0), |node| Token::Node(self.names.node(node))));
+        self.tokens.push(node.map_or(Token::Number(ABSENT), |node| Token::Node(self.names.node(node))));
     }
 
     fn nodes(&mut self, voters: &BTreeSet<Voter>) {
@@ -68,7 +92,8 @@ impl<'a, N: Names> Encoder<'a, N> {
     }
 
     fn accepted(&mut self, accepted: Option<&Accepted>) {
-        let Some(accepted) = accepted else { return self.number(0) };
+        let Some(accepted) = accepted else { return self.number(ABSENT) };
+        // Ballot 0 exists, and must differ from `ABSENT`.
         self.number(1 + accepted.ballot.get());
         self.document(&accepted.hash);
     }
@@ -76,7 +101,7 @@ impl<'a, N: Names> Encoder<'a, N> {
     fn position(&mut self, position: Option<&Position>) {
         match position {
             Some(position) => self.document(&position.hash),
-            None => self.number(0),
+            None => self.number(ABSENT),
         }
     }
 
@@ -99,36 +124,36 @@ impl<'a, N: Names> Encoder<'a, N> {
     pub fn message(&mut self, message: &AgreementMessage) {
         match message {
             AgreementMessage::Heartbeat(m) => {
-                self.number(1);
+                self.number(HEARTBEAT);
                 self.number(m.term.get());
                 self.node(Some(&m.leader));
                 self.position(m.committed.as_ref());
             }
             AgreementMessage::HeartbeatAck(m) => {
-                self.number(2);
+                self.number(HEARTBEAT_ACK);
                 self.number(m.term.get());
                 self.node(Some(&m.voter.node));
                 self.position(m.holds.as_ref());
             }
             AgreementMessage::ElectionRequest(m) => {
-                self.number(if m.pre { 3 } else { 4 });
+                self.number(if m.pre { PRE_VOTE_REQUEST } else { VOTE_REQUEST });
                 self.number(m.term.get());
                 self.node(Some(&m.candidate.node));
                 self.accepted(Some(&m.accepted));
             }
             AgreementMessage::ElectionVote(m) => {
-                self.number(if m.pre { 5 } else { 6 });
+                self.number(if m.pre { PRE_VOTE } else { VOTE });
                 self.number(m.term.get());
                 self.node(Some(&m.voter.node));
                 self.refusal(m.reason, m.granted);
                 self.accepted(Some(&m.accepted));
             }
             AgreementMessage::CheckpointPropose(m) => {
-                self.number(7);
+                self.number(PROPOSE);
                 self.propose(m);
             }
             AgreementMessage::CheckpointAck(m) => {
-                self.number(8);
+                self.number(PROPOSE_ACK);
                 self.number(m.term.get());
                 self.node(Some(&m.voter.node));
                 self.refusal(m.reason, m.accepted);
@@ -138,6 +163,7 @@ impl<'a, N: Names> Encoder<'a, N> {
     }
 
     fn refusal(&mut self, reason: Option<Refusal>, has_granted: bool) {
+        // 0 and 1 are the answers without a reason, so the reasons begin at 2.
         self.number(reason.map_or(u64::from(has_granted), |reason| 2 + reason as u64));
     }
 
@@ -155,15 +181,15 @@ impl<'a, N: Names> Encoder<'a, N> {
                 }
             }
             AfterWrite::OwnVote { term } => {
-                self.number(20);
+                self.number(OWN_VOTE);
                 self.number(term.get());
             }
             AfterWrite::OwnAck { accepted } => {
-                self.number(21);
+                self.number(OWN_ACK);
                 self.accepted(Some(accepted));
             }
             AfterWrite::Committed { position, .. } => {
-                self.number(22);
+                self.number(COMMITTED);
                 self.position(Some(position));
             }
         }
@@ -177,18 +203,18 @@ impl Group {
         encoder.hard(&self.hard);
 
         match &self.role_state {
-            RoleState::Follower => encoder.number(0),
+            RoleState::Follower => encoder.number(FOLLOWER),
             RoleState::Candidate(campaign) => {
-                encoder.number(if campaign.pre { 1 } else { 2 });
+                encoder.number(if campaign.pre { PRE_CANDIDATE } else { CANDIDATE });
                 encoder.number(campaign.term.get());
                 encoder.nodes(&campaign.granted);
             }
             RoleState::Leader(leading) => {
-                encoder.number(3 + 2 * u64::from(leading.settled) + u64::from(leading.current));
+                encoder.number(LEADER + 2 * u64::from(leading.settled) + u64::from(leading.current));
                 encoder.nodes(&leading.acks);
                 encoder.nodes(&leading.learners);
                 match &leading.change {
-                    None => encoder.number(0),
+                    None => encoder.number(ABSENT),
                     Some(VoterChange::Add(voter) | VoterChange::Remove(voter)) => encoder.node(Some(&voter.node)),
                 }
             }
@@ -204,7 +230,7 @@ impl Group {
                 let mut item = Encoder::new(encoder.names);
                 item.number(writes.ahead(*write));
                 item.deferred_action(deferred_action);
-                // Duplicate messages count once.
+                // Duplicates count once, or each repeated request would make a new state, without end.
                 if !encoder.unordered.contains(&item.tokens) {
                     encoder.unordered.push(item.tokens);
                 }
@@ -213,7 +239,7 @@ impl Group {
 
         match &self.bodyless {
             Some(propose) => encoder.propose(propose),
-            None => encoder.number(0),
+            None => encoder.number(ABSENT),
         }
         encoder.accepted(self.catch_up_to.as_ref());
         encoder.position(self.learning.as_ref());
