@@ -52,6 +52,9 @@ pub enum Contents {
 
 impl Group {
     /// A new leader first proposes the document again that it has accepted, unchanged and in its own term (C5).
+    ///
+    /// It cannot know whether its predecessor committed that document. Replacing it could undo a commit, and extending
+    /// it at once could build on a document that a later leader replaces.
     pub(super) fn repropose(&mut self, cx: &mut Cx<'_>) {
         self.hard.accepted.ballot = self.hard.term;
         self.accepted_write = self.write_hard(cx, Vec::new());
@@ -84,6 +87,7 @@ impl Group {
         };
 
         let voters = next.unwrap_or_else(|| self.next_voters(cx, change));
+        // If the old and the new voters had disjoint quorums, each could commit its own document at one index.
         assert!(self.voters_of(&self.accepted).may_become(&voters), "neighbouring configurations intersect");
 
         let document = Document::seal(Header {
@@ -116,13 +120,15 @@ impl Group {
     /// Where the top level began, if a cluster without regions got one. Every later document of the region repeats it.
     fn top_origin(&self, founds: bool) -> Option<TopOrigin> {
         match self.accepted.header().top {
+            // A document cannot contain its own hash, so only its successor can name it.
             Some(TopOrigin::Here) => Some(TopOrigin::At(self.accepted.hash())),
             None if founds => Some(TopOrigin::Here),
             known => known,
         }
     }
 
-    /// Accepts a document. Its (ballot, index), itself and its body are one write (C4, C7).
+    /// Accepts a document. Its (ballot, index), itself and its body are one write (C4, C7). Otherwise a crash could
+    /// leave a voter that refuses candidates for a document which it cannot give them.
     pub(super) fn take_accepted(
         &mut self,
         cx: &mut Cx<'_>,
@@ -151,6 +157,7 @@ impl Group {
         let group = self.id.clone();
         let term = self.hard.term;
         cx.notice(Notice::Proposed { group, term, position: position_of(accepted) });
+        // The voters write while we do. That is safe, since our own copy counts only once it is on disk.
         self.resend_proposal(|_| true);
         self.after(cx, self.accepted_write, AfterWrite::OwnAck { accepted });
     }
@@ -180,6 +187,7 @@ impl Group {
     }
 
     pub(super) fn on_own_ack(&mut self, cx: &mut Cx<'_>, accepted: Accepted) {
+        // A newer document or term may have come during the write, and this write says nothing about those.
         if accepted == self.hard.accepted && accepted.ballot == self.hard.term {
             let me = self.me.clone();
             self.count_ack(cx, me);
@@ -196,6 +204,8 @@ impl Group {
         if self.hard.fork.is_some() || propose.index.epoch() != self.epoch() {
             return;
         }
+        // We may have voted in the later term, for a candidate that lacks this document. Accepting now could commit it
+        // without that leader's knowledge (C4).
         if propose.term < self.hard.term {
             return self.refuse_proposal(cx, propose, Refusal::StaleTerm);
         }
@@ -215,7 +225,10 @@ impl Group {
         }
 
         let accepted = Accepted { ballot: propose.term, index: propose.index, hash: propose.hash };
+        // A repeated proposal needs no second write, but is acknowledged again: the first answer may have been lost.
         if accepted != self.hard.accepted {
+            // An acknowledgement promises that we hold the body too. Otherwise a committed checkpoint could lose its
+            // readings with the leader's disk. `on_content` resumes here.
             if self.fetch_missing_body(documents, &document, &propose.leader) {
                 self.bodyless = Some(propose.clone());
                 return;
@@ -234,10 +247,12 @@ impl Group {
     /// Checks a proposal (C4, C7, C9, H4), and returns its document.
     fn examine(&self, propose: &CheckpointPropose) -> Result<Document, Refusal> {
         let ours = self.hard.accepted;
+        // A delayed proposal must not replace its successor, which we may have acknowledged already.
         if (propose.term, propose.index) < ours.pair() {
             return Err(Refusal::Behind);
         }
 
+        // Repeated proposals, and the first of a new leader, usually name the document that we have already parsed.
         let document = if propose.hash == self.accepted.hash() {
             self.accepted.clone()
         } else {
@@ -248,17 +263,18 @@ impl Group {
         let equivocates = (propose.term, propose.index) == ours.pair() && propose.hash != ours.hash;
         let is_misplaced = document.index_in(&self.id) != Some(propose.index);
 
-        // C9: what is committed at an index stays there.
+        // Clients may have acted on a committed document, so its index never gets another (C9).
         let undoes_commit = self.hard.committed.is_some_and(|position| {
             propose.index < position.index || (propose.index == position.index && propose.hash != position.hash)
         });
 
-        // C7: if we hold the parent, we know which voters may follow.
+        // A larger change of voters could give parent and child disjoint quorums (C7). We can only check that if we
+        // hold the parent: a voter that was away accepts a later document without those in between.
         let holds_parent = document.header().parent == Some(ours.hash) && propose.hash != ours.hash;
         let skips_a_step = holds_parent
             && document.voters_in(&self.id).is_none_or(|voters| !self.voters_of(&self.accepted).may_become(&voters));
 
-        // H4: no region may fall back behind the parent.
+        // A reader of global documents must never see a region go back to an older checkpoint, or vanish (H4).
         let falls_back = holds_parent && self.id == GroupId::Top && regresses(&self.accepted, &document);
 
         if equivocates || is_misplaced || undoes_commit || skips_a_step || falls_back {
@@ -285,6 +301,9 @@ impl Group {
     }
 
     /// Handles the answer to our proposal. Only those of our own term and for this very document count (C6).
+    ///
+    /// A document that a quorum holds under an older ballot can still be replaced: a candidate with another document
+    /// under a ballot in between would win their votes (Raft, figure 8).
     pub fn on_checkpoint_ack(&mut self, cx: &mut Cx<'_>, ack: &CheckpointAck) {
         if ack.term > self.hard.term {
             return self.move_to_term(cx, ack.term);
@@ -301,6 +320,8 @@ impl Group {
             return;
         }
 
+        // The document's own voters decide on it (C7). The voter's region is checked first only to save work: without a
+        // majority there, this answer cannot complete a quorum.
         let voters = self.voters_of(&self.accepted);
         let RoleState::Leader(leading) = &mut self.role_state else { return };
         leading.acks.insert(voter.clone());
@@ -313,6 +334,7 @@ impl Group {
         leading.current = true;
         let round = leading.round;
         self.commit(cx, position_of(self.hard.accepted), self.accepted.clone(), Vec::new());
+        // Heartbeats carry the commit. They go out now, or the voters would learn of it a whole interval late.
         if self.idle_interval.is_zero() {
             self.send_heartbeats(round)
         } else {
@@ -321,8 +343,8 @@ impl Group {
         }
         self.start_reads(cx);
 
-        // C7: a leader that has committed its own removal steps down. A top-level leader does not: it only has to
-        // remain the leader of its region.
+        // A leader that removes itself leads until that is committed, and then leaves the group to its voters (C7). A
+        // top-level leader stays: it needs no vote at the top, and only has to remain the leader of its region (H9).
         if !voters.contains(&self.me) && self.id != GroupId::Top {
             self.become_follower(cx, StepDown::Removed);
         }
@@ -330,6 +352,7 @@ impl Group {
 
     /// Persists that a document is committed, then notifies the node.
     pub(super) fn commit(&mut self, cx: &mut Cx<'_>, position: Position, document: Document, mut records: Vec<Record>) {
+        // A new leader commits its predecessor's last document again, which the node must not report twice.
         if self.hard.committed == Some(position) {
             return;
         }
@@ -356,12 +379,14 @@ impl Group {
             return self.on_forked(cx, ours, position);
         }
 
+        // Heartbeats and entries announce commits in any order. An older one must not displace the fetch of a newer.
         let is_known = self.hard.committed.is_some_and(|committed| committed.index >= position.index);
         let awaits_later = self.learning.is_some_and(|learning| learning.index > position.index);
         if is_known || awaits_later {
             return;
         }
 
+        // A voter that has accepted the proposal holds document and body, and has nothing to fetch.
         if position == position_of(self.hard.accepted) {
             let document = self.accepted.clone();
             return self.commit(cx, position, document, Vec::new());
@@ -378,6 +403,7 @@ impl Group {
 
     fn try_learn(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, from: &NodeId) {
         let Some(position) = self.learning else { return };
+        // During the fetch, this document or a later one may have been committed here through a proposal.
         if self.hard.committed.is_some_and(|committed| committed.index >= position.index) {
             self.learning = None;
             return;
@@ -398,10 +424,12 @@ impl Group {
 
     /// A document or body that the group asked for is here.
     pub fn on_content(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, from: &NodeId) {
+        // A proposal that has waited for its body is void if its term has ended meanwhile.
         if let Some(propose) = self.bodyless.take()
             && propose.term == self.hard.term
         {
-            // Content may come from any peer, so it does not show that the leader is alive (C8).
+            // This bypasses `follow`: content may come from any peer, so it does not show that the leader is alive, and
+            // must not put off an election (C8).
             self.answer_proposal(cx, documents, &propose);
         }
         self.try_catch_up(cx, documents, from);

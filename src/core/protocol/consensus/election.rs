@@ -22,6 +22,9 @@ const YIELD_DIVISOR: u32 = 6;
 
 impl Group {
     /// The leader is silent: asks for pre-votes, to learn whether a campaign would succeed (C8).
+    ///
+    /// Without them, a voter that is cut off would raise its term at each timeout, and depose a working leader when it
+    /// returns.
     pub(super) fn on_election_timeout(&mut self, cx: &mut Cx<'_>) {
         self.rearm_election(cx);
         self.is_leader_silent = true;
@@ -57,6 +60,7 @@ impl Group {
         self.rearm_election(cx);
         self.term_write = self.write_hard(cx, Vec::new());
         self.campaign(cx, Campaign { term, pre: false, granted: BTreeSet::new() });
+        // Our own vote counts only once it is on disk. After a crash we could otherwise vote again in this term.
         self.after(cx, self.term_write, AfterWrite::OwnVote { term });
     }
 
@@ -66,6 +70,7 @@ impl Group {
         let electorate = self.electorate();
         let others = electorate.iter().filter(|voter| **voter != self.me).map(|voter| voter.node.clone());
         self.ask_after(cx, self.term_write, others.collect(), request);
+        // A sole voter gets no answers, and is a quorum by itself.
         self.count_votes(cx);
     }
 
@@ -136,6 +141,7 @@ impl Group {
             metered: None,
             epochs: BTreeMap::new(),
         }));
+        // A fetch that finished now would replace the accepted document, with which we have just won.
         self.catch_up_to = None;
         self.bodyless = None;
 
@@ -147,6 +153,7 @@ impl Group {
 
     /// Answers a candidate.
     pub fn on_election_request(&mut self, cx: &mut Cx<'_>, request: &ElectionRequest) {
+        // A pre-vote leaves our term alone, or the question itself would depose the leader.
         let refusal = if request.pre {
             self.refuse_pre_vote(cx.now.mono, request)
         } else {
@@ -157,7 +164,8 @@ impl Group {
         };
 
         if refusal.is_none() && !request.pre && self.hard.voted_for.is_none() {
-            // C2: term and vote are one write, which is durable before the answer leaves.
+            // The vote is on disk, with its term, before the answer leaves. A voter that forgot it in a crash could
+            // vote again, and give the term two leaders (C2). A repeated request needs no second write.
             self.hard.voted_for = Some(request.candidate.clone());
             self.term_write = self.write_hard(cx, Vec::new());
             self.rearm_election(cx);
@@ -176,6 +184,8 @@ impl Group {
 
         let answer = AgreementMessage::ElectionVote(ElectionVote {
             group: self.id.clone(),
+            // A grant names the campaign that it is for: in a pre-vote, that term is usually ahead of ours. A refusal
+            // names our term, so that a stale candidate learns it.
             term: if refusal.is_none() { request.term } else { self.hard.term },
             voter: self.me.clone(),
             pre: request.pre,
@@ -204,6 +214,7 @@ impl Group {
             RoleState::Follower => {
                 self.election_due = self.election_due.max(now + self.params.election_timeout / YIELD_DIVISOR);
             }
+            // A candidate that has raised its term has already won its pre-vote, so it goes on.
             RoleState::Candidate(_) | RoleState::Leader(_) => {}
         }
     }
@@ -213,6 +224,7 @@ impl Group {
         let hears_leader = self.leader.is_some()
             && !is_leader_gone
             && now.since(self.leader_seen_at) < self.leader_interval + self.params.election_timeout;
+        // A candidate that has only lost its own link to the leader must not depose it for everybody (C8).
         if self.is_leader() || hears_leader {
             return Some(Refusal::HearsLeader);
         }
@@ -232,18 +244,22 @@ impl Group {
         self.refuse_behind(request)
     }
 
-    /// Refuses a candidate whose accepted (ballot, index) is smaller than ours (C3).
+    /// Refuses a candidate whose accepted (ballot, index) is smaller than ours (C3). Our document may be committed
+    /// without our knowing, and a leader that lacks it would propose another one at the same index.
     fn refuse_behind(&self, request: &ElectionRequest) -> Option<Refusal> {
         (request.accepted.pair() < self.hard.accepted.pair()).then_some(Refusal::Behind)
     }
 
     /// Handles the answer of a voter to our campaign.
     pub fn on_election_vote(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, vote: &ElectionVote) {
-        // C1: every answer moves us to its term, except a granted pre-vote, whose term nobody has entered yet.
+        // A higher term shows that our own is over (C1). A granted pre-vote is the exception: it only repeats the term
+        // that we asked about, which nobody need have entered.
         if vote.term > self.hard.term && !(vote.pre && vote.granted) {
             self.move_to_term(cx, vote.term);
         }
 
+        // A pre-vote and its election have the same term. A late pre-vote must not count as a vote: it binds nobody, so
+        // the voter may have given its real vote to another candidate.
         if let RoleState::Candidate(campaign) = &mut self.role_state
             && vote.granted
             && vote.pre == campaign.pre
@@ -253,6 +269,7 @@ impl Group {
             return self.count_votes(cx);
         }
 
+        // This campaign may be lost, so a congested link no longer postpones the next one (see `on_congested`).
         if !vote.pre && !vote.granted {
             self.unrefused_campaign = None;
         }
@@ -261,7 +278,9 @@ impl Group {
             self.retry_pre_vote(cx.now.mono);
         }
 
-        // C3: a candidate that was refused for being behind fetches the document that the voter has accepted.
+        // A candidate that is behind fetches the newest document that a refusal has named (C3). The voter that has it
+        // may be unable to win, for example at the top, where it may not lead its region. If it only kept refusing, it
+        // could block every election.
         let target = self.catch_up_to.map_or(self.hard.accepted.pair(), |target| target.pair());
         if vote.reason == Some(Refusal::Behind) && vote.accepted.pair() > target.max(self.hard.accepted.pair()) {
             self.catch_up_to = Some(vote.accepted);
@@ -274,12 +293,14 @@ impl Group {
     /// It is not acknowledged: that would count for a ballot in which this node never got the proposal.
     pub(super) fn try_catch_up(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, from: &NodeId) {
         let Some(target) = self.catch_up_to else { return };
+        // During the fetch we may have won all the same, or accepted a proposal that is at least as new.
         if self.is_leader() || target.pair() <= self.hard.accepted.pair() {
             self.catch_up_to = None;
             return;
         }
         let Some(document) = self.complete(documents, target.hash, from) else { return };
         self.catch_up_to = None;
+        // The hash vouches for the document, but not for the index that the voter has stated.
         if document.index_in(&self.id) != Some(target.index) {
             return;
         }
@@ -287,7 +308,7 @@ impl Group {
         self.take_accepted(cx, documents, target, document);
         let position = Position { index: target.index, hash: target.hash };
         cx.notice(Notice::Raised { group: self.id.clone(), ballot: target.ballot, position });
-        // Campaigns again at once, now with the voters of that document.
+        // The reason for the refusal is gone, so waiting for the next timeout would only prolong the outage.
         if self.leader.is_none() || self.is_leader_gone() {
             self.on_election_timeout(cx);
         }
@@ -321,6 +342,7 @@ impl Group {
 
     /// Handles a heartbeat: follows the leader, and learns what is committed.
     pub fn on_heartbeat(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, heartbeat: &Heartbeat) {
+        // A leader of an earlier term is not followed, but still answered: our term makes it step down.
         if heartbeat.term >= self.hard.term {
             if !self.follow(cx, heartbeat.term, &heartbeat.leader) {
                 return;
@@ -373,12 +395,15 @@ impl Group {
             return self.move_to_term(cx, ack.term);
         }
         let RoleState::Leader(leading) = &mut self.role_state else { return };
+        // An answer of an earlier term does not show that the voter still follows us. One to a round that we have not
+        // begun would confirm later reads in advance.
         if ack.term != self.hard.term || ack.round > leading.round {
             return;
         }
 
         let first = LastAnswer { round: ack.round, at: cx.now.mono, holds: ack.holds };
         let last_answer = leading.last_answers.entry(ack.voter.clone()).or_insert(first);
+        // Answers can overtake each other, for example through different relays.
         last_answer.round = last_answer.round.max(ack.round);
         last_answer.holds = last_answer.holds.max(ack.holds);
         last_answer.at = cx.now.mono;
@@ -388,9 +413,12 @@ impl Group {
     /// Does what is due for a leader, or steps down (C8).
     pub(super) fn tick_leader(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
+        // A leader whose disk hangs can report no commit, yet its heartbeats would prevent the election of another.
         if cx.writes.oldest_wait(now) >= self.leader_timeout() {
             return self.become_follower(cx, StepDown::SlowDisk);
         }
+        // Without a quorum nothing commits, and the others may have a new leader. Stepping down fails the waiting
+        // reads, and lets the voters that still hear us grant pre-votes.
         if !self.is_quorum_active(now) {
             return self.become_follower(cx, StepDown::NoQuorum);
         }
@@ -415,7 +443,7 @@ impl Group {
     }
 
     /// True if a quorum has responded within an election timeout. At the start of a term, all voters count as
-    /// responsive.
+    /// responsive, since none has had time to answer.
     fn is_quorum_active(&self, now: Mono) -> bool {
         let RoleState::Leader(leading) = &self.role_state else { return false };
         let is_responsive = |voter: &Voter| {
@@ -460,7 +488,7 @@ impl Group {
     }
 
     /// The sets of voters of which a leader needs a quorum: those of the accepted document, and of the committed one if
-    /// they differ.
+    /// they differ. While a change of voters is open, a rival may be elected by either set.
     pub(super) fn active_voter_sets(&self) -> Vec<Voters> {
         let accepted = self.voters_of(&self.accepted);
         let committed = self.committed.as_ref().map(|document| self.voters_of(document));

@@ -27,6 +27,7 @@ impl Group {
     #[doc(hidden)]
     pub fn enter_epoch(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, first: Document) {
         let position = Position { index: first.header().index, hash: first.hash() };
+        // Every later global document repeats the epoch. Entering it again would erase our vote and commits.
         if position.index.epoch() <= self.epoch() {
             return;
         }
@@ -38,6 +39,8 @@ impl Group {
         self.bodyless = None;
         self.learning = None;
 
+        // The top's decision replaces the old epoch's history, so our vote, our commit and even a fork in that history
+        // no longer bind us.
         self.hard.term = position.index.epoch_term();
         self.hard.voted_for = None;
         self.hard.fork = None;
@@ -52,7 +55,10 @@ impl Group {
         self.rearm_election(cx);
     }
 
-    /// Indexes are checked too, since a version without epochs adopts any term that it receives.
+    /// True if a message belongs to an earlier or later epoch.
+    ///
+    /// The term alone does not tell: a version without epochs adopts any term that it receives, and then sends it with
+    /// the indexes of its old ledger.
     pub(super) fn is_of_another_epoch(&self, message: &AgreementMessage) -> bool {
         let (term, index) = match message {
             AgreementMessage::Heartbeat(m) => (m.term, m.committed.map(|at| at.index)),

@@ -43,6 +43,7 @@ impl Group {
         self.learning = None;
         self.election_due = Mono::NEVER;
 
+        // The fork is stored, or a restart would let this node vote again with its contradicting history.
         self.hard.fork = Some(Fork { ours, theirs });
         self.write_hard(cx, Vec::new());
         cx.notice(Notice::Forked { group: self.id.clone(), ours, theirs });

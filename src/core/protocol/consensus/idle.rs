@@ -18,7 +18,8 @@ impl Group {
         if let RoleState::Leader(leading) = &mut self.role_state
             && !shorter_by.is_zero()
         {
-            // Responses that were fresh under the old interval stay fresh until the next round is answered.
+            // `answer_timeout` shrinks with the interval. Answers that were fresh a moment ago would be overdue at
+            // once, and the leader would step down before it had asked again.
             for answer in leading.last_answers.values_mut() {
                 answer.at = now.min(answer.at + shorter_by);
             }
@@ -30,6 +31,8 @@ impl Group {
         let is_shorter = interval < self.leader_interval;
         self.leader_interval = interval;
 
+        // The running timeout may still allow for the long interval, which would delay the replacement of a suspected
+        // leader. It is only ever shortened. `NEVER` stays, since that node has left or is forked.
         if is_shorter && self.election_due != Mono::NEVER {
             let due = self.election_due;
             self.rearm_election(cx);
@@ -37,7 +40,8 @@ impl Group {
         }
     }
 
-    /// A voter has started or is reachable again: it gets every heartbeat until it responds.
+    /// A voter has started or is reachable again: it gets every heartbeat until it responds. It may know no leader, and
+    /// could time out and campaign long before the next round.
     pub(crate) fn on_voter_returned(&mut self, now: Mono, node: &NodeId) {
         let until = now + self.leader_timeout();
         let votes = self.voters().of_node(node).is_some();
@@ -71,6 +75,7 @@ impl Group {
     pub(super) fn retry_heartbeats(&mut self, cx: &Cx<'_>) -> bool {
         let now = cx.now.mono;
         let RoleState::Leader(leading) = &self.role_state else { return false };
+        // Without an idle interval this always holds, so every heartbeat begins a round.
         if leading.round_began + self.idle_interval <= now {
             return false;
         }
@@ -98,6 +103,7 @@ impl Group {
         // A long-silent voter gets only the regular rounds, or its region would never be idle.
         let has_missed_round = answer.is_none_or(|answer| answer.round < leading.round);
         let is_late = has_missed_round && now.since(last_seen) < self.answer_timeout();
+        // A learner's vote waits for an answer that shows the newest commit, so it is asked at the short interval.
         is_late || has_returned || leading.learners.contains(voter)
     }
 }

@@ -53,13 +53,16 @@ impl Group {
             Some(VoterChange::Add(newcomer)) => BTreeSet::from([newcomer.clone()]),
             _ => BTreeSet::new(),
         };
+        // A change waits until the previous document is committed in our term. Two open changes, such as ours and an
+        // unknown one of our predecessor, could have quorums that share no voter.
         if leading.settled && ready && leading.change.is_none() {
             leading.change = step;
             leading.checkpoint_due = now;
         }
     }
 
-    /// Drops a planned change that is no longer wanted, just before the next checkpoint.
+    /// Drops a planned change that is no longer wanted, just before the next checkpoint. For example, the lost voter
+    /// that it removes may have returned.
     pub fn reconsider(&mut self, now: Mono, members: &[Member], unwanted: &BTreeSet<NodeId>) {
         let step = self.wanted_step(now, members, unwanted);
         let RoleState::Leader(leading) = &mut self.role_state else { return };
@@ -68,7 +71,8 @@ impl Group {
 
     fn wanted_step(&self, now: Mono, members: &[Member], unwanted: &BTreeSet<NodeId>) -> Option<VoterChange> {
         let voters = self.voters_of(&self.accepted);
-        // A voter that answered a moment ago may be known to be dead by now.
+        // A voter that answered a moment ago may be known to be dead by now. Removing `a` from `a, b, c` just after `c`
+        // has died would leave `b` without a majority.
         let is_present = |voter: &Voter| !members.iter().any(|member| member.is_gone(voter));
         self.next_step(&voters, members, unwanted, |voter| {
             self.is_ready(now, &voters, &VoterChange::Remove(voter.clone()))
@@ -87,12 +91,15 @@ impl Group {
         leading.learners = wanted.values().flatten().filter(|voter| !voters.contains(voter)).cloned().collect();
 
         let RoleState::Leader(leading) = &self.role_state else { return };
+        // As in a region, only one change is open at a time, so that successive quorums share a voter.
         if !leading.settled || leading.next.is_some() {
             return;
         }
 
         let next = self.next_regions(now, &voters, wanted);
         let Some(next) = next.filter(|next| *next != voters && voters.may_become(next)) else { return };
+        // The new voters count as soon as the document is accepted. If no quorum of them answered, neither this
+        // document nor one that takes the change back could be committed.
         if !next.is_quorum(|voter| self.answers(now, voter)) {
             return;
         }
@@ -105,13 +112,15 @@ impl Group {
         leading.checkpoint_due = now;
     }
 
-    /// At the top: plans which regions the next documents list as metered (M2). Those of them that still vote are listed by the
-    /// document that takes their vote.
+    /// At the top: plans which regions the next documents list as metered (M2). Those of them that still vote are
+    /// listed by the document that takes their vote.
     pub(crate) fn plan_metered(&mut self, cx: &Cx<'_>, metered: BTreeMap<RegionId, BTreeSet<Voter>>) {
         let header = self.accepted.header();
         let RoleState::Leader(leading) = &mut self.role_state else { return };
         let voters = leading.next.as_ref().unwrap_or(&header.voters);
         let listed = without_voting(metered, voters);
+        // Only a region that comes or goes is worth a document of its own. New voters within one have no vote here, and
+        // wait for the next document.
         if !listed.keys().eq(header.metered.keys()) {
             leading.checkpoint_due = cx.now.mono;
         }
@@ -123,26 +132,30 @@ impl Group {
         let mut next = voters.regions().clone();
         for (region, have) in next.iter_mut() {
             let Some(want) = wanted.get(region) else { continue };
-            // A replacement takes two documents. The lost voter is removed first.
+            // A replacement takes two documents. The lost voter is removed first, since it raises the majority without
+            // answering. But a region cannot be empty, so its only voter stays until a second is added.
             if have.len() > 1
                 && let Some(gone) = have.difference(want).next().cloned()
             {
                 have.remove(&gone);
                 continue;
             }
+            // A node that is back on another data directory waits until its old identity is removed: it has one vote.
             let mut free = want.difference(have).filter(|new| voters.of_node(&new.node).is_none());
             if let Some(new) = free.find(|new| self.is_up_to_date(now, new)).cloned() {
                 have.insert(new);
             }
         }
 
-        // A region joins once a majority of its voters is up to date.
+        // A new region may raise the number of regions that a quorum needs. So it joins only once it can count itself:
+        // when a majority of its voters is up to date.
         let arriving = wanted.iter().filter(|(region, _)| !voters.regions().contains_key(*region)).find(|(_, all)| {
             let up_to_date = all.iter().filter(|voter| self.is_up_to_date(now, voter)).count();
             2 * up_to_date > all.len() && all.iter().all(|voter| voters.of_node(&voter.node).is_none())
         });
         let leaving = voters.regions().keys().find(|region| !wanted.contains_key(*region));
 
+        // One region at a time. If `a, b, c` became `a, b, d`, the quorums `a, c` and `b, d` would share no voter.
         if let Some((region, all)) = arriving {
             next.insert(region.clone(), all.clone());
         } else if next.len() > 1
@@ -180,7 +193,8 @@ impl Group {
     ) -> Option<VoterChange> {
         let remove = |voter: &Voter| (voters.len() > 1).then(|| VoterChange::Remove(voter.clone()));
 
-        // An unwanted voter stays as long as the others have no quorum without it. Meanwhile lost voters are replaced.
+        // An unwanted voter stays as long as the others have no quorum without it, since its removal would stop the
+        // region. Meanwhile lost voters are replaced below.
         if let Some(voter) = voters.iter().find(|voter| unwanted.contains(&voter.node) && may_go(voter)) {
             return remove(voter);
         }
@@ -192,12 +206,17 @@ impl Group {
             .map(|m| &m.voter)
             .collect();
 
+        // A voter counts as lost only after a while, or each reboot would change the voters.
         let replace_after = self.params.voter_replace_after;
         let mut lost =
             voters.iter().filter(|voter| members.iter().any(|m| m.is_gone(voter) && m.since >= replace_after));
         if let Some(voter) = lost.next() {
             let are_several_lost = lost.next().is_some();
             let has_new_store = members.iter().any(|m| m.alive && m.voter.node == voter.node && m.voter != *voter);
+            // A lost voter is removed only if that gains something. Four voters with one lost tolerate no further
+            // failure, and three do; the same holds for five with two lost. A spare, or the node on its new data
+            // directory, can take the seat. Otherwise it stays, as it may return: two voters are no better than three
+            // with one lost.
             if is_even || are_several_lost || !spares.is_empty() || has_new_store {
                 // Two voters tolerate no failure. So if one of three is lost, its replacement is added first.
                 let adds_first = voters.len() == 3 && self.params.voters_max > 3;
@@ -208,14 +227,16 @@ impl Group {
             }
         }
 
-        // Voters are added only if the next odd number can be reached.
+        // Voters are added only if the next odd number can be reached: four tolerate one failure, as three do, but need
+        // one more answer for each commit.
         let missing = if is_even { 1 } else { 2 };
         let has_room = voters.len() + missing <= self.params.voters_max.max(1);
         (has_room && spares.len() >= missing).then(|| VoterChange::Add(spares[0].clone()))
     }
 
     /// True if a change can be made (C7): a quorum of the new voters answers, and a new voter holds everything that is
-    /// committed.
+    /// committed. The new voters count as soon as the document is accepted, so without their quorum the region could
+    /// neither commit the change nor take it back.
     fn is_ready(&self, now: Mono, voters: &Voters, change: &VoterChange) -> bool {
         let held = match change {
             VoterChange::Add(newcomer) => self.is_up_to_date(now, newcomer),

@@ -112,7 +112,8 @@ pub struct Group {
     /// Since when the leader of the present term is known to be gone (C12).
     leader_gone_at: Option<Mono>,
     election_due: Mono,
-    /// When this node last raised its term, unless a voter has refused it since.
+    /// When this node last raised its term, unless a voter has refused it since. Only such a campaign is worth waiting
+    /// for behind a congested link.
     unrefused_campaign: Option<Mono>,
     take_over_check: Option<TakeOverCheck>,
     congested: CongestedPeers,
@@ -190,7 +191,8 @@ struct Campaign {
 struct LeaderState {
     /// Voters that have acknowledged the accepted document in this term (C6).
     acks: BTreeSet<Voter>,
-    /// True once the accepted document is committed in our term, so that the next one may be proposed (C5).
+    /// True once the accepted document is committed in our term. The next one is proposed only then, since its parent
+    /// could otherwise still be replaced (C5).
     settled: bool,
     /// True once something is committed in our term: then we know everything that is committed (C10).
     current: bool,
@@ -277,6 +279,7 @@ impl Group {
             bodyless: None,
             catch_up_to: None,
             learning: None,
+            // At the top, a node may campaign only once it has won its own region (H1).
             eligible: id_is_region,
             election_delay: Duration::ZERO,
             idle_interval: Duration::ZERO,
@@ -394,6 +397,7 @@ impl Group {
     pub fn deadline(&self) -> Mono {
         match &self.role_state {
             RoleState::Leader(leading) => {
+                // Only one proposal is open at a time, so a checkpoint that falls due meanwhile has to wait.
                 let work = if leading.settled { leading.checkpoint_due } else { leading.resend_due };
                 leading.heartbeat_due.min(work)
             }
@@ -423,7 +427,8 @@ impl Group {
     fn on_durable(&mut self, cx: &mut Cx<'_>, deferred_action: AfterWrite) {
         match deferred_action {
             AfterWrite::Send { to, message } => self.facts.push(Fact::Send { to, message }),
-            // The campaign may have ended meanwhile.
+            // The campaign may have ended during the write. Its request would then only take votes from other
+            // candidates.
             AfterWrite::Ask { to, message } if self.is_request_current(&message) => {
                 self.facts.push(Fact::Ask { to, message })
             }
@@ -439,6 +444,8 @@ impl Group {
 
     /// Handles a message of this group. The caller has checked that it comes from the node that it names.
     pub fn on_message(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, message: &AgreementMessage) {
+        // A forked node would vote for a history that contradicts its own. And the terms of another epoch are not
+        // comparable: a former voter that adopted one would take part in the new epoch with its old ledger.
         if self.hard.fork.is_some() || self.is_of_another_epoch(message) {
             return;
         }
@@ -477,6 +484,8 @@ impl Group {
                     self.resend_proposal(wanted);
                 }
             }
+            // A candidate at the top often dials other regions only when it campaigns (H15), so its first request may
+            // have found no link. A region's voters are always linked.
             RoleState::Candidate(campaign) if self.id == GroupId::Top => {
                 let electorate = self.electorate();
                 let silent = electorate.iter().filter(|voter| **voter != self.me && !campaign.granted.contains(*voter));
@@ -497,7 +506,8 @@ impl Group {
         }
         self.eligible = eligible;
         if self.is_leader() {
-            // If its region elects this node again, it need not wait for itself (H19).
+            // The leader that is gone is this node. If its region elects it again, it need not wait for an election
+            // timeout to find that out (H19).
             self.leader_gone_at = Some(cx.now.mono);
         }
         self.become_follower(cx, StepDown::LostRegion);
@@ -529,6 +539,8 @@ impl Group {
 
     /// The newer of the accepted and the committed document.
     pub fn newest(&self) -> &Document {
+        // The committed one is newer if this node has only learned it, as an observer does, or a voter that missed the
+        // proposal.
         let Some(committed) = &self.committed else { return &self.accepted };
         let accepted_index = self.accepted.index_in(&self.id);
         let is_newer =
@@ -620,8 +632,9 @@ impl Group {
     }
 
     fn become_follower(&mut self, cx: &mut Cx<'_>, why: StepDown) {
-        // Drop the requests queued as leader or candidate. Only a removed leader still announces the commit that
-        // removed it.
+        // Requests that are still queued speak for a role that has ended: a heartbeat would make voters wait for a
+        // leader that no longer leads. But a removed leader still announces the commit that removed it, since no other
+        // node knows of that commit.
         if why != StepDown::Removed && !matches!(self.role_state, RoleState::Follower) {
             self.facts.retain(|fact| !matches!(fact, Fact::Ask { .. }));
         }
@@ -643,6 +656,7 @@ impl Group {
     fn rearm_election(&mut self, cx: &mut Cx<'_>) {
         let least = self.params.election_timeout;
         let most = self.params.election_timeout_max();
+        // With equal timeouts, all voters would campaign at once and split the votes, again and again.
         self.election_due = cx.now.mono + self.election_delay + cx.rng.between(least, most);
     }
 }

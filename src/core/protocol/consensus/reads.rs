@@ -7,6 +7,9 @@ use crate::protocol::consensus::{Fact, Group, LeaderState, Read, RoleState};
 impl Group {
     /// Reads the newest committed checkpoint. The answer comes when a quorum has confirmed this leader in a round of
     /// heartbeats that begins after the call, and something is committed in its term.
+    ///
+    /// A leader that is cut off may have been replaced without knowing. Answering from its own state would then miss
+    /// what its successor has committed.
     pub fn read_latest(&mut self, cx: &mut Cx<'_>, request: RequestId) {
         let RoleState::Leader(leading) = &mut self.role_state else {
             self.facts.push(Fact::ReadFailed { request });
@@ -19,16 +22,20 @@ impl Group {
     /// Begins a round of heartbeats for new reads, once something is committed in this term.
     pub(super) fn start_reads(&mut self, cx: &mut Cx<'_>) {
         let RoleState::Leader(leading) = &self.role_state else { return };
+        // Before its first commit, a new leader may not know that its predecessor's last document is committed, and
+        // would answer with the one before.
         if !leading.current || leading.reads.iter().all(|read| read.round.is_some()) {
             return;
         }
 
+        // Answers to the running round may have left before the read came, so they prove nothing about its time.
         self.start_heartbeat_round(cx);
         let RoleState::Leader(leading) = &mut self.role_state else { return };
         let round = leading.round;
         for read in leading.reads.iter_mut().filter(|read| read.round.is_none()) {
             read.round = Some(round);
         }
+        // A sole voter gets no answers, and is a quorum by itself.
         self.answer_reads();
     }
 

@@ -13,7 +13,8 @@ impl Group {
     pub(crate) fn on_congested(&mut self, now: Mono, peer: &NodeId, is_needed: bool) {
         self.congested.note(now, peer);
 
-        // A new campaign would void the vote that is on its way, and its own request would be just as late.
+        // A new campaign would void the vote that is on its way, and its own request would be just as late. But if
+        // other voters can decide, or one has refused, the vote may be split, and waiting would only prolong that.
         let is_elected_soon = matches!(&self.role_state, RoleState::Candidate(campaign) if !campaign.pre);
         if let Some(began) = self.unrefused_campaign
             && is_elected_soon
@@ -30,6 +31,8 @@ impl Group {
         let delayed: Vec<&Voter> =
             voters.iter().filter(|voter| self.congested.delays(now, &voter.node, self.proposed_to_all)).collect();
 
+        // The time stays while a voter is skipped, so that `delays` runs out. A link may be congested for good, and its
+        // voter may have dropped the first copy.
         if delayed.is_empty() {
             self.proposed_to_all = now;
         }

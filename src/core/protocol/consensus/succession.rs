@@ -20,7 +20,8 @@ impl Group {
         }
         self.leader_gone_at.get_or_insert(now);
 
-        // H11, H15: a region that lets others campaign first keeps its delay.
+        // Voters learn of the loss at about the same time, and would split the votes without their ranks. A region that
+        // lets others campaign first keeps its delay, since it may lack the links that a leader needs (H11, H15).
         if self.may_campaign() && self.election_delay.is_zero() {
             self.election_due = self.election_due.min(now + self.rank_step() * rank as u32);
         }
@@ -48,6 +49,7 @@ impl Group {
 
         // A voter that still refuses after an election timeout really hears the leader.
         if is_asking && waited < self.params.election_timeout {
+            // Pausing for as long as we have waited doubles the pause each time, up to a heartbeat interval.
             let longest = self.params.heartbeat_interval;
             self.election_due = self.election_due.min(now + waited.clamp(longest / RETRY_DIVISOR, longest));
         }
@@ -55,6 +57,9 @@ impl Group {
 
     /// True if a request at the top shows that the leader has lost its region (H19): only a region's leader campaigns
     /// there (H1), and this one is of the leader's region, and knows the leader's term.
+    ///
+    /// The entry that announces the region's new leader may be stuck on a hung link. Voters that waited for it would
+    /// refuse the successor until their own timeout.
     pub(super) fn is_from_successor(&self, request: &ElectionRequest) -> bool {
         if self.id != GroupId::Top {
             return false;

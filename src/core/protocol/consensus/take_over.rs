@@ -30,6 +30,7 @@ impl Group {
             return;
         }
 
+        // The state is unchanged: this write only tests the disk.
         let write = Some(self.write_hard(cx, Vec::new()));
         // The election needs the same steps, and is lost if they take longer than its timeout.
         let until = cx.now.mono + self.params.election_timeout;
@@ -62,6 +63,7 @@ impl Group {
     /// A refused pre-vote counts too: voters refuse while they hear their leader, but would grant the real vote.
     pub(super) fn on_answer_for_take_over(&mut self, cx: &mut Cx<'_>, vote: &ElectionVote) {
         let has_asked = self.take_over_check.as_ref().is_some_and(|check| check.write.is_none());
+        // An answer that comes before we have asked belongs to an earlier campaign, and the disk is not tested yet.
         if vote.pre && has_asked && self.is_preparing_take_over(cx.now.mono) {
             self.count_for_take_over(cx, vote.voter.clone());
         }
@@ -88,6 +90,7 @@ impl Group {
         }
     }
 
+    /// False during an election of our own: raising the term again would void the votes that are on their way.
     fn may_take_over(&self) -> bool {
         let is_elected_soon = matches!(&self.role_state, RoleState::Candidate(campaign) if !campaign.pre);
         self.may_campaign() && !self.is_leader() && !is_elected_soon

@@ -55,7 +55,8 @@ pub struct Lead {
     pub term: Term,
 }
 
-/// Request kinds. A response takes the return path of the latest request of its kind.
+/// Request kinds. A response takes the return path of the latest request of its kind: a vote may wait for the disk
+/// while a later heartbeat comes through another relay, which expects no vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum RequestKind {
     Heartbeat,
@@ -80,7 +81,8 @@ struct Route {
     unanswered: u32,
 }
 
-/// After this many unanswered requests, another voter of the region relays (H8).
+/// After this many unanswered requests, another voter of the region relays (H8). Otherwise one hung relay would silence
+/// a region whose majority is well.
 const UNANSWERED_MAX: u32 = 4;
 /// After this many unanswered requests to a region to which it has no link, a leader from a later-added region steps
 /// down (H11).
@@ -155,7 +157,8 @@ impl Hierarchy {
         self.group.set_election_delay(LATER_REGION_DELAY);
     }
 
-    /// Lets this node campaign later than those of lower ranks. Each candidate needs links to most regions (H15).
+    /// Lets this node campaign later than those of lower ranks (H15). Each candidate needs links to most regions, so if
+    /// all campaigned at once, every leader would dial every other.
     pub(crate) fn set_rank(&mut self, rank: Option<usize>) {
         let later = rank.map(|rank| LATER_REGION_DELAY + RANK_DELAY * rank as u32);
         self.group.set_election_delay(later.or(self.is_later.then_some(LATER_REGION_DELAY)).unwrap_or_default());
@@ -164,9 +167,12 @@ impl Hierarchy {
     /// Steps down if this leader belongs to a later-added region, another region does not respond, and `is_unreachable`
     /// returns true for that region's running leader. A founding region wins the next election (H11).
     pub(crate) fn yield_if_unreachable(&mut self, cx: &mut Cx<'_>, is_unreachable: impl Fn(&NodeId) -> bool) {
+        // Two later regions may both be behind NAT, and unable to dial each other. A leader in one can keep its quorum,
+        // and so would go on leading while the other never gets its heartbeats.
         let silent = self.routes.iter().filter(|(_, route)| route.unanswered >= UNANSWERED_LEADING_MAX);
         let mut leaders = silent.filter_map(|(region, _)| self.regions.leader(region));
         if self.is_later && self.group.is_leader() && leaders.any(|claim| is_unreachable(&claim.node)) {
+            // With the old counts, this node would step down again as soon as it was next elected.
             self.routes = VecMap::new();
             self.group.step_down(cx);
         }
@@ -176,6 +182,8 @@ impl Hierarchy {
     /// the top yet. Then it can lead without counting itself (H9).
     fn evaluate(&mut self, cx: &mut Cx<'_>, lead: Lead) {
         self.region_term = lead.term;
+        // Only a region's leader is a candidate, since it keeps the links to other regions' leaders. A region that is
+        // not among the voters, such as a metered one, only observes.
         let eligible = lead.leads && self.group.newest().header().voters.regions().contains_key(&self.region);
         self.group.set_eligible(cx, eligible);
     }
@@ -206,9 +214,11 @@ impl Hierarchy {
     /// A region has a new leader. If this node leads or campaigns at the top, it asks the voters there again at once,
     /// through the new leader (H8).
     pub fn on_region_leader(&mut self, region: &RegionId, term: Term, leader: &NodeId) {
+        // The voters of our own region are asked directly, so their leader makes no difference.
         if !self.regions.claim(region, term, leader) || *region == self.region {
             return;
         }
+        // The count of unanswered requests selects the relay. Back at zero, it selects the new leader.
         self.routes.remove(region);
         let voters = self.group.voters();
         let Some(in_region) = voters.regions().get(region) else { return };
@@ -253,6 +263,7 @@ impl Hierarchy {
     /// A request arrived directly from the requester. The response uses the same link.
     pub fn asked_directly(&mut self, asker: &NodeId, message: &AgreementMessage) {
         if let Direction::Request(question, _) = agreement_direction(message) {
+            // The path of an earlier request would send the response to a relay that no longer waits for it.
             self.return_paths.remove(&(asker.clone(), question));
         }
     }
@@ -267,6 +278,8 @@ impl Hierarchy {
         reaches: &impl Fn(&NodeId) -> bool,
     ) -> Option<Carried> {
         let Direction::Request(question, named) = direction(&relay.message) else { return None };
+        // The group trusts the names in a message, so a node must not ask in another's name. A voter that gets the
+        // request from a relay can only check that the names in it agree.
         let is_from_asker = from.node == relay.asker;
         let names_another = named.is_some_and(|named| *named != relay.asker);
         let is_forged = names_another || (is_from_asker && !relay.message.is_said_by(from));
@@ -275,7 +288,9 @@ impl Hierarchy {
         }
 
         let is_addressed = relay.to.contains(&self.me.node);
-        // Only the node that the requester has chosen relays the request.
+        // Only the node that the requester has chosen relays, so a request cannot circle. It goes to the voters that it
+        // names, since our own list may be stale (H7). Those without a link are left out, or the responses of the
+        // others would wait for them.
         if is_from_asker {
             let others = relay.to.iter().filter(|to| **to != self.me.node && reaches(to));
             let others: Vec<NodeId> = others.cloned().collect();
@@ -291,6 +306,7 @@ impl Hierarchy {
             return None;
         }
 
+        // Any path may be dropped: the response is then sent directly, and the next request stores the path again.
         while self.return_paths.len() >= RETURN_PATHS_MAX {
             self.return_paths.pop_first_if(|_| true);
         }
@@ -303,6 +319,7 @@ impl Hierarchy {
     /// requester. A voter can respond to a relay only for itself.
     pub fn on_relay_answer(&mut self, now: Mono, from: &Voter, answer: RelayAnswer) -> Vec<Carried> {
         if answer.asker == self.me.node {
+            // Any response shows that the route works. The group counts each by its voter, never by the relay (H3).
             self.routes.entry(answer.region).or_default().unanswered = 0;
             return answer.answers;
         }
@@ -322,6 +339,7 @@ impl Hierarchy {
                 Some(region) => self.ask_region(&region, vec![to.clone()], message.into(), reaches),
                 None => false,
             },
+            // A relay passes on only responses that it waits for, so a body needs the path of its request.
             ContentMessage::CheckpointBody(_) => {
                 let was_requested = self.return_paths.contains_key(&(to.clone(), RequestKind::Content));
                 if was_requested {
@@ -357,13 +375,14 @@ impl Hierarchy {
         let route = self.routes.entry(region.clone()).or_default();
         let leader = self.regions.leader(region).map(|claim| &claim.node);
 
-        // The leader of the region relays. If none is known or it is silent, any voter there does, also one that needs
-        // not be asked itself, since it may be the only one with a link. Nodes that vote in the region and not at the
+        // The leader of the region relays. If none is known or it is silent, any voter there does, even one that the
+        // request is not for, since it may be the only one with a link. Nodes that vote in the region and not at the
         // top yet relay as well.
         let at_top = voters.regions().get(region).into_iter().flatten();
         let in_region = at_top.chain(self.regions.voters(region).into_iter().flatten()).map(|voter| &voter.node);
         let all = leader.into_iter().chain(&to).chain(in_region);
         let mut relays: Vec<&NodeId> = all.filter(|node| reaches(node)).collect();
+        // The lists overlap, and a silent relay that appeared twice would get two turns.
         let mut seen = BTreeSet::new();
         relays.retain(|node| seen.insert((*node).clone()));
 
@@ -416,6 +435,7 @@ impl Hierarchy {
     /// The region in which a node votes, or will vote soon.
     fn home(&self, node: &NodeId) -> Option<RegionId> {
         let voters = self.group.voters();
+        // A voter whose removal is not committed yet still gets heartbeats, and so does one that is about to be added.
         let at_top = voters.region_of(node).or_else(|| self.group.committed()?.header().voters.region_of(node));
         at_top.cloned().or_else(|| self.regions.home(node))
     }

@@ -45,6 +45,8 @@ impl Outbox {
         summary: Option<Value>,
         routine_interval: Duration,
     ) {
+        // A change makes global documents more frequent (H13). Sensors write all the time, so if the readings of each
+        // routine checkpoint counted, the top would never be idle.
         let has_changed = self.newest.as_ref().is_none_or(|(previous, (body, rules, observers))| {
             let elapsed_ms = checkpoint.taken_at.wall().millis_after(previous.taken_at.wall()).max(0) as u64;
             let is_routine = Duration::from_millis(elapsed_ms) >= routine_interval;
@@ -57,6 +59,7 @@ impl Outbox {
 
         self.summaries.extend(summary.map(|summary| (checkpoint.index, summary)));
         if self.summaries.len() > UNACKNOWLEDGED_MAX {
+            // The first one stays, since it may be the acknowledged base of the next difference.
             self.summaries.remove(1);
         }
 
@@ -66,6 +69,7 @@ impl Outbox {
 
     /// The report to send now, if any. It is due again after `retry`.
     pub(crate) fn take(&mut self, now: Mono, me: &NodeId, leader: Claim, retry: Duration) -> Option<RegionNews> {
+        // A new leader, or the same one in a new term, may hold none of our reports. It gets a whole one at once.
         if self.to.as_ref() != Some(&leader) {
             self.to = Some(leader.clone());
             self.acknowledged = None;
@@ -79,6 +83,7 @@ impl Outbox {
         self.due = now + retry;
 
         let whole = self.summaries.back().map(|(_, summary)| summary);
+        // Only an acknowledged summary can be a base: any later one may have been lost.
         let base = self.summaries.front().filter(|(index, _)| Some(*index) == self.acknowledged).zip(whole);
         let difference = base.map(|((_, base), whole)| between(base.as_str().as_bytes(), whole.as_str().as_bytes()));
         Some(RegionNews {
@@ -95,11 +100,13 @@ impl Outbox {
 
     /// The top-level leader has answered.
     pub(crate) fn on_ack(&mut self, ack: &RegionNewsAck) {
+        // The leader could not apply our difference, so the whole summary goes out at once.
         if ack.lacks_base {
             self.acknowledged = None;
             self.due = Mono::ZERO;
         } else if self.acknowledged.is_none_or(|acknowledged| acknowledged < ack.index) {
             self.acknowledged = Some(ack.index);
+            // The newest acknowledged summary stays at the front, as the next base.
             while self.summaries.get(1).is_some_and(|(index, _)| *index <= ack.index) {
                 self.summaries.pop_front();
             }
@@ -137,12 +144,16 @@ impl Inbox {
         let lacks_base = news.base.is_some() && patched.is_none();
         let text = patched.or_else(|| news.summary.as_ref().map(|summary| summary.as_str().as_bytes().to_vec()));
 
+        // A delayed report must not replace a newer one. The same index counts again, since the repeated report may
+        // bring the whole summary after a difference that lacked its base.
         if received.index <= index {
             received.index = index;
             received.changed = news.changed;
             received.observers = observers;
             received.next = Duration::from_millis(news.next_ms);
             if let Some(text) = text.filter(|text| text.len() <= VALUE_BYTES_MAX) {
+                // An invalid summary stays out of the estimates, but its text is kept: the sender will use it as a
+                // base.
                 let summary = serde_json::from_slice::<Summary>(&text).ok();
                 received.summary = summary.filter(|summary| summary.region == region && summary.check().is_ok());
                 received.bases.retain(|(base, _)| *base != index);

@@ -46,6 +46,7 @@ impl Regions {
     pub fn claim(&mut self, region: &RegionId, term: Term, node: &NodeId) -> bool {
         let claim = Claim { term, node: node.clone() };
         let known = self.claims.get(region);
+        // Gossip delivers claims in any order, so that of a deposed leader may come after its successor's.
         if known.is_some_and(|known| known.term > term || *known == claim) {
             return false;
         }
@@ -118,6 +119,7 @@ impl Regions {
     /// The leader of a region has published its voters.
     pub fn voting(&mut self, announced: RegionVoters) {
         let is_newer = self.voters.get(&announced.region).is_none_or(|(index, _)| *index < announced.index);
+        // An empty list is no valid set of voters, and the top could not follow it.
         if is_newer && !announced.voters.is_empty() {
             self.voters.insert(announced.region, (announced.index, announced.voters));
         }
@@ -151,7 +153,8 @@ impl Regions {
         self.removed.retain(|region| is_listed(region));
     }
 
-    /// Drops all operator requests, since this node no longer leads. They must be resent to the next leader.
+    /// Drops all operator requests, since this node no longer leads. They must be resent to the next leader. If they
+    /// were kept, a later term of this node could undo what operators have decided in between.
     pub fn give_up(&mut self) {
         self.added.clear();
         self.removed.clear();
@@ -175,6 +178,7 @@ impl Regions {
     /// `may_vote` tells what the roster says.
     pub(crate) fn planned(&self, header: &Header, may_vote: impl Fn(&RegionId) -> bool) -> (Listed, Listed) {
         let mut voting = self.wanted(&header.voters);
+        // An older version knows no regions without a vote, so none loses its vote while one runs or is being added.
         let is_quiet = self.is_quiet(header) && !self.added.keys().any(|region| self.outdated.contains(region));
 
         let losing_vote = voting.extract_if(.., |region, voters| {
@@ -191,6 +195,9 @@ impl Regions {
             let voters = self.voters(region).unwrap_or(had);
             listed.insert(region.clone(), voters.clone());
 
+            // A region gets its vote back only once it is known not to be metered. After a restart we may not know,
+            // and a vote would send the top's heartbeats over its costly link. It also stays in `listed`, so that
+            // the documents keep naming it until it votes.
             let is_unmetered = self.metering_wanted.get(region) == Some(&false);
             if is_unmetered && (may_vote(region) || !is_quiet) {
                 voting.insert(region.clone(), voters.clone());
@@ -214,9 +221,13 @@ impl Regions {
     /// The regions of the global document after `parent` (H4): the newest known checkpoint of each, and never an older
     /// one than in the parent. A checkpoint that is older than `fresh` at `now` is marked as stale.
     pub fn contents(&self, parent: &Document, now: Wall, fresh: Duration) -> BTreeMap<RegionId, RegionCheckpoint> {
+        // We begin with the parent: a new leader may know less than its predecessor, and a silent region keeps its last
+        // checkpoint.
         let mut regions = parent.header().regions.clone();
         for (region, known) in &self.checkpoints {
             let is_newer = regions.get(region).is_none_or(|before| before.index < known.index);
+            // The voters of a replaced epoch may go on committing until they learn of the new one. Their checkpoints
+            // are no part of the region's history (H17).
             let is_fenced = known.index.epoch() < parent.epoch_of(region);
             if parent.header().has_region(region) && is_newer && !is_fenced {
                 let CheckpointRef { index, hash, taken_at, counts, .. } = known.clone();

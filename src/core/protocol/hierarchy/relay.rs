@@ -1,6 +1,7 @@
 //! Top-level requests that this node relays to its region's voters, and the responses so far (H7).
 //!
-//! If this state is lost, for instance in a crash, the request is retried.
+//! Responses are collected, so that a region usually answers in one message between regions, not one for each voter.
+//! Nothing is stored: if this state is lost, for instance in a crash, the requester asks again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -72,6 +73,8 @@ impl Relays {
             let answers = self.in_flight.remove(&key).map(|in_flight| in_flight.answers).unwrap_or_default();
             self.ready.push((key.0, seq, answers));
         } else if 2 * (in_flight.total - in_flight.waiting.len()) > in_flight.total {
+            // A majority is what the requester needs from this region, so a dead voter delays it only by `GRACE`. The
+            // relay's own answer comes with the time zero, and then the grace counts from the request.
             in_flight.due = in_flight.due.min(now.max(in_flight.requested_at) + GRACE);
         }
     }
@@ -94,6 +97,8 @@ impl Relays {
     pub(super) fn on_deadline(&mut self, now: Mono) {
         for ((asker, seq), in_flight) in &mut self.in_flight {
             if in_flight.due <= now {
+                // The request stays open: a voter with a slow disk, or one that fetches a body, may yet complete the
+                // region's majority.
                 in_flight.due = (now + MAJORITY_TIMEOUT).min(in_flight.requested_at + LIFETIME);
                 if !in_flight.answers.is_empty() {
                     self.ready.push((asker.clone(), *seq, std::mem::take(&mut in_flight.answers)));
