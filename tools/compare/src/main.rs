@@ -4,8 +4,6 @@
 //! Every system gets the same treatment: one writer, an even schedule, values of one size, and readers that note the
 //! machine's monotonic clock when a value arrives. What is not installed is left out, and said.
 
-mod gossip;
-mod history;
 mod measured;
 mod nats_cluster;
 mod pubsub;
@@ -40,21 +38,17 @@ fn main() -> ExitCode {
         return relay::run(args).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     let mut args = args.peekable();
-    let other = if args.next_if(|arg| arg == "history").is_some() {
-        Some(history::run(&sensorctl, args.by_ref()))
-    } else {
-        args.next_if(|arg| arg == "rate").map(|_| rate::run(&sensorctl, args.next()))
-    };
-    match other {
-        Some(Ok(table)) => {
-            println!("{table}");
-            return ExitCode::SUCCESS;
-        }
-        Some(Err(why)) => {
-            eprintln!("{why}");
-            return ExitCode::FAILURE;
-        }
-        None => {}
+    if args.next_if(|arg| arg == "rate").is_some() {
+        return match rate::run(&sensorctl, args.next()) {
+            Ok(table) => {
+                println!("{table}");
+                ExitCode::SUCCESS
+            }
+            Err(why) => {
+                eprintln!("{why}");
+                ExitCode::FAILURE
+            }
+        };
     }
     let number = |text: Option<String>, default| text.and_then(|text| text.parse().ok()).unwrap_or(default);
     let effort = Effort {

@@ -8,7 +8,6 @@ use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::gossip::Chitchat;
 use crate::measured::{Effort, System};
 use crate::nats_cluster::NatsCluster;
 use crate::pubsub::{PubSub, READERS};
@@ -28,22 +27,11 @@ pub fn all(sensorctl: &str, beside: Option<&str>) -> Vec<(String, &'static str, 
     ];
     all.extend(ours(sensorctl, "sensorctl"));
     all.extend(beside.into_iter().flat_map(|program| ours(program, "sensorctl beside it")));
-    let others: [(&str, &str, Start); 5] = [
-        ("NATS", "publish to one of three servers, until subscribers on all have it", Box::new(|_| nats())),
-        ("Mosquitto, QoS 0", "publish, until three subscribers have it", Box::new(|_| mosquitto())),
-        ("Serf, user event", "sent to one of three agents, until listeners on all have it", Box::new(|_| serf())),
-        (
-            "chitchat, every 10 ms",
-            "set at one of three nodes, until the last is told",
-            Box::new(|_| Ok(Box::new(Chitchat::start(Duration::from_millis(10), 17_410)?))),
-        ),
-        (
-            "chitchat, every 1 s (default)",
-            "set at one of three nodes, until the last is told",
-            Box::new(|_| Ok(Box::new(Chitchat::start(Duration::from_secs(1), 17_420)?))),
-        ),
-    ];
-    all.extend(others.map(|(name, what, start)| (name.to_owned(), what, start)));
+    all.push((
+        "NATS".into(),
+        "publish to one of three servers, until subscribers on all have it",
+        Box::new(|_| nats()),
+    ));
     all
 }
 
@@ -381,123 +369,4 @@ fn nats() -> Result<Box<dyn System>, String> {
     };
     let pubsub = PubSub::new(writer, Box::new(request), false, readers, "v#");
     Ok(Box::new(Between { pubsub, _processes: server.processes }))
-}
-
-fn mosquitto() -> Result<Box<dyn System>, String> {
-    let port = free_port()?;
-    let mut processes = Processes::default();
-    processes.run("mosquitto", "mosquitto", &["-p", &port.to_string()])?;
-    let addr = format!("127.0.0.1:{port}");
-    let client = |name: &str, subscribe: bool| -> Result<TcpStream, String> {
-        let mut stream = connect(&addr)?;
-        // CONNECT: protocol MQTT 3.1.1, clean session, no keepalive.
-        let mut packet =
-            vec![0x10, 12 + name.len() as u8, 0, 4, b'M', b'Q', b'T', b'T', 4, 2, 0, 0, 0, name.len() as u8];
-        packet.extend_from_slice(name.as_bytes());
-        stream.write_all(&packet).map_err(words)?;
-        expect(&mut stream, &[0x20, 2, 0, 0])?;
-        if subscribe {
-            // SUBSCRIBE, packet 1, topic "c", QoS 0.
-            stream.write_all(&[0x82, 6, 0, 1, 0, 1, b'c', 0]).map_err(words)?;
-            expect(&mut stream, &[0x90, 3, 0, 1, 0])?;
-        }
-        Ok(stream)
-    };
-    let readers = (0..READERS).map(|i| client(&format!("r{i}"), true)).collect::<Result<Vec<_>, _>>()?;
-    let request = |number: u64, payload: usize| {
-        let value = value(number, payload);
-        let length = 3 + value.len();
-        let mut packet = vec![0x30];
-        if length < 128 {
-            packet.push(length as u8);
-        } else {
-            packet.extend([(length % 128 + 128) as u8, (length / 128) as u8]);
-        }
-        packet.extend([0, 1, b'c']);
-        packet.extend(value.as_bytes());
-        packet
-    };
-    let pubsub = PubSub::new(client("w", false)?, Box::new(request), false, readers, "v#");
-    Ok(Box::new(Between { pubsub, _processes: processes }))
-}
-
-/// Three agents; events go in and come out over their RPC ports, in MessagePack.
-fn serf() -> Result<Box<dyn System>, String> {
-    let mut processes = Processes::default();
-    let mut rpcs = Vec::new();
-    let first = free_port()?;
-    for i in 0..READERS {
-        let (port, rpc) = (if i == 0 { first } else { free_port()? }, free_port()?);
-        let (bind, rpc) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{rpc}"));
-        let (name, join) = (format!("-node=n{i}"), format!("-retry-join=127.0.0.1:{first}"));
-        let (bind, rpc_arg) = (format!("-bind={bind}"), format!("-rpc-addr={rpc}"));
-        let mut args = vec!["agent", &name, &bind, &rpc_arg, "-profile=local"];
-        if i > 0 {
-            args.push(&join);
-        }
-        processes.run("serf", "serf", &args)?;
-        rpcs.push(rpc);
-    }
-    let client = |rpc: &String| -> Result<TcpStream, String> {
-        let mut stream = connect(rpc)?;
-        stream.write_all(&packed(&[("Command", Packed::Text("handshake")), ("Seq", Packed::Int(0))])).map_err(words)?;
-        stream.write_all(&packed(&[("Version", Packed::Int(1))])).map_err(words)?;
-        expect(&mut stream, b"Error")?;
-        Ok(stream)
-    };
-    let mut readers = Vec::new();
-    for rpc in &rpcs {
-        let mut reader = client(rpc)?;
-        reader.write_all(&packed(&[("Command", Packed::Text("stream")), ("Seq", Packed::Int(1))])).map_err(words)?;
-        reader.write_all(&packed(&[("Type", Packed::Text("user"))])).map_err(words)?;
-        expect(&mut reader, b"Error")?;
-        readers.push(reader);
-    }
-    // Until all have joined: an agent that has not hears nothing.
-    std::thread::sleep(Duration::from_secs(3));
-    let request = |number: u64, payload: usize| {
-        let text = value(number, payload);
-        let mut bytes = packed(&[("Command", Packed::Text("event")), ("Seq", Packed::Int(2))]);
-        bytes.extend(packed(&[
-            ("Name", Packed::Text("compare")),
-            ("Payload", Packed::Bytes(text.as_bytes())),
-            ("Coalesce", Packed::False),
-        ]));
-        bytes
-    };
-    let pubsub = PubSub::new(client(&rpcs[0])?, Box::new(request), false, readers, "v#");
-    Ok(Box::new(Between { pubsub, _processes: processes }))
-}
-
-/// What MessagePack is needed for here.
-enum Packed<'a> {
-    Text(&'a str),
-    Bytes(&'a [u8]),
-    Int(u8),
-    False,
-}
-
-/// A map in MessagePack, in the old form that has no type for bytes.
-fn packed(fields: &[(&str, Packed<'_>)]) -> Vec<u8> {
-    fn raw(out: &mut Vec<u8>, bytes: &[u8]) {
-        match bytes.len() {
-            short @ 0..32 => out.push(0xa0 | short as u8),
-            long => {
-                out.push(0xda);
-                out.extend((long as u16).to_be_bytes());
-            }
-        }
-        out.extend(bytes);
-    }
-    let mut out = vec![0x80 | fields.len() as u8];
-    for (name, value) in fields {
-        raw(&mut out, name.as_bytes());
-        match value {
-            Packed::Text(text) => raw(&mut out, text.as_bytes()),
-            Packed::Bytes(bytes) => raw(&mut out, bytes),
-            Packed::Int(number) => out.push(*number),
-            Packed::False => out.push(0xc2),
-        }
-    }
-    out
 }
