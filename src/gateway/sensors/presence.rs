@@ -24,7 +24,6 @@ use crate::formats::payload::Decoded;
 use crate::sensors::held::Held;
 use crate::sensors::tracker::{TrackedSensor, Tracker, is_within};
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::note::CACHED;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::{Mono, Now, Wall};
 
@@ -261,7 +260,7 @@ impl Presence {
         }
 
         // A repeat would make a good reading of a value from a bridge's cache.
-        let held = known.held.as_mut().filter(|held| held.note.as_deref() != Some(CACHED))?;
+        let held = known.held.as_mut().filter(|held| !held.reading().may_be_cached())?;
         let age_ms = now.millis_after(held.time);
         let valid_ms = VALID_MIN_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
         // A change that has waited at the broker is uncertain only in its time.
