@@ -21,6 +21,6 @@ static SMALL_PAGES: extern "C" fn() = {
 };
 
 fn main() -> std::process::ExitCode {
-    root::dns::stay_within_program();
+    root::dns::use_builtin_lookups();
     sensorctl::cli::main()
 }

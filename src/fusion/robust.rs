@@ -25,9 +25,10 @@ pub const MAD_TO_SIGMA: f64 = 1.482_602_218_505_602;
 pub const HUBER_C: f64 = 1.345;
 const STEPS_MAX: usize = 64;
 
-/// The lower weighted median: half of the sensors or more are at or below it, and half or more at or above.
+/// The weighted median: half of the sensors or more are at or below it, and half or more at or above.
 ///
-/// `values` are (value, count), in any order; `None` without any. Of an even number the mean of the middle two.
+/// `values` are (value, count), in any order; `None` without any. For an even total count, the result is the mean of
+/// the two middle values.
 pub fn median(values: &mut [(f64, u64)]) -> Option<f64> {
     values.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     let n: u64 = values.iter().map(|(_, count)| count).sum();

@@ -1,12 +1,13 @@
-//! Names of machines, for a program that brings its own C library.
+//! Name lookup in a program that is linked statically with glibc.
 //!
-//! The modules that `/etc/nsswitch.conf` lists belong to the machine's C library. Loaded by another one, they end the process with
-//! a segmentation fault.
+//! The NSS modules that `/etc/nsswitch.conf` lists are built for the machine's glibc. If a static program with another
+//! version loads them, it ends with a segmentation fault.
 //!
-//! It stands beside `main`, since only that crate is told that the program is static.
+//! This module is in the crate of `main`, since only that crate is compiled with `crt-static`.
 
-/// Lets a static program look for names in files and in the DNS alone. Others ask as their machine does.
-pub(crate) fn stay_within_program() {
+/// Restricts a static program to the lookups that glibc has built in: files and DNS. Does nothing in a dynamically
+/// linked program, which follows `/etc/nsswitch.conf`.
+pub(crate) fn use_builtin_lookups() {
     #[cfg(all(target_feature = "crt-static", target_env = "gnu"))]
     {
         use std::ffi::{CStr, c_char, c_int};
@@ -17,7 +18,7 @@ pub(crate) fn stay_within_program() {
         let databases: [(&CStr, &CStr); 4] =
             [(c"hosts", c"files dns"), (c"passwd", c"files"), (c"group", c"files"), (c"services", c"files")];
         for (database, services) in databases {
-            // SAFETY: both are strings that end, and the C library copies what it keeps (nss.h).
+            // SAFETY: both pointers are to static, NUL-terminated strings, and the C library copies what it keeps (nss.h).
             unsafe { __nss_configure_lookup(database.as_ptr(), services.as_ptr()) };
         }
     }

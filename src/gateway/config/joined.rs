@@ -29,7 +29,7 @@ impl ExplicitSettings {
     pub(super) fn new(file: &str, overrides: &Overrides) -> Self {
         let table: Table = file.parse().unwrap_or_default();
         let explicit = SETTINGS.into_iter().filter(|path| {
-            let (section, key) = path.split_once('.').expect("the keys were inserted above");
+            let (section, key) = path.split_once('.').expect("each of SETTINGS has the form section.key");
             let is_in_file =
                 table.get(section).and_then(Value::as_table).is_some_and(|section| section.contains_key(key));
             is_in_file || overrides.sets(path)

@@ -27,7 +27,7 @@ impl Overrides {
     /// # Errors
     /// If a variable names a known section but an unknown setting.
     pub fn from_env(vars: impl Iterator<Item = (String, String)>) -> Result<Self, ConfigError> {
-        let known = known();
+        let known = setting_names();
         let mut overrides = Self::default();
         for (name, value) in vars {
             let Some(rest) = name.strip_prefix("SENSORCTL_") else { continue };
@@ -83,7 +83,7 @@ impl Overrides {
     /// # Errors
     /// If `path` names no setting.
     pub fn add(&mut self, from: &str, path: &str, value: &str) -> Result<(), ConfigError> {
-        let known = known();
+        let known = setting_names();
         let all: Vec<String> =
             known.iter().flat_map(|(section, keys)| keys.iter().map(move |key| format!("{section}.{key}"))).collect();
         if !all.iter().any(|known| known == path) {
@@ -140,10 +140,12 @@ fn value(text: &str) -> Value {
     format!("v = {text}").parse::<Table>().ok().and_then(|mut table| table.remove("v")).unwrap_or_else(|| text.into())
 }
 
-/// Sections with the names of their settings, as the defaults have them.
-fn known() -> Vec<(String, Vec<String>)> {
+/// Each section with the names of its settings.
+///
+/// The names are read from serialized settings, so that there is no second list to keep up to date.
+fn setting_names() -> Vec<(String, Vec<String>)> {
+    // These three settings are not serialized while they have their defaults. Any value makes their names appear.
     let mut all = RawNode::default();
-    // An empty `public_url` is not serialized, so that older versions can read the files.
     all.node.public_url.push('/');
     all.hierarchy.set_checkpoint_interval = Some(all.hierarchy.checkpoint_interval);
     all.fusion.set_walk = Some(all.fusion.walk);

@@ -1,3 +1,7 @@
+//! What a backup takes from the previous file, and how a file is read.
+//!
+//! The numbers that `header`, `samples` and `tail` take are the times of readings, in milliseconds.
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
@@ -16,6 +20,9 @@ fn a_region_that_is_not_fetched_is_copied_with_its_own_time() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     let time = BackupTime { node: chain().node, until: Wall::from_millis(30), is_former: false };
+
+    // The previous backup has lost the block with the reading at 10, but the file from before that gap still has it.
+    // Both files have the segment with the reading at 20.
     write_file(&with_suffix(&path, ".before-gap"), |file| {
         file.block(header(&[10]), Some(&samples(&[10])))?;
         file.tail(tail(&[&[20]]))
@@ -26,6 +33,7 @@ fn a_region_that_is_not_fetched_is_copied_with_its_own_time() {
         file.time(&time)
     });
 
+    // A new backup fetches nothing of the region.
     let checkpoint = Document::parse(&document("")).unwrap();
     let previous = Previous::open(&path, &Identity::new(&checkpoint, None, []));
     let new = dir.path().join("new");
@@ -36,6 +44,7 @@ fn a_region_that_is_not_fetched_is_copied_with_its_own_time() {
     let until = RegionWriter::new(&mut writer, &"main".parse().unwrap()).unwrap().finish().unwrap();
     writer.file.finish().unwrap();
 
+    // It has each reading once, and the time of the previous backup instead of `now`.
     assert_eq!(until, Some(time.until));
     let mut parts = Vec::new();
     let collect = |_: Option<&RegionId>, item| {
@@ -54,9 +63,13 @@ fn a_region_that_is_not_fetched_is_copied_with_its_own_time() {
 #[test]
 fn only_segments_with_readings_that_are_neither_stored_nor_pruned_are_copied() {
     let mut unsealed = Unsealed::new(vec![tail(&[&[10], &[20], &[30, 31], &[31], &[40]])]);
+
+    // Retention has pruned the block around 10. The readings at 20 and 30 are in a block, and that at 40 in a tail.
     unsealed.on_block(&header(&[5, 15]), None);
     unsealed.on_block(&header(&[20, 30, 35]), Some(&samples(&[20, 30, 35])));
     unsealed.on_samples(&samples(&[40]));
+
+    // Only the reading at 31 is missing, which the third and the fourth segment have.
     let needed = unsealed.into_needed();
     assert_eq!(needed[0].pieces.iter().map(|segment| segment.place.number).collect::<Vec<_>>(), [3, 4]);
 }
@@ -72,17 +85,26 @@ fn a_file_that_is_damaged_unrelated_or_forked_is_renamed() {
         path.exists()
     };
     let write = || write_file(&path, |file| file.block(header(&[10]), Some(&samples(&[10]))));
+
+    // An intact backup of this cluster is not renamed.
     write();
     assert!(stays(Previous::open(&path, &ours)));
 
+    // The cluster has another block under the same number.
     let mut forked = Previous::open(&path, &ours);
     forked.compare(&"main".parse().unwrap(), &chain(), &BTreeMap::from([(1, header(&[11]).id())]));
     assert!(!stays(forked));
+
+    // The new backup is made without the history.
     write();
     assert!(!stays(Previous::without_history(&path)));
+
+    // A cluster of the same name was founded on another store.
     write();
     let voters = BTreeMap::from([("main".parse().unwrap(), vec![Voter { store: StoreId(2), ..chain() }])]);
     assert!(!stays(Previous::open(&path, &Identity::new(&Document::genesis("lab", voters).unwrap(), None, []))));
+
+    // The file is no backup. It is the fourth to be renamed, and overwrites none of the others.
     fs::write(&path, "notes").unwrap();
     assert!(!stays(Previous::open(&path, &ours)));
     assert_eq!(fs::read_to_string(with_suffix(&path, ".old-4")).unwrap(), "notes");
@@ -107,9 +129,13 @@ fn a_backup_brings_its_readings_unless_they_are_damaged() {
     let first = document(readings);
     let (found, body) = read(&format!("{first}\n{readings}")).unwrap();
     assert_eq!((found.bytes(), body.unwrap().text().unwrap()), (&*first, readings.as_bytes().to_vec()));
+
     let damaged = read(&format!("{first}\n{}", readings.replace('2', "3"))).unwrap_err().to_string();
     assert!(damaged.contains("its readings hash to"), "{damaged}");
+
     assert!(read(&first).unwrap().1.is_none(), "an exported checkpoint has no readings");
+
+    // The backup of a cluster without readings has an empty body, which still matches its hash.
     let empty = document("");
     let (found, body) = read(&format!("{empty}\n")).unwrap();
     assert_eq!((found.bytes(), body.map(|body| body.hash())), (&*empty, found.header().body));
@@ -149,6 +175,7 @@ fn header(times: &[u64]) -> Header {
     }
 }
 
+/// A tail with one segment for each list of times. The segments are numbered from 1.
 fn tail(segments: &[&[u64]]) -> HistoryReturn {
     let segment = |(number, times): (u64, &&[u64])| {
         Arc::new(Segment { place: TailPosition { number, ..TailPosition::default() }, samples: samples(times) })

@@ -1,8 +1,10 @@
-//! Alarms that a gateway carries over into a restored cluster, whose documents do not contain them.
+//! Alarms that a gateway carries over from its former cluster into one that was restored from a backup. The restored
+//! checkpoints do not contain them.
 //!
-//! They are entries `@carried/0`, `@carried/1` and so on, in the order of their numbers. The region's leader takes them over.
+//! The gateway publishes them, sorted by alarm number, as the entries `@carried/0`, `@carried/1` and so on. The region's
+//! leader *takes them over*: it merges them into the region's alarms.
 //!
-//! Invariant: each is taken over once, however many gateways carry it.
+//! Invariant: each alarm is taken over once, however many gateways carry it.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +20,7 @@ pub const FORMER_CLUSTER: &str = "@carried/from";
 /// Number of alarms that fit into one entry.
 const ALARMS_PER_ENTRY: usize = 16;
 
-/// The value of an entry.
+/// The value of an entry: some alarms, and the former cluster in which they fired.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Carried {
     cluster: ClusterId,
@@ -30,11 +32,15 @@ pub(crate) fn channel(index: usize) -> String {
 }
 
 impl Alarms {
-    /// The entries with those alarms of a former cluster that have fired.
+    /// The entries to publish for these alarms of the former `cluster`. Only alarms that have fired have a number, and
+    /// only they are carried.
     #[doc(hidden)]
     pub fn to_carry(&self, cluster: ClusterId) -> Vec<(Channel, Value)> {
         let mut fired: Vec<Alarm> = self.alarms.iter().filter(|alarm| alarm.number.is_some()).cloned().collect();
+        // `take_over` remembers only the highest number that it has taken, so numbers must ascend.
         fired.sort_by_key(|alarm| alarm.number);
+
+        // Keep what each receiver has been sent, and drop the state of deliveries that were still in progress.
         for delivery in fired.iter_mut().flat_map(|alarm| alarm.told.values_mut()) {
             delivery.postpone();
         }
@@ -53,6 +59,7 @@ impl Alarms {
     pub(crate) fn take_over(&mut self, entries: impl Iterator<Item = Carried>, awaits_rules: bool, now: Wall) {
         for Carried { cluster, alarms } in entries {
             for alarm in alarms {
+                // Several gateways carry the same alarms, and their entries are read more than once.
                 let last_taken = self.carried.get(&cluster).copied().unwrap_or_default();
                 let Some(number) = alarm.number.filter(|number| *number > last_taken) else { continue };
                 if awaits_rules && !self.rules_by_name().contains_key(alarm.rule.as_str()) {

@@ -9,7 +9,7 @@
 //!                        │                           │ readings of the region
 //!            finder: live series, or upload          │
 //!                        │ episode                   │
-//!                     episode_log                        │
+//!                   episode_log                      │
 //! ───────────────────────┼─ @missed ─────────────────┼─────────────────────────
 //! evaluator              ▼                           ▼
 //!                     intake ──────────────────► evaluator ◄─── presence

@@ -1,5 +1,8 @@
 //! Replicas complete their copies from each other while the gateway itself is dead. A replica that was offline would
 //! otherwise show values that were replaced meanwhile.
+//!
+//! The code also calls a replica a *keeper*, and a segment a *piece*. A *chain* is the history that one gateway has
+//! written on one store. It is identified by a [`Voter`], the pair of node and store, whether or not the gateway votes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +26,7 @@ impl History {
             && self.steady.keepers_of(node).any(|keeper| *keeper == self.me.node)
     }
 
+    /// The position of the newest segment that we have of a chain, in a block or in our copy of its tail.
     fn newest_stored(&self, chain: &Voter) -> TailPosition {
         let covered = self.covered_by_blocks(chain);
         self.pieces_after(chain, covered).last().map_or(covered, |segment| segment.place)
@@ -33,6 +37,7 @@ impl History {
         if now < self.catch_up_due {
             return;
         }
+
         let last_asked = self.catch_up_due;
         let chains: Vec<Voter> =
             self.held().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
@@ -50,15 +55,19 @@ impl History {
         }
     }
 
-    /// Another replica asks for our copy after this segment. It gets one message per request.
+    /// Another replica asks for our copy after this segment. It gets one message per request, and the rest when it asks
+    /// again.
     pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: Voter, after: TailPosition) {
         let mut segments = self.pieces_after(&chain, after);
+
+        // The size is checked before a segment is counted, so that even an oversized first segment is sent.
         let mut bytes = 0;
         segments.retain(|segment| {
             let fits = bytes < MESSAGE_BYTES;
             bytes += segment.samples.len();
             fits
         });
+
         if !segments.is_empty() && self.ring.has(from) {
             self.send_tail(from.clone(), chain, segments);
         }
@@ -68,6 +77,8 @@ impl History {
     pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &Voter, mut segments: Vec<Arc<Segment>>) {
         let newest = self.newest_stored(chain);
         segments.retain(|segment| segment.place > newest);
+
+        // The gateway may have come back since we asked. Then it sends its segments itself.
         if !segments.is_empty() && self.ring.has(from) && self.replicates_dead(&chain.node) {
             self.extend_copy(chain, segments);
             self.schedule_store(cx);

@@ -75,16 +75,10 @@ pub(super) async fn band(
 async fn past_estimates(api: Api, query: BandQuery) -> Result<PastEstimates, Failure> {
     let now = present(&api).await?;
     let (since, until) = times(query.since, query.until, now)?;
-    let length = until.millis_after(since).max(0) as u64;
-    let default_step = format!("{}ms", round_interval(length / TIMES));
-    let spans = Spans::parse(query.every.as_deref().unwrap_or(&default_step), query.tz.as_deref())
-        .map_err(Failure::bad_request)?;
+    let spans = parse_spans(query.every.as_deref(), query.tz.as_deref(), since..until)?;
     let every = spans.millis();
-    if length / every > TIMES_MAX {
-        let message = format!("`every` is too short: it would give more than {TIMES_MAX} estimates");
-        return Err(Failure::bad_request(message).hint("make it longer, or ask for a shorter time"));
-    }
 
+    // Regions that keep their readings to themselves have to compute their own estimates.
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
     let mut others = regions::with_own_readings(&api, None).await?;
     others.retain(|region| is_wanted(&wanted, &region.id));
@@ -92,19 +86,20 @@ async fn past_estimates(api: Api, query: BandQuery) -> Result<PastEstimates, Fai
         .with("since", rfc3339(since))
         .with("until", rfc3339(until))
         .with_encoded(&spans.query());
-
     let survey =
         regions::ask(&api, others, since, REGION_TIMEOUT, |region| of_region(call.clone(), &wanted, region)).await;
+
+    // Compute the estimates from the history that is available here.
     let past = load(&api, &wanted, &spans, since..until, now).await?;
     let Past { replay, mut gaps, mut outages, mut completeness } = past;
     let mut estimates = task::spawn_blocking(move || estimates(replay, &wanted, &spans, since..until)).await?;
 
-    // This gateway has at most a part of those regions' readings.
+    // Drop the estimates of regions that did not answer: this gateway has at most a part of their readings.
     let missing = survey.silent_names();
     estimates.retain(|past| past.estimate.region.as_ref().is_none_or(|region| !missing.contains(region)));
     completeness.silent.extend(missing);
 
-    // A region knows its own rules and sensors best.
+    // A region's answer replaces what was computed here, since it knows its own rules and sensors best.
     for (region, _, theirs) in survey.answers {
         estimates.retain(|past| past.estimate.region.as_deref() != Some(region.as_str()));
         estimates.extend(theirs.estimates);
@@ -124,6 +119,7 @@ async fn past_estimates(api: Api, query: BandQuery) -> Result<PastEstimates, Fai
     if !completeness.proves_gaps() {
         gaps.clear();
     }
+
     Ok(PastEstimates {
         schema: PastEstimates::SCHEMA.into(),
         since: rfc3339(since),
@@ -135,6 +131,19 @@ async fn past_estimates(api: Api, query: BandQuery) -> Result<PastEstimates, Fai
         outages,
         notes: Vec::from_iter(completeness.notes),
     })
+}
+
+/// Divides the period into spans of `every`, by default about [`TIMES`] of them. Refuses more than [`TIMES_MAX`].
+fn parse_spans(every: Option<&str>, tz: Option<&str>, period: Range<Wall>) -> Result<Spans, Failure> {
+    let length = period.end.millis_after(period.start).max(0) as u64;
+    let default_step = format!("{}ms", round_interval(length / TIMES));
+    let spans = Spans::parse(every.unwrap_or(&default_step), tz).map_err(Failure::bad_request)?;
+
+    if length / spans.millis() > TIMES_MAX {
+        let message = format!("`every` is too short: it would give more than {TIMES_MAX} estimates");
+        return Err(Failure::bad_request(message).hint("make it longer, or ask for a shorter time"));
+    }
+    Ok(spans)
 }
 
 /// The estimates of each span. The first and the last cover only their part of the period.
