@@ -84,7 +84,7 @@ impl Node {
     fn send_or_dial(&mut self, cx: &mut Cx<'_>, to: &NodeId, message: AgreementMessage) {
         let message = self.archive.shortened(&self.me.node, to, message.into());
         if self.sessions.link_of(to).is_none() {
-            self.replication.want_link(cx.now.mono, to);
+            self.replication.gossip.want(cx.now.mono, to);
         }
         if let Some(link) = self.topology().any_link_of(to) {
             cx.send(link, message);

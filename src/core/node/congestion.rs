@@ -16,7 +16,7 @@ impl Node {
             return;
         }
         self.sessions.on_frame(cx, link);
-        self.replication.on_frame(cx, link);
+        self.replication.liveness.on_frame(cx, link);
 
         // The sender cannot see it, since its frame may have left for a buffer long ago. An uplink has long timeouts
         // anyway, and each of its bytes may cost money.

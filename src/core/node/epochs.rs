@@ -36,7 +36,7 @@ impl Node {
     pub(super) fn announce_candidate(&mut self, cx: &mut Cx<'_>) {
         if self.params.scope == Scope::Global
             || !self.topology().is_site(&self.params.region)
-            || self.replication.converged().is_none()
+            || self.replication.gossip.converged().is_none()
         {
             return;
         }

@@ -130,7 +130,7 @@ impl Node {
                     }
                     Some(link) => cx.send(link, message),
                     // Data lost with the link is requested again.
-                    None => self.replication.want_link(cx.now.mono, &to),
+                    None => self.replication.gossip.want(cx.now.mono, &to),
                 },
                 Fact::Grown => has_grown = true,
                 Fact::Secured { request, outcome } => self.clients.on_history_durable(cx, request, outcome),

@@ -264,7 +264,7 @@ impl Node {
 
     /// Continues in the groups of which the store has a state.
     pub(super) fn resume(&mut self, cx: &mut Cx<'_>, hard: Vec<(GroupId, HardState)>, documents: &[Document]) {
-        self.replication.on_joined();
+        self.replication.gossip.on_joined();
         if hard.iter().any(|(_, hard)| hard.committed.is_some()) {
             self.sessions.on_committed();
         }
@@ -304,7 +304,7 @@ impl Node {
             session::Fact::ClockBehind { node, offset_ms, used } => {
                 self.on_clock_offset(cx, node, offset_ms, Some(used))
             }
-            session::Fact::SelfDialed(addr) => self.replication.on_self_dialed(&addr),
+            session::Fact::SelfDialed(addr) => self.replication.gossip.on_self_dialed(&addr),
         }
     }
 
@@ -316,7 +316,7 @@ impl Node {
             self.start_group(cx, group, HardState::new(cluster), std::slice::from_ref(&genesis));
         }
         cx.notice(Notice::Joined { cluster, founded });
-        self.replication.on_joined();
+        self.replication.gossip.on_joined();
         self.sessions.join(cx, cluster);
         self.pin_voters();
     }

@@ -257,7 +257,7 @@ impl Node {
         for effect in &cx.fx[before..] {
             if let Effect::Send { link, message, .. } = effect {
                 self.probes.on_sent(now.mono, *link, message);
-                self.replication.on_sent(now.mono, *link);
+                self.replication.liveness.on_sent(now.mono, *link);
                 self.on_sent_metered(now.mono, *link, message);
             } else if let Effect::Changed { key, entry } = effect {
                 self.alerting.on_changed(now.mono, key, entry);
@@ -286,7 +286,7 @@ impl Node {
             Event::Behind { by } => self.shared_tree.on_behind(cx, &mut self.replication, by),
             Event::LinkUp { link, dialed, key } => {
                 if let Some(addr) = &dialed {
-                    self.replication.on_connected(link, addr);
+                    self.replication.gossip.on_connected(link, addr);
                 }
                 if self.access.on_link_up(link, key) {
                     self.sessions.restore = self.cluster().and_then(|cluster| self.access.roster().restore_of(cluster));
@@ -300,7 +300,7 @@ impl Node {
                 self.access.on_link_down(link);
                 self.sessions.on_link_down_during(cx, link, self.replication.gossip().awaits_first_repair(link));
                 queries::on_link_down(cx, topology!(self), &mut self.queries, link);
-                self.replication.on_disconnected(cx.now.mono, link);
+                self.replication.gossip.on_disconnected(cx.now.mono, link);
             }
             Event::DialFailed { addr, refused } => {
                 if let Some(node) = self.replication.on_dial_failed(cx, &addr, refused)
@@ -573,7 +573,7 @@ impl Node {
     fn accept_message(&mut self, cx: &mut Cx<'_>, link: LinkId, is_in_use: bool, kind: &str) -> bool {
         let is_accepted = greeted_peer(cx, &self.sessions, link, kind).is_some() && is_in_use;
         if is_accepted {
-            self.replication.on_frame(cx, link);
+            self.replication.liveness.on_frame(cx, link);
         }
         is_accepted
     }

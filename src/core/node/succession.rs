@@ -92,7 +92,7 @@ impl Node {
         let unreached = if top { unlinked_leaders(self.topology()) } else { unlinked_voters(self.topology()) };
         if !unreached.is_empty() {
             for node in &unreached {
-                self.replication.want_link(cx.now.mono, node);
+                self.replication.gossip.want(cx.now.mono, node);
             }
             let names: Vec<&str> = unreached.iter().map(NodeId::as_str).collect();
             return cx.refuse(request, RefusedCommand::Unreached(self.me.node.clone(), names.join(", ")));

@@ -96,7 +96,7 @@ impl Node {
                     Some(link) => {
                         cx.send(link, quiet::shortened_for_top(topology!(self), &mut self.archive, &to, message))
                     }
-                    None => self.replication.want_link(cx.now.mono, &to),
+                    None => self.replication.gossip.want(cx.now.mono, &to),
                 },
                 hierarchy::Fact::Group(fact) => self.on_top_fact(cx, fact),
             }

@@ -34,7 +34,7 @@ impl Node {
             members: member_views(self.topology(), now),
             entries: self.replica().len(),
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
-            converged: self.replication.converged(),
+            converged: self.replication.gossip.converged(),
             condition: self.condition(now),
             rules: self.newest_rules().number,
             rules_reports: rules::reports(self.replica()),
@@ -81,7 +81,7 @@ impl Node {
 
     /// Number of keys that wait to be sent, on all links.
     pub fn waiting(&self) -> usize {
-        self.replication.waiting()
+        self.replication.gossip.waiting()
     }
 
     /// Number of things of each kind that this node holds in memory.
@@ -277,7 +277,7 @@ fn member_views(topology: Topology<'_>, now: Now) -> Vec<MemberView> {
                 version: info.version.clone(),
                 key: info.key,
                 liveness: if own { Liveness::Alive } else { state },
-                refuses_connections: topology.replication.refuses_connections(node),
+                refuses_connections: topology.replication.liveness.refuses_connections(node),
                 entries: topology.replica().count_of(node),
                 last_heard: topology.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
                 clock_offset_ms: topology.replication.clock_offset_of(now, node),

@@ -137,7 +137,8 @@ impl RestartLeases {
         }
         if self.waiting.is_empty() {
             // A gateway that has just restarted must first catch up with its peers.
-            let is_back = replication.converged().is_none_or(|part| part >= 1.0) && replication.start().is_some();
+            let is_back =
+                replication.gossip.converged().is_none_or(|part| part >= 1.0) && replication.start().is_some();
             if own.asks.is_some() && is_back {
                 self.publish(cx, replication, &Turn { asks: None, ..own });
             }

@@ -168,7 +168,7 @@ impl SharedTree {
 
     /// Records the node's scheduling lag.
     pub(crate) fn on_behind(&mut self, cx: &mut Cx<'_>, replication: &mut Replication, by: Duration) {
-        replication.on_behind(by);
+        replication.gossip.on_behind(by);
         let tree = replication.shared_tree(cx.now.mono);
         self.overload.measure(cx.now.mono, tree);
         self.overload.behind.0 = by;

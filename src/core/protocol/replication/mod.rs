@@ -63,8 +63,8 @@ pub(crate) struct Replication {
     me: Voter,
     clock: Timekeeper,
     replica: Replica,
-    gossip: Gossip,
-    liveness: Liveness,
+    pub gossip: Gossip,
+    pub liveness: Liveness,
     own: Own,
     /// True if this node keeps a history.
     pub keeps_history: bool,
@@ -178,11 +178,6 @@ impl Replication {
         self.liveness.state_of(node)
     }
 
-    /// Whether a suspect's machine has refused a connection.
-    pub(crate) fn refuses_connections(&self, node: &NodeId) -> bool {
-        self.liveness.refuses_connections(node)
-    }
-
     /// All known nodes, from their `@node` entries.
     pub(crate) fn members(&self) -> impl Iterator<Item = (&NodeId, &NodeInfo)> {
         self.replica.members()
@@ -240,21 +235,6 @@ impl Replication {
         self.params.initial_voters.len() > 1 || self.members().any(|(node, _)| self.is_remote(node))
     }
 
-    /// Our store belongs to a cluster.
-    pub(crate) fn on_joined(&mut self) {
-        self.gossip.on_joined();
-    }
-
-    /// A dial succeeded.
-    pub(crate) fn on_connected(&mut self, link: LinkId, addr: &Addr) {
-        self.gossip.on_connected(link, addr);
-    }
-
-    /// A connection is gone.
-    pub(crate) fn on_disconnected(&mut self, now: Mono, link: LinkId) {
-        self.gossip.on_disconnected(now, link);
-    }
-
     /// A dial failed; `refused` if the connection was refused. Returns the member that was dialed.
     pub(crate) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) -> Option<NodeId> {
         let (node, since) = self.gossip.on_dial_failed(cx, addr)?;
@@ -266,34 +246,14 @@ impl Replication {
         Some(node)
     }
 
-    /// An address is our own.
-    pub(crate) fn on_self_dialed(&mut self, addr: &Addr) {
-        self.gossip.on_self_dialed(addr);
-    }
-
-    /// Records the node's scheduling lag.
-    pub(crate) fn on_behind(&mut self, by: Duration) {
-        self.gossip.on_behind(by);
-    }
-
     /// There is room for more on a link.
     pub(crate) fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.gossip.on_link_ready(cx, &self.replica, link);
     }
 
-    /// Something was sent on a link, which needs no keepalive for a while.
-    pub(crate) fn on_sent(&mut self, now: Mono, link: LinkId) {
-        self.liveness.on_sent(now, link);
-    }
-
     /// A frame on this link takes long to arrive.
     pub(crate) fn on_congested(&mut self, now: Mono, link: LinkId, direction: Direction) {
         self.gossip.on_congested(now, link, direction);
-    }
-
-    /// Something came on a link in use.
-    pub(crate) fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) {
-        self.liveness.on_frame(cx, link);
     }
 
     /// A link is ready for use. The peer is asked to confirm the `unconfirmed` channels, for which clients wait.
@@ -335,11 +295,6 @@ impl Replication {
     /// The link over which the entries of `origin` come.
     pub(crate) fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
         self.gossip.parent_of(origin)
-    }
-
-    /// Makes a temporary link to a node.
-    pub(crate) fn want_link(&mut self, now: Mono, node: &NodeId) {
-        self.gossip.want(now, node);
     }
 
     /// Keeps direct links to these nodes. `votes` says whether this node votes in its region.
@@ -603,16 +558,6 @@ impl Replication {
 
     pub(crate) fn anti_entropy(&self) -> &crate::interface::view::AntiEntropy {
         self.gossip.anti_entropy()
-    }
-
-    /// Share of peers with which the last repair found no difference.
-    pub(crate) fn converged(&self) -> Option<f64> {
-        self.gossip.converged()
-    }
-
-    /// Number of keys that wait to be sent, on all links.
-    pub(crate) fn waiting(&self) -> usize {
-        self.gossip.waiting()
     }
 
     /// Counts entries, suspects and the like.
