@@ -64,3 +64,9 @@ impl Cx<'_> {
         Now { wall: self.raw_wall, ..self.now }
     }
 }
+
+/// Calls `act` with a context for tests: a right clock, a fixed seed and no earlier writes. Effects are added to `fx`.
+#[cfg(test)]
+pub(crate) fn with_test_cx<T>(now: Now, fx: &mut Vec<Effect>, act: impl FnOnce(&mut Cx<'_>) -> T) -> T {
+    act(&mut Cx { now, raw_wall: now.wall, rng: &mut Rng::new(1), writes: &mut Writes::default(), fx })
+}

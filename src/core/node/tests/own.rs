@@ -1,6 +1,7 @@
 //! A node's own entries: writes from clients and sensors, their scope, and forgetting nodes.
 
 use super::*;
+use crate::interface::cx::with_test_cx;
 
 #[test]
 fn a_write_that_is_not_a_clients_or_cannot_be_as_safe_as_asked_is_refused_at_once() {
@@ -153,11 +154,8 @@ fn whoever_reads_from_a_leader_that_is_deposed_is_told() {
 
 /// The own entries that a node publishes during `act`.
 fn published_by(world: &mut World, node: &str, act: impl FnOnce(&mut Node, &mut Cx<'_>)) -> Vec<(Key, Entry)> {
-    let (now, mut rng, mut fx) = (world.now, Rng::new(1), Vec::new());
-    act(
-        world.nodes.get_mut(node).unwrap(),
-        &mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx },
-    );
+    let (node, mut fx) = (world.nodes.get_mut(node).unwrap(), Vec::new());
+    with_test_cx(world.now, &mut fx, |cx| act(node, cx));
     let changed = |effect| if let Effect::Changed { key, entry } = effect { Some((key, entry)) } else { None };
     fx.into_iter().filter_map(changed).collect()
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::data::fusion::document::Summary;
 use crate::data::ledger::document::{Counts, RegionCheckpoint};
 use crate::id::Term;
+use crate::interface::cx::with_test_cx;
 use crate::interface::message::GossipMessage;
 use crate::interface::message::gossip::SensorUpdate;
 
@@ -50,9 +51,7 @@ fn introduce(node: &mut Node, other: &str) {
         cross_ms: None,
         metered: None,
     };
-    let (mut rng, mut fx) = (Rng::new(1), Vec::new());
-    let mut cx = Cx { now: at(0), raw_wall: at(0).wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
-    node.replication.on_member(&mut cx, &name(other), &info, start);
+    with_test_cx(at(0), &mut Vec::new(), |cx| node.replication.on_member(cx, &name(other), &info, start));
 }
 
 #[test]
@@ -85,10 +84,8 @@ fn a_live_node_republishes_its_readings_when_forgotten() {
     wake(&mut node, at(0));
     let up_to = Hlc::new(Wall::from_millis(WALL_MS + 500), 0);
     for forgotten in ["gw-1", "gw-2"] {
-        let (mut rng, mut fx) = (Rng::new(1), Vec::new());
-        let now = at(0);
-        let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
-        node.replication.forget(&mut cx, &name(forgotten), up_to, node.region.part());
+        let part = node.region.part();
+        with_test_cx(at(0), &mut Vec::new(), |cx| node.replication.forget(cx, &name(forgotten), up_to, part));
     }
     assert_eq!(value_of(&node, "gw-1"), Some(1.0));
     assert_eq!(node.liveness_of(&name("gw-2")), None);

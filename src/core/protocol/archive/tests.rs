@@ -6,12 +6,12 @@ use crate::data::ledger::body::BODY_BYTES_MAX;
 use crate::data::ledger::document::{Counts, Header, RegionCheckpoint};
 use crate::data::voters::Voters;
 use crate::id::{Index, StoreId, Voter};
+use crate::interface::cx::with_test_cx;
 use crate::interface::effect::Effect;
 use crate::interface::hard_state::{Position, Record};
 use crate::interface::message::content::{CheckpointBody, CheckpointFetch};
 use crate::interface::notice::Notice;
 use crate::interface::work::{Done, Work};
-use crate::interface::writes::Writes;
 use crate::protocol::consensus::Documents;
 use crate::rng::Rng;
 use crate::time::{Mono, Now, Wall};
@@ -32,9 +32,9 @@ fn archive(bodies_kept: usize) -> Archive {
 }
 
 fn with<T>(act: impl FnOnce(&mut Cx<'_>) -> T) -> (T, Vec<Effect>) {
-    let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+    let mut fx = Vec::new();
     let now = Now { mono: Mono::from_micros(1), wall: Wall::from_millis(1) };
-    let done = act(&mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx });
+    let done = with_test_cx(now, &mut fx, act);
     (done, fx)
 }
 
@@ -195,12 +195,9 @@ fn what_was_accepted_in_a_region_that_was_left_keeps_its_body_after_a_restart() 
 
 /// What the archive requests when its deadline handler runs `seconds` later.
 fn after(archive: &mut Archive, seconds: u64, peers: &[NodeId]) -> Vec<Effect> {
-    let (mut rng, mut fx) = (Rng::new(1), Vec::new());
+    let mut fx = Vec::new();
     let now = Now { mono: Mono::from_micros(1 + seconds * 1_000_000), wall: Wall::from_millis(1) };
-    archive.on_deadline(
-        &mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx },
-        peers,
-    );
+    with_test_cx(now, &mut fx, |cx| archive.on_deadline(cx, peers));
     fx
 }
 

@@ -1,7 +1,6 @@
 use super::*;
 use crate::id::{RegionId, StoreId};
-use crate::interface::writes::Writes;
-use crate::rng::Rng;
+use crate::interface::cx::with_test_cx;
 use crate::time::{Now, Wall};
 
 struct World {
@@ -26,10 +25,8 @@ impl World {
     }
 
     fn with<T>(&mut self, act: impl FnOnce(&mut Liveness, &mut Cx<'_>) -> T) -> T {
-        let mut rng = Rng::new(1);
         let now = Now { mono: self.now, wall: Wall::from_millis(1) };
-        let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut self.fx };
-        act(&mut self.live, &mut cx)
+        with_test_cx(now, &mut self.fx, |cx| act(&mut self.live, cx))
     }
 
     fn info(&self, node: &str) -> NodeInfo {

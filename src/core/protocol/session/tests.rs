@@ -1,8 +1,7 @@
 use super::*;
 use crate::id::Hash;
+use crate::interface::cx::with_test_cx;
 use crate::interface::message::Message;
-use crate::interface::writes::Writes;
-use crate::rng::Rng;
 use crate::time::{Now, Wall};
 
 struct World {
@@ -35,11 +34,7 @@ impl World {
 
     fn with_at(&mut self, ms: u64, act: impl FnOnce(&mut Sessions, &mut Cx<'_>)) {
         let now = Now { mono: Mono::from_micros(1) + Duration::from_millis(ms), wall: Wall::from_millis(1) };
-        let mut rng = Rng::new(1);
-        act(
-            &mut self.sessions,
-            &mut Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut self.fx },
-        );
+        with_test_cx(now, &mut self.fx, |cx| act(&mut self.sessions, cx));
     }
 
     fn hello(&self, node: &str, cluster: Option<ClusterId>) -> Hello {
