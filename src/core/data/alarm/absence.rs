@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::data::alarm::about::{About, Cause, DETAIL_CHARS_MAX, Observation};
 use crate::data::alarm::evaluation::{Finding, Findings, Scene, Verdict, evaluate_groups};
+use crate::data::alarm::readers::are_of_same_sensor;
 use crate::data::alarm::rule::Checked;
 use crate::data::state::entry::Key;
 use crate::id::NodeId;
 use crate::reading::Reading;
 use crate::time::Wall;
-use crate::vec_map::VecSet;
 
 /// Maximum number of gateways that a detail names.
 const NAMED_MAX: usize = 3;
@@ -98,15 +98,20 @@ fn without(is_absent: impl Fn(&Key, &Reading) -> bool, rules: &[Checked], scene:
     let is_live = |key: &Key, reading: &Reading| {
         !is_absent(key, reading) && reading.usable_value().is_some() && scene.is_current(key, reading)
     };
-    let with_device = scene.readings.iter().filter_map(|(key, reading)| Some((key, reading, reading.device.as_ref()?)));
-    let live_devices: VecSet<_> =
-        with_device.filter(|(key, reading, _)| is_live(key, reading)).map(|(_, _, device)| device).collect();
+    let mut live_by_device: BTreeMap<&str, Vec<(&Key, &Reading)>> = BTreeMap::new();
+    for (key, reading) in scene.readings {
+        if let Some(device) = reading.device.as_deref().filter(|_| is_live(key, reading)) {
+            live_by_device.entry(device).or_default().push((key, reading));
+        }
+    }
 
-    // If a device has a live reader, its newest value counts, whichever gateway has read that.
+    // If a sensor has a live reader, its newest value counts, whichever gateway has read that.
+    let has_live_reader = |key: &Key, reading: &Reading| {
+        let of_device = reading.device.as_deref().and_then(|device| live_by_device.get(device));
+        of_device.into_iter().flatten().any(|live| are_of_same_sensor(*live, (key, reading)))
+    };
     let is_left_out = |(key, reading): &(Key, Reading)| {
-        is_absent(key, reading)
-            && scene.is_current(key, reading)
-            && reading.device.as_ref().is_none_or(|device| !live_devices.contains(device))
+        is_absent(key, reading) && scene.is_current(key, reading) && !has_live_reader(key, reading)
     };
     if !scene.readings.iter().any(is_left_out) {
         return None;

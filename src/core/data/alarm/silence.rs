@@ -2,15 +2,15 @@
 //!
 //! An alarm that still fires when its silence ends is sent then.
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 
 use crate::data::alarm::about::About;
+use crate::data::alarm::readers::are_of_same_sensor;
 use crate::data::alarm::rule::{NAME_BYTES_MAX, RuleError};
 use crate::data::alarm::state::{Alarm, Alarms};
 use crate::data::state::entry::Key;
 use crate::id::{NodeId, RegionId};
+use crate::reading::Reading;
 use crate::spelling::{spelled, written};
 use crate::time::Wall;
 
@@ -39,8 +39,8 @@ pub struct Silence {
 /// What the name of a subject does not say.
 pub(crate) trait Subjects {
     fn region_of(&self, gateway: &NodeId) -> Option<RegionId>;
-    /// The device behind a channel, if several gateways may read it.
-    fn device_of(&self, sensor: &Key) -> Option<Arc<str>>;
+    /// The latest reading of a channel, which names its device if several gateways may read that.
+    fn reading_of(&self, sensor: &Key) -> Option<Reading>;
 }
 
 /// For tests in which names say everything.
@@ -50,7 +50,7 @@ impl Subjects for () {
         None
     }
 
-    fn device_of(&self, _: &Key) -> Option<Arc<str>> {
+    fn reading_of(&self, _: &Key) -> Option<Reading> {
         None
     }
 }
@@ -109,9 +109,13 @@ impl Silence {
 fn is_other_reader(wanted: &str, about: &About, subjects: &impl Subjects) -> bool {
     let wanted = About { sensor: Some(spelled(wanted).into_owned()), ..About::default() };
     let Some((wanted, sensor)) = wanted.sensor_key().zip(about.sensor_key()) else { return false };
+    let Some((silenced, alarming)) = subjects.reading_of(&wanted).zip(subjects.reading_of(&sensor)) else {
+        return false;
+    };
 
-    // Sites that are built alike have devices with the same names.
-    subjects.device_of(&wanted).is_some_and(|device| subjects.device_of(&sensor) == Some(device))
+    wanted.origin != sensor.origin
+        && are_of_same_sensor((&wanted, &silenced), (&sensor, &alarming))
+        // Sites that are built alike have devices with the same names.
         && subjects.region_of(&wanted.origin) == subjects.region_of(&sensor.origin)
 }
 

@@ -20,6 +20,7 @@ use crate::id::{Index, NodeId, RegionId, Voter};
 use crate::interface::params::Params;
 use crate::interface::view::Liveness;
 use crate::protocol::alerting::Fact;
+use crate::reading::Reading;
 use crate::time::{Mono, Wall};
 use crate::vec_map::VecSet;
 
@@ -214,7 +215,7 @@ impl Subjects for Inputs<'_> {
         self.cluster.region_of(gateway)
     }
 
-    fn device_of(&self, sensor: &Key) -> Option<Arc<str>> {
-        self.replica.get(sensor)?.value.reading()?.device
+    fn reading_of(&self, sensor: &Key) -> Option<Reading> {
+        self.replica.get(sensor)?.value.reading()
     }
 }

@@ -111,6 +111,17 @@ fn a_device_with_a_live_second_reader_is_live() {
 }
 
 #[test]
+fn another_quantity_of_a_device_does_not_make_its_lost_sensor_live() {
+    let mut readings = room(&[12.0], &[3.0, 3.1]);
+    for (index, device) in [(1, "a"), (2, "b")] {
+        readings[index].1.device = Some(device.into());
+        let battery = Key::new(NodeId::new("live").unwrap(), Channel::new(&format!("{device}/battery")).unwrap());
+        readings.push((battery, Reading { device: Some(device.into()), ..Reading::new(90.0, NOW) }));
+    }
+    assert_eq!(cause(&readings), Some(Cause::CannotTell));
+}
+
+#[test]
 fn sums_extremes_and_counts_keep_the_values_of_a_lost_gateway() {
     let low = |group: &str, limit| Rule { above: None, below: Some(limit), ..warm(group) };
     let readings = room(&[2.0], &[4.0, 4.1]);

@@ -133,3 +133,14 @@ fn the_silence_of_a_sensor_does_not_cover_a_device_with_the_same_name_in_another
     }
     assert_eq!(fleet.subjects(5), ["gw-1:temp Ringing"]);
 }
+
+#[test]
+fn the_silence_of_a_sensor_does_not_cover_another_quantity_of_its_device() {
+    let mut fleet = led_by_first(warm());
+    let reading = Reading { device: Some("probe".into()), ..Reading::new(9.0, fleet.world.now.wall) };
+    fleet.put_reading("gw-2", "humidity", reading.clone());
+    fleet.silence(Some("main"), Some("gw-2:humidity"), 600);
+
+    fleet.put_reading("gw-3", "temp", reading);
+    assert_eq!(fleet.subjects(10), ["gw-3:temp Ringing"]);
+}
