@@ -42,7 +42,7 @@ impl Absences {
             for (subject, live) in without(is_lost, rules, scene).into_iter().flatten() {
                 if let Some(finding) = found.get_mut(&subject)
                     && is_good_mean(&rules[subject.0], finding)
-                    && has_excursion(&live)
+                    && has_excursion(&live, finding)
                 {
                     *finding = self.cannot_tell(live);
                 }
@@ -128,12 +128,16 @@ fn is_good_mean(rule: &Checked, finding: &Finding) -> bool {
     rule.has_limit() && finding.is_of_mean && matches!(finding.verdict, Verdict::Right | Verdict::Between)
 }
 
-/// Whether a group's value is beyond a limit, or else that of a sensor which no majority outvotes.
-fn has_excursion(finding: &Finding) -> bool {
+/// Whether the value of a group's `live` sensors is beyond a limit, or else that of a sensor which only the `whole` group
+/// outvotes.
+fn has_excursion(live: &Finding, whole: &Finding) -> bool {
     // Without a contradiction, a missing value has no grace only if a doubted reading is beyond the limit.
     let has_doubted_excursion =
-        finding.sight.cause == Some(Cause::CannotTell) && finding.contradiction.is_none() && finding.grace.is_zero();
-    finding.sight.is_beyond_limit() || finding.worst_excess.is_some() || has_doubted_excursion
+        live.sight.cause == Some(Cause::CannotTell) && live.contradiction.is_none() && live.grace.is_zero();
+    // Probes at 2.2 and 5.4 differ once the one between them is lost, but the room's value has counted both all along.
+    let has_hidden_probe = live.worst_excess.is_some() && whole.has_outvoted;
+
+    live.sight.is_beyond_limit() || has_hidden_probe || has_doubted_excursion
 }
 
 #[cfg(test)]

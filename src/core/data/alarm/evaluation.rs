@@ -91,6 +91,8 @@ pub struct Finding {
     pub(crate) has_only_switches: bool,
     /// Whether it is about a group whose value means the same with fewer sensors, unlike a sum, a count or an extreme.
     pub(crate) is_of_mean: bool,
+    /// Whether it is about a group whose value leaves out a sensor as an outlier, or as suspect.
+    pub(crate) has_outvoted: bool,
     /// Whether it rests on a bridge's cache, or on values that were queued for longer than their `ttl`. It resolves no
     /// alarm then.
     pub(crate) may_be_outdated: bool,
@@ -117,6 +119,7 @@ impl Finding {
             worst_excess: None,
             has_only_switches: false,
             is_of_mean: false,
+            has_outvoted: false,
             may_be_outdated: false,
             has_finder: false,
         }
@@ -240,6 +243,7 @@ pub(super) fn evaluate_groups(
             finding.is_partial = is_partial;
             finding.has_only_switches = has_only_switches;
             finding.is_of_mean = is_of_mean(&estimate);
+            finding.has_outvoted = has_outvoted(&estimate);
             finding.failed_member = has_failed.then(|| gap::grace(*retry_s));
 
             if estimate.status != Status::Ok {
@@ -327,6 +331,11 @@ fn is_contradiction(estimate: &Estimate) -> bool {
 fn is_of_mean(estimate: &Estimate) -> bool {
     matches!(estimate.kind, Kind::Amount | Kind::Direction)
         && !matches!(estimate.derived, Some(Operation::Sum | Operation::Minimum | Operation::Maximum))
+}
+
+fn has_outvoted(estimate: &Estimate) -> bool {
+    let mut reasons = estimate.rejected.iter().map(|rejected| Rejection::parse(&rejected.reason));
+    reasons.any(|reason| matches!(reason, Rejection::Outlier | Rejection::Other(_)))
 }
 
 /// The sensors of a group, sorted by their values.

@@ -77,6 +77,7 @@ fn live_sensors_outvote_a_wrong_one_only_among_themselves() {
     assert_eq!(cause(&room(&[3.0, 3.1, 12.0], &[3.0, 3.1])), None);
     assert_eq!(cause(&room(&[3.0, 12.0], &[3.0, 3.1])), Some(Cause::CannotTell));
     assert_eq!(cause(&room(&[3.0, -9.0], &[3.0, 3.1])), None, "they differ, but none is beyond the limit");
+    assert_eq!(cause(&room(&[2.2, 5.4], &[4.2])), None, "the lost value outvotes nobody");
 }
 
 #[test]
