@@ -27,9 +27,9 @@ pub(crate) struct Absences {
     pub lost: BTreeSet<NodeId>,
     /// All that are not known to run.
     pub missing: BTreeSet<NodeId>,
-    /// Those that have restarted during an alarm without a value, each with the start of that alarm. Their readings from
+    /// Those that have restarted or returned during an alarm without a value, each with the start of that alarm. Their readings from
     /// before it are no news.
-    pub restarted: BTreeMap<NodeId, Wall>,
+    pub returned: BTreeMap<NodeId, Wall>,
     /// The groups that have such an alarm.
     pub undecided: BTreeSet<About>,
 }
@@ -52,13 +52,17 @@ impl Absences {
         // A new evaluator does not yet know which gateways are lost, and one that has returned has only its old values.
         let is_doubtful = |key: &Key, reading: &Reading| {
             self.missing.contains(&key.origin)
-                || self.restarted.get(&key.origin).is_some_and(|since| reading.time < *since)
+                || self.returned.get(&key.origin).is_some_and(|since| reading.time < *since)
         };
         if !self.undecided.is_empty()
             && let Some(live) = without(is_doubtful, rules, scene)
         {
             for (subject, finding) in found.iter_mut().filter(|((_, about), _)| self.undecided.contains(about)) {
-                let lacks_support = live.get(subject).is_none_or(|live| live.verdict == Verdict::Wrong);
+                // Live sensors between the limit and `until` end no alarm, however good the old values are.
+                let lacks_support = live.get(subject).is_none_or(|live| {
+                    live.verdict == Verdict::Wrong
+                        || (live.verdict == Verdict::Between && finding.verdict == Verdict::Right)
+                });
                 if lacks_support && is_good_mean(&rules[subject.0], finding) {
                     finding.verdict = Verdict::Unknown;
                 }

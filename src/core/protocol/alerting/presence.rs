@@ -114,7 +114,7 @@ impl Presence {
         alarms: &mut Alarms,
         facts: &mut Vec<Fact>,
     ) {
-        let timers = std::mem::take(self).timers;
+        let Self { timers, absences, .. } = std::mem::take(self);
         let members = std::mem::take(&mut alarms.members);
         let watches_gateways = rules.iter().any(Checked::watches_gateways);
         let limits_groups = rules.iter().any(|rule| rule.watches_groups() && rule.has_limit());
@@ -127,7 +127,7 @@ impl Presence {
         let peers = inputs.cluster.peers();
         let mut survey = Survey { now, inputs, peers, lost_since, timers, facts, result: self };
         if limits_groups {
-            survey.absences(alarms);
+            survey.absences(alarms, &absences);
         }
         if !watches_gateways {
             return;
@@ -296,7 +296,7 @@ impl Survey<'_> {
     }
 
     /// Surveys the gateways of this region that have readings.
-    fn absences(&mut self, alarms: &Alarms) {
+    fn absences(&mut self, alarms: &Alarms, previous: &Absences) {
         let inputs = self.inputs;
         let of_groups = alarms.alarms.iter().filter(|alarm| alarm.is_on() && alarm.about.group.is_some());
         let undecided: Vec<&Alarm> = of_groups
@@ -315,8 +315,10 @@ impl Survey<'_> {
                     absences.lost.insert(node.clone());
                 }
             } else if let Some(started) = inputs.info(node).map(|info| info.start.wall()) {
-                let earlier = undecided.iter().map(|alarm| alarm.since).filter(|since| *since < started);
-                absences.restarted.extend(earlier.max().map(|since| (node.clone(), since)));
+                // After a broken link or a hang, a gateway is back without a new start, and with its old values.
+                let was_away = previous.lost.contains(node) || previous.returned.contains_key(node);
+                let earlier = undecided.iter().map(|alarm| alarm.since).filter(|since| was_away || *since < started);
+                absences.returned.extend(earlier.max().map(|since| (node.clone(), since)));
             }
         }
         self.result.absences = absences;

@@ -6,7 +6,7 @@ use crate::data::fusion::params::GroupRule;
 const CANNOT_TELL: (Option<Cause>, Option<Ending>) = (Some(Cause::CannotTell), None);
 
 fn store(regions: &[(&str, &[&str])]) -> Fleet {
-    let rule = Rule { group: Some("store".into()), ..warm_room() };
+    let rule = Rule { group: Some("store".into()), until: Some(4.5), ..warm_room() };
     let mut fleet = Fleet::with(regions, rule, |params| {
         let store = GroupRule { name: "store".into(), channels: vec!["*/temp".into()], ..GroupRule::default() };
         let fusion = FusionParams { ttl_ms: 7_200_000, groups: vec![store], ..FusionParams::default() };
@@ -39,6 +39,9 @@ fn ringing(regions: &[(&str, &[&str])]) -> Fleet {
 #[test]
 fn a_lost_gateway_hides_no_excursion_and_the_live_probe_ends_the_alarm() {
     let mut fleet = ringing(FLAT);
+    report(&mut fleet, "gw-1", &[4.9]);
+    assert_eq!(fleet.states(3), [], "the live probe is not yet back at `until`");
+
     report(&mut fleet, "gw-1", &[3.0]);
     assert_eq!(fleet.states(3), [State::Over]);
     assert_eq!(fleet.states(50), [], "a lost gateway alone rings no room");
@@ -77,6 +80,16 @@ fn neither_a_restart_nor_rare_reports_ring_for_an_outvoted_probe() {
 #[test]
 #[ignore = "long"]
 fn only_new_values_end_the_alarm() {
+    let mut fleet = store(FLAT);
+    fleet.world.tamper = Box::new(|from, to, message| (from != "gw-3" && to != "gw-3").then_some(message));
+    report(&mut fleet, "gw-1", &[12.0]);
+    assert_eq!(fleet.causes(70), [CANNOT_TELL]);
+    fleet.world.tamper = Box::new(|_, _, message| Some(message));
+    assert_eq!(fleet.states(60), [], "its link is back");
+
+    report(&mut fleet, "gw-3", &[3.1, 3.2]);
+    assert_eq!(fleet.states(3), [State::Over]);
+
     let mut fleet = ringing(FLAT);
     for node in ["gw-1", "gw-2", "gw-3"] {
         fleet.restart(node);
