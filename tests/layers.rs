@@ -51,7 +51,7 @@ const RUNTIME: Layers = &[
 ];
 
 const GATEWAY: Layers = &[
-    &["text", "offload", "test_poll", "version"],
+    &["text", "offload", "file_times", "test_poll", "version"],
     &["tls", "machine", "membership"],
     &["api", "config", "fusion"],
     &["connect", "intake", "names", "own_address", "preflight", "spans"],

@@ -5,6 +5,7 @@
 // Helpers.
 pub mod text;
 pub mod offload;
+mod file_times;
 mod test_poll;
 pub mod version;
 // Formats, the machine and the cluster.

@@ -11,8 +11,8 @@ use tracing::warn;
 use crate::api::events::Event;
 use crate::events::conditions::{standing, stopped};
 use crate::events::{Events, log};
+use crate::file_times::{last_written, wall};
 use crate::history::parse_time;
-use crate::sensors::{last_written, wall};
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::time::Wall;
 

@@ -49,7 +49,6 @@ use sensorctl_runtime::task;
 
 use feed::Feed;
 pub use file::positions::Positions;
-pub(crate) use file::positions::{last_written, wall};
 use listener::PendingAdmission;
 pub use simulated::Simulated;
 use state_file::with_state;

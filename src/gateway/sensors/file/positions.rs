@@ -15,12 +15,12 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use crate::file_times::{last_written, wall};
 use crate::sensors::file::chunk::Chunk;
 use crate::sensors::owners::Owners;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::file::replace;
 use sensorctl_runtime::runner::NodeHandle;
-use std::time::UNIX_EPOCH;
 
 const FILE: &str = "positions";
 
@@ -217,19 +217,6 @@ fn written(line: &Line) -> Vec<u8> {
     let mut text = serde_json::to_vec(line).expect("a position serializes to JSON");
     text.push(b'\n');
     text
-}
-
-/// When the gateway last wrote into its store or its history, which it does at least once a minute.
-pub(crate) fn last_written(dir: &Path) -> Option<SystemTime> {
-    let all = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().collect::<Vec<_>>();
-    let store = all(dir).into_iter().filter(|entry| entry.file_name().as_encoded_bytes().starts_with(b"store"));
-    let written = store.chain(all(&dir.join("history")));
-    written.filter_map(|entry| entry.metadata().ok()?.modified().ok()).max()
-}
-
-/// The time of a file.
-pub(crate) fn wall(time: SystemTime) -> Wall {
-    Wall::from_millis(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
 }
 
 #[cfg(test)]

@@ -8,11 +8,12 @@ use std::time::{Duration, SystemTime};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
+use crate::file_times::wall;
 use crate::formats::json::is_whole;
 use crate::formats::lines::{LINE_BYTES_MAX, Line, Lines};
 use crate::sensors::feed::Feed;
 use crate::sensors::file::chunk::Chunk;
-use crate::sensors::file::positions::{FilePosition, Positions, wall};
+use crate::sensors::file::positions::{FilePosition, Positions};
 use crate::sensors::file::rotated;
 use crate::sensors::file::rotated::ExistingFile;
 use sensorctl_core::time::Wall;
