@@ -31,8 +31,10 @@ fn a_read_goes_to_the_successor_of_a_hung_leader_and_a_change_says_that_it_may_h
     assert!(change.contains("the request may have taken effect"), "{change}");
     assert_eq!(c.json(&["alarms", "--node", "gw-2"])["silences"].as_array().map_or(0, Vec::len), 0, "not repeated");
 
-    let refusal = c.fails(4, &["leader", "move", "gw-1", "--node", "gw-2"]);
-    assert!(refusal.contains("it is dead or unreachable"), "{refusal}");
+    // Both requests have ended with the link, which is before the hung gateway counts as dead.
+    c.until("the refusal says that it is dead", || {
+        c.fails(4, &["leader", "move", "gw-1", "--node", "gw-2"]).contains("it is dead or unreachable").then_some(())
+    });
     assert!(c.fails(1, &["leader", "move", "gw-9", "--node", "gw-2"]).contains("no node named gw-9"));
     assert!(c.fails(1, &["leader", "move", "gw-2", "--group", "top", "--node", "gw-2"]).contains("flat"));
 }
