@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use crate::api::events::Event;
 use crate::events::conditions::{UNLISTED, end_of};
@@ -15,6 +16,8 @@ use sensorctl_core::time::Wall;
 
 /// The end of an outage that still lasts.
 const NEVER: Wall = Wall::from_millis(u64::MAX);
+/// After a cut has healed, both sides have noticed that within this time of each other.
+const HEALING_SPREAD: Duration = Duration::from_secs(10);
 
 /// A gateway that reports the outages which it has seen.
 pub(crate) struct Witness {
@@ -64,7 +67,9 @@ pub(crate) fn attribute(witnesses: &mut [Witness]) {
     let listed = Outages::new(witnesses, kept.iter().copied());
     let is_one_sided = |outage: &&Outage<'_>| {
         let observer = witnesses[outage.witness].party();
-        outage.fault != Fault::Off && !listed.that_lost(observer, &outage.span).is_empty()
+        // If the subject was not running, its loss is a fact, whatever became of the observer.
+        let was_off = listed.about(outage.subject, Fault::Off, &outage.span).next().is_some();
+        !was_off && !listed.that_lost(observer, &outage.span).is_empty()
     };
     let one_sided = events_of(kept.iter().copied().filter(is_one_sided));
     let mistaken = events_of(mistaken.into_iter());
@@ -148,18 +153,25 @@ impl<'a> Outages<'a> {
     fn is_mistaken(&self, outage: &Outage<'a>) -> bool {
         let Outage { fault, subject, span, .. } = outage;
         let witness = self.witnesses[outage.witness].party();
-        let is_cut_off =
-            |side: Party<'a>| self.about(side, Fault::Lost, span).next().is_some() && !self.has_contact(side, span);
+        let is_cut_off = |side: Party<'a>, span: &RangeInclusive<Wall>| {
+            self.about(side, Fault::Lost, span).next().is_some() && !self.has_contact(side, span)
+        };
 
         match fault {
             Fault::Lost => {
-                let is_beyond_cut = |side: Party<'a>| !side.contains(*subject) && is_cut_off(side);
+                // An outage that outlasts the cut of its witness has another cause too. If it has no end yet, that may
+                // be about to be recorded.
+                let last_seconds =
+                    if *span.end() == NEVER { span.clone() } else { *span.end() - HEALING_SPREAD..=*span.end() };
+                let is_beyond_cut = |side: Party<'a>| {
+                    !side.contains(*subject) && is_cut_off(side, span) && is_cut_off(side, &last_seconds)
+                };
                 (is_beyond_cut(witness) || is_beyond_cut(witness.whole_region())) && self.has_contact(*subject, span)
             }
             // If the region has stalled too, the gateways that kept in contact report that.
             Fault::Stalled => {
                 let mut peers = self.witnesses.iter().filter(|peer| subject.contains(peer.party()));
-                is_cut_off(witness)
+                is_cut_off(witness, span)
                     && peers.any(|peer| self.was_running(peer, span) && self.has_contact(peer.party(), span))
             }
             Fault::Off => false,
@@ -343,6 +355,16 @@ mod tests {
         attribute(&mut witnesses);
         let counts: Vec<usize> = witnesses.iter().map(|it| it.events.len()).collect();
         assert_eq!(counts, [2, 2, 4]);
+    }
+
+    #[test]
+    fn an_outage_that_outlasts_the_cut_of_its_witness_is_listed() {
+        let with_end = |end| {
+            let cut_off = witness("a1", &[("b", 10, 30), ("c", 10, end)]);
+            listed(vec![cut_off, witness("b1", &[("a", 10, 30)]), witness("c1", &[("a", 10, end)])])
+        };
+        assert_eq!(with_end(36), "a", "one link took longer to come back");
+        assert!(with_end(45).contains("c (seen by a1)"), "{}", with_end(45));
     }
 
     #[test]
