@@ -13,7 +13,7 @@ use crate::api::events::Event;
 use crate::history::parse_time;
 use crate::text::duration;
 use sensorctl_core::id::{NodeId, RegionId};
-use sensorctl_core::time::Mono;
+use sensorctl_core::time::{Mono, Wall};
 
 /// Time for a covered condition to clear once its cause is gone.
 const GRACE: Duration = Duration::from_secs(30);
@@ -195,12 +195,24 @@ pub(super) fn start_of_outage<'a>(
 
 /// Gives the end of an outage the time since its start, in place of any that it has.
 pub(super) fn set_duration(end: &mut Event, start: &Event) {
-    let Some((from, to)) = parse_time(&start.time).zip(parse_time(&end.time)) else { return };
-    // The clock may have been set back.
-    let Ok(lasted_ms) = u64::try_from(to.millis_after(from)) else { return };
+    if let Some(from) = parse_time(&start.time) {
+        // The end of a run without a stop is dated at its last write.
+        set_duration_since(end, from, start.kind == "gateway_off");
+    }
+}
 
-    // The end of a run without a stop is dated at its last write.
-    let bound = if start.kind == "gateway_off" { "at most " } else { "" };
+/// When an outage began, according to the duration of its end.
+pub(super) fn implied_start(end: &Event) -> Option<Wall> {
+    Some(parse_time(&end.time)? - Duration::from_millis(end.duration_ms?))
+}
+
+pub(super) fn set_duration_since(end: &mut Event, from: Wall, is_upper_bound: bool) {
+    // The clock may have been set back.
+    let Some(lasted_ms) = parse_time(&end.time).and_then(|to| u64::try_from(to.millis_after(from)).ok()) else {
+        return;
+    };
+
+    let bound = if is_upper_bound { "at most " } else { "" };
     let words = |ms| format!(" after {bound}{}", duration(Duration::from_millis(ms)));
     match end.duration_ms.replace(lasted_ms) {
         Some(before_ms) => end.text = end.text.replacen(&words(before_ms), &words(lasted_ms), 1),

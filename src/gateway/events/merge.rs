@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::api::events::Event;
 use crate::events::audit::without_actor;
-use crate::events::conditions::{end_of, set_duration, start_of_outage};
+use crate::events::conditions::{end_of, implied_start, set_duration, set_duration_since, start_of_outage};
 use crate::history::parse_time;
 use sensorctl_core::time::Wall;
 
@@ -46,10 +46,16 @@ pub(crate) fn merge(own: &str, lists: &[(String, Vec<Event>)]) -> Vec<Event> {
 
     let mut occurrences = Occurrences::default();
     let mut merged: Vec<Event> = Vec::new();
+    // By the number of an outage's end, the earliest start that a gateway's duration implies.
+    let mut implied_starts: HashMap<usize, Wall> = HashMap::new();
     for (gateway, event) in all {
         let number = occurrences.number_of(gateway, event);
         if number == merged.len() {
             merged.push(Event { id: 0, recorded_by: Some(gateway.clone()), ..event.clone() });
+        }
+
+        if let Some(start) = implied_start(event) {
+            implied_starts.entry(number).and_modify(|earliest| *earliest = start.min(*earliest)).or_insert(start);
         }
 
         let first = &mut merged[number];
@@ -67,8 +73,17 @@ pub(crate) fn merge(own: &str, lists: &[(String, Vec<Event>)]) -> Vec<Event> {
     // The gateway that has recorded an end first may have seen only a part of the outage.
     for position in 0..merged.len() {
         let (before, rest) = merged.split_at_mut(position);
-        if let Some(start) = start_of_outage(&rest[0], before.iter()) {
-            set_duration(&mut rest[0], start);
+        let end = &mut rest[0];
+        if let Some(start) = start_of_outage(end, before.iter()) {
+            set_duration(end, start);
+        }
+
+        // The outage may have begun before the period of the lists. Only a gateway itself records its own runs.
+        if let Some(&start) = implied_starts.get(&position)
+            && end.kind != "gateway_started"
+            && implied_start(end).is_none_or(|listed| start < listed)
+        {
+            set_duration_since(end, start, false);
         }
     }
     merged
@@ -224,6 +239,17 @@ mod tests {
         assert_eq!((end.text.as_str(), end.duration_ms), ("50 gateway_back c after 40 s", Some(40_000)));
         let without_start = merged_at_a(&["10 gateway_lost d", "20 gateway_back c"], &[]);
         assert_eq!(without_start[1].duration_ms, None);
+    }
+
+    #[test]
+    fn an_outage_that_began_before_the_listed_period_has_its_whole_duration() {
+        let [mut whole, mut part] = ["51 gateway_back c", "50 gateway_back c"].map(event);
+        set_duration(&mut whole, &event("10 gateway_lost c"));
+        set_duration(&mut part, &event("49 gateway_lost c"));
+        let lists = [("a".to_owned(), vec![whole]), ("b".to_owned(), vec![event("49 gateway_lost c"), part])];
+
+        let end = merge("a", &lists).pop().unwrap();
+        assert_eq!((end.text.as_str(), end.duration_ms), ("50 gateway_back c after 40 s", Some(40_000)));
     }
 
     #[test]
