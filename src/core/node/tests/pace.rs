@@ -45,6 +45,7 @@ fn checkpoints_are_rare_and_a_writer_that_waits_for_one_gets_it_soon_wherever_it
 }
 
 #[test]
+#[ignore = "long"]
 fn the_shortest_requested_checkpoint_interval_wins() {
     for seconds in [[60, 60, 5], [5, 60, 60]] {
         assert_eq!(made_in(&mut content_with(seconds), 600), 120);

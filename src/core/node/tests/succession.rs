@@ -160,7 +160,6 @@ fn another_region_takes_the_top_at_once_from_a_stopped_region_of_one() {
 }
 
 #[test]
-#[ignore = "long"]
 fn another_region_takes_the_top_from_a_leader_whose_region_has_lost_its_majority() {
     for lose in [kill, stop, hang] {
         let mut world = regions_with(3, 3, 0, |_| {});

@@ -48,13 +48,11 @@ fn a_lost_gateway_hides_no_excursion_and_the_live_probe_ends_the_alarm() {
 }
 
 #[test]
-#[ignore = "long"]
 fn a_site_rings_for_its_lost_gateway() {
     ringing(&[("hub", &["hub-1"]), ("shop", &THREE)]);
 }
 
 #[test]
-#[ignore = "long"]
 fn a_gateway_without_a_majority_rings_for_the_lost_ones() {
     let mut fleet = store(FLAT);
     fleet.lose_majority();
@@ -78,7 +76,6 @@ fn neither_a_restart_nor_rare_reports_ring_for_an_outvoted_probe() {
 }
 
 #[test]
-#[ignore = "long"]
 fn only_new_values_end_the_alarm() {
     let mut fleet = store(FLAT);
     fleet.world.tamper = Box::new(|from, to, message| (from != "gw-3" && to != "gw-3").then_some(message));
@@ -101,7 +98,6 @@ fn only_new_values_end_the_alarm() {
 }
 
 #[test]
-#[ignore = "long"]
 fn a_gateway_that_does_not_return_after_a_power_cut_is_lost() {
     let mut fleet = store(FLAT);
     fleet.world.pass(SECONDS(70));

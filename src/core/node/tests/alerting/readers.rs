@@ -180,6 +180,7 @@ fn collect(fleet: &mut Fleet, start: Wall, seconds: u64, messages: &mut Vec<Mess
 }
 
 #[test]
+#[ignore = "long"]
 fn receivers_get_the_same_from_several_readers_as_from_one() {
     for_timelines(24, |rng| {
         let timeline = Timeline::random(rng);

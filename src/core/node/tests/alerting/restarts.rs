@@ -72,7 +72,6 @@ fn an_excursion_in_lines_that_were_read_but_not_checked_is_notified() {
 
 /// The exception is one of those in `conditions.md`.
 #[test]
-#[ignore = "long"]
 fn an_excursion_while_cut_off_is_sent_unless_a_crash_has_lost_the_end_of_the_one_before() {
     for (is_end_on_disk, expected) in [(true, &BOTH[..]), (false, &[])] {
         let mut fleet = super::readers::led_by_first(warm());

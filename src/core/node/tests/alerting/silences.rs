@@ -54,7 +54,6 @@ fn a_silenced_site_that_is_switched_off_is_reported_when_its_silence_ends_and_an
 }
 
 #[test]
-#[ignore = "long"]
 fn the_silence_of_a_site_hides_nothing_that_the_hub_reports_about_itself() {
     let mut fleet = watched(&[("hub", &THREE), ("shop", &["shop-1"])]);
     fleet.silence(Some("shop"), None, 600);
@@ -64,7 +63,6 @@ fn the_silence_of_a_site_hides_nothing_that_the_hub_reports_about_itself() {
 }
 
 #[test]
-#[ignore = "long"]
 fn the_silence_of_the_hub_covers_its_reports_about_sites() {
     let mut fleet = watched(&SITES[..2]);
     fleet.silence(Some("hub"), None, 50);
@@ -74,7 +72,6 @@ fn the_silence_of_the_hub_covers_its_reports_about_sites() {
 }
 
 #[test]
-#[ignore = "long"]
 fn a_gateway_that_stays_off_after_the_maintenance_of_its_site_is_reported_once() {
     let mut fleet = watched(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2", "shop-3"])]);
     fleet.silence(Some("shop"), None, 90);
@@ -99,7 +96,6 @@ fn the_silence_of_a_sensor_covers_its_other_reader_and_a_glob_for_one_gateway_do
 }
 
 #[test]
-#[ignore = "long"]
 fn the_silence_of_a_sensor_covers_an_excursion_that_its_other_reader_has_found_between_two_evaluations() {
     let mut fleet = led_by_first(warm());
     report(&mut fleet, &READERS, 1.0);
@@ -123,7 +119,6 @@ fn the_silence_of_a_sensor_does_not_cover_another_with_the_same_channel() {
 }
 
 #[test]
-#[ignore = "long"]
 fn the_silence_of_a_sensor_does_not_cover_a_device_with_the_same_name_in_another_region() {
     let mut fleet = Fleet::retaining(&SITES[..2], warm());
     fleet.silence(None, Some("shop-1:temp"), 600);
